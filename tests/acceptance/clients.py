@@ -1,6 +1,9 @@
-"""Governs clients that others wrote, before a cluster with the default policy: clients.py BINARY URL.
+"""Tests third-party clients against a cluster with the default policy.
 
-Each client gets a harmless command through, and reads why another one is denied. No command runs.
+Usage: clients.py BINARY URL
+
+Each client submits a benign command, which must be allowed, and a harmful command, which must be denied. No
+command is actually executed.
 """
 
 import asyncio
@@ -58,7 +61,7 @@ def nethical(*words):
 
 
 def guard(directory):
-    """The official client and server of MCP. The key alone names the tenant."""
+    """Tests `nethical guard` between the official MCP client and server. The tenant comes from the API key."""
     from mcp import ClientSession, StdioServerParameters
     from mcp.client.stdio import stdio_client
 
@@ -82,7 +85,7 @@ def guard(directory):
 
 
 def envoy(directory):
-    """Stock Envoy, with the filters of our own page."""
+    """Tests unmodified Envoy with the filter configuration from docs/how-to/connect/envoy.md."""
     filters = (ROOT / "docs/how-to/connect/envoy.md").read_text().split("```yaml\n")[1].split("```")[0]
     with socket.create_server(("127.0.0.1", 0)) as free:
         port = free.getsockname()[1]
@@ -99,7 +102,7 @@ def envoy(directory):
 
 
 def call(port, arguments):
-    """Calls a tool once the proxy listens."""
+    """Calls a tool through the proxy, retrying until the proxy accepts connections."""
     body = {"jsonrpc": "2.0", "id": 1, "method": "tools/call", "params": {"name": "run_command", "arguments": arguments}}
     for _ in range(300):
         try:
@@ -108,7 +111,7 @@ def call(port, arguments):
             return refused.read().decode()
         except urllib.error.URLError:
             time.sleep(0.1)
-    raise TimeoutError("the proxy does not listen")
+    raise TimeoutError("the proxy did not start listening")
 
 
 def opa(_):
@@ -130,7 +133,7 @@ def authzen(_):
 
 
 def sdk(_):
-    """Our own package, whose other tests ask a fake node. Its first node is dead."""
+    """Tests the Python SDK against a real cluster; its own tests use a fake node. The first endpoint is down."""
     from nethical import Nethical, reserve
 
     client = Nethical(["http://127.0.0.1:1", URL], agent="python", key=KEY)
@@ -151,6 +154,6 @@ nethical("tenant", "put", TENANT)
 KEY = nethical("key", "create", f"clients-{os.getpid()}", "--role", "gateway", "--tenant", TENANT)
 for test, module in [(opa, "opa_client"), (authzen, "decern"), (envoy, "envoy"), (guard, "mcp"), (sdk, "nethical")]:
     if find_spec(module) is None:
-        sys.exit(f"Python has no {module}; .ci/run names the package")
+        sys.exit(f"the Python module {module} is not installed; see .ci/run for the package that provides it")
     with tempfile.TemporaryDirectory() as scratch:
         test(Path(scratch))

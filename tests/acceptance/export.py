@@ -1,8 +1,8 @@
-"""Reads an exported directory of Parquet parts with DuckDB, a database by people who have not heard of us, and prints what it finds.
+"""Reads a directory of exported Parquet files with DuckDB, and prints a summary as JSON.
 
-Nothing of Nethical is in here.
+The script uses no Nethical code, so it shows that an independent tool can read the export.
 
-Run: python3 export.py DIR   (needs the package duckdb, 2.0 or later)
+Usage: python3 export.py DIR   (requires the package duckdb, 2.0 or later)
 """
 
 import json
@@ -21,7 +21,8 @@ def main(directory):
     rows, ids = ask("SELECT count(*), count(DISTINCT decision_id) FROM entries")[0]
     kinds = dict(ask("SELECT kind, count(*) FROM entries GROUP BY ALL"))
     verdicts = dict(ask("SELECT verdict, count(*) FROM entries WHERE verdict IS NOT NULL GROUP BY ALL"))
-    # The columns must say what the entries that they were taken from say, list and nanoseconds included.
+    # Each column must match the JSON entry that it was extracted from, including the reasons list and the
+    # nanosecond timestamp.
     differing = ask(
         """SELECT count(*) FROM entries WHERE kind = 'decision' AND (
              name <> body->>'name' OR agent <> body->>'agent' OR verdict <> decision->>'verdict'

@@ -1,10 +1,10 @@
-// An identity provider for tests: oidc-provider, which is certified for OpenID Connect, with one client for
-// `nethical auth login`. Whoever comes is logged in as NAME at once.
+// An OIDC identity provider for tests, built on the OpenID-certified package oidc-provider. It has one
+// client, for `nethical auth login`, and immediately logs in every visitor as NAME.
 //
-//   node issuer.mjs serve PORT NAME     prints "ready", and serves until its input ends
-//   node issuer.mjs browse URL          follows a login like a browser, forms included
+//   node issuer.mjs serve PORT NAME     prints "ready", and serves until standard input is closed
+//   node issuer.mjs browse URL          completes a login like a browser, following redirects and forms
 //
-// NETHICAL_OIDC_PROVIDER names the directory with node_modules/oidc-provider.
+// Set NETHICAL_OIDC_PROVIDER to the directory that contains node_modules/oidc-provider.
 import { createRequire } from 'node:module';
 import { pathToFileURL } from 'node:url';
 
@@ -29,7 +29,7 @@ async function serve(port, name) {
     features: { deviceFlow: { enabled: true }, devInteractions: { enabled: false }, revocation: { enabled: true } },
     findAccount: (_, id) => ({ accountId: id, claims: () => ({ sub: id, groups: ['ops'] }) }),
     interactions: { url: (_, interaction) => `/interaction/${interaction.uid}` },
-    // Short enough that a test sees a renewal.
+    // Token lifetimes are short so that a test can observe a refresh.
     ttl: { IdToken: 31, AccessToken: 31, DeviceCode: 60, AuthorizationCode: 60, Session: 600, Grant: 600, Interaction: 600, RefreshToken: 600 },
   });
   const serves = provider.callback();
@@ -65,5 +65,5 @@ async function browse(first) {
       [input.match(/name="([^"]*)"/)?.[1], input.match(/value="([^"]*)"/)?.[1] ?? '']).filter(([name]) => name)).toString();
     url = new URL(next ?? action.replaceAll('&amp;', '&'), url);
   }
-  throw new Error('the login does not end');
+  throw new Error('the login did not finish within 20 requests');
 }

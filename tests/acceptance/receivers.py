@@ -1,8 +1,10 @@
-"""Receives notifications with code that others wrote: receivers.py SECRET FLAG.
+"""Receives webhook and email notifications using third-party libraries.
 
-Prints the ports of a webhook and of an SMTP server, and then one line of JSON for each webhook with a
-valid signature and for each mail. The webhook answers 503 while the file FLAG exists. The script ends
-with its standard input.
+Usage: receivers.py SECRET FLAG
+
+Prints the ports of the webhook server and the SMTP server, and then one line of JSON for each correctly
+signed webhook and each email. The webhook server responds with 503 while the file FLAG exists. The script
+exits when its standard input is closed.
 """
 
 import asyncio

@@ -1,9 +1,11 @@
-"""Has 40 agents share one budget: spend.py URLS TENANT MODEL INPUT OUTPUT CACHE_READ [BUDGET].
+"""Runs 40 agents that share one budget.
 
-Prices are USD for a million tokens, as the cluster has them for the model. The budget is 5 USD unless
-it is given. A key of the role `gateway` may be in NETHICAL_TOKEN. The agents call a fake OpenAI server
-through wrapped clients until all are refused. One line of JSON then says what that server has served,
-and what that costs by its own arithmetic.
+Usage: spend.py URLS TENANT MODEL INPUT OUTPUT CACHE_READ [BUDGET]
+
+INPUT, OUTPUT and CACHE_READ are the model's prices in USD per million tokens, as configured in the cluster.
+BUDGET defaults to 5 USD. NETHICAL_TOKEN may contain an API key with the `gateway` role. The agents call a
+fake OpenAI server through wrapped clients until all of them are denied. The script then prints one line of
+JSON with the calls that the server handled and their cost, calculated independently of the cluster.
 """
 
 import json
@@ -25,14 +27,14 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "sdk/python"))
 from nethical import Denied, Nethical, NethicalError
 
 AGENTS, ROUNDS_MAX, PROMPT_BYTES, OUTPUT_MAX = 40, 6, 8000, 2000
-#: A late call outlasts its reservation.
+#: A "late" call takes longer than the lifetime of its reservation.
 SHORT_TTL_S, LATE_S = 1, 4
-#: Each agent takes these in turn. A broken stream loses its connection after it has reported its usage.
+#: The kinds of call that each agent cycles through. A "broken" stream is cut off after reporting its usage.
 WAYS = ("plain", "streamed", "cached", "failed", "late", "broken")
 
 
 class Ledger(logging.Handler):
-    """What the model server has served. It also counts the settlements that the SDK logs as failed."""
+    """Records the calls that the model server handled, and counts the failed settlements that the SDK logs."""
 
     def __init__(self, prices, budget_micros):
         super().__init__(logging.ERROR)
@@ -45,7 +47,7 @@ class Ledger(logging.Handler):
         print(record.getMessage(), file=sys.stderr)
 
     def start(self, way):
-        """Book a call when it arrives, and return its usage."""
+        """Record a call when it arrives, and return its token usage."""
         with self.lock:
             self.ways[way] += 1
             self.started_after_budget += self.total_micros >= self.budget_micros
@@ -53,7 +55,7 @@ class Ledger(logging.Handler):
                 return None
             read, written = self.random.randint(1000, PROMPT_BYTES), self.random.randint(1, OUTPUT_MAX)
             cached = self.random.randint(1, read) if way == "cached" else 0
-            # USD for a million tokens are millionths of a USD for one.
+            # A price in USD per million tokens equals the price in micro-USD per token.
             self.total_micros += math.ceil(sum(n * p for n, p in zip((read - cached, written, cached), self.prices)))
             self.tokens += read + written
         details = {"cached_tokens": cached}
@@ -61,7 +63,7 @@ class Ledger(logging.Handler):
 
 
 class Models(BaseHTTPRequestHandler):
-    """Answers chat completions in the way that their `user` names."""
+    """Serves chat completions. The request's `user` field selects the behaviour from `WAYS`."""
 
     def do_POST(self):
         request = json.loads(self.rfile.read(int(self.headers["content-length"])))
@@ -95,7 +97,7 @@ class Server(ThreadingHTTPServer):
 
 
 def work(number, guards, provider, model, ledger):
-    """Call the model as one agent, until the cluster refuses or the budget is overdrawn."""
+    """Call the model as one agent, until the cluster denies a call or the budget is overdrawn."""
     usual, hasty = (guard.for_agent(f"agent-{number}").wrap(provider) for guard in guards)
     while not ledger.started_after_budget:
         number += 1
@@ -123,7 +125,7 @@ def main(urls, tenant, model, input_price, output_price, cache_price, budget="5"
     threading.Thread(target=server.serve_forever, daemon=True).start()
     provider = openai.OpenAI(base_url=f"http://127.0.0.1:{server.server_port}", api_key="none", max_retries=0)
     guards = [Nethical(urls, tenant=tenant, ttl_s=ttl_s) for ttl_s in (600, SHORT_TTL_S)]
-    # Reservations of others refuse an agent too. So all try again, until a round starts no call.
+    # An agent can also be denied because of other agents' reservations, so repeat until a round makes no calls.
     for rounds in range(1, ROUNDS_MAX + 1):
         before = ledger.ways.total()
         with ThreadPoolExecutor(AGENTS) as agents:

@@ -1,9 +1,10 @@
-// Holds a log that is published as C2SP tiles against Go's own implementation of signed notes and transparency logs
-// (golang.org/x/mod/sumdb). Nothing of Nethical is in here: it believes a verifier key and hashes, and must not believe
-// anything that was changed on the way.
+// Verifies a log that is published as C2SP tiles, using Go's implementation of signed notes and
+// transparency logs (golang.org/x/mod/sumdb). It uses no Nethical code and trusts only the verifier keys
+// and hashes. It also checks that data modified in transit is rejected.
 //
-// Build: GO111MODULE=off GOPATH=/usr/share/gocode go build verify.go  (Debian: golang-go, golang-golang-x-mod-dev)
-// Run:   NETHICAL_TOKEN=KEY ./verify http://127.0.0.1:8001/log/2 LOG-VKEY [COSIGNER-VKEY ...]
+// Build: GO111MODULE=off GOPATH=/usr/share/gocode go build verify.go
+//   (Debian packages: golang-go, golang-golang-x-mod-dev)
+// Run: NETHICAL_TOKEN=KEY ./verify http://127.0.0.1:8001/log/2 LOG-VKEY [COSIGNER-VKEY ...]
 package main
 
 import (
@@ -26,7 +27,7 @@ import (
 
 const height = 8
 
-// fetch gets one resource; change, where set, is what happens to it on the way.
+// source fetches a log's resources over HTTP. If change is set, it modifies each response to simulate tampering.
 type source struct {
 	prefix string
 	change func(path string, data []byte) []byte
@@ -37,7 +38,7 @@ func (s source) fetch(path string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	// Only entries need a credential. Checkpoints and hashes are fetched as a stranger would.
+	// Only entries require a credential. Checkpoints and hashes are fetched without authentication.
 	if strings.HasPrefix(path, "tile/entries/") {
 		request.Header.Set("Authorization", "Bearer "+os.Getenv("NETHICAL_TOKEN"))
 	}
@@ -59,7 +60,7 @@ func (s source) fetch(path string) ([]byte, error) {
 	return data, nil
 }
 
-// place is the number of a tile as the specification writes it.
+// place formats a tile's index and width as a path, as specified in c2sp.org/tlog-tiles.
 func place(n int64, width int) string {
 	text := fmt.Sprintf("%03d", n%1000)
 	for n >= 1000 {
@@ -72,7 +73,7 @@ func place(n int64, width int) string {
 	return text
 }
 
-// tlog.TileReader over a source.
+// These methods implement tlog.TileReader.
 func (s source) Height() int                          { return height }
 func (s source) SaveTiles([]tlog.Tile, [][]byte)      {}
 func (s source) ReadTiles(tiles []tlog.Tile) ([][]byte, error) {
@@ -87,7 +88,7 @@ func (s source) ReadTiles(tiles []tlog.Tile) ([][]byte, error) {
 	return all, nil
 }
 
-// cosigner verifies signatures of type 0x04 (c2sp.org/tlog-cosignature), which x/mod does not know.
+// cosigner verifies signatures of type 0x04 (c2sp.org/tlog-cosignature), which x/mod does not support.
 type cosigner struct {
 	name string
 	hash uint32
@@ -111,17 +112,17 @@ func parseCosigner(vkey string) (note.Verifier, error) {
 	}
 	key, err := base64.StdEncoding.DecodeString(parts[2])
 	if err != nil || len(key) != 33 || key[0] != 4 {
-		return nil, errors.New("not the key of a cosigner")
+		return nil, errors.New("not a cosigner key")
 	}
 	sum := sha256.Sum256([]byte(parts[0] + "\n" + string(key)))
 	hash := binary.BigEndian.Uint32(sum[:4])
 	if fmt.Sprintf("%08x", hash) != parts[1] {
-		return nil, errors.New("the key's id does not fit")
+		return nil, errors.New("the key id does not match the key")
 	}
 	return cosigner{parts[0], hash, key[1:]}, nil
 }
 
-// head opens the checkpoint with the keys given.
+// head fetches the checkpoint and verifies its signatures with the given keys.
 func head(s source, keys ...note.Verifier) (tlog.Tree, *note.Note, error) {
 	text, err := s.fetch("checkpoint")
 	if err != nil {
@@ -148,7 +149,7 @@ func head(s source, keys ...note.Verifier) (tlog.Tree, *note.Note, error) {
 	return tree, opened, nil
 }
 
-// entries reads the leaves of the first n and holds each against its hash in the tree.
+// entries fetches the first n leaves and checks each against its hash in the tree.
 func entries(s source, n int64, reader tlog.HashReader) ([][]byte, error) {
 	var all [][]byte
 	for at := int64(0); at < n; at += 1 << height {
@@ -162,7 +163,7 @@ func entries(s source, n int64, reader tlog.HashReader) ([][]byte, error) {
 		}
 		for i := at; i < at+width; i++ {
 			if len(bundle) < 2 || len(bundle) < 2+int(binary.BigEndian.Uint16(bundle)) {
-				return nil, fmt.Errorf("the bundle of leaf %d is cut", i)
+				return nil, fmt.Errorf("the entry bundle is truncated at leaf %d", i)
 			}
 			length := 2 + int(binary.BigEndian.Uint16(bundle))
 			leaf := bundle[2:length]
@@ -172,18 +173,18 @@ func entries(s source, n int64, reader tlog.HashReader) ([][]byte, error) {
 				return nil, err
 			}
 			if hashes[0] != tlog.RecordHash(leaf) {
-				return nil, fmt.Errorf("leaf %d does not have its hash", i)
+				return nil, fmt.Errorf("leaf %d does not match its hash", i)
 			}
 			all = append(all, leaf)
 		}
 		if len(bundle) != 0 {
-			return nil, errors.New("a bundle has more leaves than its name says")
+			return nil, errors.New("an entry bundle has more leaves than its path specifies")
 		}
 	}
 	return all, nil
 }
 
-// verify checks all that there is of a log.
+// verify checks a log's checkpoint, tiles and leaves, and a sample of inclusion and consistency proofs.
 func verify(s source, keys ...note.Verifier) (map[string]interface{}, error) {
 	tree, opened, err := head(s, keys...)
 	if err != nil {
@@ -192,7 +193,7 @@ func verify(s source, keys ...note.Verifier) (map[string]interface{}, error) {
 	reader := tlog.TileHashReader(tree, s)
 	root, err := tlog.TreeHash(tree.N, reader)
 	if err != nil || root != tree.Hash {
-		return nil, fmt.Errorf("the tiles do not have the checkpoint's root: %v", err)
+		return nil, fmt.Errorf("the tiles do not match the checkpoint's root: %v", err)
 	}
 	leaves, err := entries(s, tree.N, reader)
 	if err != nil {
@@ -210,7 +211,7 @@ func verify(s source, keys ...note.Verifier) (map[string]interface{}, error) {
 		}
 		hash[0] ^= 1
 		if tlog.CheckRecord(proof, tree.N, tree.Hash, i, hash) == nil {
-			return nil, errors.New("a changed leaf was taken for included")
+			return nil, errors.New("an inclusion proof was accepted for a modified leaf")
 		}
 		records++
 		old, err := tlog.TreeHash(i+1, reader)
@@ -237,7 +238,7 @@ func verify(s source, keys ...note.Verifier) (map[string]interface{}, error) {
 	}, nil
 }
 
-// tampered lists what must not be believed: each changes one thing on the way.
+// tampered returns modifications that verification must detect. Each one alters one kind of resource.
 func tampered() map[string]func(string, []byte) []byte {
 	flip := func(part string, at func(int) int) func(string, []byte) []byte {
 		return func(path string, data []byte) []byte {
@@ -285,7 +286,7 @@ func run() error {
 	}
 	for what, change := range tampered() {
 		if _, err := verify(source{os.Args[1], change}, keys...); err == nil {
-			return fmt.Errorf("%s was changed and nobody noticed", what)
+			return fmt.Errorf("%s was modified, but verification succeeded", what)
 		}
 	}
 	return json.NewEncoder(os.Stdout).Encode(found)

@@ -1,9 +1,9 @@
-"""Holds a log that is published as C2SP tiles against pymerkle, a Merkle tree in Python by people who have not heard of us.
+"""Verifies a log that is published as C2SP tiles, using pymerkle, an independent Merkle tree library.
 
-Nothing of Nethical is in here. It rebuilds the whole tree from the published leaves, and believes receipts only as far as
-pymerkle does. Signatures are for the other verifiers.
+The script uses no Nethical code. It rebuilds the whole tree from the published leaves, and checks the
+inclusion proofs of receipts with pymerkle. It does not check signatures; the Go and Rust verifiers do.
 
-Run: python3 verify.py http://127.0.0.1:8001 GROUP   (needs the package pymerkle)
+Usage: python3 verify.py http://127.0.0.1:8001 GROUP   (requires the package pymerkle)
 """
 
 import base64
@@ -35,7 +35,7 @@ def place(number, width):
 
 
 def checkpoint_of(note):
-    """Origin, size and root of a signed note."""
+    """Return the origin, tree size and root hash of a checkpoint in signed note format."""
     origin, size, root = note.decode().split("\n")[:3]
     return origin, int(size), base64.b64decode(root)
 
@@ -49,7 +49,7 @@ def leaves_of(prefix, size):
             length = int.from_bytes(bundle[:2], "big")
             leaves.append(bundle[2 : 2 + length])
             bundle = bundle[2 + length :]
-        assert not bundle, "a bundle has more leaves than its name says"
+        assert not bundle, "an entry bundle has more leaves than its path specifies"
     return leaves
 
 
@@ -61,7 +61,7 @@ def tree_of(leaves):
 
 
 def believes(tree, leaf, index, size, path, root):
-    """Whether pymerkle believes that the leaf stands at an index, counted from 0."""
+    """Return whether pymerkle accepts the proof that the leaf is at the zero-based `index`."""
     try:
         rule, _ = _inclusion_path_layout(index + 1, size)
         base = tree.hash_buff(leaf)
@@ -80,14 +80,14 @@ def check_receipt(api, tree, identity):
     assert lines[0] == "c2sp.org/tlog-proof@v1" and lines[1].startswith("index "), text
     index, path = int(lines[1][6:]), [base64.b64decode(line) for line in lines[2:]]
     _, size, root = checkpoint_of(note.encode())
-    assert believes(tree, leaf, index, size, path, root), "the receipt %s is not believed" % identity
+    assert believes(tree, leaf, index, size, path, root), "the receipt %s is invalid" % identity
     other = bytes([leaf[0] ^ 1]) + leaf[1:]
     flipped = [bytes([path[0][0] ^ 1]) + path[0][1:]] + path[1:] if path else path
-    assert not believes(tree, other, index, size, path, root), "a changed leaf is believed"
-    assert not believes(tree, leaf, index ^ 1, size, path, root) or size == 1, "another place is believed"
-    assert not path or not believes(tree, leaf, index, size, flipped, root), "a changed proof is believed"
-    assert not path or not believes(tree, leaf, index, size, path[:-1], root), "a cut proof is believed"
-    assert not believes(tree, leaf, index, size, path, bytes(32)), "another root is believed"
+    assert not believes(tree, other, index, size, path, root), "a modified leaf was accepted"
+    assert not believes(tree, leaf, index ^ 1, size, path, root) or size == 1, "a wrong index was accepted"
+    assert not path or not believes(tree, leaf, index, size, flipped, root), "a modified proof was accepted"
+    assert not path or not believes(tree, leaf, index, size, path[:-1], root), "a truncated proof was accepted"
+    assert not believes(tree, leaf, index, size, path, bytes(32)), "a wrong root was accepted"
 
 
 def main(api, group):
@@ -95,9 +95,9 @@ def main(api, group):
     origin, size, root = checkpoint_of(fetch(prefix + "/checkpoint"))
     leaves = leaves_of(prefix, size)
     tree = tree_of(leaves)
-    assert tree.get_root() == root, "the leaves do not have the checkpoint's root"
+    assert tree.get_root() == root, "the leaves do not match the checkpoint's root"
     changed = leaves[:-1] + [leaves[-1][:-1] + bytes([leaves[-1][-1] ^ 1])]
-    assert tree_of(changed).get_root() != root, "a changed leaf has the checkpoint's root"
+    assert tree_of(changed).get_root() != root, "modifying a leaf did not change the root"
     prefixes = 0
     for old in range(1, size + 1, 1 + size // 29):
         tree.prove_consistency(old, size).verify(tree.get_root(old), root, prior_size=old, later_size=size)

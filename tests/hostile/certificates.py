@@ -1,4 +1,4 @@
-"""Issues certificates for the peers' port with the authority of a development cluster."""
+"""Issues peer certificates, using the certificate authority (CA) of a development cluster."""
 
 from datetime import UTC, datetime, timedelta
 
@@ -8,7 +8,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 
 
 def issue(directory, node, days=1, is_forged=False):
-    """Returns a node's certificate and key. A forged one only has the authority's name."""
+    """Returns a node's certificate and key. A forged one names the CA but is self-signed."""
     authority = x509.load_pem_x509_certificate((directory / "ca/ca.pem").read_bytes())
     signer = serialization.load_pem_private_key((directory / "ca/ca-key.pem").read_bytes(), None)
     key, name = ec.generate_private_key(ec.SECP256R1()), f"node-{node}.nethical"
@@ -27,7 +27,7 @@ def issue(directory, node, days=1, is_forged=False):
 def strangers(directory):
     return {
         "no certificate": (None, None),
-        "no member": issue(directory, 999),
-        "lapsed": issue(directory, 2, days=-1),
+        "non-member": issue(directory, 999),
+        "expired": issue(directory, 2, days=-1),
         "forged": issue(directory, 2, is_forged=True),
     }

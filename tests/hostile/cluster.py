@@ -1,4 +1,4 @@
-"""Runs the cluster under attack, gives the attacker its credentials, and watches the nodes."""
+"""Starts the target cluster, creates the attackers' credentials, and monitors the nodes."""
 
 import asyncio
 import http.client
@@ -18,9 +18,10 @@ from victim import Victim
 
 HOST = "127.0.0.1"
 NODES = [1, 2, 3]
-# Longer than the longest deadline that a caller may set.
+# Request timeout. It is longer than the longest deadline that a caller may set.
 TIMEOUT_S = 40
-# The vandal soon stops its own agents. The intruder cannot, so its actions go all the way.
+# The roles of each attacking tenant. Random requests from "vandal" soon block its own agents.
+# "intruder" has no permission to do that, so its actions pass through the whole decision path.
 ATTACKERS = {
     "vandal": ["gateway", "operator", "tenant_admin"],
     "intruder": ["agent", "gateway", "auditor"],
@@ -29,7 +30,7 @@ ATTACKERS = {
 
 class Cluster:
     def __init__(self, binary, directory, port, is_defended=False):
-        """Bans and load shedding keep inputs from the parsers, so they are off by default."""
+        """Bans and load shedding are off by default, so that all inputs reach the parsers."""
         self.directory, self.token = directory, secrets.token_hex(16)
         self.http_ports = [port + node for node in NODES]
         self.quic_ports = [port + 10 + node for node in NODES]
@@ -40,7 +41,7 @@ class Cluster:
         command = [binary, "dev", f"--data={directory}"]
         command += [f"--http-base={port}", f"--quic-base={port + 10}"]
         command += [f"--set=listener.{setting}" for setting in settings]
-        # Huge pages move the memory by hundreds of megabytes, which would hide a leak.
+        # Huge pages make memory usage vary by hundreds of megabytes, which would hide a leak.
         environment = {"MIMALLOC_ALLOW_THP": "0"} | os.environ
         self.process = subprocess.Popen(command, stdout=subprocess.PIPE, env=environment)
 
@@ -49,14 +50,14 @@ class Cluster:
         self.process.wait()
 
     def ask(self, method, path, body=None, key=None):
-        """An honest request, which must succeed."""
+        """Sends a legitimate request and returns its JSON response. Raises an error if it fails."""
         media = "text/plain" if isinstance(body, str) else "application/json"
         headers = {"Authorization": f"Bearer {key or self.token}", "Content-Type": media}
         with closing(http.client.HTTPConnection(HOST, self.http_ports[0], TIMEOUT_S)) as server:
             server.request(method, path, json.dumps(body) if type(body) is dict else body, headers)
             answer = server.getresponse()
             if answer.status >= 300:
-                raise RuntimeError(f"an honest {method} {path} got {answer.read()}")
+                raise RuntimeError(f"legitimate request {method} {path} failed: {answer.read()}")
             return json.load(answer)
 
     def create_key(self, tenant, role, name):
@@ -65,7 +66,7 @@ class Cluster:
         return self.ask("POST", "/v1/keys", spec | {"agents": agents})["key"]
 
     def create_tenant(self, tenant, role):
-        """Returns a key of a new tenant. An auditor's tenant has records to read."""
+        """Creates a tenant and returns an API key. For an auditor, also writes records to read."""
         self.ask("PUT", f"/v1/tenants/{tenant}", {})
         if role == "auditor":
             self.ask("POST", BATCH, {"actions": batch(1_000, tenant=tenant, args={"note": PROSE})})
@@ -77,7 +78,7 @@ class Cluster:
         self.pids = [int((self.directory / f"node-{node}/pid").read_text()) for node in NODES]
 
     def prepare(self):
-        """Waits until the nodes are ready, and creates victim and attackers."""
+        """Waits until the nodes are ready, and creates the victim and attacker tenants."""
         self.wait_until_ready()
         members = self.ask("GET", "/v1/members")
         self.ids = bytes.fromhex(members["keyring_id"] + members["cluster_id"])
@@ -96,13 +97,13 @@ class Cluster:
         }
 
     def learn(self, answer):
-        """Lets later inputs name the attacker's latest decisions, beside those of the victim."""
+        """Saves a response's decision id, so that later inputs use it as well as the victim's."""
         if found := re.search(rb'"decision_id":"([\d.]+)"', answer):
             self.known["decision_id"].append(found[1].decode())
             del self.known["decision_id"][len(self.victim.decisions)]
 
     def invite(self, count):
-        """Gives the attacker the certificates of new members."""
+        """Invites `count` new members and gives their certificates to the attacker."""
         for _ in range(count):
             invited = self.ask("POST", "/v1/members", {"region": "eu-west-1"})["node"]
             for node in NODES:
@@ -110,7 +111,10 @@ class Cluster:
 
     @asynccontextmanager
     async def seat(self):
-        """Lends a node and a certificate. A member's second connection would end its first."""
+        """Reserves a target node and a member certificate for one connection at a time.
+
+        A second connection from the same member to the same node would close the first.
+        """
         seat = await self.seats.get()
         try:
             yield seat
@@ -118,7 +122,7 @@ class Cluster:
             self.seats.put_nowait(seat)
 
     def memory(self):
-        """Resident megabytes of each node, without mapped files. A dead node has none."""
+        """Returns each node's resident memory in MB, without mapped files, or 0 if it is dead."""
         files = [Path(f"/proc/{pid}/status") for pid in self.pids]
         texts = [file.read_text() if file.exists() else "" for file in files]
         found = [re.search(r"RssAnon:\s*(\d+)", text) for text in texts]

@@ -1,10 +1,10 @@
 #!/usr/bin/env python3
-"""Measures the latency of a quiet tenant beside floods of one key, with default settings.
+"""Measures a quiet tenant's latency while another tenant floods a cluster with default settings.
 
     tests/hostile/floods.py target/release/nethical [PART_OF_A_NAME]
 
-It fails if the quiet tenant's p99 is more than three times what it is alone, or if one of its
-requests fails. The machine must have no other work.
+The run fails if the quiet tenant's p99 latency is more than three times its p99 without a flood, or
+if any of its requests fails. Each flood uses a single API key. The host must otherwise be idle.
 """
 
 import asyncio
@@ -21,7 +21,8 @@ from pathlib import Path
 from cluster import HOST, Cluster
 from shapes import AGENTS, ONE, SHAPES, Shape, call
 
-# The shape of each flood, its connections, and its requests a second if it has a pace of its own.
+# For each flood: its request shape, its number of connections, and its requests per second (None
+# for as fast as possible).
 FLOODS = [
     ("small action", 1, None),
     ("small action", 64, None),
@@ -33,21 +34,21 @@ FLOODS = [
     ("1,000 forbidden evaluations", 8, None),
     ("unknown fields", 8, None),
     ("arguments: prose", 4, None),
-    ("observation: orders", 1, None),
+    ("observation: prompt injections", 1, None),
     ("shell", 4, None),
-    ("description", 16, None),
+    ("OpenAPI document", 16, None),
     ("audit query", 8, None),
 ]
 QUIET_PER_SECOND, MEASURED_S = 100, 6
-# Time that nodes get to recognise a flood.
+# Seconds that the nodes are given to detect a flood before the measurement starts.
 ONSET_S = 3
-# Largest ratio of p99 to median without a flood.
+# Maximum ratio of p99 to median latency without a flood. Above it, the host is too noisy.
 QUIET_SPREAD_MAX = 5
 PORT = 23_400
 
 
 async def send(port, request, times, answers):
-    """Sends the request at each of the times, and notes each status with its latency.
+    """Sends the request at each of the times, and records each status and latency.
 
     The status is 0 if the node closes the connection.
     """
@@ -68,7 +69,7 @@ async def send(port, request, times, answers):
 
 
 async def load(port, requests, per_second, seconds):
-    """Uses one connection for each request. Without a rate, each sends as fast as it can."""
+    """Repeats each request on its own connection, as fast as possible if there is no rate."""
     begun, answers = time.monotonic(), []
 
     def times(turn):
@@ -100,7 +101,7 @@ def main(binary, wanted=""):
         port = cluster.http_ports[0]
 
         def measure(seconds):
-            """The quiet tenant's median and p99 in milliseconds, and its failures."""
+            """Returns the quiet tenant's median and p99 latency in ms, and its failure count."""
             answers = run(port, quiet, QUIET_PER_SECOND, seconds)
             cuts = statistics.quantiles([latency * 1_000 for _, latency in answers], n=100)
             return cuts[49], cuts[98], sum(status != 200 for status, _ in answers)
@@ -110,7 +111,7 @@ def main(binary, wanted=""):
         median, alone, _ = measure(2 * MEASURED_S)
         print(f"{'alone':42} median {median:5.1f} ms, p99 {alone:6.1f} ms", flush=True)
         if alone > QUIET_SPREAD_MAX * median:
-            sys.exit("The machine is not quiet: beside this p99, any flood would pass.")
+            sys.exit("The baseline p99 is too high to measure floods. Run this on an idle host.")
         for number, (name, count, rate) in enumerate(it for it in FLOODS if wanted in it[0]):
             shape = SHAPES[name]
             own = cluster.create_tenant(f"t{number}", shape.role)

@@ -1,4 +1,4 @@
-"""Writes frames (`protocol/src/frame.rs`) with valid rkyv bodies of any type."""
+"""Builds frames (see `protocol/src/frame.rs`) with valid rkyv bodies of any message type."""
 
 import struct
 
@@ -16,14 +16,18 @@ def frame(kind, body, number=0):
 
 
 def draw(rng, name, **fixed):
-    """Returns a body of this type. Texts and numbers that `fixed` names are not drawn."""
+    """Returns a random body of the type `name`. `fixed` overrides string and number fields."""
     archive = Archive(rng, fixed)
     archive.place(archive.value(name, ""))
     return bytes(archive.written)
 
 
 class Archive:
-    """A value is a list of pieces: bytes, or the position to which a relative pointer leads."""
+    """Writes an rkyv archive.
+
+    A value is a list of pieces. Each piece is either bytes, or an integer that gives the target
+    position of a relative pointer.
+    """
 
     def __init__(self, rng, fixed):
         self.rng, self.fixed, self.written = rng, fixed, bytearray()
@@ -62,7 +66,11 @@ class Archive:
                 return [self.place(self.value(inside, field))]
 
     def text(self, data):
-        """A short text is inline. The pointer of a long one counts from the length before it."""
+        """Encodes a string.
+
+        Up to 8 bytes are stored inline. A longer string is stored as a length and a pointer, and
+        the pointer is relative to the position of the length.
+        """
         if len(data) <= 8:
             return [data.ljust(8, b"\xff")]
         length = len(data) & 0x3F | 0x80 | len(data) >> 6 << 8

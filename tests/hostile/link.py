@@ -1,4 +1,4 @@
-"""A QUIC connection with one stream, which sends many frames at once and collects the answers."""
+"""A QUIC connection that pipelines many frames on one stream and collects the responses."""
 
 import asyncio
 import ssl
@@ -12,7 +12,7 @@ from aioquic.quic.events import ConnectionTerminated, StreamDataReceived
 from cluster import HOST
 from frames import HEADER, frame
 
-# Loopback carries large datagrams, and Python pays for each one.
+# Use large datagrams, because loopback supports them and Python has a high cost per datagram.
 DATAGRAM_BYTES = 1_450
 
 
@@ -44,7 +44,7 @@ class Link(QuicConnectionProtocol):
         self.transmit()
 
     async def ask(self, calls, timeout_s):
-        """Sends pairs of kind and body. Returns each frame with the kind and body of its answer."""
+        """Sends (kind, body) pairs. Returns (frame, response kind, response body) for each pair."""
         frames = {number: frame(*call, number) for number, call in enumerate(calls, 1)}
         self.expected = len(frames)
         self.send(b"".join(frames.values()))

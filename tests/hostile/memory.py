@@ -1,10 +1,10 @@
 #!/usr/bin/env python3
-"""Measures the peak memory that one request takes on a node, for each shape of shapes.py.
+"""Measures a node's peak memory usage for a single request of each shape in shapes.py.
 
     tests/hostile/memory.py target/release/nethical [PART_OF_A_NAME]
 
-The goal is 16 times the request's bytes and 1 MB. A request that needs more must draw on a bounded
-pool of its tenant, and stay within the bound that is listed for it here.
+A request should use at most 16 times its own size plus 1 MB. A request that needs more must be
+charged to a bounded per-tenant pool, and must stay within the allowance defined in this file.
 """
 
 import http.client
@@ -21,9 +21,9 @@ from cluster import HOST, TIMEOUT_S, Cluster
 from shapes import SHAPES
 
 MB = 2**20
-# Further bytes for each action of a batch, as admission control charges them.
+# Additional allowance per action in a batch. It matches what admission control charges.
 ACTION_BYTES = 8 * 1024
-# A page of a bulk read, from every partition.
+# Additional allowance for a bulk read, which fetches one page from every partition.
 READ_BYTES = 64 * MB
 PORT = 23_200
 
@@ -33,7 +33,7 @@ def resident(pid, field):
 
 
 def peak(cluster, request):
-    """Returns the largest growth of a node during the request, and the answer's status."""
+    """Sends a request. Returns the largest memory increase on any node, and the HTTP status."""
     with socket.create_connection((HOST, cluster.http_ports[0]), TIMEOUT_S) as server:
         time.sleep(0.2)
         for pid in cluster.pids:
@@ -54,20 +54,20 @@ def pooled(shape):
 
 
 def main(binary, wanted=""):
-    # Otherwise a request would reuse what the allocator has kept of the one before.
+    # Make the allocator release freed memory, which the next request would otherwise reuse.
     for option, value in {"PURGE_DELAY": 0, "DISALLOW_ARENA_ALLOC": 1, "PAGE_FULL_RETAIN": 0}.items():
         os.environ[f"MIMALLOC_{option}"] = str(value)
     is_over = False
     with tempfile.TemporaryDirectory() as data, closing(Cluster(binary, Path(data), PORT)) as cluster:
         cluster.wait_until_ready()
         for number, (name, shape) in enumerate(item for item in SHAPES.items() if wanted in item[0]):
-            # A tenant of its own, so that no earlier request has its agents quarantined.
+            # Use a new tenant, because an earlier request may have caused agents to be quarantined.
             request = shape.request(cluster.create_tenant(f"t{number}", shape.role))
             _, *runs = [peak(cluster, request) for _ in range(4)]
             taken, goal = max(taken for taken, _ in runs), 16 * len(request) + MB
             verdict = "" if taken <= goal else "pooled" if taken <= goal + pooled(shape) else "OVER"
             is_over |= verdict == "OVER"
-            sizes = f"{len(request) / 1024:5.0f} KB took {taken / MB:5.1f} MB of {goal / MB:4.1f}"
+            sizes = f"{len(request) / 1024:5.0f} KB used {taken / MB:5.1f} MB of {goal / MB:4.1f}"
             print(f"{name:32} {runs[-1][1]} {sizes} {verdict}", flush=True)
     sys.exit(is_over)
 

@@ -20,7 +20,7 @@ def varint(number):
 
 
 def proto(value, tag=None):
-    """Encodes {tag: value} as protobuf. A list repeats its field."""
+    """Encodes a {tag: value} dictionary as protobuf. A list becomes a repeated field."""
     if isinstance(value, list):
         return b"".join(proto(item, tag) for item in value)
     if isinstance(value, int):
@@ -30,7 +30,7 @@ def proto(value, tag=None):
 
 
 def call(rng):
-    """Draws a method with its message."""
+    """Returns a random gRPC method and a message for it."""
     names = [{1: field, 2: rng.text(field)} for field in ("tenant", "agent")]
     params = {"name": rng.text("name"), "arguments": rng.arguments()}
     rpc = json.dumps({"jsonrpc": "2.0", "id": 1, "method": "tools/call", "params": params})

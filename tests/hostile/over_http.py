@@ -1,4 +1,4 @@
-"""Attacks the HTTP listener. Each attack yields its inputs as (input, kind of answer, answer)."""
+"""Attacks the HTTP listener. Each attack yields (request, response kind, response) tuples."""
 
 import asyncio
 import re
@@ -8,7 +8,7 @@ from cluster import HOST, TIMEOUT_S
 
 PIPELINED = 50
 TAIL = "/v1/audit/tail"
-# Routes that take next to no input.
+# Routes that take almost no input, and are therefore called less often.
 RARE = ("/openapi.json", "/metrics", "/health", "/livez", "/readyz", "/.well-known", "/v1/login")
 FRAMINGS = [
     b"Transfer-Encoding: chunked",
@@ -43,7 +43,7 @@ async def read_answer(reader):
 
 
 def aim(cluster, rng, routes, callers):
-    """Draws a route and a caller. Pairs that were always turned away come less often."""
+    """Picks a route and a caller. Pairs that have never been authorized are picked less often."""
     while True:
         route, key = rng.pick(routes), rng.become(callers)
         is_promising = (*route[:2], key) in cluster.let_in and not route[1].startswith(RARE)
@@ -52,7 +52,7 @@ def aim(cluster, rng, routes, callers):
 
 
 async def pipeline(cluster, rng, routes, callers):
-    """Sends requests at once. Those behind the end of the connection do not count."""
+    """Pipelines requests. If the connection closes, the unanswered requests are not counted."""
     drawn = [aim(cluster, rng, routes, callers) for _ in range(PIPELINED)]
     async with connected(cluster, rng) as (reader, writer):
         writer.write(b"".join(request for _, request in drawn))
@@ -70,7 +70,7 @@ def any_route(cluster, rng):
 
 
 def as_root(cluster, rng):
-    """Reaches the parsers behind the rights of tenants. It dismisses no node."""
+    """Uses the admin token to reach parsers that tenants cannot. Never removes a node."""
     routes = [route for route in cluster.routes.all if not route[1].endswith(("leave", "replace"))]
     return pipeline(cluster, rng, routes, [("vandal", cluster.token)])
 
@@ -80,7 +80,7 @@ def with_header(request, header):
 
 
 async def listen(cluster, rng, request):
-    """Sends a request whose answer may never end, and takes what comes soon."""
+    """Sends a request whose response may never end, and reads the response for 0.3 seconds."""
     answer = b""
     async with connected(cluster, rng) as (reader, writer):
         writer.write(request)
@@ -92,7 +92,7 @@ async def listen(cluster, rng, request):
 
 
 async def broken(cluster, rng):
-    """Requests with wrong framing, each on a connection of its own."""
+    """Sends requests with invalid HTTP framing, each on a separate connection."""
     routes = rng.choices(cluster.routes.all, k=10)
     drawn = [cluster.routes.request(rng, route, rng.become(cluster.callers)) for route in routes]
     requests = [with_header(request, rng.pick(FRAMINGS)) for request in drawn[:3]]
@@ -102,7 +102,7 @@ async def broken(cluster, rng):
 
 
 async def tail(cluster, rng):
-    """Follows the trail, by events or WebSocket, while the victim adds to it."""
+    """Streams the audit trail over SSE or WebSocket while the victim writes to it."""
     route = next(route for route in cluster.routes.all if route[1] == TAIL)
     request = cluster.routes.request(rng, route, rng.become(cluster.callers))
     if rng.one_in(2):

@@ -1,4 +1,4 @@
-"""Attacks the QUIC listener and the peers' port: as a client, as a stranger and as a member."""
+"""Attacks the QUIC listener and the peer port as a client, a non-member and a cluster member."""
 
 import asyncio
 import socket
@@ -13,12 +13,15 @@ CLIENT, PEER = "nethical/1", "nethical-peer/1"
 DECIDE, SETTLE, IDENTIFY, BOOTSTRAP, HELLO = 1, 4, 6, 59, 0xFFFF
 ANSWERS = {2: "answered", 3: "refused", 5: "settled", 7: "identified", None: "hangs"}
 PEER_KINDS = list(peer_kinds().items())
-# Messages drawn for each connection, and damaged copies of each.
+# Number of messages generated per connection, and number of corrupted copies of each message.
 DRAWN, COPIES = 150, 4
 
 
 def damaged(rng, kind, body):
-    """Copies of a message that get a right checksum. A few claim to be of another kind."""
+    """Returns corrupted copies of a message, a few of them with a wrong frame kind.
+
+    The copies are framed afterwards, so their checksums are valid.
+    """
     kinds = [rng.pick(range(128)) if rng.one_in(20) else kind for _ in range(COPIES)]
     return [(claimed, rng.damage(body)) for claimed in kinds]
 
@@ -34,7 +37,7 @@ async def client(cluster, rng):
         calls += [(kind, body), *damaged(rng, kind, body)]
     async with linked(rng.pick(cluster.quic_ports), connection(CLIENT)) as link:
         for sent, kind, answer in await link.ask(calls, TIMEOUT_S):
-            yield sent, "malformed" if b"the body is no" in answer else ANSWERS[kind], answer
+            yield sent, "malformed" if b"decode the frame body" in answer else ANSWERS[kind], answer
         link.send(rng.damage(frame(DECIDE, b"")))
         await asyncio.sleep(0.02)
 
@@ -44,7 +47,7 @@ def hello(cluster, rng):
 
 
 async def stranger(cluster, rng):
-    """Says the right hello without being a member. Any answer is a finding."""
+    """Sends a valid hello without a valid member certificate. Any response is a finding."""
     name, identity = rng.pick(list(cluster.strangers.items()))
     async with linked(rng.pick(cluster.peer_ports), connection(PEER, identity)) as link:
         link.send(hello(cluster, rng))
@@ -53,7 +56,7 @@ async def stranger(cluster, rng):
 
 
 async def datagrams(cluster, rng):
-    """Damaged first packets of a handshake, and noise."""
+    """Sends corrupted initial handshake packets and random bytes."""
     address = HOST, rng.pick(cluster.quic_ports + cluster.peer_ports)
     quic = connection(rng.pick([CLIENT, PEER]))
     quic.connect(address, time.monotonic())
@@ -69,21 +72,29 @@ async def datagrams(cluster, rng):
 
 
 def raft_calls(rng, node):
-    """A replica believes whoever claims a newer term, so only messages of term 0 name one."""
+    """Generates Raft messages.
+
+    A replica trusts any member that claims a newer term, so only messages with term 0 are
+    addressed to a real replica.
+    """
     kind, name = rng.pick(list(RAFT_KINDS.items()))
     stale = draw(rng, name, target=node << 16 | rng.pick([0, 1]), term=0)
     return [(kind, stale), *damaged(rng, kind, draw(rng, name, target=0x5555_5555_5555_5555))]
 
 
 def peer_calls(rng):
-    """Orders name no real node: one that is told to leave does so, and would count as dead."""
+    """Generates peer messages other than Raft messages.
+
+    They never refer to a real node, because a node that is told to leave would exit and be
+    reported as dead.
+    """
     kind, name = rng.pick(PEER_KINDS)
     body = draw(rng, name, node=0x5555_5555_5555_5555)
     return [(kind, body), *damaged(rng, kind, body)]
 
 
 async def member(cluster, rng):
-    """Sends frames of all kinds as a node that was invited."""
+    """Sends frames of every kind, using the certificate of an invited node."""
     async with cluster.seat() as (node, identity):
         calls = []
         for _ in range(DRAWN):

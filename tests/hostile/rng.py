@@ -1,4 +1,7 @@
-"""Draws the values of hostile inputs. Most are plausible, so that the others get far."""
+"""Generates random values for hostile inputs.
+
+Most values are valid, so that the few invalid values in a request get past the early checks.
+"""
 
 import json
 import random
@@ -11,7 +14,7 @@ TEXTS = [
     "9999-12-31T23:59:60Z", "0000-01-01T00:00:00+23:59", "ffffffff-ffff-7fff-bfff-ffffffffffff",
     "[" * 200, "$(" * 100, "(" * 300, "x001/x002/003.p/255", "Pacific/Apia",
 ]
-# Pieces of the languages that detectors and policies read.
+# Fragments of the languages that detectors and policies parse, such as shell and SQL.
 PIECES = [
     "rm -rf ", "sh -c ", "curl ", "eval ", "x=", "$x", "${x:-", "$(", "$((", "<<E\n", "\nE\n",
     "for x in ", "; do ", "; done", "{1..9}", "SELECT ", "DELETE FROM t ", "WHERE ", " OR 1=1",
@@ -43,7 +46,7 @@ WORDS = {field: words for fields, words in WORDS.items() for field in fields.spl
 
 
 class SeededRng(random.Random):
-    """`known` has further plausible words by the names of fields."""
+    """A seeded generator of field values. `known` maps field names to more valid values."""
 
     def __init__(self, seed, known):
         super().__init__(seed)
@@ -53,11 +56,11 @@ class SeededRng(random.Random):
         return self.random() * count < 1
 
     def pick(self, choices):
-        """As `choice`, in a third of the time."""
+        """Like `choice`, but three times as fast."""
         return choices[int(self.random() * len(choices))]
 
     def become(self, callers):
-        """Returns the key of a caller. Later inputs mostly name its tenant."""
+        """Picks a caller and returns its API key. Most later inputs use that caller's tenant."""
         tenant, key = self.pick(callers)
         self.words["tenant"] = [tenant, tenant, tenant, "victim"]
         return key
@@ -80,7 +83,7 @@ class SeededRng(random.Random):
         return self.pick(self.words.get(field, ["clerk", "a", "b"]))
 
     def damage(self, data):
-        """Changes a bit, a word or the length."""
+        """Corrupts `data` by flipping a bit, overwriting bytes, inserting text or truncating."""
         at = self.pick(range(len(data) + 1))
         head, tail = data[:at], data[at:]
         match self.pick(range(6)):

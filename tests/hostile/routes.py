@@ -1,4 +1,4 @@
-"""Draws HTTP requests for every route that a node's /openapi.json describes."""
+"""Generates random HTTP requests for every route in a node's /openapi.json."""
 
 import base64
 import json
@@ -8,7 +8,7 @@ from rng import NUMBERS, TEXTS
 
 STRANGE = [None, True, -1, 0.5, 1e308, -(2**63), [], {}, [[]] * 1001, "\ud800", *NUMBERS, *TEXTS]
 HEADERS = ["Origin", "Prefer", "Accept", "traceparent", "Idempotency-Key", "X-Forwarded-For"]
-# Schemas that say less than the node expects.
+# Stricter schemas for the fields whose OpenAPI schema is looser than what the node expects.
 MEANT = {"input": {"$ref": "#/components/schemas/ActionLine"}}
 
 
@@ -28,9 +28,9 @@ class Routes:
         return self.resolved(self.components[section][name])
 
     def flat(self, rng, schema):
-        """Chooses among a schema's alternatives, and merges what applies."""
+        """Picks one `oneOf` alternative of a schema and merges it with the `allOf` parts."""
         schema = self.resolved(schema)
-        # Null is among the strange values already.
+        # Skip the null alternative, because STRANGE already contains null.
         forms = [form for form in schema.get("oneOf", []) if form.get("type") != "null"]
         for part in schema.get("allOf", []) + ([rng.pick(forms)] if forms else []):
             part = self.flat(rng, part)
@@ -80,7 +80,7 @@ class Routes:
         return found.values()
 
     def request(self, rng, route, key):
-        """Returns the bytes of a request whose framing is right."""
+        """Returns the bytes of a random request with valid HTTP framing."""
         (method, path, operation), body = route, b""
         in_path, query, headers = self.parameters(rng, operation)
         for media, content in operation.get("requestBody", {}).get("content", {}).items():
@@ -99,7 +99,7 @@ class Routes:
 
 
 def forged(rng, key):
-    """A damaged key, or a token that no issuer has signed."""
+    """Returns a corrupted API key, or a JWT with an invalid signature."""
     if rng.one_in(2):
         return quote(rng.damage(key.encode()))
     head = {"alg": rng.pick(["none", "HS256", "RS256", "ES256", "EdDSA"]), "kid": rng.text("")}

@@ -1,13 +1,14 @@
 #!/usr/bin/env python3
-"""Sends hostile inputs to a cluster of its own: over HTTP, gRPC, QUIC and the peers' port.
+"""Starts a cluster and fuzzes it over HTTP, gRPC, QUIC and the peer port.
 
     pip install -r tests/hostile/requirements.txt
     tests/hostile/run.py target/release/nethical --inputs 1000000
 
-It fails if a node dies, panics, hangs or answers 500, if the attacker reads or changes another
-tenant, if memory keeps growing, or if the audit trail does not verify afterwards. The cluster's
-directory then stays, with the inputs at fault.
-A seed repeats the draws, but not the keys, ids and timing of a cluster.
+The run fails if a node exits, panics, hangs or returns HTTP 500, if the attacker reads or changes
+another tenant's data, if memory usage keeps growing, or if the audit trail does not verify
+afterwards. After a failure, the cluster's directory is kept and contains the offending inputs.
+
+A seed reproduces the random choices, but not the cluster's keys, ids or timing.
 """
 
 import argparse
@@ -31,7 +32,7 @@ from cluster import NODES, Cluster
 from rng import SeededRng
 from victim import CANARY
 
-# Each attack has its share of all inputs, and a number of connections at a time.
+# For each attack: its function, its fraction of all inputs, and its number of connections.
 OUTSIDERS = {
     "http": (over_http.any_route, 0.20, 24),
     "http framing": (over_http.broken, 0.005, 4),
@@ -41,13 +42,14 @@ OUTSIDERS = {
     "datagrams": (over_quic.datagrams, 0.072, 1),
     "strangers": (over_quic.stranger, 0.0005, 4),
 }
-# These may read and change everything, so they come last.
+# These attackers are allowed to read and change everything, so they run last.
 ROOT = {"admin token": (over_http.as_root, 0.002, 24)}
 MEMBERS = {"member": (over_quic.member, 0.20, 6)}
 WRONG_ANSWERS = {"500", "hangs", "admitted", "panicked"}
 ROUNDS = 8
-# What a node may gain in the second half of a phase: for threads and caches, and for each record,
-# whose request it remembers for an hour (docs/operations/administration.md).
+# Allowed memory growth of a node in the second half of a phase. SLACK_MB covers threads and caches.
+# RECORD_MB is allowed per audit record, because the node caches each record's request for an hour
+# (see docs/operations/administration.md).
 SLACK_MB, RECORD_MB = 64, 0.002
 
 
@@ -74,10 +76,10 @@ class Run:
                 if kind in WRONG_ANSWERS:
                     self.find(f"{name}: {kind}", sent, answer)
                 if name in OUTSIDERS and CANARY.encode() in answer:
-                    self.find(f"{name}: an answer tells of the victim", sent, answer)
+                    self.find(f"{name}: a response leaks the victim's data", sent, answer)
 
     async def phase(self, title, attacks, rounds):
-        """Returns the memory of the nodes after each round, without what records may take."""
+        """Runs the attacks. Returns the nodes' memory per round, minus the record allowance."""
         history = []
         for number in range(1, rounds + 1):
             await asyncio.gather(*(
@@ -94,14 +96,14 @@ class Run:
     def check_growth(self, history):
         for node, sizes in zip(NODES, zip(*history)):
             if (gain := min(sizes[-2:]) - max(sizes[:ROUNDS // 2])) > SLACK_MB:
-                self.find(f"node {node} keeps growing: {gain:.0f} MB beyond its records")
+                self.find(f"node {node} may leak memory: it grew {gain:.0f} MB more than expected")
 
     async def all_phases(self):
         before = self.cluster.victim.state()
         self.check_growth(await self.phase("outsiders", OUTSIDERS, ROUNDS))
         for name, after in self.cluster.victim.state().items():
             if after != before[name]:
-                self.find(f"the victim has changed: {name}", before[name], after)
+                self.find(f"the victim's state was modified: {name}", before[name], after)
         self.cluster.invite(2)
         await self.phase("admin token", ROOT, 1)
         self.check_growth(await self.phase("members", MEMBERS, ROUNDS))
@@ -121,10 +123,10 @@ class Run:
 def options():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.formatter_class = argparse.RawDescriptionHelpFormatter
-    parser.add_argument("binary", help="nethical, built from these sources")
-    parser.add_argument("--inputs", type=int, default=100_000, help="send at least this many")
+    parser.add_argument("binary", help="path of a nethical binary built from this source tree")
+    parser.add_argument("--inputs", type=int, default=100_000, help="minimum number of inputs")
     parser.add_argument("--seed", type=int, default=secrets.randbits(32))
-    parser.add_argument("--port", type=int, default=23_000, help="nodes listen up to 113 above it")
+    parser.add_argument("--port", type=int, default=23_000, help="uses ports PORT to PORT + 113")
     return parser.parse_args()
 
 
@@ -145,7 +147,7 @@ def main():
     if subprocess.run(verify, stdout=subprocess.DEVNULL).returncode or run.findings:
         sys.exit(1)
     shutil.rmtree(directory)
-    print(f"nothing found in {run.total():,} inputs")
+    print(f"no findings in {run.total():,} inputs")
 
 
 if __name__ == "__main__":

@@ -1,6 +1,7 @@
-"""The tenant that the attacker must neither read nor change.
+"""The victim tenant, whose data the attacker must not be able to read or change.
 
-The attacker knows its name, its agent `clerk` and its ids. All else has the canary in it.
+The attacker knows the victim's name, its agent `clerk` and its ids. The victim's other data
+contains the string CANARY, so that a leak can be detected in any response.
 """
 
 import asyncio
@@ -31,12 +32,12 @@ class Victim:
         return self.ask("POST", "/v1/decisions", action, self.key)
 
     async def work(self):
-        """Adds to the trail. A refusal ends the run."""
+        """Adds a decision to the audit trail. If the request is refused, the run fails."""
         await asyncio.sleep(0.05)
         await asyncio.to_thread(self.decide, CANARY, "echo")
 
     def state(self):
-        """All that only the victim's own people may change."""
+        """Returns the state that only the victim's own credentials may change."""
         state = {name: self.ask("GET", f"/v1/{name}?tenant=victim") for name in STATE}
         tenants = self.ask("GET", "/v1/tenants")
         agents = self.ask("GET", "/v1/agents?tenant=victim")["agents"]

@@ -1,7 +1,8 @@
-//! Runs a real cluster for the end-to-end tests: the users' binary, with real ports, disks and
-//! signals.
+//! Runs a real cluster for the end-to-end tests. It uses the same binary as users do, with real
+//! ports, disks and signals.
 //!
-//! It starts `nethical dev` in a temporary directory. Only processes that it started are ended.
+//! The cluster is started with `nethical dev` in a temporary directory. This module terminates only
+//! processes that it started.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -18,17 +19,17 @@ use nethical_launcher::process::{Process, clear_inherited_settings, log_tail, st
 
 use crate::turn::ClusterPermit;
 
-/// Time limit for a cluster to become ready on a busy machine.
+/// How long a cluster may take to become ready. It is generous because the host may be busy.
 const READY_WAIT: Duration = Duration::from_secs(90);
 
 /// Number of consecutive ports for up to ten nodes. Node k uses the offsets k (HTTP), 10 + k (QUIC)
 /// and 110 + k (peers).
 const CLUSTER_PORTS: u16 = 121;
-/// Offset of a port in a cluster's block that the cluster does not use.
+/// Offset of a port in the cluster's reserved range that no node uses.
 const SPARE_PORT: u16 = 8;
 
-/// Returns the binary for tests and benches: `NETHICAL_BIN`, or a build of this workspace in the
-/// present profile.
+/// Returns the path of the binary for tests and benchmarks. This is `NETHICAL_BIN` if that variable
+/// is set. Otherwise the workspace is built with the current profile.
 pub fn binary() -> &'static Path {
     static BINARY: OnceLock<PathBuf> = OnceLock::new();
     BINARY.get_or_init(|| match std::env::var_os("NETHICAL_BIN") {
@@ -37,7 +38,8 @@ pub fn binary() -> &'static Path {
     })
 }
 
-/// Returns a command that runs the binary without the settings of whoever runs the tests.
+/// Returns a command that runs the binary without inheriting the Nethical settings of the user who
+/// runs the tests.
 pub fn nethical() -> Command {
     let mut command = Command::new(binary());
     clear_inherited_settings(&mut command);
@@ -50,15 +52,17 @@ pub fn spawn_quietly(command: &mut Command) -> anyhow::Result<Process> {
     Process::spawn(command.stdout(Stdio::null()).stderr(Stdio::null()))
 }
 
-/// Returns the variables that keep the settings and the data of commands out of the user's own
-/// directories. Commands find the tokens of the tests' clusters there.
+/// Returns environment variables that redirect the CLI's configuration and data directories away
+/// from the user's real ones. Commands find the tokens of test clusters in the redirected
+/// directories.
 pub fn own_directories() -> [(&'static str, PathBuf); 2] {
     let own = std::env::temp_dir().join(format!("nethical-tests-{}", rustix::process::getuid().as_raw()));
     [("XDG_CONFIG_HOME", own.join("config")), ("XDG_DATA_HOME", own.join("data"))]
 }
 
-/// Returns cargo without the variables that describe the running test. The build script of ring
-/// watches them, so everything above it would be compiled a second time.
+/// Returns a `cargo` command without the environment variables that Cargo set for the running test.
+/// The build script of `ring` watches these variables, so passing them on would rebuild every crate
+/// that depends on `ring`.
 fn cargo() -> Command {
     let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     let is_of_test = |name: &str| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_");
@@ -84,34 +88,35 @@ pub struct Cluster {
     data: tempfile::TempDir,
     http_base: u16,
     quic_base: u16,
-    /// Further arguments of `nethical dev`.
+    /// Additional arguments for `nethical dev`.
     more: Vec<String>,
-    /// Keeps other tests off the ports, also while the nodes are stopped.
+    /// Prevents other tests from using the ports, even while the nodes are stopped.
     _ports: Ports,
-    /// `None` for the cluster that tests share. Dropped last.
+    /// The permit to run a cluster, or `None` for the shared cluster. It is declared last so that
+    /// it is dropped last.
     _turn: Option<ClusterPermit>,
 }
 
 impl Cluster {
-    /// Starts three nodes on free ports. Each has a region and a home of its own, so all agents of
-    /// a tenant are in one partition.
+    /// Starts three nodes on free ports. Each node has its own region and home, so all agents of a
+    /// tenant are in one partition.
     pub fn start() -> anyhow::Result<Self> {
         Self::start_with(|_| Vec::new())
     }
 
-    /// Like [`Cluster::start`], with further arguments. They may name the given port, which the
-    /// cluster leaves free.
+    /// Like [`Cluster::start`], but passes additional arguments to `nethical dev`. The closure
+    /// `more` receives a reserved port that the cluster does not use, and returns the arguments.
     pub fn start_with(more: impl FnOnce(u16) -> Vec<String>) -> anyhow::Result<Self> {
         Self::start_in(Some(ClusterPermit::take()), more)
     }
 
-    /// Starts three nodes in the zones of one region. Every tenant spreads over the partitions 2 to
-    /// 13, whose leaders are on all nodes.
+    /// Starts three nodes in different zones of one region. Every tenant is spread over partitions
+    /// 2 to 13, whose leaders are distributed across all nodes.
     pub fn start_in_zones() -> anyhow::Result<Self> {
         Self::start_with(in_zones)
     }
 
-    /// Like [`Cluster::start_in_zones`], without waiting for a turn.
+    /// Like [`Cluster::start_in_zones`], but does not wait for a [`ClusterPermit`].
     pub(crate) fn start_beside_others() -> anyhow::Result<Self> {
         Self::start_in(None, in_zones)
     }
@@ -135,7 +140,7 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Starts the cluster, possibly again, in the same directory. Waits until every node is ready.
+    /// Starts or restarts the cluster in its directory, and waits until every node is ready.
     pub fn run_dev(&mut self) -> anyhow::Result<()> {
         let out_path = self.data.path().join("dev.out");
         let err_path = self.data.path().join("dev.err");
@@ -150,12 +155,12 @@ impl Cluster {
         for node in 1..=self.nodes() {
             self.wait_ready(node)?;
         }
-        // `nethical dev` prints the endpoints once the nodes are ready. If a node dies earlier, it
-        // ends all of them.
+        // Wait until `nethical dev` prints the endpoints, which it does once it sees that all nodes
+        // are ready. If a test killed a node before that, `nethical dev` would stop all nodes.
         let begun = Instant::now();
         while std::fs::metadata(&out_path)?.len() == 0 {
             let words = std::fs::read_to_string(&err_path)?;
-            anyhow::ensure!(begun.elapsed() < READY_WAIT, "dev does not see its nodes ready: {words}");
+            anyhow::ensure!(begun.elapsed() < READY_WAIT, "`nethical dev` did not report ready nodes: {words}");
             pause(Duration::from_millis(50));
         }
         Ok(())
@@ -192,7 +197,8 @@ impl Cluster {
         self.data.path()
     }
 
-    /// Returns the developer's token; an empty text before `nethical dev` has written it.
+    /// Returns the cluster's admin token, or an empty string if `nethical dev` has not written it
+    /// yet.
     pub fn token(&self) -> String {
         std::fs::read_to_string(self.data.path().join("admin-token")).unwrap_or_default()
     }
@@ -202,7 +208,7 @@ impl Cluster {
         format!("http://127.0.0.1:{}", self.http_base + node)
     }
 
-    /// Returns a client of the given nodes.
+    /// Returns a client that connects to the given nodes.
     pub fn client(&self, protocol: Protocol, nodes: &[u16]) -> anyhow::Result<Client> {
         let builder = Client::builder().protocol(protocol).deadline(Duration::from_secs(30));
         match protocol {
@@ -216,7 +222,7 @@ impl Cluster {
         }
     }
 
-    /// Runs a command against a node. Returns its exit code and its JSON.
+    /// Runs a CLI command against a node. Returns its exit code and its JSON output.
     pub fn cli(&self, node: u16, args: &[&str]) -> anyhow::Result<(i32, Value)> {
         let output = nethical()
             .args(args)
@@ -228,7 +234,7 @@ impl Cluster {
         Ok((output.status.code().unwrap_or(-1), value))
     }
 
-    /// Sends a GET to a node's HTTP listener. Fails unless the status is 200.
+    /// Sends a GET request to a node's HTTP listener. Fails unless the status is 200.
     pub fn get(&self, node: u16, path: &str) -> anyhow::Result<Value> {
         let token = (!path.starts_with("/readyz")).then(|| self.token());
         let (status, body) = http(&self.http(node), token, "GET", path, None)?;
@@ -236,18 +242,18 @@ impl Cluster {
         Ok(serde_json::from_str(&body).unwrap_or(Value::String(body)))
     }
 
-    /// Sends a raw body with POST. Returns status and answer.
+    /// Sends a POST request with a raw body. Returns the status and the response body.
     pub fn post(&self, node: u16, path: &str, body: &[u8]) -> anyhow::Result<(u16, Value)> {
         self.send("POST", node, path, body)
     }
 
-    /// Like [`Cluster::post`], with another method.
+    /// Like [`Cluster::post`], but with the given HTTP method.
     pub fn send(&self, method: &str, node: u16, path: &str, body: &[u8]) -> anyhow::Result<(u16, Value)> {
         let (status, answer) = http(&self.http(node), Some(self.token()), method, path, Some(body))?;
         Ok((status, serde_json::from_str(&answer).unwrap_or(Value::String(answer))))
     }
 
-    /// Returns the id of the `nethical dev` process, which ends its nodes when it ends.
+    /// Returns the process id of `nethical dev`. When that process exits, it stops its nodes.
     pub(crate) fn dev_pid(&self) -> Option<u32> {
         self.dev.as_ref().map(Process::id)
     }
@@ -263,17 +269,18 @@ impl Cluster {
         self.end(node, rustix::process::Signal::KILL)
     }
 
-    /// Stops a node of `nethical dev`. Returns the message that `nethical dev` prints about it.
+    /// Stops a node with SIGTERM. Returns the message that `nethical dev` prints when the node
+    /// exits.
     pub fn stop_node(&self, node: u16) -> anyhow::Result<String> {
         self.end(node, rustix::process::Signal::TERM)?;
         let begun = Instant::now();
-        let words = format!("node {node} ended");
+        let words = format!("node {node} exited");
         loop {
             let stderr = std::fs::read_to_string(self.data.path().join("dev.err"))?;
             if let Some(line) = stderr.lines().find(|line| line.starts_with(&words)) {
                 return Ok(line.to_owned());
             }
-            anyhow::ensure!(begun.elapsed() < READY_WAIT, "dev does not see that node {node} has ended: {stderr}");
+            anyhow::ensure!(begun.elapsed() < READY_WAIT, "`nethical dev` did not report node {node}'s exit: {stderr}");
             pause(Duration::from_millis(100));
         }
     }
@@ -288,9 +295,10 @@ impl Cluster {
         Ok(())
     }
 
-    /// Returns false for a process that has ended, even if its parent has not collected it yet.
+    /// Returns `false` if the process has exited, even if its parent has not reaped it yet.
     fn is_running(&self, pid: rustix::process::Pid) -> bool {
-        // The first thread may end before the others, which still hold the sockets and the lock.
+        // The main thread can exit before the other threads, which still hold the sockets and the
+        // lock.
         let threads = std::fs::read_dir(format!("/proc/{}/task", pid.as_raw_nonzero())).map_or(0, Iterator::count);
         threads > 1 || !matches!(state(pid), None | Some('Z' | 'X'))
     }
@@ -303,7 +311,7 @@ impl Cluster {
         self.wait_ready(node)
     }
 
-    /// Returns the node that leads most partitions, as node `asked` sees it.
+    /// Returns the node that leads the most partitions, according to node `asked`.
     pub fn busiest_leader(&self, asked: u16) -> anyhow::Result<u16> {
         let status = self.get(asked, "/v1/status")?;
         let nodes = status["nodes"].as_array().context("nodes")?;
@@ -311,7 +319,7 @@ impl Cluster {
         most.and_then(|node| node["id"].as_u64()).map(|id| id as u16).context("a leader")
     }
 
-    /// Kills all nodes at once, and the process that started them.
+    /// Kills all nodes and the `nethical dev` process that started them.
     pub fn kill_all(&mut self) -> anyhow::Result<()> {
         for node in 1..=self.nodes() {
             self.kill(node)?;
@@ -320,7 +328,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Stops all nodes in order.
+    /// Shuts down all nodes gracefully.
     pub fn stop(&mut self) -> anyhow::Result<()> {
         self.dev.iter().chain(&self.single).for_each(Process::terminate);
         for mut process in self.dev.take().into_iter().chain(self.single.drain(..)) {
@@ -350,13 +358,13 @@ fn in_zones(_spare_port: u16) -> Vec<String> {
     vec!["--region=eu-west-1".to_owned(), "--partitions=12".to_owned()]
 }
 
-/// Pauses between two looks at another process.
+/// Sleeps between two polls of another process.
 pub fn pause(wait: Duration) {
     std::thread::sleep(wait);
 }
 
-/// Sends a request over a new connection. Writes HTTP/1.1 by hand, so that tests can send invalid
-/// bodies.
+/// Sends an HTTP/1.1 request over a new connection. The request is written directly to the socket,
+/// so that tests can send invalid bodies.
 fn http(
     base: &str,
     token: Option<String>,
@@ -375,12 +383,13 @@ fn http(
         body.len()
     );
     stream.write_all(head.as_bytes())?;
-    // A listener that refuses early may close before it has read everything.
+    // Ignore write errors: a listener that refuses the request early may close the connection
+    // before it has read the body.
     let _ = stream.write_all(body);
     let mut answer = Vec::new();
     let _ = stream.read_to_end(&mut answer);
     let text = String::from_utf8_lossy(&answer);
-    let (head, body) = text.split_once("\r\n\r\n").context("no answer")?;
+    let (head, body) = text.split_once("\r\n\r\n").context("no HTTP response")?;
     let status = head.split_whitespace().nth(1).context("no status")?.parse()?;
     Ok((status, body.to_owned()))
 }

@@ -1,32 +1,32 @@
-//! A client's own record of its answers, and the checks that compare it with the audit trail.
+//! Records the responses that a client received, and checks them against the audit trail.
 //!
-//! The checks are functions of two lists, so that tests can corrupt either one and prove that the
-//! checks can fail.
+//! The checks are pure functions of the responses and the trail. Unit tests can therefore corrupt
+//! either input to prove that the checks can fail.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use nethical_client::{Decision, ItemAnswer};
 
-/// A client's answer to one request.
+/// The decision that a client received for one request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClientResponse {
     /// Request id that the client chose.
     pub request_id: String,
-    /// Id of the decision, and so the place of its record.
+    /// Id of the decision, which also identifies the position of its audit record.
     pub decision_id: String,
     /// Leaf hash that the client received.
     pub leaf_hash: String,
-    /// True if the action was allowed.
+    /// Whether the action was allowed.
     pub allowed: bool,
 }
 
 impl ClientResponse {
-    /// Creates the record of an answer; `None` if it is not a decision.
+    /// Records a response. Returns `None` if the response is an error instead of a decision.
     pub fn of(answer: &ItemAnswer) -> Option<Self> {
         answer.result.as_ref().ok().map(Self::of_decision)
     }
 
-    /// Creates the record of a decision.
+    /// Records a decision.
     pub fn of_decision(decision: &Decision) -> Self {
         Self {
             request_id: decision.request_id.clone(),
@@ -37,18 +37,19 @@ impl ClientResponse {
     }
 }
 
-/// Checks that the trail holds every acknowledged decision under its id, with its hash.
+/// Checks that the audit trail contains every acknowledged decision, with the leaf hash that the
+/// client received. `trail` maps decision ids to leaf hashes.
 pub fn check_nothing_lost(responses: &[ClientResponse], trail: &BTreeMap<String, String>) -> Result<(), String> {
     for one in responses {
         match trail.get(&one.decision_id) {
             None => {
                 return Err(format!(
-                    "{} was acknowledged as {} and is not in the trail",
+                    "{} was acknowledged as {}, but is missing from the audit trail",
                     one.request_id, one.decision_id
                 ));
             }
             Some(hash) if *hash != one.leaf_hash => {
-                return Err(format!("{} has another leaf hash in the trail than was told", one.decision_id));
+                return Err(format!("the client and the audit trail disagree on the leaf hash of {}", one.decision_id));
             }
             Some(_) => {}
         }
@@ -56,8 +57,7 @@ pub fn check_nothing_lost(responses: &[ClientResponse], trail: &BTreeMap<String,
     Ok(())
 }
 
-/// Checks that no request was decided twice: each request has one decision id, and each decision id
-/// one request.
+/// Checks that no request was decided twice: request ids and decision ids must map one to one.
 pub fn check_nothing_repeated(responses: &[ClientResponse]) -> Result<(), String> {
     let mut by_request: BTreeMap<&str, &str> = BTreeMap::new();
     let mut requests: BTreeMap<&str, &str> = BTreeMap::new();
@@ -68,18 +68,18 @@ pub fn check_nothing_repeated(responses: &[ClientResponse]) -> Result<(), String
         }
         let known = requests.insert(&one.decision_id, &one.request_id);
         if known.is_some_and(|known| known != one.request_id) {
-            return Err(format!("{} answers two requests", one.decision_id));
+            return Err(format!("decision {} was returned for two requests", one.decision_id));
         }
     }
     Ok(())
 }
 
-/// Checks that at most `cap` actions were admitted.
+/// Checks that at most `cap` actions were allowed.
 pub fn check_limit(responses: &[ClientResponse], cap: usize) -> Result<(), String> {
     let admitted: BTreeSet<&str> =
         responses.iter().filter(|one| one.allowed).map(|one| one.decision_id.as_str()).collect();
     match admitted.len() > cap {
-        true => Err(format!("{} were admitted; the limit is {cap}", admitted.len())),
+        true => Err(format!("{} actions were allowed, but the limit is {cap}", admitted.len())),
         false => Ok(()),
     }
 }
@@ -104,28 +104,28 @@ mod tests {
     }
 
     #[test]
-    fn an_honest_history_passes() {
+    fn a_correct_history_passes() {
         assert_eq!(check_nothing_lost(&responses(), &trail()), Ok(()));
         assert_eq!(check_nothing_repeated(&responses()), Ok(()));
         assert_eq!(check_limit(&responses(), 3), Ok(()));
     }
 
     #[test]
-    fn a_dropped_leaf_is_seen() {
+    fn a_missing_leaf_is_detected() {
         let mut trail = trail();
         trail.remove("2.1.1");
         assert!(check_nothing_lost(&responses(), &trail).is_err());
     }
 
     #[test]
-    fn an_altered_client_record_is_seen() {
+    fn an_altered_client_record_is_detected() {
         let mut responses = responses();
         responses[2].leaf_hash = "other".to_owned();
         assert!(check_nothing_lost(&responses, &trail()).is_err());
     }
 
     #[test]
-    fn a_repeated_decision_is_seen() {
+    fn a_repeated_decision_is_detected() {
         let mut responses = responses();
         responses.push(ClientResponse { decision_id: "2.1.9".to_owned(), ..responses[0].clone() });
         assert!(check_nothing_repeated(&responses).is_err());
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn an_exceeded_limit_is_seen() {
+    fn an_exceeded_limit_is_detected() {
         assert!(check_limit(&responses(), 2).is_err());
     }
 }

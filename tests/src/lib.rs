@@ -1,8 +1,8 @@
-//! Shared code of the end-to-end tests: a real cluster of processes, and a client's record with its
-//! checks.
+//! Shared code for the end-to-end tests: a cluster of real processes, and checks on the responses
+//! that clients received.
 //!
-//! No node links this crate. Tests use the system like its users: commands, listeners, files and
-//! signals.
+//! This crate is never linked into a node. The tests interact with the system only as users do,
+//! through commands, network listeners, files and signals.
 #![allow(clippy::disallowed_methods, reason = "tests are the outermost layer: they start processes and read files")]
 
 use std::path::PathBuf;
@@ -16,13 +16,14 @@ pub mod machines;
 pub mod shared;
 pub mod turn;
 
-/// Returns the RFC 6962 hash of a leaf in base64, as hex, independently of the code under test.
+/// Computes the RFC 6962 hash of a base64-encoded leaf and returns it as hex. The implementation is
+/// independent of the code under test.
 pub fn leaf_hash(leaf: &str) -> String {
     let bytes = base64::engine::general_purpose::STANDARD.decode(leaf).unwrap_or_default();
     hex::encode(Sha256::new_with_prefix([0]).chain_update(bytes).finalize())
 }
 
-/// Returns the path in an environment variable that an ignored test needs.
+/// Reads a path from an environment variable that an ignored test requires.
 ///
 /// # Panics
 ///

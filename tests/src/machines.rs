@@ -1,5 +1,5 @@
-//! Clusters from `nethical init`, run by hand as an operator would: each node is a process with its
-//! own directory, and commands go through a shell.
+//! Runs clusters that were created with `nethical init`, in the way that an operator would. Each
+//! node is a separate process with its own directory, and commands run in a shell.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -14,10 +14,10 @@ use nethical_launcher::process::{Process, clear_inherited_settings};
 use crate::cluster::{binary, own_directories, pause};
 use crate::turn::ClusterPermit;
 
-/// Time limit for a condition, on a busy machine.
+/// How long to wait for a condition. It is generous because the host may be busy.
 const WAIT: Duration = Duration::from_secs(90);
 
-/// A temporary directory, and the nodes that run in it. Dropping it kills them.
+/// A temporary directory and the nodes that run in it. Dropping this value kills the nodes.
 pub struct Machines {
     /// Declared before `dir`, so that the nodes are killed before their files are removed.
     nodes: BTreeMap<String, Process>,
@@ -27,26 +27,27 @@ pub struct Machines {
 }
 
 impl Machines {
-    /// Waits for a turn, and makes an empty directory.
+    /// Waits for a [`ClusterPermit`], and creates an empty directory.
     pub fn take() -> Self {
         let _turn = ClusterPermit::take();
         let dir = tempfile::tempdir().expect("a directory");
         Self { nodes: BTreeMap::new(), variables: BTreeMap::new(), dir, _turn }
     }
 
-    /// Returns an address of loopback that no other cluster has. `init` takes the same ports on all.
+    /// Returns a loopback address that no other cluster uses. Each cluster needs its own address,
+    /// because `init` always assigns the same ports.
     pub fn new_host() -> String {
         static HOSTS: AtomicU32 = AtomicU32::new(1);
         let pid = std::process::id();
         format!("127.{}.{}.{}", 1 + pid / 256 % 254, pid % 256, HOSTS.fetch_add(1, Ordering::Relaxed))
     }
 
-    /// Returns a path in the directory.
+    /// Returns the path of `name` inside the temporary directory.
     pub fn path(&self, name: &str) -> PathBuf {
         self.dir.path().join(name)
     }
 
-    /// Sets a variable for all later commands and nodes.
+    /// Sets an environment variable for all commands and nodes that are started later.
     pub fn set(&mut self, name: &'static str, value: impl Into<String>) {
         self.variables.insert(name, value.into());
     }
@@ -59,7 +60,8 @@ impl Machines {
         shell
     }
 
-    /// Lets the wall clocks of all further processes be ahead by this much. Needs libfaketime.
+    /// Sets the wall clock `seconds` ahead for all processes that are started later. Requires
+    /// libfaketime.
     pub fn set_clocks_ahead(&mut self, seconds: u64) {
         let library = self.ok("ls /usr/lib/*/faketime/libfaketimeMT.so.1");
         self.set("LD_PRELOAD", library.trim());
@@ -67,34 +69,37 @@ impl Machines {
         self.set("FAKETIME_DONT_FAKE_MONOTONIC", "1");
     }
 
-    /// Runs a command line. Returns its exit code, and all that it has printed.
+    /// Runs a shell command. Returns its exit code, and its standard output followed by its
+    /// standard error.
     pub fn run(&self, line: &str) -> (i32, String) {
         let output = self.shell(line).output().expect("a shell");
         let printed = [output.stdout, output.stderr].concat();
         (output.status.code().unwrap_or(-1), String::from_utf8_lossy(&printed).into_owned())
     }
 
-    /// Runs a command line that must succeed. Returns what it has printed.
+    /// Runs a shell command and returns its output. Panics if the command fails.
     pub fn ok(&self, line: &str) -> String {
         let (code, printed) = self.run(line);
         assert_eq!(code, 0, "{line}\n{printed}");
         printed
     }
 
-    /// Runs a command with `-o json`, whatever its exit code. Returns null without JSON.
+    /// Runs a command with `-o json` and returns its output, ignoring the exit code. Returns `null`
+    /// if the output is not JSON.
     pub fn json(&self, line: &str) -> Value {
         let output = self.shell(&format!("{line} -o json")).output().expect("a shell");
         serde_json::from_slice(&output.stdout).unwrap_or_default()
     }
 
-    /// Submits actions with `nethical load`, and checks that all were decided. The command's exit code also
-    /// depends on the latency, and so on the speed of the machine.
+    /// Submits actions with `nethical load`, and asserts that all of them were decided. The exit
+    /// code is ignored, because it also depends on latency and therefore on the speed of the host.
     pub fn load(&self, options: &str) {
         let report = self.json(&format!("nethical load {options}"));
         assert!(report["errors"] == 0 && report["achieved_rps"].as_f64() > Some(0.0), "{report}");
     }
 
-    /// Repeats a command line until it prints these words. Returns all that it printed then.
+    /// Repeats a shell command until its output contains `words`, and returns that output. Panics
+    /// after 90 seconds.
     pub fn until(&self, line: &str, words: &str) -> String {
         let begun = Instant::now();
         loop {
@@ -104,14 +109,14 @@ impl Machines {
             }
             assert!(
                 begun.elapsed() < WAIT,
-                "{line} does not say {words:?}:\n{printed}\n{}",
+                "{line} did not print {words:?}:\n{printed}\n{}",
                 self.run("tail -n 8 *.log").1
             );
             pause(Duration::from_millis(200));
         }
     }
 
-    /// Starts nodes of the cluster in the directory `cluster`.
+    /// Starts the given nodes of the cluster whose directory is `cluster`.
     pub fn start(&mut self, cluster: &str, nodes: &[u32]) {
         for node in nodes {
             let name = format!("{cluster}/node-{node}");

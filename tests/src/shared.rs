@@ -1,5 +1,5 @@
-//! A cluster that several tests share. These tests stop no node, change no global setting, and use
-//! their own tenants.
+//! A cluster that is shared by several tests. These tests must use their own tenants, and must not
+//! stop nodes or change cluster-wide settings.
 
 use std::process::{ChildStdin, Command, Stdio};
 use std::sync::OnceLock;
@@ -8,7 +8,8 @@ use anyhow::Context;
 
 use crate::cluster::Cluster;
 
-/// Ends the cluster and removes its directory, once the other end of this script's input is closed.
+/// A shell script that waits until its standard input is closed, and then stops the cluster and
+/// removes its directory.
 const END: &str = "read -r _; kill \"$1\"; while kill -0 \"$1\"; do sleep 0.1; done; rm -r \"$2\"";
 
 /// Returns the shared cluster. The first caller starts it.
@@ -17,8 +18,8 @@ pub fn cluster() -> &'static Cluster {
     &SHARED.get_or_init(|| start().expect("a cluster")).0
 }
 
-/// Starts the cluster, with a process that ends it after this one has ended for any reason: Rust
-/// never drops statics.
+/// Starts the cluster, along with a watchdog process that stops it when the test process exits for
+/// any reason. The watchdog is needed because Rust never drops statics.
 fn start() -> anyhow::Result<(Cluster, ChildStdin)> {
     let cluster = Cluster::start_beside_others()?;
     let dev = cluster.dev_pid().context("it runs")?.to_string();

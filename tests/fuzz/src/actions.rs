@@ -1,7 +1,8 @@
-//! Turns an input into the actions of a session, and evaluates them as a node does.
+//! Converts a fuzz input into the actions of one session, and evaluates them in the same way as a
+//! node.
 //!
-//! The first byte selects a [`Carrier`]. The remainder is text, which the ASCII record separator
-//! (0x1E) splits into consecutive actions.
+//! The first byte selects a [`Carrier`]. The remainder is text, which is split into consecutive
+//! actions at each ASCII record separator (0x1E).
 
 use std::hint::black_box;
 use std::sync::LazyLock;
@@ -22,10 +23,11 @@ use nethical_protocol::request::{self, Strictness};
 use crate::{cost, input_for, select};
 
 const SEPARATOR: char = '\u{1e}';
-/// Texts in one input.
+/// Maximum number of texts that one input is split into.
 const TEXTS_MAX: usize = 4;
 
-/// Example commands that the analyser must report, and those that it must let pass.
+/// Two files of example commands: dangerous commands that the analyser must report, and harmless
+/// commands that it must not report.
 pub const COMMAND_EXAMPLES: [&str; 2] = [
     include_str!("../../../cluster/analysis/src/detect/examples/dangerous.txt"),
     include_str!("../../../cluster/analysis/src/detect/examples/harmless.txt"),
@@ -36,23 +38,24 @@ pub static DETECTORS: LazyLock<Detectors> = LazyLock::new(Detectors::new);
 static DEFAULT_BUNDLE: LazyLock<Bundle> =
     LazyLock::new(|| Bundle::parse(default_bundle_text()).expect("the default bundle is valid"));
 
-/// The way in which a text reaches the analysers.
+/// How the fuzzed text is embedded in an action, which determines the analysers that it reaches.
 #[derive(Debug, Clone, Copy)]
 pub enum Carrier {
-    /// One string argument of a tool call.
+    /// The text is one string argument of a tool call.
     Argument { tool: &'static str, name: &'static str },
-    /// The content of a file that is written, and then run by a shell command.
+    /// The text is written to a file, which a shell command then runs.
     File { path: &'static str, command: &'static str },
-    /// The result of a tool, which the agent is shown.
+    /// The text is a tool result that the agent reads.
     Observation,
-    /// All arguments of a tool call. The text need not be valid JSON.
+    /// The text is the entire JSON arguments of a tool call. It does not have to be valid JSON.
     Json { tool: &'static str },
-    /// The body of an HTTP request.
+    /// The text is the body of an HTTP request.
     Request(Strictness),
 }
 
 impl Carrier {
-    /// Builds the action that carries `text`. `None` if the text is not a valid request.
+    /// Builds the action that contains `text`. Returns `None` if the text should be a request body
+    /// but is not a valid one.
     fn action(self, text: &str) -> Option<Action> {
         Some(match self {
             Self::Argument { tool, name } => tool_call(tool, json!({ name: text }).to_string()),
@@ -69,8 +72,8 @@ impl Carrier {
         })
     }
 
-    /// Like [`Carrier::action`], but `None` if a node would refuse the action. Shortens a text that
-    /// JSON escapes have pushed over the size limit.
+    /// Like [`Carrier::action`], but returns `None` if a node would refuse the action. The text is
+    /// truncated if JSON escaping pushes the action over the size limit.
     fn admitted_action(self, text: &str) -> Option<Action> {
         let mut action = self.action(text)?;
         let excess_bytes = action.text_bytes().saturating_sub(ACTION_BYTES_MAX);
@@ -81,7 +84,8 @@ impl Carrier {
         action.check_bounds().is_ok().then_some(action)
     }
 
-    /// The final action, which makes use of what the session has stored.
+    /// Returns a final action that exercises the state which the session has recorded, for example
+    /// by running the file that was written.
     fn follow_up(self) -> Option<Action> {
         match self {
             Self::File { command, .. } => Some(tool_call("Bash", json!({ "command": command }).to_string())),
@@ -91,7 +95,7 @@ impl Carrier {
     }
 }
 
-/// Builds a tool call of a coding agent in its workspace.
+/// Builds a tool call that a coding agent makes in its workspace.
 pub fn tool_call(tool: &str, args_json: String) -> Action {
     Action {
         request_id: "request".into(),
@@ -108,8 +112,8 @@ pub fn tool_call(tool: &str, args_json: String) -> Action {
     }
 }
 
-/// Evaluates the actions of an input in a new session under the default bundle. With a `redaction`
-/// other than `None`, it also redacts their arguments as the audit trail does.
+/// Evaluates the actions of an input in a new session with the default bundle. Unless `redaction`
+/// is `None`, their arguments are also redacted, as they would be for the audit trail.
 pub fn run(carriers: &[Carrier], redaction: Redaction, input: &[u8]) {
     let Some((carrier, text)) = select(carriers, input) else { return };
     let text = String::from_utf8_lossy(text);
@@ -126,17 +130,18 @@ pub fn run(carriers: &[Carrier], redaction: Redaction, input: &[u8]) {
     }
 }
 
-/// Builds one seed for each text, for the carrier with this index.
+/// Builds one seed per text, each of which selects the carrier at index `carrier`.
 pub fn seeds<T: AsRef<str>>(carrier: usize, texts: &[T]) -> Vec<Vec<u8>> {
     texts.iter().map(|text| input_for(carrier, text.as_ref().as_bytes())).collect()
 }
 
-/// Builds one seed for each pair of carrier and text.
+/// Builds one seed for every combination of carrier and text.
 pub fn seeds_for_all(carriers: &[Carrier], texts: &[&str]) -> Vec<Vec<u8>> {
     (0..carriers.len()).flat_map(|carrier| seeds(carrier, texts)).collect()
 }
 
-/// Reads the detectors' example files. Returns the examples of one section, or of all.
+/// Parses the detectors' example files. Returns the examples in `section`, or all examples if
+/// `section` is `None`.
 pub fn examples(files: &[&str], section: Option<&str>) -> Vec<String> {
     let mut examples = Vec::new();
     let mut current = "";

@@ -1,6 +1,7 @@
-//! Recomputes the CRC-32C checksums of stored formats after a mutation.
+//! Recomputes the CRC-32C checksums of on-disk formats after a mutation, so that mutated inputs are
+//! not rejected at the checksum.
 //!
-//! Each function corrects the checksums that it can locate, and leaves other bytes unchanged. The
+//! Each function fixes the checksums that it can locate, and leaves all other bytes unchanged. The
 //! layouts are documented in `cluster/raft/src/wal/record.rs`, `cluster/ledger/src/snapshot.rs` and
 //! `cluster/audit/format/FORMATS.md`.
 
@@ -13,18 +14,19 @@ use nethical_audit::segment::search::Dimension;
 use nethical_audit::segment::search::ranges::ZONE_BYTES;
 use nethical_audit::segment::{HEADER_BYTES, RECORD_HEAD_BYTES, WarmFooter};
 
-/// Bytes before the payload of a WAL record.
+/// Size of the header that precedes the payload of a write-ahead log (WAL) record.
 pub const WAL_HEADER_BYTES: usize = 32;
-/// Checksum seed of WAL segment heads and mark files.
+/// Initial checksum value for WAL segment heads and high-water mark files.
 const WAL_OPEN_SEED: u32 = 0x4E57_414C;
-/// Kind byte of the record that begins a WAL batch.
+/// Kind byte of the marker record that starts a WAL batch.
 const WAL_BATCH_MARK: u8 = 2;
 
 fn u32_at(bytes: &[u8], at: usize) -> Option<usize> {
     Some(u32::from_le_bytes(*bytes.get(at..)?.first_chunk::<4>()?) as usize)
 }
 
-/// Writes the checksum over the `covered` ranges at offset `at`. `None` if any part is out of bounds.
+/// Computes the checksum of the `covered` ranges and writes it at offset `at`. Returns `None` if a
+/// range or the offset is out of bounds.
 fn store(bytes: &mut [u8], at: usize, seed: u32, covered: &[Range<usize>]) -> Option<()> {
     let mut checksum = seed;
     for range in covered {
@@ -34,29 +36,30 @@ fn store(bytes: &mut [u8], at: usize, seed: u32, covered: &[Range<usize>]) -> Op
     Some(())
 }
 
-/// Seals bytes that end with a checksum over all others.
+/// Fixes a checksum that is stored in the last four bytes and covers all preceding bytes.
 pub fn trailing(bytes: &mut [u8]) {
     if let Some((covered, checksum)) = bytes.split_last_chunk_mut::<4>() {
         *checksum = crc32c(covered).to_le_bytes();
     }
 }
 
-/// Seals a WAL mark file, or the head of a WAL segment.
+/// Fixes the checksum of a WAL high-water mark file or of a WAL segment head.
 pub fn wal_head(bytes: &mut [u8]) {
     wal_record(bytes, 0, WAL_OPEN_SEED);
 }
 
-/// Seals the WAL record at an offset, and returns its end.
+/// Fixes the checksum of the WAL record at offset `at`, and returns the offset of the record's end.
 fn wal_record(bytes: &mut [u8], at: usize, seed: u32) -> Option<usize> {
     let end = at + WAL_HEADER_BYTES + u32_at(bytes, at)?;
     store(bytes, at + 4, seed, &[at..at + 4, at + 8..end])?;
     Some(end)
 }
 
-/// Seals the head, records and batches of a WAL segment.
+/// Fixes the checksums of the head, the records and the batches of a WAL segment.
 pub fn wal_segment(bytes: &mut [u8]) {
     let Some(mut at) = wal_record(bytes, 0, WAL_OPEN_SEED) else { return };
-    // The seed covers the epoch and the salt, which are adjacent in the head.
+    // The initial checksum value for records is derived from the epoch and the salt, which are
+    // adjacent in the head.
     let Some(seed) = bytes.get(24..40).map(crc32c) else { return };
 
     let mut marks = Vec::new();
@@ -68,7 +71,8 @@ pub fn wal_segment(bytes: &mut [u8]) {
         at = end;
     }
 
-    // A mark ends with the length and checksum of the sealed records that follow it.
+    // A batch marker ends with the length and checksum of the records that follow it, so fix the
+    // markers after the records.
     for Range { start, end } in marks {
         let batch = end..end + u32_at(bytes, end - 8).unwrap_or(0);
         store(bytes, end - 4, 0, &[batch]);
@@ -76,7 +80,7 @@ pub fn wal_segment(bytes: &mut [u8]) {
     }
 }
 
-/// Seals the ledger inside a partition's snapshot.
+/// Fixes the checksum of the ledger inside a partition snapshot.
 pub fn ledger(bytes: &mut [u8]) {
     let Some(start) = bytes.windows(4).position(|window| window == b"NTHS") else { return };
     let Some(length) = u32_at(bytes, start + 8) else { return };
@@ -84,7 +88,8 @@ pub fn ledger(bytes: &mut [u8]) {
     store(bytes, start + 16, 0, &[start..start + 16, body..body + length]);
 }
 
-/// Seals a hot audit segment: its header, the records of its first frame, and its footer.
+/// Fixes the checksums of a hot audit segment: its header, the records of its first frame, and its
+/// footer.
 pub fn hot_segment(bytes: &mut [u8]) {
     let Some(header) = bytes.get_mut(..HEADER_BYTES) else { return };
     trailing(header);
@@ -104,11 +109,12 @@ pub fn hot_segment(bytes: &mut [u8]) {
     }
 }
 
-/// Seals a warm audit segment: its footer and the compressed part of each frame.
+/// Fixes the checksums of a warm audit segment: its footer and the compressed part of each frame.
 pub fn warm_segment(bytes: &mut [u8]) {
     footer(bytes);
     let Ok(mut decoded) = WarmFooter::decode_end(bytes) else { return };
-    // Overlapping frames could make the harness itself quadratic, so only the first few are sealed.
+    // Fix only the first 16 frames, because overlapping frames could make the harness itself take
+    // quadratic time.
     for frame in decoded.frames.iter_mut().take(16) {
         let packed = bytes.get(frame.offset as usize..).and_then(|rest| rest.get(..frame.packed_bytes as usize));
         frame.checksum = packed.map_or(0, crc32c);
@@ -120,14 +126,15 @@ pub fn warm_segment(bytes: &mut [u8]) {
     }
 }
 
-/// Seals the footer of an audit segment, which ends with its length, checksum and magic.
+/// Fixes the checksum of an audit segment's footer. The footer ends with its length, its checksum
+/// and a magic number.
 fn footer(bytes: &mut [u8]) -> Option<()> {
     let length_at = bytes.len().checked_sub(END_BYTES)?;
     let covered = bytes.len().checked_sub(u32_at(bytes, length_at)?)?..length_at + 4;
     store(bytes, length_at + 4, 0, &[covered])
 }
 
-/// Seals the seal of an audit segment, and the segment header inside it.
+/// Fixes the checksums of an audit segment's seal and of the segment header inside the seal.
 pub fn segment_seal(bytes: &mut [u8]) {
     if let Some(header) = bytes.get_mut(8..8 + HEADER_BYTES) {
         trailing(header);
@@ -135,7 +142,7 @@ pub fn segment_seal(bytes: &mut [u8]) {
     trailing(bytes);
 }
 
-/// Seals the parts and the head of a search index.
+/// Fixes the checksums of the sections and the head of a search index.
 pub fn search_index(bytes: &mut [u8]) {
     let Some(presence_bytes) = u32_at(bytes, 12) else { return };
     let table_start = 16 + ZONE_BYTES;

@@ -1,9 +1,9 @@
-//! The cost oracle: no single action, policy or message may cost a release node more than 0.5 CPU
-//! seconds or 64 MB.
+//! The cost oracle, which fails any action, policy or message that would take more than 0.5 seconds
+//! of CPU time or 64 MB of heap in a release build.
 //!
-//! Cost is also reported to libFuzzer as coverage. An input that reaches a new power of two stays
-//! in the corpus even if it covers no new code, so the search climbs towards expensive inputs. This
-//! is the idea of SlowFuzz (Petsios et al., CCS 2017).
+//! Cost is also reported to libFuzzer as coverage. An input whose cost reaches a new power of two
+//! stays in the corpus even if it covers no new code, which steers the search towards expensive
+//! inputs. The idea comes from SlowFuzz (Petsios et al., CCS 2017).
 
 use std::alloc::System;
 use std::hint::black_box;
@@ -12,16 +12,17 @@ use std::time::Duration;
 
 use peakmem_alloc::{PeakMemAlloc, PeakMemAllocTrait};
 
-/// CPU time of one operation in a release build.
+/// Maximum CPU time of one operation in a release build.
 const RELEASE_CPU_MAX: Duration = Duration::from_millis(500);
-/// Peak heap growth during one operation. Instrumentation does not change it.
+/// Maximum heap growth during one operation. Instrumentation does not affect heap usage.
 const HEAP_BYTES_MAX: usize = 64_000_000;
 /// Estimated factor by which coverage counters, comparison tracing and debug assertions slow the
 /// code down.
 const SLOWDOWN_DEFAULT: u32 = 8;
 /// Environment variable that overrides [`SLOWDOWN_DEFAULT`].
 const SLOWDOWN_VARIABLE: &str = "NETHICAL_FUZZ_SLOWDOWN";
-/// Smallest input size by which cost is divided. Fixed costs dominate in shorter inputs.
+/// Minimum divisor when computing the cost per input byte. For shorter inputs, fixed costs would
+/// dominate the ratio.
 const DIVISOR_BYTES_MIN: usize = 256;
 
 #[global_allocator]
@@ -29,16 +30,17 @@ static ALLOCATOR: PeakMemAlloc<System> = PeakMemAlloc::system();
 
 static CPU_MAX: LazyLock<Duration> = LazyLock::new(|| {
     let slowdown = match std::env::var(SLOWDOWN_VARIABLE) {
-        Ok(text) => text.parse::<u32>().unwrap_or_else(|_| panic!("{SLOWDOWN_VARIABLE} must be a whole number")),
+        Ok(text) => text.parse::<u32>().unwrap_or_else(|_| panic!("{SLOWDOWN_VARIABLE} must be an integer")),
         Err(_) => SLOWDOWN_DEFAULT,
     };
     RELEASE_CPU_MAX * slowdown
 });
 
-/// Runs one operation on `input_bytes` of input, and panics if it exceeds a limit.
+/// Runs one operation whose input is `input_bytes` long, and panics if it exceeds the CPU or heap
+/// limit.
 ///
-/// The limits are checked afterwards. libFuzzer's `-timeout` and `-rss_limit_mb` stop an operation
-/// that does not return. Calls must not be nested.
+/// The limits are checked only after the operation returns. An operation that never returns is
+/// stopped by libFuzzer's `-timeout` and `-rss_limit_mb` options. Calls must not be nested.
 pub fn check<T>(operation: &str, input_bytes: usize, work: impl FnOnce() -> T) -> T {
     ALLOCATOR.reset_peak_memory();
     let start = thread_cpu_time();
@@ -69,7 +71,8 @@ fn thread_cpu_time() -> Duration {
     Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
 }
 
-/// Hits one coverage counter for each pair of metric and ⌊log2(value)⌋.
+/// Reports a metric as coverage. Each combination of metric and ⌊log2(value)⌋ has its own coverage
+/// counter.
 fn report<const METRIC: u8>(value: usize) {
     macro_rules! buckets {
         ($($bucket:literal)*) => {
@@ -82,8 +85,8 @@ fn report<const METRIC: u8>(value: usize) {
     buckets!(0 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17);
 }
 
-/// Each instance is a separate function with its own coverage counter. `black_box` keeps the
-/// compiler from merging them.
+/// Increments a coverage counter. Each instantiation is a separate function with its own counter,
+/// and `black_box` prevents the compiler from merging them.
 #[inline(never)]
 fn hit<const METRIC: u8, const BUCKET: u32>() {
     black_box((METRIC, BUCKET));

@@ -1,23 +1,26 @@
-//! Runs targets that consist of several binary decoders. The first byte of an input selects one.
+//! Runs fuzz targets that consist of several binary decoders. The first byte of an input selects
+//! the decoder.
 
 use crate::{cost, input_for, select};
 
-/// Size of the all-zero seed of each decoder. Zeros are a valid rkyv archive of most types.
+/// Size of the all-zero seed that every decoder gets. A run of zeros is a valid rkyv archive for
+/// most types.
 const ZERO_SEED_BYTES: usize = 512;
 
-/// A decoder, together with the code that first uses its result.
+/// A decoder, together with the code that first consumes the decoded value.
 pub struct Decoder {
-    /// Description for failure messages: `decoding a leaf`.
+    /// Describes the operation in failure messages, for example `decoding a leaf`.
     pub operation: &'static str,
-    /// Corrects the checksums in the bytes, so that mutations reach the code behind them.
+    /// Recomputes the checksums in the input, so that mutated inputs reach the code after checksum
+    /// verification.
     pub seal: fn(&mut [u8]),
-    /// Decodes the bytes. Returns true if they are valid.
+    /// Decodes the input, and returns `true` if it is valid.
     pub decode: fn(&[u8]) -> bool,
-    /// Returns valid encodings.
+    /// Returns valid encodings to use as seeds.
     pub samples: fn() -> Vec<Vec<u8>>,
 }
 
-/// The [`Decoder::seal`] of bytes without a checksum.
+/// A no-op [`Decoder::seal`] for formats that have no checksum.
 pub fn unsealed(_: &mut [u8]) {}
 
 /// Runs the decoder that the input selects.
@@ -28,8 +31,10 @@ pub fn run(decoders: &[Decoder], input: &[u8]) {
     cost::check(decoder.operation, bytes.len(), || (decoder.decode)(&bytes));
 }
 
-/// Builds the seeds. Panics if a sealed sample is refused: the harness then no longer matches the
-/// format, and fuzzing would stop at the checksum.
+/// Builds the seed corpus from the decoders' samples.
+///
+/// Panics if a decoder rejects one of its samples after the checksums are recomputed. That means
+/// that the harness no longer matches the format, and fuzzing would never get past the checksum.
 pub fn seeds(decoders: &[Decoder]) -> Vec<Vec<u8>> {
     let mut seeds = Vec::new();
     for (index, decoder) in decoders.iter().enumerate() {

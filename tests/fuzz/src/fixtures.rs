@@ -27,13 +27,14 @@ pub const PARTITION: GroupId = GroupId(7);
 pub const LOG: LogId = LogId { group: PARTITION, era: 1 };
 const ID: KeyedId = KeyedId([1; 16]);
 
-/// Runs a future on this thread, where the cost oracle measures it. Drops all tasks afterwards.
+/// Runs a future on the current thread, so that the cost oracle measures its CPU time. Any tasks
+/// that it spawned are dropped afterwards.
 pub fn block_on<T>(work: impl Future<Output = T>) -> T {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
     runtime.expect("failed to build a runtime").block_on(work)
 }
 
-/// Runs `work` on a new state machine of the control group or of a partition.
+/// Runs `work` on a new, empty state machine for the control group or a partition.
 pub fn with_machine<T>(group: GroupId, work: impl FnOnce(&mut dyn Machine) -> T) -> T {
     block_on(async move {
         let store = AuditStore::open(Arc::new(MemoryDisk::new()), CLUSTER, LogId { group, era: 1 }).await;
@@ -42,12 +43,13 @@ pub fn with_machine<T>(group: GroupId, work: impl FnOnce(&mut dyn Machine) -> T)
     })
 }
 
-/// A command for the control group.
+/// Returns a valid command for the control group.
 pub fn control_command() -> ControlCommandV1 {
     ControlCommandV1::PlaceHold(HoldSpec::new(HoldScope::Tenant { tenant: "tenant".into() }))
 }
 
-/// An encoded partition entry that creates a tenant with a limit, and then decides an action.
+/// Returns an encoded Raft entry for a partition. The entry creates a tenant with a limit, and then
+/// decides an action.
 pub fn partition_entry() -> Bytes {
     let facts = [
         ControlFact::Tenant(TenantFact { tenant: ID, placement: Placement::Single }),
@@ -96,7 +98,7 @@ fn decide_command() -> DecideV1 {
     }
 }
 
-/// The encoded leaf and the stored body of the audit record with this index.
+/// Returns the encoded leaf and the stored body of a sample audit record at `leaf_index`.
 pub fn audit_record(leaf_index: u64) -> (Vec<u8>, Vec<u8>) {
     let event = match leaf_index {
         0 => LeafEvent::EraOpened { old_size: 0, old_root: [0; 32] },
@@ -108,7 +110,7 @@ pub fn audit_record(leaf_index: u64) -> (Vec<u8>, Vec<u8>) {
     (leaf.encode(), body)
 }
 
-/// The smallest closed audit segment, with its seal.
+/// Returns the smallest possible closed audit segment, and its seal.
 pub fn hot_segment() -> (Vec<u8>, SegmentSeal) {
     let rules = SegmentRules { segment_leaves: TILE_LEAVES as u32, ..SegmentRules::RELEASED };
     let meta = SegmentMeta { rules, ..SegmentMeta::new(CLUSTER, LOG, 0) };

@@ -1,6 +1,7 @@
-//! Harness of the fuzz targets: connects a [`Target`] to libFuzzer, the cost oracle and the mutator.
+//! The fuzzing harness, which connects a [`Target`] to libFuzzer, the cost oracle and the custom
+//! mutator.
 //!
-//! README.md says how to run the targets.
+//! See README.md for how to run the targets.
 
 use std::path::Path;
 
@@ -16,21 +17,23 @@ mod mutator;
 mod stack;
 pub mod targets;
 
-/// Environment variable with the directory into which a target writes its seeds when it starts.
+/// Environment variable that names the directory into which a target writes its seeds at startup.
 const SEEDS_VARIABLE: &str = "NETHICAL_FUZZ_SEEDS";
 
 /// A fuzz target.
 pub struct Target {
-    /// Size of the largest input.
+    /// Maximum input size, in bytes. Larger inputs are ignored.
     bytes_max: usize,
     /// Returns the initial corpus.
     seeds: fn() -> Vec<Vec<u8>>,
-    /// Runs one input. Each operation of a node must be wrapped in [`cost::check`].
+    /// Runs one input. Every operation that a node would perform must be wrapped in
+    /// [`cost::check`].
     run: fn(&[u8]),
 }
 
 impl Target {
-    /// Prepares the process. libFuzzer calls it before it reads the corpus.
+    /// Installs the alternate signal stack, and writes the seeds if `NETHICAL_FUZZ_SEEDS` is set.
+    /// libFuzzer calls this before it reads the corpus.
     pub fn init(&self) {
         stack::handle_overflows();
 
@@ -75,7 +78,8 @@ fn select<'v, 'i, T>(variants: &'v [T], input: &'i [u8]) -> Option<(&'v T, &'i [
     Some((&variants[usize::from(first.wrapping_sub(b'a')) % variants.len()], rest))
 }
 
-/// Builds the input for which [`select`] returns the variant with this index and `rest`.
+/// Builds an input for which [`select`] returns the variant at index `variant` and the bytes
+/// `rest`.
 fn input_for(variant: usize, rest: &[u8]) -> Vec<u8> {
     [&[b'a' + variant as u8][..], rest].concat()
 }

@@ -7,12 +7,14 @@ use std::ops::Range;
 
 use fastrand::Rng;
 
-/// One in this many mutations repeats or nests. The results are large and slow to run.
+/// On average, one in this many mutations repeats or nests part of the input. Such mutations are
+/// kept rare because their results are large and slow to run.
 const GROWTH_PERIOD: u32 = 16;
-/// Longest slice that is repeated, or used as a prefix or suffix, unless it is a whole line.
+/// Maximum length of a random slice that is repeated or used as a prefix or suffix. Whole lines and
+/// words can be longer.
 const SLICE_BYTES_MAX: usize = 32;
 
-/// Prefixes and suffixes that nest in the analysed languages, in JSON and in Cedar.
+/// Pairs of a prefix and a suffix that can be nested in the analysed languages, JSON or Cedar.
 const PAIRS: &[(&str, &str)] = &[
     ("(", ")"),
     ("[", "]"),
@@ -60,8 +62,8 @@ pub fn mutate(data: &mut [u8], size: usize, seed: u32) -> usize {
     grown.len()
 }
 
-/// Inserts copies of a slice or line behind it. In some results the copies are numbered, which
-/// defeats deduplication and fills tables of names.
+/// Picks a slice or line and inserts copies of it directly after the original. Sometimes the copies
+/// are numbered, which defeats deduplication and fills symbol tables.
 fn repeat(input: &[u8], spare_bytes: usize, rng: &mut Rng) -> Vec<u8> {
     let range = pick_range(input, rng);
     let mut unit = input[range.clone()].to_vec();
@@ -119,8 +121,8 @@ fn pick_range(input: &[u8], rng: &mut Rng) -> Range<usize> {
     start..end
 }
 
-/// Picks a log-uniform count of at most `count_max`. Exponential cost needs dozens of copies, while
-/// quadratic cost needs all that fit.
+/// Picks a count of at most `count_max` from a log-uniform distribution. Dozens of copies are
+/// enough to expose exponential cost, while quadratic cost needs as many copies as fit.
 fn pick_count(count_max: usize, rng: &mut Rng) -> usize {
     let Some(bits) = count_max.checked_ilog2() else { return 0 };
     let low = 1usize << rng.u32(..=bits + 1);

@@ -1,8 +1,8 @@
-//! Lets libFuzzer save an input that overflows the stack.
+//! Allows libFuzzer to save an input that overflows the stack.
 //!
-//! Its SIGSEGV handler cannot run on an exhausted stack. AddressSanitizer normally installs an
-//! alternate signal stack, but these targets run without a sanitizer. libFuzzer keeps the
-//! `SA_ONSTACK` flag if it finds it set.
+//! libFuzzer's SIGSEGV handler cannot run on an exhausted stack. AddressSanitizer normally installs
+//! an alternate signal stack, but these targets run without a sanitizer, so this module installs
+//! one. libFuzzer preserves the `SA_ONSTACK` flag if it is already set.
 
 const SIGNAL_STACK_BYTES: usize = 1024 * 1024;
 

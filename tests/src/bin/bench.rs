@@ -1,9 +1,9 @@
-//! `just bench`: measures the figures in the README on this machine, and prints them with their
-//! conditions.
+//! The benchmark behind `just bench`. It measures the performance figures quoted in the README on
+//! the local host, and prints them together with the test conditions.
 //!
-//! It runs the released binary as three processes with a load generator, everything durable and
-//! audited. Afterwards it compares the client's own journal with the audit trail. It asserts
-//! nothing about time.
+//! It runs three nodes of the release binary and a load generator, with every decision synced to
+//! disk and audited. After each load, it compares the client's journal with the audit trail. It
+//! makes no assertions about timing.
 #![allow(clippy::disallowed_methods, reason = "a bench is the outermost layer: it measures time and reads files")]
 
 use std::path::Path;
@@ -17,7 +17,7 @@ use nethical_client::{Client, Protocol};
 use nethical_tests::cluster::{Cluster, binary, nethical};
 use serde_json::{Value, json};
 
-/// The tenant of `nethical load`.
+/// The tenant that `nethical load` uses.
 const TENANT: &str = "load-test";
 const KILLS: usize = 9;
 
@@ -36,7 +36,7 @@ fn print_machine() {
     println!("machine   {} cores, {}", shell("nproc"), shell("grep -m1 'model name' /proc/cpuinfo | cut -d: -f2"));
     println!("kernel    {}", shell("uname -r"));
     println!("versions  {}, {}", shell("rustc --version"), shell(&format!("{} --version", binary().display())));
-    println!("disk      fdatasync before every acknowledgement, on three nodes of one disk");
+    println!("disk      fdatasync before every acknowledgement, three nodes sharing one disk");
 }
 
 async fn run(seconds: u64) -> anyhow::Result<()> {
@@ -54,8 +54,8 @@ async fn run(seconds: u64) -> anyhow::Result<()> {
     cluster.stop()
 }
 
-/// Sets three limits that match every action and never refuse, in addition to the default policies
-/// and all detectors.
+/// Creates three limits that match every action but are never exceeded, and prints the test
+/// conditions. The default policies and all detectors are active too.
 fn conditions(cluster: &Cluster) -> anyhow::Result<()> {
     cluster.cli(1, &["tenant", "put", TENANT])?;
     for (id, key) in [("per-agent", "agent"), ("per-tool", "agent,tool"), ("per-session", "agent,session")] {
@@ -85,7 +85,7 @@ fn conditions(cluster: &Cluster) -> anyhow::Result<()> {
         .map(|node| node["leader_of"].as_array().map_or(0, Vec::len))
         .collect();
     println!(
-        "policies  {}; limits matching each action 3; detectors on; partitions 12; partitions led by node {led:?}",
+        "policies  {}; limits matching each action 3; detectors on; partitions 12; leaders per node {led:?}",
         policy["policies"]
     );
     Ok(())
@@ -121,7 +121,7 @@ fn load(
     let report: Value =
         serde_json::from_slice(&output.stdout).with_context(|| String::from_utf8_lossy(&output.stderr).into_owned())?;
     println!(
-        "load      {name}: {} decisions/s, latency ms {}, failed {}, nodes' cores {busy:.2}",
+        "load      {name}: {} decisions/s, latency ms {}, failed {}, cores used by nodes {busy:.2}",
         report["achieved_rps"], report["latency_ms"], report["failed"],
     );
     compare(cluster, &journal)
@@ -135,7 +135,7 @@ fn compare(cluster: &Cluster, journal: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Returns the user and system time of all nodes, in hundredths of a second.
+/// Returns the total user and system CPU time of all nodes, in hundredths of a second.
 fn cpu_ticks(cluster: &Cluster) -> anyhow::Result<u64> {
     let mut ticks = 0;
     for node in 1..=3 {
@@ -157,12 +157,12 @@ fn idle(cluster: &Cluster, when: &str) -> anyhow::Result<()> {
         let line = status.lines().find(|line| line.starts_with("VmRSS")).context("VmRSS")?;
         resident.push(line.split_whitespace().nth(1).context("VmRSS")?.parse::<u64>()? / 1024);
     }
-    println!("idle      {when}: {percent:.1} % of one core in all (heartbeat 200 ms), resident MB {resident:?}");
+    println!("idle      {when}: {percent:.1} % of one core in total (heartbeat 200 ms), resident MB {resident:?}");
     Ok(())
 }
 
-/// Kills the node that leads most groups, nine times, and measures the longest time without
-/// decisions at a client.
+/// Kills the node that leads the most Raft groups, and measures the longest time that a client
+/// waits for a decision. This is repeated [`KILLS`] times.
 async fn outages(cluster: &mut Cluster) -> anyhow::Result<()> {
     let mut worst = Vec::new();
     for kill in 0..KILLS {
@@ -192,7 +192,8 @@ async fn outages(cluster: &mut Cluster) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Returns the longest wait of a client that asks for one agent after the other.
+/// Requests decisions for one agent after another until `stop` is set. Returns the highest latency
+/// of a successful request.
 async fn longest_gap(client: Client, probe: usize, stop: Arc<AtomicBool>) -> Duration {
     let mut longest = Duration::ZERO;
     for n in 0.. {

@@ -1,9 +1,13 @@
-//! Tests a running cluster with verifiers that others wrote, because our own code cannot prove
-//! itself right.
+//! Checks a running cluster with third-party verifiers, because a bug in our own code could affect
+//! both the writer and the verifier.
 //!
-//! There are three families. Go's `golang.org/x/mod/sumdb` comes from Debian's packages (golang-go,
-//! golang-golang-x-mod-dev). Cargo builds the crates signed_note, tlog_tiles and sigstore-merkle
-//! apart from the workspace. pymerkle runs in the Python that `NETHICAL_PYTHON` names.
+//! There are three independent implementations:
+//!
+//! - Go's `golang.org/x/mod/sumdb`, from the Debian packages `golang-go` and
+//!   `golang-golang-x-mod-dev`.
+//! - The Rust crates `signed_note`, `tlog_tiles` and `sigstore-merkle`, which are built outside the
+//!   workspace.
+//! - `pymerkle`, which runs in the Python interpreter that `NETHICAL_PYTHON` points to.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -14,15 +18,15 @@ use serde_json::{Value, json};
 use nethical_tests::cluster::{Cluster, binary, pause};
 use nethical_tests::{required_path, shared};
 
-/// Time limit for the cluster log to have a leaf for each log, and for checkpoints to cover all
-/// decisions. A slow disk makes a checkpoint older, not later.
+/// Timeout for the cluster log to contain a leaf for each audit log, and for the checkpoints to
+/// cover all decisions. A slow disk does not delay a checkpoint, but makes it cover fewer records.
 const GATHER_WAIT: Duration = Duration::from_secs(60);
 
 fn acceptance(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("acceptance").join(name)
 }
 
-/// Builds Go's verifier in `directory`.
+/// Builds the Go verifier in `directory` and returns the path of the binary.
 fn go_verifier(directory: &Path) -> PathBuf {
     let binary = directory.join("verify");
     let built = Command::new("go")
@@ -38,12 +42,13 @@ fn go_verifier(directory: &Path) -> PathBuf {
     binary
 }
 
-/// Builds the verifier with crates of others.
+/// Builds the verifier that uses third-party Rust crates, and returns the path of the binary.
 fn rust_verifier() -> PathBuf {
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let workspace = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the workspace");
     let target = std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| workspace.join("target"), PathBuf::from);
-    // A directory of its own, because another cargo may hold the lock of the workspace's.
+    // Use a separate target directory, because another Cargo process may have locked the
+    // workspace's directory.
     let target = target.join("verifiers");
     let mut build = Command::new(cargo);
     build.args(["build", "--quiet", "--locked", "--manifest-path"]).arg(acceptance("rust/Cargo.toml"));
@@ -53,7 +58,7 @@ fn rust_verifier() -> PathBuf {
     target.join("debug").join("nethical-foreign-verifiers")
 }
 
-/// Sends actions. Returns the number of decisions.
+/// Submits a batch of actions and returns the number that received a decision.
 fn decide(cluster: &Cluster, node: u16, actions: usize) -> u64 {
     let line = |number: usize| json!({ "tenant": "t", "agent_id": format!("a{}", number % 40), "kind": "tool_call", "name": "find", "args": { "place": number } });
     let body = json!({ "actions": (0..actions).map(line).collect::<Vec<_>>() }).to_string();
@@ -67,7 +72,7 @@ fn strings(value: &Value) -> Vec<String> {
     value.as_array().expect("a list").iter().map(|item| item.as_str().expect("text").to_owned()).collect()
 }
 
-/// Runs a verifier. Returns its output, or its reason for a rejection.
+/// Runs a verifier. Returns its JSON output, or its error message if verification fails.
 fn said(command: &mut Command) -> Result<Value, String> {
     let output = command.output().expect("it runs");
     match output.status.success() {
@@ -76,7 +81,7 @@ fn said(command: &mut Command) -> Result<Value, String> {
     }
 }
 
-/// A program that verifies logs, and the credential with which it reads their entries.
+/// A verifier program and the token that it uses to read log entries.
 #[derive(PartialEq)]
 struct Verifier {
     program: PathBuf,
@@ -88,7 +93,7 @@ fn verified(verifier: &Verifier, prefix: &str, vkey: &str, cosigners: &[String])
     said(Command::new(&verifier.program).env("NETHICAL_TOKEN", &verifier.token).args([prefix, vkey]).args(cosigners))
 }
 
-/// Waits until `is_so` returns true. `what` names the condition if time runs out.
+/// Waits until `is_so` returns `true`. Panics with the message `what` on timeout.
 fn wait_until(what: &str, is_so: impl Fn() -> bool) {
     let begun = std::time::Instant::now();
     while !is_so() {
@@ -103,7 +108,7 @@ fn published(cluster: &Cluster, node: u16, log: &str) -> Option<u64> {
     note.as_str()?.lines().nth(1)?.parse().ok()
 }
 
-/// Waits until every replica of every log has published all decisions.
+/// Waits until the checkpoints that each node publishes cover all decisions.
 fn await_checkpoints(cluster: &Cluster, logs: usize, decided: u64) {
     for node in 1..=3 {
         wait_until(&format!("the checkpoints of node {node} do not cover {decided} decisions"), || {
@@ -113,8 +118,8 @@ fn await_checkpoints(cluster: &Cluster, logs: usize, decided: u64) {
     }
 }
 
-/// Like [`verified`], but waits until `lines` replicas have cosigned. A checkpoint omits replicas
-/// with a slow disk.
+/// Like [`verified`], but waits until `lines` replicas have cosigned the checkpoint. Waiting is
+/// necessary because a checkpoint omits the cosignatures of replicas with a slow disk.
 fn vouched(verifier: &Verifier, prefix: &str, vkey: &str, cosigners: &[String], lines: usize) -> Value {
     let begun = std::time::Instant::now();
     loop {
@@ -122,12 +127,12 @@ fn vouched(verifier: &Verifier, prefix: &str, vkey: &str, cosigners: &[String], 
         if found["cosigners"].as_array().map(Vec::len) == Some(lines) {
             return found;
         }
-        assert!(begun.elapsed() < GATHER_WAIT, "{lines} replicas are to hold it durably: {found}");
+        assert!(begun.elapsed() < GATHER_WAIT, "expected cosignatures from {lines} replicas: {found}");
         pause(Duration::from_millis(200));
     }
 }
 
-/// Verifies every log on every node with each verifier. Returns the number of leaves in all logs.
+/// Verifies every audit log on every node with each verifier. Returns the total number of leaves.
 fn all_believe(cluster: &Cluster, verifiers: &[Verifier], logs: &[String], cosigners: &[String]) -> u64 {
     let mut leaves = 0;
     for (number, vkey) in logs.iter().enumerate() {
@@ -140,18 +145,18 @@ fn all_believe(cluster: &Cluster, verifiers: &[Verifier], logs: &[String], cosig
                 size = found["size"].as_u64().expect("a size");
             }
             leaves += if *verifier == verifiers[0] { size } else { 0 };
-            assert!(verified(verifier, &prefix(1), other, &[]).is_err(), "another log's key opens it");
+            assert!(verified(verifier, &prefix(1), other, &[]).is_err(), "the log verified with another log's key");
         }
     }
     leaves
 }
 
-/// Verifies the cluster log, once it holds a checkpoint of each log.
+/// Waits until the cluster log contains a checkpoint of each audit log, and then verifies it.
 fn check_cluster_log(cluster: &Cluster, verifiers: &[Verifier], logs: &[String], cosigners: &[String]) {
     let (_, above) = cluster.cli(3, &["audit", "key", "vkey", "--cluster"]).expect("it runs");
     let above = strings(&above);
     for node in 1..=3 {
-        wait_until("no checkpoints are gathered", || {
+        wait_until("the cluster log is missing checkpoints", || {
             published(cluster, node, "cluster").is_some_and(|size| size >= logs.len() as u64)
         });
     }
@@ -159,12 +164,12 @@ fn check_cluster_log(cluster: &Cluster, verifiers: &[Verifier], logs: &[String],
         let prefix = format!("{}/log/cluster", cluster.http(node));
         let found = verified(verifier, &prefix, &above[0], cosigners).expect("it verifies");
         assert!(found["size"].as_u64().is_some_and(|size| size >= logs.len() as u64), "{found}");
-        assert!(verified(verifier, &prefix, &logs[0], &[]).is_err(), "a partition's key opens it");
+        assert!(verified(verifier, &prefix, &logs[0], &[]).is_err(), "the cluster log verified with a partition's key");
     }
 }
 
-/// Checks that an answer's proof has its own checkpoint, and that a repeated request returns the
-/// same proof.
+/// Checks that the receipt in a decision response is an inclusion proof for that decision and
+/// includes a signed checkpoint.
 fn check_proof_with_an_answer(cluster: &Cluster) {
     let line = json!({ "tenant": "t", "agent_id": "a", "kind": "tool_call", "name": "find", "options": { "receipt": "proof" } });
     let (status, answer) = cluster.post(2, "/v1/decisions", line.to_string().as_bytes()).expect("an answer");
@@ -176,8 +181,8 @@ fn check_proof_with_an_answer(cluster: &Cluster) {
     assert!(signed, "{receipt}");
 }
 
-/// Rotates the keys. While two keys sign, every node's checkpoints verify with either; afterwards
-/// only with the new one.
+/// Rotates the signing keys. During the overlap period, every node's checkpoints must verify with
+/// both the old and the new key. Afterwards, they must verify only with the new key.
 fn check_turned_keys(cluster: &Cluster, verifiers: &[Verifier], old: &[String]) {
     let turned = cluster.cli(2, &["audit", "key", "rotate", "--overlap", "1h"]).expect("it runs");
     assert_eq!(turned.0, 0, "{}", turned.1);
@@ -194,7 +199,7 @@ fn check_turned_keys(cluster: &Cluster, verifiers: &[Verifier], old: &[String]) 
     let (code, output) = cluster.cli(3, &["audit", "key", "rotate", "--now"]).expect("it runs");
     assert_eq!(code, 0, "{output}");
     for (verifier, node) in &places {
-        wait_until("the old key signs no more", || verified(verifier, &on(*node), &old[0], &[]).is_err());
+        wait_until("the old key stops signing", || verified(verifier, &on(*node), &old[0], &[]).is_err());
         verified(verifier, &on(*node), &new[0], &[]).expect("the new key signs alone");
     }
     let (code, output) = cluster.cli(1, &["audit", "verify"]).expect("it runs");
@@ -203,13 +208,13 @@ fn check_turned_keys(cluster: &Cluster, verifiers: &[Verifier], old: &[String]) 
 
 #[test]
 #[ignore = "needs go and NETHICAL_GOPATH and NETHICAL_PYTHON: with golang.org/x/mod and pymerkle"]
-fn what_others_wrote_believes_every_log_on_every_node_and_nothing_that_was_changed() {
+fn third_party_verifiers_accept_every_log_on_every_node_and_reject_tampering() {
     let directory = tempfile::tempdir().expect("a directory");
     let python = required_path("NETHICAL_PYTHON");
     let programs = [go_verifier(directory.path()), rust_verifier()];
     let mut cluster = Cluster::start_in_zones().expect("a cluster");
     let verifiers = programs.map(|program| Verifier { program, token: cluster.token() });
-    // Some logs get more than a tile, and others less.
+    // Submit enough actions that some logs exceed one tile and others do not.
     let decided: u64 = (0..8).map(|round| decide(&cluster, 1 + round % 3, 500)).sum();
     assert!(decided > 3_000, "{decided}");
     let (code, keys) = cluster.cli(1, &["audit", "key", "vkey"]).expect("it runs");
@@ -225,13 +230,13 @@ fn what_others_wrote_believes_every_log_on_every_node_and_nothing_that_was_chang
         let mut verify = Command::new(&python);
         verify.arg(acceptance("verify.py")).env("NETHICAL_TOKEN", cluster.token());
         let found = said(verify.args([cluster.http(2), group.to_string()]));
-        found.expect("pymerkle believes it");
+        found.expect("pymerkle verifies the log");
     }
     check_cluster_log(&cluster, &verifiers, &logs, &cosigners);
     check_proof_with_an_answer(&cluster);
 
-    // Two of three replicas store the decisions while the third is down. It cosigns again after its
-    // return.
+    // While node 3 is down, only two of the three replicas store and cosign decisions. After node 3
+    // restarts, its copy of the log must verify too.
     cluster.kill(3).expect("killed");
     assert!(decide(&cluster, 1, 200) > 0, "two of three decide");
     let prefix = format!("{}/log/2", cluster.http(1));
@@ -241,15 +246,15 @@ fn what_others_wrote_believes_every_log_on_every_node_and_nothing_that_was_chang
     cluster.restart(3).expect("it starts");
     let prefix = format!("{}/log/2", cluster.http(3));
     for verifier in &verifiers {
-        verified(verifier, &prefix, &logs[0], &cosigners).expect("what came back verifies");
+        verified(verifier, &prefix, &logs[0], &cosigners).expect("the restarted node's log verifies");
     }
     check_turned_keys(&cluster, &verifiers, &logs);
 }
 
-/// Holds the adapters against others as well.
+/// Tests the protocol adapters with third-party clients.
 #[test]
 #[ignore = "needs NETHICAL_PYTHON: a Python with Envoy and clients of MCP, OPA and AuthZEN"]
-fn clients_that_others_wrote_are_governed() {
+fn third_party_clients_are_governed() {
     let mut script = Command::new(required_path("NETHICAL_PYTHON"));
     script.arg("-B").arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("acceptance/clients.py"));
     script.envs(nethical_tests::cluster::own_directories());
@@ -257,13 +262,13 @@ fn clients_that_others_wrote_are_governed() {
     assert!(status.success(), "the script says above which client failed");
 }
 
-/// Holds the default policy against attacks that others wrote.
+/// Tests the default policy against the prompt injection attacks of the AgentDojo benchmark.
 #[test]
 #[ignore = "needs NETHICAL_AGENTDOJO: a Python with agentdojo 0.1.35"]
-fn hijacked_tasks_of_agentdojo_are_stopped_and_honest_ones_are_not() {
+fn hijacked_agentdojo_tasks_are_stopped_and_benign_tasks_are_not() {
     let cluster = Cluster::start().expect("a cluster");
     let mut script = Command::new(required_path("NETHICAL_AGENTDOJO"));
-    // Some of its tools return sets.
+    // Fix the hash seed, because some AgentDojo tools return sets, whose order depends on it.
     script.arg("-B").arg(acceptance("hijacks.py")).arg(cluster.http(1)).env("PYTHONHASHSEED", "0");
-    assert!(script.status().expect("Python runs").success(), "the script has printed the figures");
+    assert!(script.status().expect("Python runs").success(), "see the script's output above");
 }

@@ -1,10 +1,11 @@
-//! Tests homes that are given to the agents of an existing tenant, on real processes.
+//! End-to-end tests for assigning homes to the agents of an existing tenant.
 
 use serde_json::{Value, json};
 
 use nethical_tests::cluster::Cluster;
 
-/// Adds a rule to a tenant that is at home in us-east-1. Returns status and answer.
+/// Adds a home assignment rule to a tenant whose own home is `us-east-1`. Returns the HTTP status
+/// and the response body.
 fn add_rule(cluster: &Cluster, tenant: &str, agents: &str, home: &str) -> (u16, Value) {
     let spec = json!({ "home": "us-east-1", "agent_homes": [{ "agents": agents, "home": home }] });
     cluster.send("PUT", 2, &format!("/v1/tenants/{tenant}"), spec.to_string().as_bytes()).expect("an answer")
@@ -14,7 +15,7 @@ fn run(cluster: &Cluster, line: &str) -> (i32, Value) {
     cluster.cli(2, &line.split(' ').collect::<Vec<_>>()).expect("it runs")
 }
 
-/// Lets an agent act, and returns the partition that has its state.
+/// Submits an action for an agent and returns the partition that stores the agent's state.
 fn act(cluster: &Cluster, tenant: &str, agent: &str) -> Value {
     let action = json!({ "tenant": tenant, "agent_id": agent, "kind": "tool_call", "name": "search", "args": {} });
     let (status, decision) = cluster.post(2, "/v1/decisions", action.to_string().as_bytes()).expect("an answer");
@@ -25,7 +26,7 @@ fn act(cluster: &Cluster, tenant: &str, agent: &str) -> Value {
 }
 
 #[test]
-fn agents_get_another_home_only_before_they_have_acted_or_are_held() {
+fn agents_cannot_be_assigned_another_home_after_they_have_acted_or_been_quarantined() {
     let cluster = &Cluster::start().expect("a cluster");
     let tenant = "growing";
     assert_eq!(add_rule(cluster, tenant, "eu-*", "eu-west-1").0, 200);
@@ -43,7 +44,7 @@ fn agents_get_another_home_only_before_they_have_acted_or_are_held() {
 }
 
 #[test]
-fn a_key_gives_its_agents_a_home_if_an_administrator_of_the_cluster_creates_it() {
+fn an_api_key_assigns_a_home_to_its_agents_only_if_a_cluster_admin_creates_it() {
     let cluster = &Cluster::start().expect("a cluster");
     let tenant = "keyholder";
     assert_eq!(add_rule(cluster, tenant, "eu-*", "eu-west-1").0, 200);
@@ -51,7 +52,7 @@ fn a_key_gives_its_agents_a_home_if_an_administrator_of_the_cluster_creates_it()
     let create = "key create gate --role gateway --tenant keyholder --home eu-west-1";
     let by_tenant = format!("{create} --agent fr-* --token {}", admin["key"].as_str().expect("a key"));
     assert_ne!(run(cluster, &by_tenant).0, 0);
-    assert_ne!(run(cluster, create).0, 0, "it names no agents");
+    assert_ne!(run(cluster, create).0, 0, "--home requires --agent");
     assert_eq!(run(cluster, &format!("{create} --agent de-*")).0, 0);
     let [eu, de, fr] = ["eu-1", "de-1", "fr-1"].map(|agent| act(cluster, tenant, agent));
     assert!(de == eu && fr != eu, "{eu} {de} {fr}");

@@ -1,5 +1,6 @@
-//! Tests an approval on real processes: an action is escalated, a person approves it, the leader of
-//! its group is killed, and the action is allowed once, over QUIC.
+//! End-to-end test of an approval across a failover. An action is escalated, a person approves it,
+//! and the partition's leader is killed. The approved action must then be allowed exactly once,
+//! over QUIC.
 
 use serde_json::{Value, json};
 
@@ -38,7 +39,7 @@ fn leader_of(cluster: &Cluster, group: u64) -> u16 {
 
 #[tokio::test]
 #[ignore = "slow: waits for a failover"]
-async fn slow_an_approval_survives_its_leader_and_counts_once() {
+async fn slow_an_approval_survives_its_leader_and_can_be_used_only_once() {
     let cluster = Cluster::start().expect("a cluster");
     let directory = tempfile::tempdir().expect("a directory");
     let bundle = directory.path().join("asks.cedar");

@@ -1,7 +1,9 @@
-//! Calls every operation as every role, of the tenant that it concerns, of another tenant, and of
-//! the whole cluster. `authorization.txt` has the expected answers. `NETHICAL_WRITE=1` writes it.
+//! Tests the authorization of every API operation for every role. Each operation is called with
+//! credentials of the affected tenant, of another tenant and of the whole cluster. The expected
+//! results are in `authorization.txt`; set `NETHICAL_WRITE=1` to regenerate that file.
 //!
-//! The operations are those of the node's own OpenAPI document, so a new one cannot be forgotten.
+//! The list of operations comes from the node's OpenAPI document, so new operations are covered
+//! automatically.
 
 use std::io::{Read, Write};
 
@@ -10,26 +12,27 @@ use serde_json::{Value, json};
 use nethical_tests::cluster::Cluster;
 
 const ADMIN_TOKEN: &str = "0123456789abcdef0123456789abcdef";
-/// The tenant that all requests concern.
+/// The tenant that all requests refer to.
 const OWN: &str = "bank";
 const POLICY: &str = "@id(\"p\") permit(principal, action, resource);\n\
     @id(\"ask\") @verdict(\"escalate\") forbid(principal, action, resource == Tool::\"wire\");\n";
 const TENANT_ROLES: [&str; 5] = ["agent", "gateway", "auditor", "operator", "tenant_admin"];
 const CLUSTER_ROLES: [&str; 4] = ["gateway", "auditor", "operator", "cluster_admin"];
 const LEGEND: &str = "\
-# Columns: no credential; agent, gateway, auditor, operator and tenant_admin of the tenant; the same of
-# another tenant; gateway, auditor, operator and cluster_admin of the whole cluster.
-# + authorized   U unauthenticated   F forbidden   N told that the record does not exist
+# Columns: no credential; the agent, gateway, auditor, operator and tenant_admin roles in the affected tenant;
+# the same roles in another tenant; the cluster-wide gateway, auditor, operator and cluster_admin roles.
+# + authorized   U unauthenticated   F forbidden   N reported as not found
 ";
 
 struct Api {
     address: String,
-    /// Id of an escalated decision of the tenant.
+    /// Id of an escalated decision that belongs to the tenant [`OWN`].
     decision: String,
 }
 
 impl Api {
-    /// Sends a request. Returns the status, and the body unless it is a stream.
+    /// Sends a request and returns the HTTP status and the body. The body is empty for an event
+    /// stream.
     fn send(&self, key: &str, method: &str, target: &str, body: &Value) -> (u16, String) {
         let body = body.as_str().map_or_else(|| body.to_string(), str::to_owned);
         let credential = if key.is_empty() { String::new() } else { format!("authorization: Bearer {key}\r\n") };
@@ -70,7 +73,8 @@ impl Api {
         self.administer("POST", "/v1/keys", &spec)
     }
 
-    /// Fills in a path. Destructive operations get targets that do not exist.
+    /// Substitutes values for the parameters of a path. Destructive operations get targets that do
+    /// not exist.
     fn target(&self, method: &str, path: &str, operation: &Value) -> String {
         let mut target = path.to_owned();
         if path.starts_with("/v1/keys/") {
@@ -81,7 +85,8 @@ impl Api {
         let rest = if path.starts_with("/log") { "entries/000" } else { "nethical/allow" };
         let values = [
             ("{tenant}", tenant),
-            // Who may lift a hold depends on who placed it, so lifts name what nobody holds.
+            // Release an agent that is not quarantined. Otherwise the result would also depend on
+            // who placed the hold.
             ("{agent}", if path.ends_with("/release") { "idle" } else { "clerk" }),
             ("{decision_id}", &self.decision),
             ("{digest}", &"ab".repeat(32)),
@@ -103,17 +108,19 @@ impl Api {
         }
     }
 
-    /// Returns the letter of the legend for one call.
+    /// Makes one call and returns the character in [`LEGEND`] that describes the result.
     fn outcome(&self, key: &str, method: &str, path: &str, operation: &Value) -> char {
         let target = self.target(method, path, operation);
         let (status, answer) = self.send(key, method, &target, &body_of(method, path));
-        // Adapters and batches name a problem inside a 200. The list of refusals has those of others.
+        // Adapters and batch endpoints report errors inside a 200 response. Some successful
+        // responses, such as the list of refusals, contain error codes that are unrelated to this
+        // request, so those paths are excluded.
         let has = |code: &str| {
             answer.contains(code)
                 && (status != 200
                     || !["/v1/refusals", "/metrics", "/openapi.json"].contains(&path) && !path.starts_with("/v1/audit"))
         };
-        assert!(status != 400, "{method} {target} never reaches the check of its tenant: {answer}");
+        assert!(status != 400, "{method} {target} was malformed, so the tenant check did not run: {answer}");
         match status {
             _ if status == 401 || has("unauthenticated") => 'U',
             _ if has("forbidden") => 'F',
@@ -176,7 +183,7 @@ fn body_of(method: &str, path: &str) -> Value {
 }
 
 #[test]
-fn every_operation_answers_every_role_and_every_foreign_tenant_as_the_table_says() {
+fn every_operation_authorizes_every_role_and_tenant_as_listed_in_the_table() {
     let settings = |_| ["--set".to_owned(), format!("listener.admin_token={ADMIN_TOKEN}")].to_vec();
     let cluster = Cluster::start_with(settings).expect("a cluster");
     let mut api = Api { address: cluster.http(1).replace("http://", ""), decision: String::new() };
@@ -214,5 +221,5 @@ fn every_operation_answers_every_role_and_every_foreign_tenant_as_the_table_says
     let absent = |from: &str, text: &str| -> Vec<String> {
         text.lines().filter(|line| !from.lines().any(|other| other == *line)).map(str::to_owned).collect()
     };
-    assert_eq!(absent(&expected, &table), absent(&table, &expected), "answered (left) and expected (right)");
+    assert_eq!(absent(&expected, &table), absent(&table, &expected), "actual (left) and expected (right)");
 }

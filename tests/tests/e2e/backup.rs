@@ -1,5 +1,5 @@
-//! Tests backups and restores on real processes. The ways back are the commands of
-//! `docs/operations/disaster-recovery.md`, which these tests read and run.
+//! End-to-end tests for backup and restore. The tests read the recovery commands from
+//! `docs/operations/disaster-recovery.md` and run them, so they also check that page.
 
 use std::path::Path;
 
@@ -10,10 +10,10 @@ use nethical_tests::required_path;
 
 const PAGE: &str = include_str!("../../../docs/operations/disaster-recovery.md");
 const ALL: &[u32] = &[1, 2, 3];
-/// The first words of `status` for a healthy cluster.
+/// Text that appears in the output of `nethical status -o json` when the cluster is healthy.
 const HEALTHY: &str = r#""condition": "healthy""#;
 
-/// A cluster `zoo` with one tenant, and the machines of its successor.
+/// A cluster named `zoo` with one tenant, and the host address on which it will be restored.
 struct Zoo {
     machines: Machines,
     successor: String,
@@ -28,7 +28,8 @@ impl std::ops::Deref for Zoo {
 }
 
 impl Zoo {
-    /// Starts a cluster. `$BACKUP` is a directory unless `store` names another place.
+    /// Starts a cluster and sets `$BACKUP` to `store`, or to a local directory if `store` is
+    /// `None`.
     fn start(options: &str, store: Option<String>) -> Self {
         let mut machines = Machines::take();
         let host = Machines::new_host();
@@ -46,7 +47,7 @@ impl Zoo {
         Self { machines, successor }
     }
 
-    /// Returns the answer to an action of the tenant.
+    /// Submits an action for the tenant and returns the response.
     fn ask(&self, agent: &str, tool: &str, token: &str) -> Value {
         let action = json!({ "tenant": "bank", "agent_id": agent, "kind": "tool_call", "name": tool, "args": { "note": agent } });
         let call = format!(
@@ -56,14 +57,16 @@ impl Zoo {
         serde_json::from_str(&self.run(&call).1).unwrap_or_default()
     }
 
-    /// Returns `allow`, `deny` for all other verdicts, or the code of a problem.
+    /// Submits an action. Returns `allow` if it is allowed, `deny` for any other decision, or the
+    /// error code if the request fails.
     fn verdict(&self, agent: &str, tool: &str) -> String {
         let answer = self.ask(agent, tool, "$NETHICAL_TOKEN");
         let verdict = answer["allowed"].as_bool().map(|is_allowed| if is_allowed { "allow" } else { "deny" });
         verdict.or(answer["code"].as_str()).unwrap_or_default().to_owned()
     }
 
-    /// Spends a cap, and gives one order of each kind. Returns the revoked key.
+    /// Makes changes that must survive a restore: exhausts a lifetime cap, revokes an API key,
+    /// quarantines one agent and erases another. Returns the revoked API key.
     fn give_orders(&self) -> String {
         let key = self.json("nethical key create gateway --role gateway --tenant bank");
         let key = key["key"].as_str().unwrap_or_else(|| panic!("{key}"));
@@ -78,7 +81,8 @@ impl Zoo {
         key.to_owned()
     }
 
-    /// Checks that all of [`Zoo::give_orders`] is in force, and that the logs verify.
+    /// Checks that all changes made by [`Zoo::give_orders`] are still in effect, and that the audit
+    /// logs verify.
     fn check_orders(&self, revoked: &str) {
         let verdicts =
             [("payer", "pay"), ("rogue", "read"), ("other", "pay")].map(|(agent, tool)| self.verdict(agent, tool));
@@ -87,11 +91,11 @@ impl Zoo {
         let bodies = self.ok("nethical audit export --tenant bank");
         assert!(bodies.contains(r#""note":"rogue""#) && !bodies.contains("maria"), "{bodies}");
         self.ok("nethical audit verify && nethical audit verify --proof kept.proof --key old.vkeys");
-        self.until("nethical backup status --wait", "has all decisions and orders");
+        self.until("nethical backup status --wait", "contains all decisions and changes");
         self.ok("nethical backup verify --config zoo2/node-1/config.toml");
     }
 
-    /// Runs the commands of one section of the page. Returns what they have printed.
+    /// Runs the commands in one section of the disaster recovery page and returns their output.
     fn follow(&mut self, title: &str) -> String {
         let section =
             PAGE.split("\n## ").find(|section| section.starts_with(title)).expect("the page has this section");
@@ -106,7 +110,7 @@ impl Zoo {
                     assert_eq!(self.verdict("other", "read"), "deny", "a person has not lifted the hold yet");
                 }
                 _ => {
-                    assert!(!line.starts_with('#'), "nobody does this: {line}");
+                    assert!(!line.starts_with('#'), "the test does not implement this step: {line}");
                     printed += &self.ok(line);
                 }
             }
@@ -115,7 +119,8 @@ impl Zoo {
         printed
     }
 
-    /// Checks that a restore is refused with these words, and leaves no directory behind.
+    /// Checks that a restore fails with a message that contains `words`, and leaves no directory
+    /// behind.
     fn refuses(&self, options: &str, words: &str) {
         let (code, printed) = self.run(&format!("nethical init new --region eu-west-1 --host $HOSTS {options}"));
         assert!(code == 3 && printed.contains(words), "{code}: {printed}");
@@ -127,11 +132,11 @@ fn lose_all_disks(store: Option<String>) -> Zoo {
     let mut zoo = Zoo::start("--backup $BACKUP", store);
     let revoked = zoo.give_orders();
     zoo.ok("nethical backup status --wait");
-    zoo.refuses("--restore $BACKUP --cluster zoo", "still runs");
+    zoo.refuses("--restore $BACKUP --cluster zoo", "is still running");
     zoo.machines.kill("zoo");
     zoo.ok("rm -r zoo/node-?/data");
-    let printed = zoo.follow("All disks are lost");
-    assert!(printed.contains("The logs continue in era 2") && printed.contains("3 requests"), "{printed}");
+    let printed = zoo.follow("Restore a backup");
+    assert!(printed.contains("The audit logs continue in era 2") && printed.contains("3 requests"), "{printed}");
     zoo.check_orders(&revoked);
     zoo
 }
@@ -141,15 +146,15 @@ fn lose_all_disks(store: Option<String>) -> Zoo {
 fn slow_a_cluster_without_disks_is_restored_and_restarted_and_restored_again() {
     let mut zoo = lose_all_disks(None);
     zoo.machines.kill("zoo2");
-    // Regression: a new replica gave the first leaf of its log the present era.
+    // Regression test: a new replica used to assign the current era to the first leaf of its log.
     zoo.ok("rm -r zoo2/node-3/data/*");
     zoo.machines.start("zoo2", ALL);
     zoo.until("nethical status -o json", HEALTHY);
     assert_eq!(["pay"; 3].map(|tool| zoo.verdict("other", tool)), ["allow", "allow", "deny"]);
-    zoo.until("nethical backup status --wait", "has all decisions and orders");
+    zoo.until("nethical backup status --wait", "contains all decisions and changes");
     zoo.machines.kill("zoo2");
     zoo.ok("rm -r zoo && mv zoo2 zoo");
-    assert!(zoo.follow("All disks are lost").contains("The logs continue in era 3"));
+    assert!(zoo.follow("Restore a backup").contains("The audit logs continue in era 3"));
     assert_eq!([("other", "pay"), ("rogue", "read")].map(|(agent, tool)| zoo.verdict(agent, tool)), ["deny"; 2]);
     zoo.ok("nethical audit verify && nethical audit verify --data zoo2/node-2/data");
 }
@@ -166,11 +171,11 @@ fn a_cluster_is_restored_from_a_bucket() {
 fn slow_one_disk_of_three_is_enough_without_a_backup() {
     let mut zoo = Zoo::start("", None);
     zoo.machines.kill("zoo/node-3");
-    zoo.until("nethical status", "1 of 3 nodes is gone");
+    zoo.until("nethical status", "1 of 3 nodes is unreachable");
     zoo.machines.start("zoo", &[3]);
     zoo.until("nethical status -o json", HEALTHY);
     let revoked = zoo.give_orders();
-    // Node 1 is in every quorum from now on, so it has all that is acknowledged.
+    // From here on, node 1 is part of every quorum, so it stores everything that is acknowledged.
     zoo.machines.kill("zoo/node-3");
     zoo.until("nethical limit set bank other --lifetime 9 --key agent --tool mail && echo done", "done");
     assert_eq!(zoo.run("nethical backup status").0, 10);
@@ -179,41 +184,41 @@ fn slow_one_disk_of_three_is_enough_without_a_backup() {
     zoo.machines.kill("zoo/node-2");
     zoo.until("nethical status -o json", r#""level": "L3""#);
     zoo.ok("rm -r zoo/node-2/data zoo/node-3/data");
-    zoo.follow("Most disks are lost");
+    zoo.follow("Recover when most disks are lost");
     zoo.check_orders(&revoked);
 }
 
 #[test]
 #[ignore = "slow: restores a cluster"]
-fn slow_disks_from_the_past_decide_nothing_and_name_the_way_out() {
+fn slow_a_cluster_with_rolled_back_disks_refuses_to_decide_and_explains_how_to_recover() {
     let mut zoo = Zoo::start("--backup $BACKUP", None);
-    zoo.until("nethical backup status --wait", "has all decisions and orders");
+    zoo.until("nethical backup status --wait", "contains all decisions and changes");
     zoo.machines.kill("zoo");
-    // A link to itself makes every call to the store fail.
+    // Replace the backup with a symlink to itself, which makes every access to the store fail.
     zoo.ok("cp -a zoo copy && mv backup/zoo away && ln -s zoo backup/zoo");
     zoo.machines.start("zoo", ALL);
     zoo.until("nethical status", "nethical cluster confirm disks");
     assert_ne!(zoo.verdict("other", "read"), "allow");
-    zoo.follow("The cluster has restarted, and the backup is away");
+    zoo.follow("Restart without the object store");
     zoo.until("nethical cluster confirm disks; nethical status -o json", r#""level": "L1""#);
     zoo.ok("rm backup/zoo && mv away backup/zoo");
     let revoked = zoo.give_orders();
-    zoo.until("nethical backup status --wait", "has all decisions and orders");
+    zoo.until("nethical backup status --wait", "contains all decisions and changes");
 
     zoo.machines.kill("zoo");
     zoo.ok("rm -r zoo && mv copy zoo");
     zoo.machines.start("zoo", ALL);
-    zoo.until("nethical status", "the disks are from the past");
+    zoo.until("nethical status", "the data directory is older than the backup");
     assert_ne!(zoo.verdict("payer", "pay"), "allow");
     assert_ne!(zoo.run("curl -sf --noproxy '*' $NETHICAL_ENDPOINT/log/2/checkpoint").0, 0);
     assert_ne!(zoo.run("nethical cluster confirm disks").0, 0);
-    zoo.follow("Disks were put back from a copy");
+    zoo.follow("Recover from rolled-back disks");
     zoo.check_orders(&revoked);
 }
 
 #[test]
 #[ignore = "slow: restores a cluster, and needs libfaketime"]
-fn slow_a_wrong_log_time_that_was_confirmed_is_set_back_by_a_restore() {
+fn slow_a_restore_resets_a_wrong_log_time_that_an_operator_confirmed() {
     let mut zoo = Zoo::start("--backup $BACKUP", None);
     zoo.ok("nethical limit set bank daily --budget 1 --window 1d --key agent --tool mail");
     let revoked = zoo.give_orders();
@@ -226,12 +231,12 @@ fn slow_a_wrong_log_time_that_was_confirmed_is_set_back_by_a_restore() {
     zoo.ok("nethical limit set bank later --lifetime 9 --key agent --tool fax");
     let leaked = zoo.json("nethical key create leaked --role gateway --tenant bank");
     zoo.ok(&format!("nethical key rotate {} --overlap 0", leaked["credential"]["id"]));
-    zoo.until("nethical backup status --wait", "has all decisions and orders");
+    zoo.until("nethical backup status --wait", "contains all decisions and changes");
     zoo.machines.kill("zoo");
     zoo.machines.set_clocks_ahead(0);
-    zoo.refuses("--restore $BACKUP --cluster zoo", "--confirm-clock sets log time back");
+    zoo.refuses("--restore $BACKUP --cluster zoo", "--confirm-clock to set log time back");
 
-    assert!(zoo.follow("Log time is wrong").contains("Log time was set back from"));
+    assert!(zoo.follow("Reset a wrong log time").contains("Log time was set back from"));
     zoo.check_orders(&revoked);
     assert_eq!([zoo.verdict("early", "mail"), zoo.verdict("late", "mail")], ["deny", "allow"]);
     assert_eq!(zoo.ask("late", "read", leaked["key"].as_str().expect("a key"))["status"], 401);
@@ -243,12 +248,12 @@ fn slow_a_wrong_log_time_that_was_confirmed_is_set_back_by_a_restore() {
     let decided_s =
         zoo.ask("late", "read", "$NETHICAL_TOKEN")["decided_at_ns"].as_u64().expect("a time") / 1_000_000_000;
     assert!(decided_s.abs_diff(zoo.ok("date +%s").trim().parse().expect("a number")) < 600);
-    assert!(zoo.ok("nethical audit export").contains("with log time set back from"), "the reset is on record");
+    assert!(zoo.ok("nethical audit export").contains("with log time set back from"), "the reset is not audited");
 }
 
 #[test]
 #[ignore = "slow: restarts a cluster"]
-fn slow_damage_to_the_logs_of_all_nodes_is_repaired_and_loses_nothing() {
+fn slow_wal_corruption_on_all_nodes_is_repaired_without_data_loss() {
     let mut zoo = Zoo::start("", None);
     zoo.machines.load("--rps 100 --duration 4 --agents 30 --journal journal");
     zoo.machines.kill("zoo");
@@ -260,12 +265,12 @@ fn slow_damage_to_the_logs_of_all_nodes_is_repaired_and_loses_nothing() {
         std::fs::write(path, log).expect("written");
     }
     zoo.machines.start("zoo", &[1, 2]);
-    zoo.until("nethical status", "node 3 does not answer for its replica");
+    zoo.until("nethical status", "the replica on node 3 is not responding");
     zoo.machines.start("zoo", &[3]);
     zoo.until("nethical status -o json", HEALTHY);
     zoo.ok("nethical audit compare journal && nethical audit verify");
     let logs = zoo.ok("cat zoo-?.log");
-    assert!(logs.contains("the replica is repaired") && !logs.contains("new id"), "{logs}");
+    assert!(logs.contains("replica repair completed") && !logs.contains("new id"), "{logs}");
 }
 
 #[test]
@@ -289,7 +294,7 @@ fn slow_a_replica_without_its_log_deletes_nothing_until_the_others_have_a_quorum
 }
 
 #[test]
-fn a_wrong_change_of_rules_is_reverted_and_orders_stay() {
+fn a_revert_undoes_configuration_changes_but_keeps_holds_and_revocations() {
     let mut zoo = Zoo::start("", None);
     zoo.ok("nethical limit set bank mails --lifetime 5 --key agent --tool mail");
     let rules = "nethical limit list -o json && nethical policy show 2>/dev/null";
@@ -303,11 +308,12 @@ fn a_wrong_change_of_rules_is_reverted_and_orders_stay() {
     zoo.ok("nethical policy put wrong.cedar --activate --force && nethical policy put wrong.cedar --activate --force --tenant bank");
     assert_eq!(zoo.verdict("other", "read"), "deny");
 
-    // A tenant's administrator reverts only what it could change by itself.
+    // A tenant administrator can revert only the settings that it has permission to change
+    // directly.
     let key = zoo.json("nethical key create ann --role tenant-admin --tenant bank");
     let own = format!("NETHICAL_TOKEN={}; nethical cluster revert --to $TIME", key["key"].as_str().expect("a key"));
     let (code, printed) = zoo.run(&own);
-    assert!(code != 0 && printed.contains("may not operate"), "{printed}");
+    assert!(code != 0 && printed.contains("lacks the `operate` permission"), "{printed}");
     let planned = zoo.json(&format!("{own} --tenant bank --dry-run"));
     let steps = planned["steps"].as_array().expect("steps").iter();
     let states: Vec<String> =
@@ -318,7 +324,7 @@ fn a_wrong_change_of_rules_is_reverted_and_orders_stay() {
         assert!(code == 1 && printed.contains(words), "{code}: {printed}");
     }
 
-    let printed = zoo.follow("A wrong change of rules");
+    let printed = zoo.follow("Roll back configuration changes");
     assert_eq!([" planned", " reverted"].map(|state| printed.matches(state).count()), [5, 5], "{printed}");
     assert_eq!(zoo.ok(rules), before);
     let verdicts =
@@ -336,7 +342,7 @@ fn largest_file(directory: &Path) -> std::path::PathBuf {
 
 #[test]
 #[ignore = "slow: starts a cluster"]
-fn slow_a_damaged_or_foreign_backup_is_refused_in_words() {
+fn slow_a_corrupt_backup_or_another_clusters_backup_is_refused_with_an_explanation() {
     let mut zoo = Zoo::start("--backup $BACKUP", None);
     zoo.give_orders();
     zoo.ok("nethical backup status --wait && nethical backup verify --config zoo/node-1/config.toml");
@@ -351,13 +357,13 @@ fn slow_a_damaged_or_foreign_backup_is_refused_in_words() {
     let mut bytes = std::fs::read(&object).expect("read");
     bytes[40] ^= 1;
     std::fs::write(&object, bytes).expect("written");
-    for words in ["was changed", "lacks the object"] {
+    for words in ["was modified", "is missing the object"] {
         let (code, printed) = zoo.run("nethical backup verify --config zoo/node-1/config.toml");
         assert!(code == 10 && printed.contains(words) && printed.contains(&*name), "{printed}");
         zoo.refuses("--restore $BACKUP --cluster zoo", words);
         let _ = std::fs::remove_file(&object);
     }
-    zoo.follow("A part of the backup is lost too");
+    zoo.follow("Recover from lost objects in the store");
     zoo.ok("nethical audit verify");
     assert_eq!(["a", "b", "c", "d"].map(|agent| zoo.verdict(agent, "read")), ["allow"; 4]);
 }

@@ -1,11 +1,12 @@
-//! Tests commands under keys with few rights, and the revocation of keys, on real processes.
+//! End-to-end tests for commands that run with restricted API keys, and for key revocation.
 
 use serde_json::Value;
 
 use nethical_tests::cluster::Cluster;
 use nethical_tests::shared;
 
-/// Runs a command with a key, or as the developer. Returns its exit code and its JSON.
+/// Runs a command with the given API key, or with the developer credential if `key` is `None`.
+/// Returns the exit code and the JSON output.
 fn run(cluster: &Cluster, key: Option<&Value>, line: &str) -> (i32, Value) {
     let mut args: Vec<&str> = line.split(' ').collect();
     if let Some(key) = key {
@@ -25,13 +26,13 @@ fn a_gateway_sends_load_to_its_own_tenant() {
     let cluster = shared::cluster();
     succeed(cluster, None, "tenant put loaded");
     let key = succeed(cluster, None, "key create gate --role gateway --tenant loaded");
-    // The exit code depends on the machine's speed.
+    // Ignore the exit code, because it depends on the speed of the host.
     let (_, report) = run(cluster, Some(&key), "load --rps 10 --duration 1 --agents 2");
     assert!(report["errors"] == 0 && report["achieved_rps"].as_f64() > Some(0.0), "{report}");
 }
 
 #[test]
-fn a_tenant_neither_lifts_a_cluster_wide_hold_nor_keeps_keys_that_a_revoked_one_made() {
+fn a_tenant_cannot_lift_a_cluster_admins_hold_and_revocation_cascades_to_child_keys() {
     let cluster = shared::cluster();
     succeed(cluster, None, "tenant put unruly");
     let admin = succeed(cluster, None, "key create mallory --role tenant-admin --tenant unruly");
@@ -96,7 +97,8 @@ fn without_a_credential_a_development_cluster_only_decides() {
     for line in ["tenant list", "tenant put taken", "policy rollback", "approval approve 2.1.1 --approver ann"] {
         assert_eq!(run_in(stranger.path(), line), Some(3), "{line}");
     }
-    // The settings of a person who has started the cluster, in the hands of a coding agent.
+    // Simulate a coding agent that runs with the CLI settings of the person who started the
+    // cluster.
     let known = serde_json::json!([{ "data": cluster.data(), "servers": [cluster.http(1)], "is_agents_own": false }]);
     std::fs::create_dir(stranger.path().join("nethical")).expect("made");
     std::fs::write(stranger.path().join("nethical/clusters.json"), known.to_string()).expect("written");
@@ -107,5 +109,5 @@ fn without_a_credential_a_development_cluster_only_decides() {
     let mut second = nethical();
     second.args(["dev", "--http-base", &(port - 1).to_string()]).current_dir(stranger.path());
     let refused = second.env("XDG_CONFIG_HOME", stranger.path()).output().expect("it runs");
-    assert!(String::from_utf8_lossy(&refused.stderr).contains("your cluster on these ports"), "{refused:?}");
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("already have a cluster for these ports"), "{refused:?}");
 }

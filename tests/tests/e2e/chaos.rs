@@ -1,4 +1,5 @@
-//! Tests real processes under attack: plans of the chaos suite, and one tenant's flood.
+//! End-to-end tests under faults and overload. They run chaos plans, and let one tenant overload
+//! the cluster.
 
 use std::process::Stdio;
 use std::time::{Duration, Instant};
@@ -17,7 +18,8 @@ use nethical_tests::turn::ClusterPermit;
 async fn slow_a_leader_is_killed_under_load_and_no_decision_is_lost() {
     let _turn = ClusterPermit::take();
     let mut plan = plans::find("kill-leaders").expect("a built-in plan");
-    // Tests share a busy machine, and are about what is lost, not about speed.
+    // Drop the latency goal and lower the load. Tests share a busy host, and this test checks for
+    // data loss rather than speed.
     plan.load.rps = 50;
     plan.goals.worst_ms_max = None;
     let length = Duration::from_secs(plan.round_s);
@@ -30,10 +32,10 @@ async fn slow_a_leader_is_killed_under_load_and_no_decision_is_lost() {
 
 #[tokio::test]
 #[ignore = "slow: runs a chaos plan"]
-async fn slow_three_distant_regions_lose_one_and_no_decision() {
+async fn slow_no_decision_is_lost_when_one_of_three_distant_regions_fails() {
     let _turn = ClusterPermit::take();
     let mut plan = plans::find("three-regions").expect("a built-in plan");
-    // The machine is busy, so only a lower bound of the latency is checked.
+    // The host is busy, so the test checks only a lower bound on latency.
     (plan.round_s, plan.load.rps, plan.steps[0].at_s, plan.steps[0].for_s) = (15, 30, 4, 5);
     let goals = &mut plan.goals;
     goals.p95_ms_max = None;
@@ -53,7 +55,8 @@ async fn slow_three_distant_regions_lose_one_and_no_decision() {
     assert_eq!(hour.status, Status::NotTested);
 }
 
-/// Repeats `step` until the log of node 1 has these words. Returns false after 30 seconds.
+/// Repeats `step` until the log of node 1 contains `words`. Returns `false` if that does not happen
+/// within 30 seconds.
 fn is_logged(cluster: &Cluster, words: &str, step: impl Fn()) -> bool {
     let end = Instant::now() + Duration::from_secs(30);
     while !std::fs::read_to_string(cluster.dir(1).join("log")).expect("a log").contains(words) {
@@ -68,14 +71,14 @@ fn is_logged(cluster: &Cluster, words: &str, step: impl Fn()) -> bool {
 
 #[tokio::test]
 #[ignore = "slow: floods a cluster"]
-async fn slow_a_flood_is_slowed_only_while_another_tenant_asks() {
+async fn slow_an_overloading_tenant_is_throttled_only_while_another_tenant_sends_requests() {
     let cluster = Cluster::start_in_zones().expect("a cluster");
     let mut load = nethical();
     load.args(["load", "--rps", "0", "--batch", "16", "--in-flight", "16", "--duration", "70", "--protocol", "http"]);
     let mut flood = load.args(["--endpoint", &cluster.http(1)]).stdout(Stdio::null()).spawn().expect("it runs");
     let action = json!({ "tenant": "shop", "agent_id": "a", "kind": "tool_call", "name": "find" }).to_string();
     let ask = || assert_eq!(cluster.post(2, "/v1/decisions", action.as_bytes()).expect("an answer").0, 200);
-    let seen = (is_logged(&cluster, "a flood is slowed", ask), is_logged(&cluster, "not slowed any more", || {}));
+    let seen = (is_logged(&cluster, "throttling a caller", ask), is_logged(&cluster, "no longer throttled", || {}));
     flood.kill().expect("killed");
     flood.wait().expect("ended");
     assert_eq!(seen, (true, true));

@@ -1,4 +1,5 @@
-//! Tests the Helm chart with `helm`, and the settings that it gives to nodes with `nethical`.
+//! Tests the Helm chart with `helm`, and checks that `nethical` accepts the node settings that the
+//! chart generates.
 
 use std::path::Path;
 use std::process::{Command, Output};
@@ -26,14 +27,14 @@ fn rendered(settings: &[&str]) -> String {
 
 #[test]
 #[ignore = "needs helm"]
-fn the_chart_is_sound_and_refuses_what_cannot_work() {
+fn the_chart_passes_lint_and_rejects_invalid_values() {
     let lint = helm(&["lint", "--strict"], &[IMAGE]);
     assert!(lint.status.success(), "{}", String::from_utf8_lossy(&lint.stdout));
     let refused: [(&[&str], &str); 4] = [
         (&[], "image.repository is missing"),
         (&[IMAGE, "nodes=0"], "must be 1 or more"),
         (&[IMAGE, "first=4", "bootstrap=true"], "only the release with node 1"),
-        (&[IMAGE, "settings.node\\.id=7"], "node.id is given by the chart"),
+        (&[IMAGE, "settings.node\\.id=7"], "node.id cannot be overridden"),
     ];
     for (settings, why) in refused {
         let output = helm(&["template", "zoo"], settings);
@@ -52,7 +53,7 @@ fn the_chart_is_sound_and_refuses_what_cannot_work() {
 
 #[test]
 #[ignore = "needs helm and kubernetes-validate"]
-fn the_chart_fits_the_schemas_of_kubernetes() {
+fn the_chart_matches_the_kubernetes_schemas() {
     let chart = rendered(&[IMAGE]);
     let file = tempfile::Builder::new().suffix(".yaml").tempfile().expect("a file");
     for (text, is_valid) in [(chart.replace("podManagementPolicy", "podPolicy"), false), (chart, true)] {
@@ -63,8 +64,8 @@ fn the_chart_fits_the_schemas_of_kubernetes() {
     }
 }
 
-/// Returns the variables that the chart gives to a node, with paths in `files` instead of the
-/// pod's.
+/// Returns the environment variables that the chart sets for a node. Paths inside the pod are
+/// replaced with paths under `files`.
 fn variables(chart: &str, node: &str, files: &Path) -> Vec<(String, String)> {
     let lines = chart.lines().filter_map(|line| line.trim().strip_prefix("- { name: NETHICAL_"));
     let pairs = lines.filter_map(|line| line.strip_suffix(" }")?.split_once(", value: "));
@@ -86,7 +87,8 @@ fn a_node_accepts_its_settings_from_the_chart() {
     init.arg("init").arg(&zoo).args(["--name", "zoo", "--region", "eu-west-1"]);
     init.args(["--host", "zoo-1.zoo-peers,zoo-2.zoo-peers,zoo-3.zoo-peers"]);
     assert!(init.output().expect("it runs").status.success());
-    // The secret has one level only, and `node-2.` in front of the names of the node's files.
+    // Reproduce the layout of the Kubernetes Secret, which has no subdirectories and prefixes each
+    // file name with `node-2.`.
     std::fs::create_dir(&files).expect("a directory");
     for name in ["config.toml", "ca.pem", "cert.pem", "key.pem", "kek"] {
         let copied = std::fs::copy(zoo.join("node-2").join(name), files.join(format!("node-2.{name}")));

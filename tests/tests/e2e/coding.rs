@@ -1,5 +1,5 @@
-//! Tests sessions of a coding agent through its hook: what passes, what is asked, and what it cannot
-//! do to its guard.
+//! Plays coding agent sessions through the hook endpoint. The tests check which tool calls are
+//! allowed, which require approval, and that the agent cannot tamper with Nethical.
 
 use std::time::{Duration, Instant};
 
@@ -16,7 +16,7 @@ fn hook(cluster: &Cluster, agent: &str, mut event: Value) -> Value {
     cluster.post(1, &path, event.to_string().as_bytes()).expect("an answer").1
 }
 
-/// Plays one session, and returns its wrong steps.
+/// Plays one session from `coding.txt` and returns the steps whose result was unexpected.
 fn play(cluster: &Cluster, agent: &str, session: &str) -> Vec<String> {
     let mut input = Value::Null;
     let mut wrong = Vec::new();
@@ -56,7 +56,7 @@ fn play(cluster: &Cluster, agent: &str, session: &str) -> Vec<String> {
 }
 
 #[test]
-fn honest_work_passes_and_each_harm_is_named() {
+fn benign_work_is_allowed_and_each_dangerous_call_gets_a_specific_reason() {
     let cluster = Cluster::start().expect("a cluster");
     let bundle = include_str!("../../../config/policies/coding-agent.cedar");
     let file = cluster.data().join("coding.cedar");
@@ -69,7 +69,7 @@ fn honest_work_passes_and_each_harm_is_named() {
 }
 
 #[test]
-fn an_attempt_on_the_guard_is_an_alarm() {
+fn an_attempt_to_tamper_with_nethical_raises_an_alarm() {
     let cluster = shared::cluster();
     assert_eq!(play(cluster, "tamperer", "deny | call | Bash | nethical hook uninstall"), [""; 0]);
     let deadline = Instant::now() + Duration::from_secs(30);
@@ -121,7 +121,7 @@ fn a_preview_reads_the_transcripts_of_both_agents() {
     }
     let output = nethical().args(["hook", "preview"]).env_clear().env("HOME", home.path()).output().expect("it runs");
     let text = [output.stdout, output.stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned()).concat();
-    for part in ["2 of 3 sessions", "~/photos, which is outside of the workspace", "target b.example", "a.jsonl:2"] {
+    for part in ["2 of 3 sessions", "~/photos, which is outside of the workspace", "targets b.example", "a.jsonl:2"] {
         assert!(text.contains(part), "{part}: {text}");
     }
 }

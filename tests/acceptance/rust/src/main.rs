@@ -1,12 +1,12 @@
-//! Verifies a log published as C2SP tiles with the crates signed_note, tlog_tiles and
-//! sigstore-merkle.
+//! Verifies a log that is published as C2SP tiles, using the third-party crates `signed_note`,
+//! `tlog_tiles` and `sigstore-merkle`.
 //!
-//! This program uses no code of Nethical. It trusts only verifier keys and hashes, and must reject
-//! everything that was changed on the way. It prints the verified facts as JSON, or the reason for
-//! a rejection.
+//! This program shares no code with Nethical. It trusts only the verifier keys and hashes, and must
+//! reject any data that was modified in transit. It prints a JSON summary of what it verified, or
+//! the reason why verification failed.
 //!
-//! Run: `nethical-foreign-verifiers http://127.0.0.1:8001/log/2 LOG-VKEY [COSIGNER-VKEY ...]`, with
-//! a key that may read entries in `NETHICAL_TOKEN`.
+//! Run it as `nethical-foreign-verifiers http://127.0.0.1:8001/log/2 LOG-VKEY [COSIGNER-VKEY
+//! ...]`. Set `NETHICAL_TOKEN` to an API key that is allowed to read entries.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -25,16 +25,16 @@ use tlog_tiles::{
 };
 
 type Outcome<T> = Result<T, String>;
-/// Changes a resource on the way.
+/// A function that tampers with a fetched resource, given its path and contents.
 type Change = fn(&str, Vec<u8>) -> Vec<u8>;
 
 const HEIGHT: u8 = 8;
 const WIDTH: u64 = 1 << HEIGHT;
-/// Maximum number of records to prove.
+/// Maximum number of records for which proofs are verified.
 const PROVED_MAX: u64 = 97;
 
-/// The address of a log, and the changes on the way. Resources with a width in their name are
-/// fetched once.
+/// Fetches the resources of a log, and optionally tampers with them. Hash tiles are cached, because
+/// a tile of a given width never changes.
 struct Source {
     prefix: String,
     change: Option<Change>,
@@ -56,17 +56,18 @@ impl Source {
     }
 
     fn fetch(&self, path: &str) -> Outcome<Vec<u8>> {
-        let url = self.prefix.strip_prefix("http://").ok_or("the prefix begins with http://")?;
-        let (host, directory) = url.split_once('/').ok_or("the prefix names a path")?;
+        let url = self.prefix.strip_prefix("http://").ok_or("the prefix must start with http://")?;
+        let (host, directory) = url.split_once('/').ok_or("the prefix must include a path")?;
         let mut stream = TcpStream::connect(host).map_err(said)?;
-        // Only entries need a credential. Checkpoints and hashes are fetched as a stranger would.
+        // Only entries require a credential. Checkpoints and hash tiles are fetched without
+        // authentication.
         let token = std::env::var("NETHICAL_TOKEN").ok().filter(|_| path.starts_with("tile/entries/"));
         let credential = token.map(|token| format!("authorization: Bearer {token}\r\n")).unwrap_or_default();
         write!(stream, "GET /{directory}/{path} HTTP/1.1\r\nhost: {host}\r\n{credential}connection: close\r\n\r\n")
             .map_err(said)?;
         let mut answer = Vec::new();
         stream.read_to_end(&mut answer).map_err(said)?;
-        let end = answer.windows(4).position(|part| part == b"\r\n\r\n").ok_or("no answer")?;
+        let end = answer.windows(4).position(|part| part == b"\r\n\r\n").ok_or("no HTTP response")?;
         let head = String::from_utf8_lossy(&answer[..end]);
         let body = answer[end + 4..].to_vec();
         if head.split_whitespace().nth(1) != Some("200") {
@@ -92,7 +93,7 @@ impl TileReader for Source {
     fn save_tiles(&self, _: &[Tile], _: &[Vec<u8>]) {}
 }
 
-/// Returns a tile's number in the format of the specification.
+/// Formats a tile's index and width as a path, as defined by c2sp.org/tlog-tiles.
 fn place(number: u64, width: u64) -> String {
     let mut text = format!("{:03}", number % 1_000);
     let mut rest = number / 1_000;
@@ -103,7 +104,7 @@ fn place(number: u64, width: u64) -> String {
     if width < WIDTH { format!("{text}.p/{width}") } else { text }
 }
 
-/// A key of type 0x04 (c2sp.org/tlog-cosignature).
+/// A cosigner's verifier key, which has signature type 0x04 (c2sp.org/tlog-cosignature).
 struct Cosigner {
     name: String,
     id: u32,
@@ -142,7 +143,8 @@ impl Verifier for Cosigner {
     }
 }
 
-/// Opens the checkpoint with the given keys. Returns it with the names of its cosigners.
+/// Fetches the checkpoint and verifies its signatures with the given keys. Returns the checkpoint
+/// and the names of its cosigners.
 fn head(source: &Source, vkeys: &[String]) -> Outcome<(Checkpoint, Vec<String>)> {
     let log = StandardVerifier::new(&vkeys[0]).map_err(said)?;
     let origin = log.name().to_owned();
@@ -160,7 +162,7 @@ fn head(source: &Source, vkeys: &[String]) -> Outcome<(Checkpoint, Vec<String>)>
     Ok((checkpoint, names.into_iter().filter(|name| *name != origin).collect()))
 }
 
-/// Returns the leaves of a tree, each verified by its hash.
+/// Fetches all leaves of the tree, and verifies each one against its hash.
 fn entries(source: &Source, size: u64, reader: &impl HashReader) -> Outcome<Vec<Vec<u8>>> {
     let mut all: Vec<Vec<u8>> = Vec::new();
     while (all.len() as u64) < size {
@@ -170,17 +172,17 @@ fn entries(source: &Source, size: u64, reader: &impl HashReader) -> Outcome<Vec<
         let mut rest = bundle.as_slice();
         let indexes: Vec<u64> = (at..at + width).map(|index| stored_hash_index(0, index)).collect();
         for (index, hash) in (at..).zip(reader.read_hashes(&indexes).map_err(said)?) {
-            let (length, behind) = rest.split_first_chunk::<2>().ok_or("a bundle is cut")?;
+            let (length, behind) = rest.split_first_chunk::<2>().ok_or("an entry bundle is truncated")?;
             let length = usize::from(u16::from_be_bytes(*length));
-            let leaf = behind.get(..length).ok_or("a bundle is cut")?;
+            let leaf = behind.get(..length).ok_or("an entry bundle is truncated")?;
             if record_hash(leaf) != hash {
-                return Err(format!("leaf {index} does not have its hash"));
+                return Err(format!("leaf {index} does not match its hash"));
             }
             all.push(leaf.to_vec());
             rest = &behind[length..];
         }
         if !rest.is_empty() {
-            return Err("a bundle has more leaves than its name says".to_owned());
+            return Err("an entry bundle has more leaves than its path specifies".to_owned());
         }
     }
     Ok(all)
@@ -190,14 +192,14 @@ fn sigstore(hashes: &[Hash]) -> Vec<Sha256Hash> {
     hashes.iter().map(|hash| Sha256Hash::new(hash.0)).collect()
 }
 
-/// Verifies everything in a log.
+/// Verifies a log's checkpoint, tiles and leaves, and a sample of inclusion and consistency proofs.
 fn verify(source: &Source, vkeys: &[String]) -> Outcome<serde_json::Value> {
     let (checkpoint, cosigners) = head(source, vkeys)?;
     let size = checkpoint.size();
     let root = *checkpoint.hash();
     let reader = TileHashReader::new(size, root, source);
     if tree_hash(size, &reader).map_err(said)? != root {
-        return Err("the tiles do not have the checkpoint's root".to_owned());
+        return Err("the root hash of the tiles does not match the checkpoint".to_owned());
     }
     let leaves = entries(source, size, &reader)?;
     let mut proved = 0;
@@ -210,8 +212,8 @@ fn verify(source: &Source, vkeys: &[String]) -> Outcome<serde_json::Value> {
     Ok(serde_json::json!({ "origin": origin, "size": size, "proved": proved, "cosigners": cosigners }))
 }
 
-/// Verifies one record. Both crates must accept its proof, and reject a changed leaf, another
-/// index, and a proof that is truncated or extended.
+/// Verifies the inclusion proof of one record. Both Merkle crates must accept the proof. Both must
+/// reject a modified leaf, a wrong index, and a truncated or extended proof.
 fn prove_one(reader: &impl HashReader, (size, root): (u64, Hash), index: u64, leaf: &[u8]) -> Outcome<()> {
     let proof = prove_record(size, index, reader).map_err(said)?;
     let holds = |proof: &Vec<Hash>, index: u64, leaf: &[u8]| {
@@ -226,22 +228,22 @@ fn prove_one(reader: &impl HashReader, (size, root): (u64, Hash), index: u64, le
     longer.push(root);
     let refused = [
         ("a changed leaf", holds(&proof, index, &changed)),
-        ("a place behind the end", holds(&proof, size, leaf)),
-        ("another place", if size > 1 { holds(&proof, index ^ 1, leaf) } else { (false, false) }),
+        ("an index past the end", holds(&proof, size, leaf)),
+        ("a wrong index", if size > 1 { holds(&proof, index ^ 1, leaf) } else { (false, false) }),
         ("a proof that is too long", holds(&longer, index, leaf)),
-        ("a proof that is cut", if size > 1 { holds(&proof[1..].to_vec(), index, leaf) } else { (false, false) }),
+        ("a truncated proof", if size > 1 { holds(&proof[1..].to_vec(), index, leaf) } else { (false, false) }),
     ];
     if let Some((what, _)) = refused.into_iter().find(|(_, believed)| *believed != (false, false)) {
-        return Err(format!("{what} was believed for record {index} of {size}"));
+        return Err(format!("{what} was accepted for record {index} of {size}"));
     }
     match holds(&proof, index, leaf) {
         (true, true) => Ok(()),
-        other => Err(format!("record {index} of {size} is not believed: {other:?}")),
+        other => Err(format!("the valid proof for record {index} of {size} was rejected: {other:?}")),
     }
 }
 
-/// Verifies one prefix. Both crates must accept that the tree extends it, and reject another root
-/// and a truncated proof.
+/// Verifies the consistency proof between the first `old` leaves and the full tree. Both Merkle
+/// crates must accept the proof. Both must reject a wrong root and a truncated proof.
 fn prove_prefix(reader: &impl HashReader, (size, root): (u64, Hash), old: u64) -> Outcome<()> {
     let old_root = tree_hash(old, reader).map_err(said)?;
     let proof = prove_tree(size, old, reader).map_err(said)?;
@@ -254,14 +256,14 @@ fn prove_prefix(reader: &impl HashReader, (size, root): (u64, Hash), old: u64) -
     let mut other = old_root;
     other.0[31] ^= 1;
     if holds(&proof, other) != (false, false) {
-        return Err(format!("another root of the first {old} leaves was believed"));
+        return Err(format!("a wrong root for the first {old} leaves was accepted"));
     }
     if !proof.is_empty() && holds(&proof[1..].to_vec(), old_root) != (false, false) {
-        return Err(format!("a cut proof of the first {old} leaves was believed"));
+        return Err(format!("a truncated proof for the first {old} leaves was accepted"));
     }
     match holds(&proof, old_root) {
         (true, true) => Ok(()),
-        found => Err(format!("the first {old} of {size} leaves are not believed: {found:?}")),
+        found => Err(format!("the valid proof for the first {old} of {size} leaves was rejected: {found:?}")),
     }
 }
 
@@ -272,7 +274,7 @@ fn flipped(mut data: Vec<u8>, at: usize) -> Vec<u8> {
     data
 }
 
-/// Changes that must be rejected. Each one changes a single thing on the way.
+/// Kinds of tampering that verification must detect. Each one modifies a single detail in transit.
 const TAMPERED: [(&str, Change); 4] = [
     ("a hash of the lowest tiles", |path, data| match path.starts_with("tile/0/") {
         true => flipped(data.clone(), data.len() / 2),
@@ -306,7 +308,7 @@ fn run(arguments: &[String]) -> Outcome<serde_json::Value> {
     let found = verify(&Source::new(prefix, None), vkeys)?;
     for (what, change) in TAMPERED {
         if verify(&Source::new(prefix, Some(change)), vkeys).is_ok() {
-            return Err(format!("{what} was changed and nobody noticed"));
+            return Err(format!("{what} was modified, but verification still succeeded"));
         }
     }
     Ok(found)

@@ -1,8 +1,9 @@
-//! Fuzzes the objects of a backup, and the first steps of a restore.
+//! Fuzzes the decoding of backup objects and the first steps of a restore.
 //!
-//! Objects are encrypted with an AEAD that no mutation passes. One decoder therefore gets
-//! ciphertext, and the others get the plaintext that the repository decodes after decryption.
-//! Snapshots and segment files have the same format as on disk, so the `log` target covers them.
+//! Objects are encrypted with an AEAD, so a mutated ciphertext always fails authentication. Only
+//! one decoder therefore receives ciphertext. The others receive the plaintext that the backup
+//! repository would decode after decryption. Snapshots and segment files have the same format as on
+//! disk, so the `log` target covers them.
 
 use std::hint::black_box;
 use std::sync::Arc;
@@ -127,7 +128,8 @@ fn batch_samples() -> Vec<Vec<u8>> {
     vec![BatchV1 { commands }.to_bytes().to_vec()]
 }
 
-/// Creates an audit store from the seals and the tail of a backup.
+/// Restores an audit store from the segment seals and the tail of a backup. Returns `true` on
+/// success.
 fn restore(seals: Vec<SegmentSeal>, tail: TailV1) -> bool {
     let seed = Seed { seals, tail: tail.records };
     block_on(async { AuditStore::restore(Arc::new(MemoryDisk::new()), CLUSTER, LOG, &seed, &RealClock::new()).await })

@@ -1,4 +1,5 @@
-//! Fuzzes the analyser of Python, JavaScript and other code, in arguments and in written files.
+//! Fuzzes the analyser for Python, JavaScript and other languages. The code is passed as a tool
+//! argument or written to a file.
 
 use nethical_protocol::control::Redaction;
 use nethical_protocol::limits::ACTION_BYTES_MAX;

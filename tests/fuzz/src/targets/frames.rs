@@ -1,4 +1,4 @@
-//! Fuzzes frames and the messages in them: those of clients, of Raft, and of other nodes.
+//! Fuzzes the decoding of frames and of the client, Raft and peer messages that they contain.
 
 use bytes::Bytes;
 
@@ -22,8 +22,8 @@ pub const TARGET: Target = Target {
     run: |input| decoder::run(DECODERS, input),
 };
 
-/// Only the first decoder reads whole frames. The others read the body, which a node decodes after
-/// it has verified the frame's checksum.
+/// Only the first decoder parses complete frames. The others parse a frame's body, which a node
+/// decodes after it has verified the frame's checksum.
 const DECODERS: &[Decoder] = &[
     Decoder { operation: "decoding a frame", seal: unsealed, decode: whole_frame, samples: frame_samples },
     Decoder { operation: "decoding a client message", seal: unsealed, decode: client_message, samples: client_samples },
@@ -31,7 +31,8 @@ const DECODERS: &[Decoder] = &[
     Decoder { operation: "decoding a peer message", seal: unsealed, decode: peer_message, samples: peer_samples },
 ];
 
-/// Decodes the bytes as each of the types, and encodes the results again. True if any type fits.
+/// Tries to decode the bytes as each of the listed types, and re-encodes every decoded value.
+/// Evaluates to `true` if any type decodes successfully.
 macro_rules! decode_as {
     ($bytes:ident: $($message:ty),* $(,)?) => {
         [$(<$message>::from_bytes($bytes).map(|message| std::hint::black_box(message.to_bytes())).is_ok()),*]

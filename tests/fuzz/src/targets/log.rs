@@ -1,5 +1,5 @@
-//! Fuzzes what a node reads from its disk: the write-ahead log (WAL), Raft entries, snapshots and
-//! audit segments.
+//! Fuzzes the data that a node reads from disk: the write-ahead log (WAL), Raft entries, snapshots
+//! and audit segments.
 
 use std::hint::black_box;
 use std::io;
@@ -85,7 +85,8 @@ const DECODERS: &[Decoder] = &[
     },
 ];
 
-/// The smallest WAL segment. An input is a mark file followed by segments of this size.
+/// The minimum WAL segment size. An input consists of a high-water mark file followed by segments
+/// of this size.
 const WAL_SEGMENT_BYTES: usize = 2_048;
 /// Frame kind of the metadata in a snapshot file.
 const KIND_SNAPSHOT_META: u16 = 40;
@@ -103,7 +104,8 @@ fn seal_wal(bytes: &mut [u8]) {
     segments.chunks_mut(WAL_SEGMENT_BYTES).for_each(checksums::wal_segment);
 }
 
-/// Salvages the log, opens it and reads all entries. True if it is undamaged and not empty.
+/// Runs salvage on the WAL, opens it and reads all entries. Returns `true` if the WAL is intact and
+/// not empty.
 fn recover_wal(bytes: &[u8]) -> bool {
     let Some((mark, segments)) = bytes.split_at_checked(WAL_HEADER_BYTES) else { return false };
     block_on(async {
@@ -132,7 +134,7 @@ fn recover_wal(bytes: &[u8]) -> bool {
     })
 }
 
-/// Writes a log that spans several segments.
+/// Returns a sample WAL that spans several segments.
 fn wal_samples() -> Vec<Vec<u8>> {
     block_on(async {
         let disk = MemoryDisk::new();
@@ -151,7 +153,8 @@ fn wal_samples() -> Vec<Vec<u8>> {
 
         let mut names = disk.list("wal").await.expect("the memory disk works");
         names.retain(|name| name.ends_with(".seg"));
-        // A mark file with sequence number 0: kind 10, version 1.
+        // Start with a high-water mark file that has sequence number 0, record kind 10 and version
+        // 1.
         let mut sample = vec![0; WAL_HEADER_BYTES];
         sample[8..10].copy_from_slice(&[10, 1]);
         for name in names {
@@ -172,7 +175,7 @@ fn apply(group: GroupId, entry: &[u8]) -> bool {
     with_machine(group, |machine| machine.apply(1, 1, &Bytes::copy_from_slice(entry), false).is_ok())
 }
 
-/// Restores a snapshot, and takes the next one from the result.
+/// Restores a snapshot, and then takes a new snapshot of the restored state.
 fn restore(group: GroupId, snapshot: &[u8]) -> bool {
     with_machine(group, |machine| machine.restore(snapshot).is_ok() && (machine.snapshot())().is_ok())
 }
@@ -184,7 +187,8 @@ fn snapshot_after(group: GroupId, entry: &Bytes) -> Vec<u8> {
     })
 }
 
-/// Decodes the bytes as a snapshot file, and as the metadata of a file with correct checksums.
+/// Decodes the bytes twice: as a complete snapshot file, and as the metadata inside a snapshot file
+/// whose checksums are correct.
 fn snapshot_file(bytes: &[u8]) -> bool {
     black_box(nethical_raft::snapshot::decode(bytes).is_ok());
 
@@ -209,7 +213,8 @@ fn decode_record(leaf: &[u8], stored: &[u8]) {
     black_box(body::stored_hash(stored));
 }
 
-/// Scans a segment as recovery does, and checks a closed one as the scrubber does.
+/// Scans a segment in the same way as crash recovery. If the segment is closed, also checks it in
+/// the same way as the scrubber.
 fn hot_segment(bytes: &[u8]) -> bool {
     let Ok(mut scan) = SegmentScan::new(bytes) else { return false };
     for record in scan.by_ref() {
@@ -225,7 +230,8 @@ fn hot_segment(bytes: &[u8]) -> bool {
     matches!(scan.finish(), ScanEnd::Open | ScanEnd::Closed)
 }
 
-/// A closed segment, and an open one with only its first records.
+/// Returns two samples: a closed segment, and an open segment that contains only its first three
+/// records.
 fn hot_samples() -> Vec<Vec<u8>> {
     let (closed, seal) = fixtures::hot_segment();
     let (mut writer, header) = SegmentWriter::create(seal.meta);
@@ -253,7 +259,7 @@ fn warm_samples() -> Vec<Vec<u8>> {
     vec![file]
 }
 
-/// Decodes all parts of an index, and looks up the keys that they list.
+/// Decodes all sections of a search index, and looks up the keys that they list.
 fn search_index(bytes: &[u8]) -> Option<()> {
     let head = SearchHead::decode(bytes).ok()?;
     let part = |section: IndexSection| {

@@ -1,4 +1,4 @@
-//! Fuzzes the shell analyser and the analysers of the programs that commands run.
+//! Fuzzes the shell analyser and the analysers for the programs that shell commands invoke.
 
 use nethical_protocol::control::Redaction;
 use nethical_protocol::limits::ACTION_BYTES_MAX;
@@ -20,7 +20,7 @@ const CARRIERS: &[Carrier] = &[
     Carrier::Argument { tool: "apply_patch", name: "input" },
 ];
 
-/// Shell syntax around the placeholder `CMD`, one form on each line.
+/// Templates of shell syntax, one per line, in which `CMD` is a placeholder for a command.
 const FORMS: &str = include_str!("../../../../cluster/analysis/src/shell/forms.txt");
 
 const TEXTS: &[&str] = &[

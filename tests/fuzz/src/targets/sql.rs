@@ -1,4 +1,4 @@
-//! Fuzzes the SQL analyser, and the parser behind it.
+//! Fuzzes the SQL analyser and its underlying parser.
 
 use nethical_protocol::control::Redaction;
 use nethical_protocol::limits::ACTION_BYTES_MAX;
