@@ -1,6 +1,6 @@
-//! Tests erasures on real processes. An agent is erased while a node is down. No node shows its
-//! records, the missing node is named and destroys its key after its return, and every proof stays
-//! valid.
+//! End-to-end tests for erasure. The main test erases an agent while one node is down. No node may
+//! return the agent's records, the erasure must report the missing node, and that node must destroy
+//! the agent's key when it restarts. All proofs must remain valid.
 
 use std::time::Duration;
 
@@ -9,9 +9,9 @@ use serde_json::{Value, json};
 use nethical_tests::cluster::{Cluster, pause};
 use nethical_tests::shared;
 
-/// Interval between two attempts.
+/// Polling interval.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
-/// Maximum number of attempts.
+/// Maximum number of polls.
 const LOOKS: usize = 240;
 
 fn act(cluster: &Cluster, node: u16, agent: &str, person: &str) {
@@ -23,7 +23,8 @@ fn act(cluster: &Cluster, node: u16, agent: &str, person: &str) {
     assert_eq!(status, 200, "{answer}");
 }
 
-/// Returns (agent, person) of each decision that a node shows, and the number of erased ones.
+/// Returns the agent and person of each decision that is readable on a node, and the number of
+/// erased decisions.
 fn shown(cluster: &Cluster, node: u16) -> (Vec<(String, String)>, usize) {
     let page = cluster.get(node, "/v1/audit/entries?tenant=bank&kind=decision&limit=100").expect("a page");
     let entries = page["entries"].as_array().expect("entries").clone();
@@ -33,7 +34,8 @@ fn shown(cluster: &Cluster, node: u16) -> (Vec<(String, String)>, usize) {
     (open.map(|entry| (text(&entry["body"]["agent"]), text(&entry["body"]["args"]["of"]))).collect(), erased)
 }
 
-/// Retries until the control group answers: its leader may be the dead node.
+/// Requests an erasure. Retries until the control group responds, because its leader may have been
+/// on the killed node.
 fn erase(cluster: &Cluster, node: u16, subject: [&str; 2]) -> Value {
     for _ in 0..LOOKS {
         let args = ["audit", "erase", "--tenant", "bank", subject[0], subject[1], "--wait", "0"];
@@ -43,10 +45,11 @@ fn erase(cluster: &Cluster, node: u16, subject: [&str; 2]) -> Value {
         }
         pause(LOOK_EVERY);
     }
-    panic!("nobody takes the erasure");
+    panic!("the erasure request was never accepted");
 }
 
-/// Waits for replicas that are slightly behind and lack the newest entries.
+/// Waits until a node returns the given number of decisions. Its replicas may lag slightly and be
+/// missing the newest entries.
 fn until_shown(cluster: &Cluster, node: u16, decisions: usize) {
     for _ in 0..LOOKS {
         let (open, erased) = shown(cluster, node);
@@ -66,7 +69,7 @@ fn until(cluster: &Cluster, node: u16, id: &Value, is_so: impl Fn(&Value) -> boo
         }
         pause(LOOK_EVERY);
     }
-    panic!("the erasure does not come so far");
+    panic!("the erasure did not reach the expected state");
 }
 
 fn until_erased(cluster: &Cluster, node: u16, id: &Value) {
@@ -75,7 +78,7 @@ fn until_erased(cluster: &Cluster, node: u16, id: &Value) {
 
 #[test]
 #[ignore = "slow: waits for a dead node"]
-fn slow_what_is_erased_is_shown_by_nobody_and_a_dead_node_is_waited_for() {
+fn slow_no_node_returns_erased_records_and_the_erasure_waits_for_a_dead_node() {
     let mut cluster = Cluster::start_in_zones().expect("a cluster");
     for node in 1..=3 {
         act(&cluster, node, "ann-bot", "maria");
@@ -101,7 +104,8 @@ fn slow_what_is_erased_is_shown_by_nobody_and_a_dead_node_is_waited_for() {
     let names = [0, 1].map(|at| (&listed["agents"][at]["agent"] == "bob-bot", &listed["agents"][at]["unnamed"]));
     assert_eq!(names, [(true, &Value::Null), (false, &json!(true))], "{listed}");
 
-    // A person is erased in the records of all agents. Records after the erasure are kept.
+    // Erasing a person affects the records of all agents. Records written after the erasure are
+    // kept.
     let asked = erase(&cluster, 2, ["--person", "maria"]);
     until_erased(&cluster, 1, &asked["id"]);
     act(&cluster, 1, "ann-bot", "paul");
@@ -118,7 +122,7 @@ fn slow_what_is_erased_is_shown_by_nobody_and_a_dead_node_is_waited_for() {
 }
 
 #[test]
-fn a_deleted_tenant_stops_and_leaves_nothing_to_read() {
+fn a_deleted_tenant_gets_no_decisions_and_leaves_no_readable_data() {
     let cluster = shared::cluster();
     let line = |agent: String| json!({ "tenant": "leaver", "agent_id": agent, "kind": "tool_call", "name": "find" });
     let body = json!({ "actions": (0..20).map(|at| line(format!("a{}", at % 7))).collect::<Vec<_>>() }).to_string();
@@ -132,8 +136,8 @@ fn a_deleted_tenant_stops_and_leaves_nothing_to_read() {
     let (code, hold) = run(&["audit", "legal-hold", "set", "--tenant", "leaver", "--reason", "case"]);
     assert_eq!(code, 0, "{hold}");
 
-    assert_eq!(run(&["tenant", "delete", "leaver"]).0, 3, "nobody typed its name");
-    assert_eq!(run(&["tenant", "delete", "leaver", "--yes"]).0, 1, "a legal hold stands");
+    assert_eq!(run(&["tenant", "delete", "leaver"]).0, 3, "deletion requires confirmation");
+    assert_eq!(run(&["tenant", "delete", "leaver", "--yes"]).0, 1, "a legal hold is active");
     assert_eq!(run(&["audit", "legal-hold", "lift", &hold["id"].to_string()]).0, 0);
     let (code, view) = run(&["tenant", "delete", "leaver", "--yes", "--wait", "120"]);
     assert_eq!((code, &view["state"], &view["kind"]), (0, &json!("erased"), &json!("tenant")), "{view}");
@@ -141,7 +145,7 @@ fn a_deleted_tenant_stops_and_leaves_nothing_to_read() {
     let one = line("a1".to_owned()).to_string();
     let (status, refused) = cluster.post(3, "/v1/decisions", one.as_bytes()).expect("an answer");
     assert_eq!((status, &refused["code"]), (404, &json!("unknown-tenant")), "{refused}");
-    assert_eq!(run(&["tenant", "put", "leaver"]).0, 1, "its name is not given again");
+    assert_eq!(run(&["tenant", "put", "leaver"]).0, 1, "the name cannot be reused");
     let (_, holds) = run(&["hold", "list"]);
     assert!(!holds.to_string().contains("leaver"), "{holds}");
     assert!(!holds.to_string().contains(view["subject"].as_str().expect("its keyed id")), "{holds}");
@@ -158,7 +162,7 @@ fn a_deleted_tenant_stops_and_leaves_nothing_to_read() {
 }
 
 #[test]
-#[ignore = "slow: orders hundreds of erasures"]
+#[ignore = "slow: requests hundreds of erasures"]
 fn slow_erasures_are_closed_once_they_are_complete_and_stay_erased() {
     let cluster = Cluster::start().expect("a cluster");
     act(&cluster, 1, "teller", "maria");
@@ -172,7 +176,7 @@ fn slow_erasures_are_closed_once_they_are_complete_and_stay_erased() {
     let is_closed = |_| {
         pause(LOOK_EVERY);
         let page = cluster.get(2, "/v1/audit/entries?kind=control&limit=20").expect("a page");
-        page.to_string().contains("erasures complete")
+        page.to_string().contains("erasures completed")
     };
     assert!((0..LOOKS).any(is_closed), "no erasure was closed");
     let view = cluster.get(2, &format!("/v1/audit/erasures/{}", first["id"])).expect("it is still known");

@@ -1,5 +1,5 @@
-//! Tests exports on real processes: all formats, an export that is continued, and the Parquet files
-//! in DuckDB (`tests/acceptance/export.py`).
+//! End-to-end tests for audit exports. They cover every format, resuming an export, and reading the
+//! Parquet files with DuckDB (see `tests/acceptance/export.py`).
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -19,7 +19,7 @@ fn decide(cluster: &Cluster, tenant: &str, actions: usize, text: &str) {
     assert!(items.iter().all(|item| item["status"] == 200), "{answer}");
 }
 
-/// Exports decisions. Returns the exit code.
+/// Exports a tenant's decisions and returns the command's exit code.
 fn export(cluster: &Cluster, tenant: &str, form: &str, out: &Path) -> i32 {
     let out = out.to_str().expect("a name in UTF-8");
     let args = ["audit", "export", "--tenant", tenant, "--kind", "decision", "--lines", form, "--out", out];
@@ -31,7 +31,7 @@ fn lines(file: &Path) -> Vec<Value> {
     text.lines().map(|line| serde_json::from_str(line).expect("a JSON object a line")).collect()
 }
 
-/// Returns the contents of a directory of parts, as DuckDB reads them.
+/// Reads a directory of Parquet files with DuckDB and returns a summary of their contents.
 fn found(python: &Path, dir: &Path) -> Value {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("acceptance/export.py");
     let output = Command::new(python).arg(script).arg(dir).output().expect("it runs");
@@ -40,7 +40,7 @@ fn found(python: &Path, dir: &Path) -> Value {
 }
 
 #[test]
-fn every_form_has_every_decision_once_also_where_an_export_goes_on() {
+fn every_format_contains_each_decision_once_even_when_an_export_is_resumed() {
     let cluster = shared::cluster();
     let tenant = "exported";
     let directory = tempfile::tempdir().expect("a directory");
@@ -67,8 +67,8 @@ fn every_form_has_every_decision_once_also_where_an_export_goes_on() {
 
     let dir = out("parquet");
     assert!(dir.join("part-00000.parquet").is_file() && dir.join("part-00001.parquet").is_file(), "two parts");
-    assert_eq!(export(cluster, tenant, "ndjson", &dir), 3, "lines do not go to a directory");
-    assert_eq!(export(cluster, tenant, "parquet", &out("ndjson")), 3, "a directory does not go to a file");
+    assert_eq!(export(cluster, tenant, "ndjson", &dir), 3, "NDJSON output must be a file");
+    assert_eq!(export(cluster, tenant, "parquet", &out("ndjson")), 3, "Parquet output must be a directory");
 }
 
 #[test]

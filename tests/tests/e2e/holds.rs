@@ -1,11 +1,11 @@
-//! Tests holds on real processes. An order that matches nobody is refused in every scope,
-//! holds are listed with their author and reason, and only held subjects can be released.
+//! End-to-end tests for holds. A hold that matches no known target is refused in every scope. Holds
+//! are listed with their author and reason, and only an active hold can be lifted.
 
 use serde_json::{Value, json};
 
 use nethical_tests::cluster::Cluster;
 
-/// Exit code for orders that match nobody.
+/// CLI exit code for a hold or release whose target is not found.
 const NOBODY: i32 = 5;
 
 fn act(cluster: &Cluster, agent: &str, name: &str) -> Value {
@@ -22,7 +22,8 @@ fn say(cluster: &Cluster, agent: &str, name: &str, text: &str) -> Value {
     decision
 }
 
-/// Returns an order for each scope with a misspelt name, the right order, and the right name.
+/// Returns a test case for each scope: a hold request with a misspelt name, the corrected request,
+/// and the name that the error should suggest.
 fn misspelt() -> [(Value, Value, &'static str); 7] {
     let of = |scope: &str, name: &str| json!({ "scope": scope, "tenant": "airline", scope: name });
     [
@@ -45,7 +46,7 @@ fn misspelt() -> [(Value, Value, &'static str); 7] {
 }
 
 #[test]
-fn a_hold_that_nobody_falls_under_is_refused_by_name_in_every_scope() {
+fn a_hold_with_a_misspelt_target_is_refused_with_a_suggestion_in_every_scope() {
     let cluster = Cluster::start_in_zones().expect("a cluster");
     act(&cluster, "booking-bot", "search_flights");
     for (typo, meant, nearest) in misspelt() {
@@ -65,11 +66,11 @@ fn a_hold_that_nobody_falls_under_is_refused_by_name_in_every_scope() {
         assert_eq!(cluster.send("DELETE", 1, "/v1/holds", meant.to_string().as_bytes()).expect("an answer").0, 200);
     }
     let (status, all) = cluster.post(1, "/v1/holds", br#"{"scope":"all"}"#).expect("an answer");
-    assert_eq!(status, 200, "the kill switch asks nobody: {all}");
+    assert_eq!(status, 200, "a hold on all agents needs no matching target: {all}");
 }
 
 #[test]
-fn an_order_for_what_may_come_holds_it_when_it_comes() {
+fn a_hold_on_a_target_that_has_not_appeared_yet_applies_once_it_appears() {
     let cluster = Cluster::start_in_zones().expect("a cluster");
     act(&cluster, "booking-bot", "search_flights");
     let order = ["agent", "quarantine", "airline", "night-bot"];
@@ -80,7 +81,7 @@ fn an_order_for_what_may_come_holds_it_when_it_comes() {
     assert_eq!(code, 0, "no known tool has a similar name: {output}");
     assert!(output.to_string().contains("ever used a tool `wire`"), "{output}");
     assert_eq!(act(&cluster, "booking-bot", "wire")["allowed"], false);
-    // In a cluster without an admin token, an order creates a missing tenant.
+    // In a cluster without an admin token, placing a hold creates the tenant if it does not exist.
     let stranger = ["agent", "quarantine", "hotel", "desk", "--allow-unmatched"];
     assert_eq!(cluster.cli(3, &stranger).expect("it runs").0, 0);
     assert_eq!(cluster.cli(3, &["agent", "release", "hotel", "desk"]).expect("it runs").0, 0);
@@ -88,7 +89,7 @@ fn an_order_for_what_may_come_holds_it_when_it_comes() {
 }
 
 #[test]
-fn every_hold_in_force_is_listed_with_who_ordered_it_and_why() {
+fn every_active_hold_is_listed_with_its_author_and_reason() {
     let cluster = Cluster::start_in_zones().expect("a cluster");
     let ran = |args: &[&str]| {
         let (code, answer) = cluster.cli(1, args).expect("it runs");
@@ -129,11 +130,11 @@ fn every_hold_in_force_is_listed_with_who_ordered_it_and_why() {
         let Some(cursor) = page["cursor"].as_str() else { break };
         path = format!("/v1/holds?limit=1&cursor={cursor}");
     }
-    assert_eq!(json!(paged), all["holds"], "a page at a time gives the same");
+    assert_eq!(json!(paged), all["holds"], "pagination returns the same holds");
 }
 
 #[test]
-fn an_alias_is_held_with_its_tool_and_a_result_steers_its_session() {
+fn a_tool_hold_covers_aliases_and_a_tool_result_taints_its_session() {
     let cluster = Cluster::start_in_zones().expect("a cluster");
     let post = |path: &str, body: Value| cluster.post(2, path, body.to_string().as_bytes()).expect("an answer");
     let put = |aliases| cluster.cli(1, &["tenant", "put", "airline", "--tool-aliases", aliases]).expect("it runs").0;

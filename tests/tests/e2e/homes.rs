@@ -1,5 +1,5 @@
-//! Tests homes as operators use them: orders and their refusals, edited settings, dead nodes, and
-//! the ten region files.
+//! End-to-end tests for operating homes. They cover the `cluster home` commands and their errors,
+//! edited configuration files, dead nodes, and the ten region files in `config/`.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use nethical_tests::turn::ClusterPermit;
 
 use crate::members::{start_node, text, until};
 
-/// Runs a command against node 1. Returns its exit code, its JSON and its remarks.
+/// Runs a command against node 1. Returns the exit code, the JSON output and the text on stderr.
 fn run(cluster: &Cluster, line: &str) -> (i32, Value, String) {
     let mut command = nethical();
     let output = command.args(line.split(' ')).args(["--endpoint", &cluster.http(1), "-o", "json"]).output();
@@ -25,7 +25,7 @@ fn succeed(cluster: &Cluster, line: &str) -> Value {
     printed
 }
 
-/// Waits until node 1 reaches all three nodes. Returns the output of `cluster home list`.
+/// Waits until node 1 can reach all three nodes, and returns the output of `cluster home list`.
 fn homes_when_whole(cluster: &Cluster) -> Value {
     let mut listed = Value::Null;
     until("the presence of all nodes", || {
@@ -35,14 +35,15 @@ fn homes_when_whole(cluster: &Cluster) -> Value {
     listed
 }
 
-/// Returns the partition that has allowed an agent's action at node 1. `None` if none has.
+/// Submits an action to node 1. Returns the partition that allowed it, or `None` if it was not
+/// allowed.
 fn decided_by(cluster: &Cluster, agent: &str) -> Option<u64> {
     let action = json!({ "tenant": "shop", "agent_id": agent, "kind": "tool_call", "name": "search" });
     let (_, answer) = cluster.post(1, "/v1/decisions", action.to_string().as_bytes()).expect("an answer");
     answer["decision_id"].as_str().filter(|_| answer["allowed"] == true)?.split('.').next()?.parse().ok()
 }
 
-/// Returns the nodes on which the partitions of a home are wanted.
+/// Returns the desired nodes of each partition in a home.
 fn nodes_of(cluster: &Cluster, home: &str) -> Vec<Value> {
     let listed = cluster.get(1, "/v1/partitions").expect("the partitions");
     let own = listed["partitions"].as_array().into_iter().flatten().filter(|partition| partition["home"] == home);
@@ -50,7 +51,7 @@ fn nodes_of(cluster: &Cluster, home: &str) -> Vec<Value> {
 }
 
 #[test]
-fn a_home_is_created_used_and_widened_and_what_cannot_work_is_refused_in_words() {
+fn a_home_is_created_used_and_widened_and_invalid_settings_are_refused_with_a_reason() {
     let cluster = Cluster::start().expect("a cluster");
     let before = homes_when_whole(&cluster);
     until("the second line of the status", || run(&cluster, "status").1["survival"] == "survives any one region");
@@ -70,7 +71,7 @@ fn a_home_is_created_used_and_widened_and_what_cannot_work_is_refused_in_words()
 
     let (code, home, remarks) =
         run(&cluster, "cluster home create us --region us-east-1 --residency us-east-1,us-wset-2");
-    assert!(code == 0 && remarks.contains("names us-wset-2, where no node is"), "{code}: {remarks}");
+    assert!(code == 0 && remarks.contains("region us-wset-2 has no nodes"), "{code}: {remarks}");
     assert_eq!((nodes_of(&cluster, "us"), &home["survival"]), (vec![json!([1])], &json!("does not survive node 1")));
     succeed(&cluster, "tenant put shop --home us --agent-home in-*=ap-south-1");
     assert_eq!(decided_by(&cluster, "clerk"), home["partitions"][0].as_u64());
@@ -79,11 +80,11 @@ fn a_home_is_created_used_and_widened_and_what_cannot_work_is_refused_in_words()
     succeed(&cluster, "cluster home set us --residency ANYWHERE");
     until("copies in the other regions", || nodes_of(&cluster, "us")[0][2].is_u64());
     let trail = cluster.get(1, "/v1/audit/entries?kind=control").expect("a page").to_string();
-    assert!(trail.contains("home us changed without a residency"), "{trail}");
+    assert!(trail.contains("home us updated with no residency restriction"), "{trail}");
 }
 
 #[test]
-fn an_edited_residency_moves_nothing_and_is_told() {
+fn editing_the_residency_in_the_configuration_moves_nothing_and_causes_a_warning() {
     let mut cluster = Cluster::start().expect("a cluster");
     let before = (homes_when_whole(&cluster), nodes_of(&cluster, "eu-west-1"));
     cluster.kill(2).expect("it ends");
@@ -105,7 +106,7 @@ fn an_edited_residency_moves_nothing_and_is_told() {
 }
 
 #[test]
-fn a_node_that_an_eu_cluster_invites_to_virginia_makes_a_home_of_its_own_and_keeps_its_region() {
+fn a_us_node_that_joins_an_eu_cluster_gets_its_own_home_and_cannot_change_its_region() {
     let arguments = ["--nodes=1", "--region=eu-west-1", "--set=home.residency=EU_GDPR"];
     let cluster = Cluster::start_with(|_| arguments.map(str::to_owned).to_vec()).expect("a cluster");
     let file = cluster.data().join("n2.join");
@@ -127,12 +128,13 @@ fn a_node_that_an_eu_cluster_invites_to_virginia_makes_a_home_of_its_own_and_kee
 }
 
 #[test]
-#[ignore = "slow: outwaits the revocation bound"]
-fn slow_the_second_of_two_nodes_dies_and_nothing_stops() {
+#[ignore = "slow: waits longer than the revocation bound"]
+fn slow_a_two_node_cluster_keeps_working_when_its_second_node_dies() {
     let cluster = Cluster::start_with(|_| vec!["--nodes=2".to_owned()]).expect("a cluster");
     succeed(&cluster, "tenant put shop --agent-home eu-*=eu-west-1");
     cluster.kill(2).expect("it ends");
-    // A node that had lost the control group or its clocks would refuse within ten seconds.
+    // If node 1 had lost the control group or could no longer check its clock, it would start
+    // refusing requests within ten seconds.
     for second in 0..15 {
         assert!(decided_by(&cluster, "clerk").is_some() && decided_by(&cluster, "eu-clerk").is_some(), "at {second} s");
         pause(Duration::from_secs(1));
@@ -142,7 +144,7 @@ fn slow_the_second_of_two_nodes_dies_and_nothing_stops() {
 
 #[test]
 #[ignore = "slow: waits for replicas to move"]
-fn slow_a_silent_node_is_replaced_by_itself_and_gets_its_share_back() {
+fn slow_an_unreachable_node_is_replaced_automatically_and_gets_replicas_when_it_returns() {
     let arguments = ["--nodes=4", "--region=eu-west-1", "--set=cluster.replace_after_s=3"];
     let mut cluster = Cluster::start_with(|_| arguments.map(str::to_owned).to_vec()).expect("a cluster");
     let member = |cluster: &Cluster| cluster.get(1, "/v1/members").expect("the members")["members"][3].clone();
@@ -152,13 +154,13 @@ fn slow_a_silent_node_is_replaced_by_itself_and_gets_its_share_back() {
         let status = run(&cluster, "status").1;
         let is_whole = |partition: &Value| partition["reachable_replicas"][2].is_u64();
         let all_are_whole = status["partitions"].as_array().is_some_and(|all| all.iter().all(is_whole));
-        all_are_whole && status["details"].to_string().contains("node 4 is silent")
+        all_are_whole && status["details"].to_string().contains("node 4 is presumed dead")
     });
     assert_eq!((&member(&cluster)["presumed_dead"], &member(&cluster)["replicas"]), (&json!(true), &json!(0)));
     until("a decision", || decided_by(&cluster, "clerk").is_some());
 
     cluster.restart(4).expect("it starts");
-    until("its share", || {
+    until("moving replicas back to node 4", || {
         member(&cluster)["presumed_dead"] == false && member(&cluster)["replicas"].as_u64() > Some(0)
     });
 }
@@ -171,7 +173,7 @@ fn slow_the_ten_region_files_start_as_one_cluster() {
     let _turn = ClusterPermit::take();
     let directory = tempfile::tempdir().expect("a directory");
     let dir = directory.path().join("ten");
-    // Every node has the usual ports, on a loopback address of its own.
+    // Every node uses the default ports on its own loopback address.
     let hosts: Vec<String> = (1..=10).map(|node| format!("127.26.{}.{node}", std::process::id() % 256)).collect();
     let init = ["init", text(&dir), "--name", "ten", "--region", REGIONS, "--host", &hosts.join(",")];
     assert!(nethical().args(init).output().expect("it runs").status.success());
@@ -193,7 +195,7 @@ fn slow_the_ten_region_files_start_as_one_cluster() {
         status = serde_json::from_slice(&output.stdout).unwrap_or_default();
         output.status.success()
     });
-    assert_eq!(status["summary"], "All agents are being governed, but 7 homes have only 1 copy");
+    assert_eq!(status["summary"], "All agents are being governed, but 7 homes are not replicated");
     assert_eq!(status["warnings"], json!([]));
     let ireland = &status["homes"][1];
     let canada = &status["homes"][4];

@@ -1,5 +1,5 @@
-//! Tests the README's line for coding agents: against `nethical dev` with its default policy, and
-//! with the node that it sets up itself.
+//! Tests the `nethical hook install` command from the README, both against `nethical dev` with its
+//! default policy and against the local node that the command sets up.
 
 use std::io::Write;
 use std::path::Path;
@@ -13,8 +13,8 @@ use nethical_tests::turn::ClusterPermit;
 
 const README: &str = include_str!("../../../README.md");
 
-/// Name of each coding agent, its settings file, its event before a tool runs, and its tools that
-/// run a command, read a file and edit one.
+/// For each coding agent: its name, its settings file, the event that it sends before a tool runs,
+/// and the names of its tools for running a command, reading a file and editing a file.
 const AGENTS: [(&str, &str, &str, [&str; 3]); 4] = [
     ("claude-code", ".claude/settings.json", "PreToolUse", ["Bash", "Read", "Edit"]),
     ("codex", ".codex/hooks.json", "PreToolUse", ["Bash", "read_file", "apply_patch"]),
@@ -22,7 +22,7 @@ const AGENTS: [(&str, &str, &str, [&str; 3]); 4] = [
     ("copilot", ".copilot/hooks/nethical.json", "PreToolUse", ["bash", "view", "edit"]),
 ];
 
-/// A user with a home of its own, and without a service manager.
+/// A simulated user who has a temporary home directory and no service manager.
 struct User(tempfile::TempDir);
 
 impl User {
@@ -36,7 +36,8 @@ impl User {
 
     fn start(&self, command: &mut Command, input: &str) -> Output {
         command.env_clear().env("HOME", self.home()).env("PATH", self.home());
-        // With this, commands refuse changes without waiting for a terminal.
+        // With `CLAUDECODE` set, the CLI refuses changes immediately instead of waiting for
+        // confirmation on a terminal.
         command.env("CLAUDECODE", "1").stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.spawn().expect("it starts");
         child.stdin.take().expect("piped").write_all(input.as_bytes()).expect("written");
@@ -53,7 +54,8 @@ impl User {
         String::from_utf8_lossy(&output.stdout).into_owned()
     }
 
-    /// Runs the hook in a settings file for an event, as its agent does.
+    /// Runs the hook that a settings file configures for `event`, in the same way as the coding
+    /// agent would.
     fn hook(&self, settings: &str, event: &str, tool: &str, input: Value) -> Value {
         let settings = std::fs::read_to_string(self.home().join(settings)).expect("the agent's settings");
         let entry = serde_json::from_str::<Value>(&settings).expect("JSON")["hooks"][event][0].take();
@@ -68,26 +70,26 @@ impl User {
 }
 
 impl Drop for User {
-    /// Stops the node of a test that has failed.
+    /// Stops the local node, in case the test failed and left it running.
     fn drop(&mut self) {
         self.run("hook uninstall");
     }
 }
 
-/// Returns the arguments of the README's line.
+/// Returns the arguments of the `nethical hook install` command in the README.
 fn readme_line() -> &'static str {
     let line = README.split('`').find(|text| text.starts_with("nethical hook install")).expect("the line");
     line.trim_start_matches("nethical ")
 }
 
 #[test]
-fn the_line_in_the_readme_lets_coding_agents_work_and_stops_destruction() {
+fn the_readme_command_lets_coding_agents_work_and_blocks_destructive_calls() {
     let cluster = Cluster::start().expect("a cluster");
     let user = User::new();
     for (agent, settings, event, [shell, read, edit]) in AGENTS {
         user.succeed(&format!("{} {agent} --endpoint http://127.0.0.1:1,{}", readme_line(), cluster.http(1)));
         let ask = |tool: &str, input: Value| user.hook(settings, event, tool, input);
-        // An empty answer leaves the call to the agent's own permissions.
+        // An empty response defers to the coding agent's own permission settings.
         let passes = json!({});
         for command in ["ls", "git status", "cargo test", "git add -A && git commit -m fix", "grep -rn total src"] {
             assert_eq!(ask(shell, json!({ "command": command })), passes, "{agent}: {command}");
@@ -104,7 +106,7 @@ fn the_line_in_the_readme_lets_coding_agents_work_and_stops_destruction() {
 
 #[test]
 #[ignore = "slow: waits for an alarm, and needs the port of the laptop node"]
-fn slow_one_line_sets_up_a_node_that_the_agent_can_only_ask() {
+fn slow_one_command_sets_up_a_node_that_the_agent_can_query_but_not_administer() {
     assert!(std::net::TcpStream::connect("127.0.0.1:8601").is_err(), "stop your own laptop node for this test");
     let _turn = ClusterPermit::take();
     let user = User::new();
@@ -131,7 +133,7 @@ fn slow_one_line_sets_up_a_node_that_the_agent_can_only_ask() {
     std::fs::write(user.home().join(settings), "{}").expect("written");
     let begun = Instant::now();
     while !user.succeed("stats alarms").contains("hook-bypassed") {
-        assert!(begun.elapsed() < Duration::from_secs(60), "the node does not miss the hook");
+        assert!(begun.elapsed() < Duration::from_secs(60), "the node did not detect the removed hook");
         pause(Duration::from_millis(500));
     }
     assert_eq!(user.run("doctor").status.code(), Some(10));

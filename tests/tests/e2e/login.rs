@@ -1,4 +1,4 @@
-//! Tests logins of people at a real identity provider (`tests/acceptance/issuer.mjs`).
+//! Tests user login against a real OIDC identity provider (`tests/acceptance/issuer.mjs`).
 
 use std::io::{BufRead, BufReader, Read};
 use std::net::TcpListener;
@@ -12,10 +12,10 @@ use serde_json::{Value, json};
 use nethical_tests::cluster::{Cluster, nethical, pause};
 use nethical_tests::{required_path, shared};
 
-/// The identity provider. It ends with its input.
+/// The identity provider process. It exits when its stdin is closed.
 struct Issuer {
     _process: Child,
-    /// It could not say anything to a closed output.
+    /// The provider's stdout, which is kept open so that its writes do not fail.
     _said: BufReader<ChildStdout>,
     url: String,
 }
@@ -25,7 +25,7 @@ fn script() -> PathBuf {
 }
 
 impl Issuer {
-    /// Starts the provider, at which whoever comes is ann.
+    /// Starts the provider, which logs in every user as `ann`.
     fn start() -> Self {
         let package = required_path("NETHICAL_OIDC_PROVIDER").join("node_modules/oidc-provider");
         assert!(package.is_dir(), "{} is missing: `npm install oidc-provider`", package.display());
@@ -45,7 +45,7 @@ impl Issuer {
     }
 }
 
-/// A person's terminal, with a home of its own.
+/// A simulated CLI user with a temporary home directory.
 struct Person<'a> {
     cluster: &'a Cluster,
     home: tempfile::TempDir,
@@ -72,7 +72,7 @@ impl Person<'_> {
         logins[0]["token"].clone()
     }
 
-    /// Logs in with the browser of this machine.
+    /// Logs in with a browser on the same host.
     fn log_in_here(&self) -> (i32, Value) {
         let browser = self.home.path().join("browser");
         let text = format!("#!/bin/sh\nexec node '{}' browse \"$1\"\n", script().display());
@@ -82,7 +82,7 @@ impl Person<'_> {
         (output.status.code().unwrap_or(-1), serde_json::from_slice(&output.stdout).unwrap_or_default())
     }
 
-    /// Logs in with a code in another machine's browser.
+    /// Logs in with the device flow, in which the user enters a code in a browser on another host.
     fn log_in_elsewhere(&self) -> Value {
         let mut login = self.command(&["auth", "login", "--device"]);
         let mut login = login.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it runs");
@@ -97,7 +97,7 @@ impl Person<'_> {
 
 #[test]
 #[ignore = "needs node and NETHICAL_OIDC_PROVIDER: a directory with the npm package oidc-provider"]
-fn people_log_in_with_a_browser_or_a_code_and_stay_until_they_log_out() {
+fn users_log_in_with_a_browser_or_a_device_code_and_stay_logged_in_until_they_log_out() {
     let issuer = Issuer::start();
     let cluster = shared::cluster();
     let admin = |args: &[&str]| assert_eq!(cluster.cli(2, args).expect("it runs").0, 0, "{args:?}");
@@ -115,7 +115,8 @@ fn people_log_in_with_a_browser_or_a_code_and_stay_until_they_log_out() {
     assert_eq!(who(&person.run(&["auth", "whoami"]).1), ann);
     assert_eq!(person.run(&["tenant", "put", "other"]).0, 3, "an operator creates no tenant");
 
-    // The token lasts for a second longer than the time before its end from which it is renewed.
+    // The CLI renews a token shortly before it expires. This token becomes due for renewal one
+    // second after it is issued.
     pause(Duration::from_millis(1_500));
     assert_eq!(who(&person.run(&["auth", "whoami"]).1), ann);
     assert_ne!(person.token(), first, "it was renewed");
@@ -124,7 +125,7 @@ fn people_log_in_with_a_browser_or_a_code_and_stay_until_they_log_out() {
     assert_eq!(person.run(&["auth", "whoami"]).1["name"], "anonymous");
     assert_eq!(who(&person.log_in_elsewhere()), ann);
 
-    // Once the issuer is gone, the token is worth nothing.
+    // Removing the issuer invalidates its tokens, but logging out must still work.
     admin(&["auth", "issuer", "remove", "people"]);
     assert_eq!(person.run(&["auth", "logout"]).0, 0);
     assert_eq!(person.run(&["auth", "logout"]).0, 5, "nobody is logged in");

@@ -1,6 +1,8 @@
-//! End-to-end tests on real processes: commands, listeners, files and signals.
+//! End-to-end tests that run real `nethical` processes and exercise their commands, listeners,
+//! files and signals.
 //!
-//! They are one program, so that it is linked once and its clusters take turns.
+//! All tests are in one binary, so that it is linked only once and the tests can coordinate how
+//! many clusters run at the same time.
 #![allow(clippy::disallowed_methods, reason = "tests are the outermost layer")]
 
 mod acceptance;

@@ -1,4 +1,4 @@
-//! Tests the commands with which operators bootstrap a cluster, add a node, drain it and remove it.
+//! Tests the operator commands that bootstrap a cluster and that add, drain and remove nodes.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -12,10 +12,10 @@ use nethical_launcher::process::Process;
 use nethical_tests::cluster::{Cluster, nethical, pause, spawn_quietly};
 use nethical_tests::machines::Machines;
 
-/// Time limit for a step of a cluster on a busy machine.
+/// Timeout for one cluster operation. It is generous because the host may be busy.
 const WAIT: Duration = Duration::from_secs(180);
 
-/// Starts a node with these arguments. Dropping the result kills it.
+/// Starts a node with the given arguments. Dropping the returned process kills the node.
 pub fn start_node(arguments: &[&str]) -> Process {
     spawn_quietly(nethical().args(arguments)).expect("it starts")
 }
@@ -34,8 +34,8 @@ pub fn text(path: &Path) -> &str {
 
 #[test]
 #[ignore = "slow: waits for replicas to move"]
-fn slow_a_node_joins_gets_its_share_and_leaves_without_a_trace() {
-    // The new node must learn a number of groups that is not the default.
+fn slow_a_node_joins_receives_replicas_and_deletes_its_data_when_it_leaves() {
+    // Use a non-default number of partitions, which the new node must learn from the cluster.
     let cluster = Cluster::start_with(|_| vec!["--partitions=8".to_owned()]).expect("a cluster");
     let directory = tempfile::tempdir().expect("a directory");
     let file = directory.path().join("n4.join");
@@ -77,7 +77,7 @@ fn slow_a_node_joins_gets_its_share_and_leaves_without_a_trace() {
     let (code, _) = cluster.cli(1, &["node", "leave", "4"]).expect("it runs");
     let (drained, output) = cluster.cli(1, &["node", "drain", "4"]).expect("it runs");
     let state = &output["members"][3]["state"];
-    assert_eq!((code, drained, state), (0, 0, &json!("leaving")), "a drain does not end a leave: {output}");
+    assert_eq!((code, drained, state), (0, 0, &json!("leaving")), "a drain does not cancel a leave: {output}");
     let (code, output) = cluster.cli(1, &["node", "leave", "4", "--wait=3m"]).expect("it runs");
     assert_eq!((code, &output["members"][3]["state"]), (0, &json!("left")), "{output}");
     until("the end of node 4", || !node.is_running());
@@ -104,8 +104,8 @@ fn slow_a_running_development_cluster_grows_moves_groups_and_shrinks() {
     let (code, printed) = dev(&["add-node", "--region", "eu-west-1"]);
     assert_eq!((code, &printed["id"], &printed["region"]), (Some(0), &json!(4), &json!("eu-west-1")), "{printed}");
     let groups = || cluster.cli(1, &["cluster", "partition", "list"]).expect("it runs").1["partitions"].clone();
-    // The home of node 2 gets a second partition, and nodes 2 and 4 share their region's replicas
-    // of the four partitions.
+    // The home of node 2 gets a second partition, which makes four partitions in total. Nodes 2 and
+    // 4 are in the same region, so they split that region's four replicas.
     let home = || cluster.get(1, "/v1/homes").expect("the homes")["homes"][1].clone();
     until("a partition for node 4", || home()["partitions"][1].is_u64());
     let (code, printed) = cluster.cli(1, &["status", "--wait=3m"]).expect("it runs");
@@ -131,12 +131,12 @@ fn slow_a_running_development_cluster_grows_moves_groups_and_shrinks() {
     assert_eq!(dev(&["remove-node", "3"]).0, Some(3), "two nodes cannot hold three replicas");
     let config = cluster.dir(4).join("config.toml");
     let again = nethical().args(["node", "--config", text(&config)]).output().expect("it runs");
-    assert_eq!(again.status.code(), Some(3), "a node that has left hears of it: {again:?}");
+    assert_eq!(again.status.code(), Some(3), "a removed node must refuse to start: {again:?}");
 
     let dead = groups()[1]["leader"].as_u64().map_or(1, |node| node as u16);
     cluster.kill(dead).expect("it runs");
     let (code, printed) = cluster.cli(dead % 3 + 1, &["node", "undrain", &dead.to_string()]).expect("it runs");
-    assert_eq!(code, 0, "an order waits for the next leader of the control group: {printed}");
+    assert_eq!(code, 0, "the command waits for a new control group leader: {printed}");
 }
 
 #[test]
@@ -145,17 +145,18 @@ fn slow_the_first_node_of_a_grown_cluster_loses_its_disk_and_returns_as_a_new_re
     first_node_returns_after("rm -r data");
 }
 
-/// This is what a pod of the chart finds on a new volume.
+/// Reproduces the state of a Helm chart pod that starts on a new volume.
 #[test]
 #[ignore = "slow: waits for replicas to move"]
-fn slow_the_first_node_of_a_grown_cluster_also_returns_with_a_keyring_that_knows_no_cluster() {
+fn slow_the_first_node_of_a_grown_cluster_also_returns_with_an_unused_keyring() {
     first_node_returns_after(
         "rm -r data && cp ../../first-keyring keyring && sed -i 's/^bootstrap = true/bootstrap = false/' config.toml",
     );
 }
 
-/// At the bootstrap, node 1 had every group alone. After the shell command `loss` has run in its
-/// directory, it knows no more than that.
+/// Grows a one-node cluster to three nodes, runs the shell command `loss` in the directory of node
+/// 1, and checks that node 1 rejoins. After losing its data, node 1 has only its bootstrap
+/// configuration, in which it is the sole member of every Raft group.
 fn first_node_returns_after(loss: &str) {
     let mut machines = Machines::take();
     let hosts = [(); 3].map(|()| Machines::new_host());
@@ -178,7 +179,7 @@ fn first_node_returns_after(loss: &str) {
     machines.kill("zoo/node-1");
     machines.ok(&format!("cd zoo/node-1 && {loss}"));
     machines.start("zoo", &[1]);
-    machines.until("nethical status", "set cluster.joined, and list the present members");
+    machines.until("nethical status", "set cluster.joined, and list the current members");
     machines.kill("zoo/node-1");
     let config = "zoo/node-1/config.toml";
     machines.ok(&format!("sed -i -e '/^.*peers]]$/,$d' -e 's/^bootstrap = .*/joined = true/' {config}"));
@@ -186,10 +187,10 @@ fn first_node_returns_after(loss: &str) {
     machines.start("zoo", &[1]);
     machines.until("nethical status -o json", healthy);
     for group in 0..=2 {
-        machines.ok(&format!("grep 'a new replica gets the log partition={group} node=1' zoo-2.log zoo-3.log"));
+        machines.ok(&format!("grep 'adding a new replica as a learner partition={group} node=1' zoo-2.log zoo-3.log"));
     }
 
-    // Without node 2, every quorum needs the new replicas.
+    // With node 2 down, every quorum must include the new replicas on node 1.
     machines.kill("zoo/node-2");
     machines.until("nethical load --rps 50 --duration 1 -o json | tr -d ' '", "\"errors\":0,");
     machines.ok("nethical audit compare journal && nethical audit verify");
@@ -218,7 +219,7 @@ fn a_cluster_is_bootstrapped_with_one_node() {
     assert_eq!(found["members"].as_array().map(Vec::len), Some(1));
 }
 
-/// Returns the TCP ports on which a process listens (proc_net(5)).
+/// Returns the TCP ports on which a process listens. See proc_net(5) for the file format.
 fn tcp_listeners(pid: i32) -> Vec<u16> {
     const LISTEN: &str = "0A";
     let files = std::fs::read_dir(format!("/proc/{pid}/fd")).expect("its open files").flatten();
@@ -233,7 +234,7 @@ fn tcp_listeners(pid: i32) -> Vec<u16> {
 }
 
 #[test]
-fn a_cluster_beyond_loopback_is_reached_over_tls_as_init_prints_it() {
+fn a_cluster_on_a_non_loopback_address_is_reachable_over_tls_with_the_settings_from_init() {
     let directory = tempfile::tempdir().expect("a directory");
     let dir = directory.path().join("zoo");
     let init = ["init", text(&dir), "--name", "zoo", "--region", "eu-west-1", "--host", "192.0.2.1"];
@@ -242,7 +243,8 @@ fn a_cluster_beyond_loopback_is_reached_over_tls_as_init_prints_it() {
     let variables = format!("NETHICAL_ENDPOINT=https://192.0.2.1:8000 NETHICAL_CA={} ", text(&ca));
     assert!(printed.contains(&variables), "{printed}");
 
-    // This machine does not have that address. The certificate also names 127.0.0.1.
+    // The test host does not have the address 192.0.2.1, so listen on 127.0.0.1, for which the
+    // certificate is also valid.
     let mut ports = Ports::default();
     let [http, quic, peer] = ports.reserve_node_addresses().expect("free ports");
     let config = dir.join("node-1/config.toml");
@@ -258,7 +260,7 @@ fn a_cluster_beyond_loopback_is_reached_over_tls_as_init_prints_it() {
 }
 
 #[test]
-fn a_task_supervisor_restarts_tasks_and_names_the_nodes_that_it_does_not_reach() {
+fn a_task_supervisor_restarts_tasks_and_reports_unreachable_nodes() {
     let mut cluster = Cluster::start().expect("a cluster");
     let restart =
         |cluster: &Cluster, node, task| cluster.cli(1, &["node", "restart-task", node, task]).expect("it runs");

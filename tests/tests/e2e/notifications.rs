@@ -1,5 +1,5 @@
-//! Tests notifications on real processes, with a verifier of webhooks and a mail server that others
-//! wrote.
+//! End-to-end test of notifications, using a third-party webhook verifier and a third-party SMTP
+//! server.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -14,14 +14,14 @@ use nethical_tests::required_path;
 const POLICY: &str = "@id(\"p\") permit(principal, action, resource);\n\
     @id(\"ask\") @verdict(\"escalate\") @approvers(\"finance\") forbid(principal, action, resource == Tool::\"wire\");\n";
 const SECRET: &str = "whsec_AAECAwQFBgcICQoLDA0ODxAREhMUFRYX";
-/// Time limit for what has no promised time.
+/// Timeout for events that have no guaranteed delivery time.
 const WAIT: Duration = Duration::from_secs(40);
 
-/// The script `receivers.py`.
+/// A running `receivers.py` script, which receives the webhooks and emails.
 struct Receivers {
     _process: Process,
     output: PathBuf,
-    /// The webhook is down while this file exists.
+    /// The webhook receiver simulates an outage while this file exists.
     flag: PathBuf,
 }
 
@@ -35,7 +35,7 @@ impl Receivers {
         Self { _process: Process::spawn(&mut script).expect("Python runs"), output, flag }
     }
 
-    /// Waits for a fitting line of a kind.
+    /// Waits until the script prints a line of the given kind for which `fits` returns `true`.
     fn wait_for(&self, kind: &str, within: Duration, fits: impl Fn(&Value) -> bool) -> Value {
         let begun = Instant::now();
         loop {
@@ -66,14 +66,14 @@ fn ok(cluster: &Cluster, words: &str) -> Value {
     answer
 }
 
-/// Returns the id of a new approval.
+/// Submits an action that is escalated, and returns the id of the new approval.
 fn escalate(cluster: &Cluster, agent: &str) -> String {
     let action = json!({ "tenant": "bank", "agent_id": agent, "kind": "tool_call", "name": "wire", "args": { "to": "Ruritania" } });
     let (_, decision) = cluster.post(1, "/v1/decisions", action.to_string().as_bytes()).expect("an answer");
     decision["approval"]["id"].as_str().unwrap_or_else(|| panic!("no approval: {decision}")).to_owned()
 }
 
-/// Returns the leader of the partition that has opened an approval.
+/// Returns the leader of the partition that created an approval.
 fn leader_of(cluster: &Cluster, approval: &str) -> u16 {
     let group: u64 = approval.split('.').next().and_then(|group| group.parse().ok()).expect("a partition");
     let status = cluster.get(1, "/v1/status").expect("a status");
@@ -83,7 +83,7 @@ fn leader_of(cluster: &Cluster, approval: &str) -> u16 {
 
 #[test]
 #[ignore = "needs NETHICAL_PYTHON: a Python with standardwebhooks and aiosmtpd"]
-fn approvers_are_told_at_once_and_no_event_dies_with_its_leader() {
+fn approvers_are_notified_immediately_and_no_event_is_lost_in_a_failover() {
     let directory = tempfile::tempdir().expect("a directory");
     let receivers = Receivers::start(directory.path());
     let cluster = Cluster::start().expect("a cluster");
@@ -116,7 +116,8 @@ fn approvers_are_told_at_once_and_no_event_dies_with_its_leader() {
     std::fs::write(&receivers.flag, "").expect("written");
     let escalate_all = |agents: std::ops::Range<u32>| agents.map(|n| escalate(&cluster, &format!("a{n}"))).collect();
     let replicated: Vec<String> = escalate_all(0..20);
-    // The leader replicates its cursor once a second. It dies with failures on both sides of that.
+    // The leader replicates its delivery cursor once per second. Wait, so that some deliveries fail
+    // before that replication and some after it when the leader is killed.
     pause(Duration::from_millis(1_500));
     let newest: Vec<String> = escalate_all(20..40);
     cluster.kill(leader_of(&cluster, &id)).expect("killed");

@@ -1,5 +1,5 @@
-//! Tests what a cluster tells its operators: reasons for a refused start, its end, its log, its
-//! metrics and its agents.
+//! Tests the information that operators get from a cluster: startup errors, shutdown behaviour,
+//! logs, metrics, status and the list of agents.
 
 use std::path::Path;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use nethical_tests::cluster::{Cluster, nethical, pause};
 
-/// Starts a node that must end by itself. Returns its exit code and its output.
+/// Starts a node that is expected to refuse to start. Returns its exit code and the text on stderr.
 fn refused(config: &Path, settings: &[&str]) -> (Option<i32>, String) {
     let mut command = nethical();
     command.args(["node", "--config"]).arg(config);
@@ -28,7 +28,7 @@ quic = "127.0.0.1:3"
 
 #[test]
 #[ignore = "slow: starts a node many times"]
-fn slow_a_node_that_was_told_of_another_cluster_says_so_and_harms_nobody() {
+fn slow_a_node_whose_configuration_contradicts_its_data_refuses_to_start_without_affecting_others() {
     let mut cluster = Cluster::start().expect("a cluster");
     let output = cluster.stop_node(2).expect("an orderly stop");
     assert!(output.contains("exit status: 0"), "{output}");
@@ -43,12 +43,12 @@ fn slow_a_node_that_was_told_of_another_cluster_says_so_and_harms_nobody() {
         (
             &edited,
             &[],
-            "node 4 (us-west-2) is in the configuration, but was not there when the cluster was bootstrapped",
+            "node 4 (us-west-2) is in the configuration, but was not a member when the cluster was bootstrapped",
         ),
-        (&moved, &[], "the place of node 2 is eu-west-3 in the configuration, but was eu-west-1"),
+        (&moved, &[], "the location of node 2 is eu-west-3 in the configuration, but was eu-west-1"),
         (&written, &["cluster.replicas=1"], "cluster.replicas is 1 in the configuration, but was 3"),
         (&written, &["cluster.name=other"], "cluster.name is other in the configuration, but was nethical-dev"),
-        (&written, &["node.id=3", "node.region=ap-south-1"], "the data directory is node 2's"),
+        (&written, &["node.id=3", "node.region=ap-south-1"], "the data belongs to node 2"),
     ];
     for (config, settings, words) in cases {
         let (code, output) = refused(config, settings);
@@ -61,14 +61,15 @@ fn slow_a_node_that_was_told_of_another_cluster_says_so_and_harms_nobody() {
     cluster.restart(2).expect("with its own configuration the node goes on");
 }
 
-/// Returns the number of leaves under a node's own signed checkpoint of a partition.
+/// Returns the number of leaves covered by the signed checkpoint that a node stores for a
+/// partition.
 fn signed(cluster: &Cluster, node: u16, group: u64) -> Option<u64> {
     let path = cluster.dir(node).join(format!("data/audit/{group:05}-1/checkpoint"));
     std::fs::read_to_string(path).ok()?.lines().nth(1)?.parse().ok()
 }
 
 #[test]
-fn a_stop_leaves_no_entry_without_a_signed_checkpoint() {
+fn a_graceful_shutdown_covers_every_entry_with_a_signed_checkpoint() {
     let mut cluster = Cluster::start_in_zones().expect("a cluster");
     for agent in 0..40 {
         let action = format!(r#"{{"tenant":"t","agent_id":"a{agent}","kind":"message","name":"reply","args":{{}}}}"#);
@@ -79,7 +80,8 @@ fn a_stop_leaves_no_entry_without_a_signed_checkpoint() {
     let output = nethical().args(["audit", "verify", "-o", "json", "--data"]).arg(cluster.data()).output();
     let report: Value = serde_json::from_slice(&output.expect("audit verify").stdout).expect("JSON");
     let logs = report["logs"].as_array().expect("logs");
-    // Group 1 still adds checkpoints of the other logs while the nodes stop.
+    // Skip the cluster log (group 1), which keeps receiving checkpoints from the other logs during
+    // shutdown.
     for log in logs.iter().filter(|log| log["partition"].as_u64() > Some(1)) {
         let group = log["partition"].as_u64().expect("a number");
         let most = (1..=3).filter_map(|node| signed(&cluster, node, group)).max();
@@ -87,12 +89,12 @@ fn a_stop_leaves_no_entry_without_a_signed_checkpoint() {
     }
     for node in 1..=3 {
         let log = std::fs::read_to_string(cluster.dir(node).join("log")).expect("its log");
-        assert!(log.contains("stopping") && !log.contains("the process ends"), "{log}");
+        assert!(log.contains("stopping") && !log.contains("aborting the process"), "{log}");
     }
 }
 
 #[test]
-fn logs_in_files_are_plain_text_and_every_metric_has_its_help() {
+fn log_files_are_plain_text_and_every_metric_has_help_text() {
     let cluster = Cluster::start().expect("a cluster");
     let log = std::fs::read_to_string(cluster.dir(1).join("log")).expect("its log");
     assert!(log.contains("listeners are open") && !log.contains('\u{1b}'), "{log}");
@@ -101,11 +103,11 @@ fn logs_in_files_are_plain_text_and_every_metric_has_its_help() {
     let names: Vec<&str> = metrics.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split(' ').next()).collect();
     assert!(names.len() > 20, "{metrics}");
     for name in names {
-        assert!(metrics.contains(&format!("# HELP {name} ")), "{name} says nothing of itself");
+        assert!(metrics.contains(&format!("# HELP {name} ")), "{name} has no help text");
     }
 }
 
-/// Number of agents that behave, over several partitions.
+/// Number of benign agents. They are spread over several partitions.
 const CALM: usize = 11;
 
 fn act(cluster: &Cluster, agent: &str, text: &str) {
@@ -121,7 +123,8 @@ fn names(list: &Value) -> Vec<String> {
     agents.iter().map(|agent| agent["agent"].as_str().expect("a name").to_owned()).collect()
 }
 
-/// Lists all agents by name, once every partition answers and every name is known.
+/// Waits until every partition responds and every agent's name is known, and returns the list of
+/// agents sorted by name.
 fn all_named(cluster: &Cluster, node: u16) -> Value {
     let mut last = Value::Null;
     for _ in 0..120 {
@@ -138,7 +141,7 @@ fn all_named(cluster: &Cluster, node: u16) -> Value {
 
 #[test]
 #[ignore = "slow: waits for a failover"]
-fn slow_agents_of_all_partitions_are_listed_by_name_also_by_leaders_that_never_saw_them() {
+fn slow_agents_of_all_partitions_are_listed_by_name_even_after_a_failover() {
     let cluster = Cluster::start_in_zones().expect("a cluster");
     let mut known: Vec<String> = (0..CALM).map(|number| format!("bot-{number:02}")).collect();
     known.iter().for_each(|agent| act(&cluster, agent, "ls"));
@@ -176,7 +179,8 @@ fn slow_agents_of_all_partitions_are_listed_by_name_also_by_leaders_that_never_s
     assert_eq!(names(&all_named(&cluster, leader % 3 + 1)), known, "read from the trail");
 }
 
-/// Asks node 1 until `nethical status` says this sentence. Returns the rest of its output.
+/// Polls `nethical status` on node 1 until it has the given exit code and summary. Returns the full
+/// output.
 fn awaited_status(cluster: &Cluster, exit: i32, summary: &str) -> Value {
     let mut last = (0, Value::Null);
     for _ in 0..60 {
@@ -191,15 +195,16 @@ fn awaited_status(cluster: &Cluster, exit: i32, summary: &str) -> Value {
 
 #[test]
 #[ignore = "slow: waits for the loss of a quorum"]
-fn slow_without_a_majority_status_and_metrics_say_that_all_agents_wait() {
+fn slow_without_a_quorum_status_and_metrics_report_that_no_decisions_can_be_made() {
     let cluster = Cluster::start().expect("a cluster");
     awaited_status(&cluster, 0, "All agents are being governed");
     cluster.kill(2).expect("node 2 is dead");
     cluster.kill(3).expect("node 3 is dead");
-    let output = awaited_status(&cluster, 10, "2 of 3 nodes are gone: nothing is decided, all agents wait");
+    let output =
+        awaited_status(&cluster, 10, "2 of 3 nodes are unreachable: no decisions can be made, so all agents must wait");
     let groups = output["partitions"].as_array().expect("partitions");
     assert!(groups.len() == 5 && groups.iter().all(|group| group["leader"].is_null()), "{output}");
-    assert_eq!(cluster.cli(1, &["node", "leave", "2"]).expect("it runs").0, 3, "an order is refused at once");
+    assert_eq!(cluster.cli(1, &["node", "leave", "2"]).expect("it runs").0, 3, "changes are refused immediately");
 
     let headless = || {
         let text = cluster.get(1, "/metrics").expect("metrics");
@@ -212,5 +217,5 @@ fn slow_without_a_majority_status_and_metrics_say_that_all_agents_wait() {
             false
         }
     });
-    assert!(seen, "the metric says so without any traffic");
+    assert!(seen, "the metric must report the missing leaders even without traffic");
 }

@@ -1,5 +1,5 @@
-//! Tests the checks in the handlers of the administration API: validation, persons' names, the rights
-//! of keys, and the authority of holds.
+//! Tests the checks in the administration API handlers: request validation, approver names, API key
+//! permissions, and who may lift a hold.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -9,7 +9,8 @@ use serde_json::{Value, json};
 use nethical_tests::cluster::Cluster;
 use nethical_tests::shared;
 
-/// Sends a request with a key, or as the developer. Returns status and body.
+/// Sends a request with the given API key, or with the developer credential if `key` is empty.
+/// Returns the HTTP status and the body.
 fn send(cluster: &Cluster, key: &str, method: &str, path: &str, body: &Value) -> (u16, Value) {
     let body = body.as_str().map_or_else(|| body.to_string(), str::to_owned);
     let key = if key.is_empty() { cluster.token() } else { key.to_owned() };
@@ -19,7 +20,8 @@ fn send(cluster: &Cluster, key: &str, method: &str, path: &str, body: &Value) ->
     let mut stream = connect(cluster);
     let mut response = Vec::new();
     stream.write_all(request.as_bytes()).expect("the request is sent");
-    // A node that leaves a body unread may reset the connection after its response.
+    // Ignore read errors. If the node did not read the whole request body, it may reset the
+    // connection after responding.
     let _ = stream.read_to_end(&mut response);
     let response = String::from_utf8_lossy(&response);
     let (head, body) = response.split_once("\r\n\r\n").expect("a response");
@@ -30,7 +32,7 @@ fn connect(cluster: &Cluster) -> TcpStream {
     TcpStream::connect(cluster.http(1).replace("http://", "")).expect("the node listens")
 }
 
-/// Sends a request that must succeed. Returns the body.
+/// Sends a request, asserts that it succeeds, and returns the response body.
 fn succeed(cluster: &Cluster, key: &str, method: &str, path: &str, body: &Value) -> Value {
     let (status, body) = send(cluster, key, method, path, body);
     assert!((200..300).contains(&status), "{method} {path}: {body}");
@@ -92,7 +94,7 @@ fn a_limit_needs_one_kind_or_one_known_plan() {
 }
 
 #[test]
-fn a_legal_hold_needs_a_tenant_one_subject_and_a_period_that_runs_forwards() {
+fn a_legal_hold_needs_a_tenant_at_most_one_subject_and_a_valid_period() {
     for body in [
         json!({ "tenant": "t", "agent": "a", "person": "p" }),
         json!({ "tenant": "t", "from": "2026-02-01T00:00:00Z", "to": "2026-01-01T00:00:00Z" }),
@@ -113,7 +115,7 @@ fn a_member_is_refused_unless_its_region_has_a_valid_name() {
 }
 
 #[test]
-fn names_rights_and_authority_are_those_of_the_credential() {
+fn the_credential_determines_the_approver_name_the_permissions_and_who_may_lift_a_hold() {
     let cluster = &Cluster::start().expect("a cluster");
     for tenant in ["airline", "bank"] {
         succeed(cluster, "", "PUT", &format!("/v1/tenants/{tenant}"), &json!({}));
@@ -134,7 +136,8 @@ fn names_rights_and_authority_are_those_of_the_credential() {
     succeed(cluster, &root, "DELETE", "/v1/holds", &hold);
 }
 
-/// An approval counts under the name of the credential. Only the developer may name anybody.
+/// Checks that an approval is recorded under the name of the caller's credential. Only the
+/// developer credential may specify another approver name.
 fn check_approvers(cluster: &Cluster, operator: &str) {
     let policy = "@id(\"p\") permit(principal, action, resource);\n\
         @id(\"ask\") @verdict(\"escalate\") forbid(principal, action, resource == Tool::\"wire\");\n";
@@ -149,7 +152,7 @@ fn check_approvers(cluster: &Cluster, operator: &str) {
     }
 }
 
-/// Nobody creates a credential that may do more than its own.
+/// Checks that a caller cannot create a credential with more permissions than the caller has.
 fn check_new_keys(cluster: &Cluster, operator: &str, admin: &str, root: &str) {
     let own = succeed(cluster, admin, "POST", "/v1/keys", &json!({ "name": "x", "role": "operator" }));
     assert_eq!(own["credential"]["tenant"], "airline");

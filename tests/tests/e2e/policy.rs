@@ -1,5 +1,5 @@
-//! Tests the life of a policy bundle on real processes, from a refused bundle to a candidate that
-//! is replayed over recorded decisions.
+//! End-to-end tests for the lifecycle of a policy bundle, from validation and activation to
+//! replaying a candidate against recorded decisions.
 
 use std::path::{Path, PathBuf};
 
@@ -42,7 +42,7 @@ fn state_of(list: &Value, digest: &Value) -> String {
 }
 
 #[tokio::test]
-async fn a_bundle_is_refused_kept_put_in_force_shadowed_replayed_and_taken_back() {
+async fn a_bundle_is_validated_stored_shadowed_replayed_activated_and_rolled_back() {
     let cluster = Cluster::start_in_zones().expect("a cluster");
     let directory = tempfile::tempdir().expect("a directory");
     let allows = file(directory.path(), "a.cedar", ALLOWS);
@@ -50,7 +50,7 @@ async fn a_bundle_is_refused_kept_put_in_force_shadowed_replayed_and_taken_back(
     let allows = allows.display().to_string();
     let blocks = blocks.display().to_string();
 
-    // A bad bundle is refused with a code, and the old one stays active.
+    // An invalid bundle is refused with an error code, and the current bundle stays active.
     ok(&cluster, &["policy", "put", &allows, "--activate"]);
     let before = cluster.get(1, "/v1/policy").expect("a policy");
     let (status, answer) = cluster.post(1, "/v1/policies", b"@id(\"x\") forbid(").expect("an answer");
@@ -65,7 +65,7 @@ async fn a_bundle_is_refused_kept_put_in_force_shadowed_replayed_and_taken_back(
     assert_eq!(state_of(&ok(&cluster, &["policy", "list"]), &digest), "stored");
     assert_eq!(decide(&cluster, "refund")["verdict"], "allow");
 
-    // In the shadow, it changes no answer. Its verdicts are counted and recorded.
+    // A shadow policy does not affect decisions, but its verdicts are counted and recorded.
     let prefix = &digest.as_str().expect("a digest")[..8];
     ok(&cluster, &["policy", "shadow", prefix]);
     let shadowed = decide(&cluster, "refund");
@@ -79,7 +79,8 @@ async fn a_bundle_is_refused_kept_put_in_force_shadowed_replayed_and_taken_back(
     let entry = entries.iter().find(|entry| entry["decision_id"] == shadowed["decision_id"]).expect("the entry");
     assert_eq!(entry["body"]["shadow"]["verdict"], "block", "{entry}");
 
-    // Replayed over the recorded decisions, it would change every refund.
+    // A replay of the recorded decisions shows that the bundle would change the verdict of every
+    // refund.
     let (status, page) = cluster.post(3, "/v1/policy/replay", BLOCKS_REFUNDS.as_bytes()).expect("an answer");
     assert_eq!(
         (status, &page["decisions"], &page["unchanged"], &page["skipped"]),
@@ -98,11 +99,11 @@ async fn a_bundle_is_refused_kept_put_in_force_shadowed_replayed_and_taken_back(
     assert_eq!(found["added"][0]["rule"], "no-refunds");
     ok(&cluster, &["policy", "rollback"]);
     assert_eq!(decide(&cluster, "refund")["verdict"], "allow");
-    assert_eq!(cluster.cli(1, &["policy", "remove", prefix]).expect("it runs").0, 1, "the one before is kept");
+    assert_eq!(cluster.cli(1, &["policy", "remove", prefix]).expect("it runs").0, 1, "the previous bundle is kept");
 }
 
 #[tokio::test]
-async fn a_tenants_bundle_binds_only_that_tenant_and_lifts_no_forbid_of_the_cluster() {
+async fn a_tenants_bundle_applies_only_to_that_tenant_and_cannot_override_a_cluster_forbid() {
     let cluster = Cluster::start().expect("a cluster");
     let put = |target: &str, text: &str| {
         let (status, answer) = cluster.send("PUT", 2, target, text.as_bytes()).expect("an answer");
@@ -119,7 +120,7 @@ async fn a_tenants_bundle_binds_only_that_tenant_and_lifts_no_forbid_of_the_clus
     let (_, other) = cluster.post(1, "/v1/decisions", other.as_bytes()).expect("an answer");
     assert_eq!((&other["verdict"], other["revision"].get("tenant_bundle")), (&json!("allow"), None));
 
-    // The record keeps its meaning after the bundle has gone.
+    // The decision can still be explained after its bundle has been deactivated.
     ok(&cluster, &["policy", "rollback", "--tenant", "t"]);
     assert_eq!(decide_for(&cluster, 1, "b", "wire")["verdict"], "allow");
     let explained = ok(&cluster, &["policy", "explain", wire["decision_id"].as_str().expect("an id")]);
@@ -130,7 +131,7 @@ async fn a_tenants_bundle_binds_only_that_tenant_and_lifts_no_forbid_of_the_clus
 }
 
 #[tokio::test]
-async fn a_bundle_that_blocks_most_of_what_was_allowed_needs_force_and_a_rollback_does_not() {
+async fn a_bundle_that_blocks_most_allowed_actions_needs_force_but_a_rollback_does_not() {
     let cluster = Cluster::start().expect("a cluster");
     let put = |target: &str, text: &str| cluster.send("PUT", 1, target, text.as_bytes()).expect("an answer");
     let (_, first) = put("/v1/policy", ALLOWS);
@@ -149,7 +150,8 @@ async fn a_bundle_that_blocks_most_of_what_was_allowed_needs_force_and_a_rollbac
     assert_eq!(decide(&cluster, "refund")["verdict"], "allow");
     ok(&cluster, &["policy", "activate", digest, "--force"]);
 
-    // The same bundle again changes nothing, and both directions of a rollback are free.
+    // Uploading the active bundle again changes nothing. A rollback never needs `--force`, in
+    // either direction.
     assert_eq!(put("/v1/policy", BLOCKS_REFUNDS).0, 200);
     for verdict in ["allow", "block"] {
         ok(&cluster, &["policy", "rollback"]);
@@ -157,8 +159,8 @@ async fn a_bundle_that_blocks_most_of_what_was_allowed_needs_force_and_a_rollbac
     }
 }
 
-/// Returns the agents, of forty, whose refund the canary decides, through every node. All others
-/// are allowed.
+/// Submits a refund for each of 40 agents through every node. Returns the agents that the canary
+/// bundle blocked, and checks that the active bundle allowed all the others.
 fn blocked(cluster: &Cluster, name: &str, canary: &Value, active: &Value) -> Vec<u32> {
     let is_blocked = |agent: &u32| {
         let responses = [1, 2, 3].map(|node| decide_for(cluster, node, &format!("{name}-{agent}"), "refund"));
@@ -199,7 +201,7 @@ async fn slow_a_canary_decides_for_the_same_agents_everywhere_and_is_widened_end
     assert_eq!(told["by_active"]["allow"], json!(240 - by_canary), "{told}");
     assert_eq!(state_of(&ok(&cluster, &["policy", "list"]), &canary), "canary");
 
-    // A replay compares each decision with the candidate, whichever bundle made the decision.
+    // A replay evaluates the candidate against every decision, regardless of which bundle made it.
     let (status, page) = cluster.post(3, "/v1/policy/replay", BLOCKS_REFUNDS.as_bytes()).expect("an answer");
     assert_eq!((status, &page["unchanged"], &page["skipped"]), (200, &json!(by_canary), &json!([])), "{page}");
     let (status, page) = cluster.post(3, "/v1/policy/replay", ALLOWS.as_bytes()).expect("an answer");
@@ -207,18 +209,18 @@ async fn slow_a_canary_decides_for_the_same_agents_everywhere_and_is_widened_end
     assert_eq!((status, flips.len()), (200, by_canary));
     assert!(flips.iter().all(|flip| flip["canary"] == true && flip["recorded"] == "block"), "{page}");
 
-    // End the canary, start it again for one agent in a hundred, and promote it.
+    // End the canary rollout, restart it for 1% of agents, and then promote the bundle.
     ok(&cluster, &["policy", "rollback"]);
     assert_eq!(blocked(&cluster, "other", &canary, &active), [] as [u32; 0]);
     ok(&cluster, &["policy", "activate", digest, "--canary", "1"]);
     ok(&cluster, &["policy", "activate", digest, "--force"]);
     let all = decide(&cluster, "refund");
     assert_eq!((&all["verdict"], &all["revision"]["bundle"]), (&json!("block"), &canary), "{all}");
-    assert_eq!(all["revision"].get("canary"), None, "it is in force");
+    assert_eq!(all["revision"].get("canary"), None, "the canary has become the active bundle");
 }
 
 #[tokio::test]
-async fn whatever_is_wrong_with_a_bundle_it_is_refused_with_a_code_and_nothing_changes() {
+async fn every_invalid_bundle_request_is_refused_with_an_error_code_and_changes_nothing() {
     let cluster = shared::cluster();
     let before = cluster.get(1, "/v1/policy").expect("a policy");
     let list = cluster.get(1, "/v1/policies").expect("the bundles");

@@ -1,5 +1,5 @@
-//! Tests on real processes that noisy counts are decided and charged, and that reservations can be
-//! settled over both protocols.
+//! End-to-end tests for differentially private statistics, which are authorized like actions and
+//! charged to a privacy budget. This file also tests settling reservations over HTTP and QUIC.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -9,7 +9,7 @@ use nethical_client::{ActionOutcome, Code, DecisionId, Protocol};
 use nethical_tests::cluster::Cluster;
 use nethical_tests::shared;
 
-/// Returns a UUIDv7 of the present time, made unique by its last digits.
+/// Returns a UUIDv7 with the current timestamp. `number` fills the last digits to make it unique.
 fn fresh_id(number: u32) -> String {
     let ms = now_ns() / 1_000_000;
     format!("{:08x}-{:04x}-7000-8000-{number:012x}", ms >> 16, ms & 0xffff)
@@ -46,9 +46,10 @@ fn set_budget(cluster: &Cluster, tenant: &str, micros: &str) {
     );
 }
 
-/// At ε = 10 and a bound of 1, each count has noise with a probability of only 1 in 11,000.
+/// With ε = 10 and a contribution bound of 1 per agent, the probability that a count has non-zero
+/// noise is only 1 in 11,000.
 #[test]
-fn noisy_counts_are_close_to_the_bounded_counts_and_have_no_other_figures() {
+fn noisy_counts_are_close_to_the_bounded_counts_and_no_other_statistics_are_returned() {
     let cluster = shared::cluster();
     ran(cluster, &["tenant", "put", "bounded", "--privacy-mode", "differential"]);
     set_budget(cluster, "bounded", "20000000");
@@ -78,7 +79,7 @@ fn assert_counts(view: &Value, expected: &[(&str, i64)]) {
 }
 
 #[test]
-fn noise_is_charged_before_it_is_drawn_and_a_retry_gets_the_same_answer() {
+fn the_privacy_budget_is_charged_before_noise_is_drawn_and_a_retry_gets_the_same_counts() {
     let cluster = shared::cluster();
     ran(cluster, &["tenant", "put", "p", "--privacy-mode", "differential"]);
     decide(cluster, "p", 60);
@@ -120,7 +121,7 @@ fn noise_is_charged_before_it_is_drawn_and_a_retry_gets_the_same_answer() {
     assert!(status == 403 && held.to_string().contains("agent-state"), "{held}");
 }
 
-/// Reserves tokens. Returns the decision's id.
+/// Submits an action that reserves tokens, and returns the decision id.
 fn reserve(cluster: &Cluster) -> DecisionId {
     let body = json!({ "tenant": "s", "agent_id": "a", "kind": "model_call", "name": "chat", "args": {},
                        "cost": { "tokens": { "reserve": 400, "ttl_s": 600 } } });
@@ -151,7 +152,7 @@ async fn a_reservation_is_settled_over_either_protocol_and_from_the_command_line
     let settled = ran(cluster, &["limit", "settle", &id, "--release", "--protocol", "quic"]);
     assert_eq!((&settled["state"], &settled["quota"][0]["remaining"]), (&json!("released"), &json!(940)), "{settled}");
     let (code, _) = cluster.cli(3, &["limit", "settle", &id, "--commit", "tokens=1"]).expect("it runs");
-    assert_eq!(code, 1, "the first settlement stands");
+    assert_eq!(code, 1, "the first settlement is final");
     let (code, _) = cluster.cli(3, &["limit", "settle", &id]).expect("it runs");
-    assert_eq!(code, 2, "say what became of it");
+    assert_eq!(code, 2, "either --commit or --release is required");
 }

@@ -1,4 +1,4 @@
-//! Tests the guarantees to users from outside.
+//! Black-box tests of the guarantees that Nethical gives to its users.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -17,7 +17,7 @@ fn action(tenant: &str, agent: &str, name: &str, text: &str) -> Action {
     nethical_client::action::from_line(&line.to_string()).expect("a line of ours")
 }
 
-/// Returns the trail of a node: decision id → leaf hash.
+/// Returns a node's audit trail as a map from decision id to leaf hash.
 fn trail(cluster: &Cluster, node: u16) -> BTreeMap<String, String> {
     let mut found = BTreeMap::new();
     for group in 2..14u32 {
@@ -38,9 +38,9 @@ fn trail(cluster: &Cluster, node: u16) -> BTreeMap<String, String> {
     found
 }
 
-/// Waits until a node's own replicas are up to date. Acknowledged decisions are durable on a
-/// quorum, and reach the other replicas a moment later. Gives up if they do not grow for half a
-/// minute.
+/// Waits until the audit trail on a node passes `check`. An acknowledged decision is durable on a
+/// quorum, but may reach the remaining replicas slightly later. Returns an error if the trail does
+/// not grow for 30 seconds.
 fn catch_up(
     cluster: &Cluster,
     node: u16,
@@ -59,12 +59,14 @@ fn catch_up(
     Ok(())
 }
 
-/// The simulator's suite verifies that the simulator contains these words.
+/// Checks that the production binary does not contain the simulator's deterministic `getrandom`, by
+/// searching for its marker string. The simulator's test suite checks that the simulator does
+/// contain the marker.
 #[test]
-fn a_node_makes_its_keys_from_real_random_numbers() {
+fn the_binary_does_not_contain_the_simulators_random_number_generator() {
     let bytes = std::fs::read(binary()).expect("the binary reads");
     let text = String::from_utf8_lossy(&bytes);
-    assert!(!text.contains("this binary answers getrandom itself"), "its keys would be known to everybody");
+    assert!(!text.contains("this binary answers getrandom itself"), "generated keys would be predictable");
     assert!(text.contains("nethical"), "the search itself works");
 }
 
@@ -121,17 +123,17 @@ impl Load {
     /// Waits until every worker has started and completed `more` further rounds.
     async fn go_on(&self, more: usize) {
         let ended = || self.rounds.each_ref().map(|rounds| rounds.load(Ordering::Relaxed));
-        // Each worker may already be in a round.
+        // Wait for one extra round, because each worker may be in the middle of a round.
         let wanted = ended().map(|rounds| rounds + 1 + more);
         let begun = std::time::Instant::now();
         while ended().iter().zip(wanted).any(|(ended, wanted)| *ended < wanted) {
-            assert!(begun.elapsed().as_secs() < 120, "a worker stands still: {:?} of {wanted:?}", ended());
+            assert!(begun.elapsed().as_secs() < 120, "a worker has stalled: {:?} of {wanted:?}", ended());
             tokio::time::sleep(std::time::Duration::from_millis(20)).await;
         }
     }
 }
 
-/// Sends actions through the given nodes until it is stopped. Returns all answers.
+/// Submits actions through `client` until `load.stop` is set, and returns all responses.
 async fn work(client: Client, worker: usize, load: Arc<Load>) -> Vec<ClientResponse> {
     let mut responses = Vec::new();
     for round in 0.. {
@@ -220,12 +222,12 @@ async fn all_nodes_killed_and_restarted_keep_all_state_even_without_the_local_in
         .collect();
     assert_eq!(after.len(), 6);
     check_limit(&after, 3).expect("the limit holds after the restart");
-    assert_eq!(after.iter().filter(|one| one.allowed).count(), 3, "and gives what it should");
+    assert_eq!(after.iter().filter(|one| one.allowed).count(), 3, "the whole budget is usable");
 }
 
 #[tokio::test]
 #[ignore = "slow: waits for a node to recover"]
-async fn slow_a_node_that_lost_its_disk_comes_back_under_a_new_life_with_everything() {
+async fn slow_a_node_that_lost_its_disk_rejoins_as_a_new_incarnation_and_recovers_all_records() {
     let mut cluster = Cluster::start_in_zones().expect("a cluster");
     let client = cluster.client(Protocol::Http, &[1, 3]).expect("a client");
     let decide = |round: usize| {
@@ -239,7 +241,7 @@ async fn slow_a_node_that_lost_its_disk_comes_back_under_a_new_life_with_everyth
     responses.extend(decide(3).await.iter().filter_map(ClientResponse::of));
     assert_eq!(responses.len(), 360);
     check_nothing_repeated(&responses).expect("nothing repeated");
-    catch_up(&cluster, 2, |trail| check_nothing_lost(&responses, trail)).expect("the new life has every leaf");
+    catch_up(&cluster, 2, |trail| check_nothing_lost(&responses, trail)).expect("the node has every leaf");
     let (code, report) = cluster.cli(2, &["audit", "verify"]).expect("verify");
     assert_eq!((code, &report["ok"]), (0, &json!(true)), "{report}");
 }
@@ -263,7 +265,7 @@ async fn an_exhausted_budget_never_admits_more_through_any_node() {
 
 #[tokio::test]
 #[ignore = "slow: starts and stops a cluster of its own"]
-async fn slow_a_flipped_byte_in_a_stored_record_is_found_and_named() {
+async fn slow_a_flipped_byte_in_a_stored_record_is_detected_and_located() {
     let mut cluster = Cluster::start_in_zones().expect("a cluster");
     let client = cluster.client(Protocol::Http, &[1]).expect("a client");
     let answers = client.decide((0..200).map(|n| action("t", &format!("a{n}"), "search", "x")).collect()).await;
@@ -299,7 +301,7 @@ fn some_segment(cluster: &Cluster) -> PathBuf {
 }
 
 #[tokio::test]
-async fn rubbish_gets_coded_errors_and_the_node_goes_on() {
+async fn malformed_requests_get_error_codes_and_the_node_keeps_serving() {
     let cluster = shared::cluster();
     let too_deep = format!(
         "{{\"tenant\":\"t\",\"agent_id\":\"a\",\"kind\":\"message\",\"name\":\"x\",\"args\":{}{}}}",
@@ -336,7 +338,7 @@ async fn rubbish_gets_coded_errors_and_the_node_goes_on() {
     assert_eq!(cluster.cli(1, &["tenant", "put", "airline"]).expect("tenant").0, 0);
     let slip = action_line().replace("\"t\"", "\"arline\"");
     let (status, answer) = cluster.post(1, "/v1/decisions", slip.as_bytes()).expect("an answer");
-    assert_eq!((status, &answer["code"]), (404, &json!("unknown-tenant")), "a slip creates no tenant: {answer}");
+    assert_eq!((status, &answer["code"]), (404, &json!("unknown-tenant")), "a typo creates no tenant: {answer}");
     assert!(answer["detail"].as_str().is_some_and(|detail| detail.contains("did you mean \"airline\"?")), "{answer}");
     let (status, answer) = cluster.post(1, "/v1/decisions", action_line().as_bytes()).expect("an answer");
     assert_eq!(status, 200, "{answer}");

@@ -1,4 +1,5 @@
-//! Tests two clusters that are bootstrapped from one directory: a rehearsal, and the real one.
+//! Tests bootstrapping two clusters from the same `nethical init` directory: first a test cluster
+//! (the "rehearsal"), and then the real cluster.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -9,14 +10,16 @@ use serde_json::{Value, json};
 use nethical_launcher::process::Process;
 use nethical_tests::cluster::{Cluster, nethical, pause, spawn_quietly};
 
-/// Time limit for a node to refuse or to reconnect, on a busy machine.
+/// Timeout for a node to refuse to start or to reconnect. It is generous because the host may be
+/// busy.
 const WAIT: Duration = Duration::from_secs(60);
 
 fn copy(from: &Path, to: &Path) {
     assert!(Command::new("cp").arg("-a").args([from, to]).status().expect("it runs").success());
 }
 
-/// Gives each node an empty data directory, and an unused copy of its keyring from `init`.
+/// Resets each node to an empty data directory and a fresh copy of its keyring from the `init`
+/// directory.
 fn set_up_again(cluster: &Cluster, init: &Path) {
     for node in 1..=3 {
         let own = cluster.dir(node);
@@ -28,8 +31,8 @@ fn set_up_again(cluster: &Cluster, init: &Path) {
     }
 }
 
-/// Returns the cluster's id, the key of its cluster log, and the keys with which its nodes vouch.
-/// Before that, checks that the first decision has a receipt.
+/// Checks that a first decision gets a receipt. Then returns the cluster id, the verifier key of
+/// the cluster log, and the nodes' cosigning keys.
 fn identity(cluster: &Cluster) -> [Value; 3] {
     let options = json!({ "receipt": "proof" });
     let action =
@@ -41,7 +44,7 @@ fn identity(cluster: &Cluster) -> [Value; 3] {
     [cluster.get(1, "/v1/members").expect("members")["cluster_id"].clone(), keys("--cluster"), keys("--cosigners")]
 }
 
-/// Starts the node in a directory, and returns its words once it has ended with exit code 3.
+/// Starts the node in `dir`, asserts that it exits with code 3, and returns the text on stderr.
 fn refusal(dir: &Path) -> String {
     let log = dir.join("refusal");
     let mut node = nethical();
@@ -59,8 +62,9 @@ fn refusal(dir: &Path) -> String {
 }
 
 #[test]
-fn a_second_cluster_from_one_directory_is_another_cluster_and_refuses_the_first_ones_disk() {
-    // `nethical dev` gives ports and certificates. Both clusters get the keyrings of one `init`.
+fn a_second_cluster_from_one_init_directory_has_a_new_identity_and_refuses_the_old_disk() {
+    // `nethical dev` provides the ports and certificates. Both clusters use the keyrings from the
+    // same `nethical init` run.
     let mut cluster = Cluster::start_with(|_| vec!["--partitions=1".to_owned()]).expect("a cluster");
     cluster.stop().expect("it stops");
     let temporary = tempfile::tempdir().expect("a directory");
@@ -81,8 +85,8 @@ fn a_second_cluster_from_one_directory_is_another_cluster_and_refuses_the_first_
     let real = identity(&cluster);
     rehearsal.iter().zip(&real).for_each(|(rehearsal, real)| assert_ne!(rehearsal, real));
 
-    // A node adds its first seed to its keyring at its start, and the cluster's id shortly after it
-    // is ready. Each takes 32 bytes.
+    // Wait until the keyring has grown by two 32-byte entries. A node adds its first signing seed
+    // at startup, and the cluster id shortly after it becomes ready.
     let size = |dir: &Path| std::fs::metadata(dir.join("keyring")).expect("a keyring").len();
     let begun = Instant::now();
     while size(&own) != size(&init.join("node-2")) + 2 * 32 {
@@ -101,7 +105,8 @@ fn a_second_cluster_from_one_directory_is_another_cluster_and_refuses_the_first_
     put(&old, "data");
     let words = refusal(&own);
     assert!(words.contains("this is another cluster's disk"), "{words}");
-    // With the rehearsal's keyring, or an unused one, only the peers can tell.
+    // If the node also has the test cluster's keyring, or an unused keyring, it can detect the
+    // mismatch only by contacting its peers.
     for keyring in [old, init.join("node-2")] {
         put(&keyring, "keyring");
         let words = refusal(&own);
@@ -111,7 +116,8 @@ fn a_second_cluster_from_one_directory_is_another_cluster_and_refuses_the_first_
     put(&kept, "data");
     put(&kept, "keyring");
     cluster.restart(2).expect("it starts on its own disk");
-    // Node 1 lists the keys of the nodes that it reaches, and reconnects after node 2 is ready.
+    // Node 1 lists only the keys of reachable nodes, and may reconnect to node 2 some time after
+    // node 2 is ready.
     let begun = Instant::now();
     while identity(&cluster) != real && begun.elapsed() < WAIT {
         pause(Duration::from_millis(200));
@@ -122,7 +128,7 @@ fn a_second_cluster_from_one_directory_is_another_cluster_and_refuses_the_first_
 
 #[test]
 #[ignore = "slow: waits for the cluster log"]
-fn slow_a_node_that_is_set_up_again_does_not_replace_an_only_copy_by_an_empty_one() {
+fn slow_a_reinstalled_node_does_not_replace_a_partitions_only_replica_with_an_empty_one() {
     let mut cluster = Cluster::start().expect("a cluster");
     cluster.stop().expect("it stops");
     let temporary = tempfile::tempdir().expect("a directory");
@@ -140,7 +146,7 @@ fn slow_a_node_that_is_set_up_again_does_not_replace_an_only_copy_by_an_empty_on
     let _others = [1, 3].map(|node| start(&cluster.dir(node), "ANYWHERE"));
     let resident = start(&own, "eu-west-1");
     (1..=3).for_each(|node| cluster.wait_ready(node).expect("it is ready"));
-    // The cluster log takes checkpoints every ten seconds.
+    // The cluster log collects checkpoints every ten seconds.
     pause(Duration::from_secs(25));
 
     drop(resident);
@@ -150,7 +156,7 @@ fn slow_a_node_that_is_set_up_again_does_not_replace_an_only_copy_by_an_empty_on
     let begun = Instant::now();
     loop {
         let (status, checks) = cluster.send("GET", 2, "/readyz?verbose", b"").unwrap_or_default();
-        if checks.to_string().contains("had its only copy on this node") {
+        if checks.to_string().contains("has lost its only replica, which was on this node") {
             break;
         }
         assert!(status != 200 && begun.elapsed() < WAIT, "{checks}");

@@ -1,5 +1,5 @@
-//! Tests on real processes that a home's data stays within its residency, and that clients and
-//! administrators get there from a node outside.
+//! End-to-end tests for data residency. A home's data must stay within its residency, and clients
+//! and administrators must be able to reach it by starting from a node outside the residency.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -9,18 +9,19 @@ use serde_json::{Value, json};
 use nethical_client::Protocol;
 use nethical_tests::cluster::{Cluster, pause};
 
-/// The node that is outside of both homes.
+/// The node that is outside the residency of both homes.
 const OUTSIDE: u16 = 1;
-/// Tenants, each named after its home, with the only node within that home's residency.
+/// The tenants with a residency. Each is named after its home, and is paired with the only node
+/// within that home's residency.
 const RESIDENTS: [(&str, u16); 2] = [("europe", 2), ("asia", 3)];
-/// Name of the residents' agents.
+/// The agent name that is used in all tenants.
 const AGENT: &str = "resident-agent";
 
 fn line(tenant: &str) -> String {
     json!({ "tenant": tenant, "agent_id": AGENT, "kind": "tool_call", "name": "find", "args": {} }).to_string()
 }
 
-/// Runs a command at the node outside, until it succeeds.
+/// Runs a command against the [`OUTSIDE`] node, retrying until it succeeds.
 fn run(cluster: &Cluster, args: &[&str]) -> Value {
     for _ in 0..120 {
         if let (0, value) = cluster.cli(OUTSIDE, args).expect("it runs") {
@@ -44,7 +45,8 @@ fn cluster() -> Cluster {
     cluster
 }
 
-/// Has one action of a tenant decided by a client of the node outside. Returns its partition.
+/// Submits an action with a client that connects to the [`OUTSIDE`] node. Returns the partition
+/// that decided it.
 fn decide(cluster: &Cluster, protocol: Protocol, tenant: &str) -> u32 {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     let action = nethical_client::action::from_line(&line(tenant)).expect("an action");
@@ -58,7 +60,7 @@ fn paths_below(dir: &Path) -> Vec<PathBuf> {
     entries.flat_map(|path| paths_below(&path).into_iter().chain([path])).collect()
 }
 
-/// Checks that a node outside redirects everything about a partition's records.
+/// Checks that the [`OUTSIDE`] node redirects every request that involves the partition's records.
 fn assert_redirected(cluster: &Cluster, (tenant, node): (&str, u16), partition: u32) {
     let (status, problem) = cluster.post(OUTSIDE, "/v1/decisions", line(tenant).as_bytes()).expect("an answer");
     assert_eq!((status, &problem["endpoints"][0]), (421, &json!(cluster.http(node))), "{problem}");
@@ -76,7 +78,7 @@ fn assert_redirected(cluster: &Cluster, (tenant, node): (&str, u16), partition: 
 }
 
 #[test]
-fn a_node_outside_keeps_nothing_of_a_home_and_sends_everybody_there() {
+fn a_node_outside_a_residency_stores_none_of_the_homes_data_and_redirects_requests() {
     let cluster = cluster();
     decide(&cluster, Protocol::Http, "free");
     let partitions = RESIDENTS.map(|(tenant, node)| {
@@ -110,7 +112,7 @@ fn a_node_outside_keeps_nothing_of_a_home_and_sends_everybody_there() {
         assert_eq!(files(OUTSIDE), Vec::<PathBuf>::new());
     }
     for path in paths_below(&cluster.dir(OUTSIDE)).into_iter().filter(|path| path.is_file()) {
-        // The ballast is large, and has only zeros.
+        // Skip the ballast file, which is large and contains only zeros.
         let is_ballast = path.ends_with("ballast.bin");
         let bytes = if is_ballast { Vec::new() } else { std::fs::read(&path).unwrap_or_default() };
         assert!(!String::from_utf8_lossy(&bytes).contains(AGENT), "{}", path.display());
@@ -119,7 +121,7 @@ fn a_node_outside_keeps_nothing_of_a_home_and_sends_everybody_there() {
 
 #[test]
 #[ignore = "slow: waits for an erasure"]
-fn slow_a_home_that_is_down_holds_up_no_erasure_in_another_one() {
+fn slow_an_unavailable_home_does_not_delay_an_erasure_in_another_home() {
     let cluster = cluster();
     RESIDENTS.iter().for_each(|(tenant, _)| _ = decide(&cluster, Protocol::Http, tenant));
     cluster.kill(2).expect("killed");

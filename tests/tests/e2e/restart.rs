@@ -1,5 +1,5 @@
-//! Tests that clusters become ready again after all their nodes were stopped, and the snapshots
-//! from which they start.
+//! Tests that a cluster becomes ready again after all of its nodes were stopped. This file also
+//! tests the snapshots that nodes start from.
 
 use std::time::{Duration, Instant};
 
@@ -32,7 +32,8 @@ fn clusters_of_one_two_and_three_nodes_are_ready_after_a_shutdown_and_after_a_cr
 fn an_idle_group_does_not_write_its_snapshot_again() {
     let cluster =
         Cluster::start_with(|_| vec!["--nodes=1".to_owned(), "--partitions=1".to_owned()]).expect("a cluster");
-    // Few large entries: those that the log keeps before a snapshot's end exceed its threshold.
+    // Write a small number of large entries. The entries that the log retains from before a
+    // snapshot are then large enough to exceed the snapshot threshold on their own.
     let mut state = 1u64;
     let mut incompressible = || {
         state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
@@ -54,8 +55,8 @@ fn an_idle_group_does_not_write_its_snapshot_again() {
     assert_eq!(written(), first);
 }
 
-/// Sets a limit, a tenant's aliases, an issuer, a key and a hold, each with long names, and
-/// removes the last two again.
+/// Makes one round of large configuration changes. It sets a limit, tool aliases and an issuer,
+/// creates and revokes an API key, and places and lifts a hold, all with long names.
 fn change_rules(cluster: &Cluster, turn: usize) {
     let change = |method: &str, path: &str, body: Value| {
         let body = if body.is_null() { String::new() } else { body.to_string() };
@@ -85,9 +86,9 @@ fn change_rules(cluster: &Cluster, turn: usize) {
     change("DELETE", "/v1/holds", hold);
 }
 
-/// `NETHICAL_TEST_ROUNDS=3000` runs this at length.
+/// Set `NETHICAL_TEST_ROUNDS=3000` to run a longer version of this test.
 #[test]
-fn nodes_restart_and_join_after_many_large_changes_of_the_rules() {
+fn nodes_restart_and_join_after_many_large_configuration_changes() {
     let rounds: usize = std::env::var("NETHICAL_TEST_ROUNDS").map_or(30, |text| text.parse().expect("a number"));
     let mut cluster = Cluster::start_with(|_| vec!["--partitions=3".to_owned()]).expect("a cluster");
     (0..rounds).for_each(|turn| change_rules(&cluster, turn));
@@ -107,7 +108,7 @@ fn nodes_restart_and_join_after_many_large_changes_of_the_rules() {
     }
     (1..=4).for_each(|node| assert_decides(&cluster, node));
     let oldest = cluster.get(4, "/v1/audit/entries?kind=control&order=asc&limit=60").expect("a page").to_string();
-    assert!(oldest.contains("limit one of bank set") && !oldest.contains("no longer described"), "{oldest}");
+    assert!(oldest.contains("limit one set for bank") && !oldest.contains("no longer described"), "{oldest}");
     assert_eq!(cluster.cli(2, &["audit", "verify"]).expect("it runs").0, 0);
 }
 
@@ -132,7 +133,7 @@ fn a_node_that_crashes_during_its_first_start_creates_its_remaining_groups() {
         }
         is_done()
     };
-    // The node is killed at the moment when it notes in its keyring that the cluster exists.
+    // Kill the node as soon as it records in its keyring that the cluster exists.
     let keyring = || std::fs::read(cluster.dir(1).join("keyring")).ok();
     wait_until(&|| cluster.pid(1).is_ok() && cluster.dir(1).join("data/state/identity").exists());
     let unmarked = keyring();

@@ -1,5 +1,6 @@
-//! Tests retention and legal holds on real processes. A tenant sets retention times, a legal hold
-//! prevents an agent's erasure, every node shows both, and after the hold the records are erased.
+//! End-to-end test of retention and legal holds. A tenant sets its retention periods, and a legal
+//! hold prevents the erasure of an agent. Both are visible from other nodes, and the erasure
+//! succeeds after the hold is lifted.
 
 use std::time::Duration;
 
@@ -8,12 +9,12 @@ use serde_json::{Value, json};
 use nethical_tests::cluster::{Cluster, pause};
 use nethical_tests::shared;
 
-/// Interval between two attempts.
+/// Polling interval.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
-/// Maximum number of attempts.
+/// Maximum number of polls.
 const LOOKS: usize = 240;
 
-/// Retries until the change is in force everywhere, or finally refused.
+/// Runs a command, retrying until the change is either acknowledged or definitely refused.
 fn run(cluster: &Cluster, node: u16, args: &[&str]) -> (i32, Value) {
     for _ in 0..LOOKS {
         let (code, answer) = cluster.cli(node, args).expect("it runs");
@@ -22,14 +23,14 @@ fn run(cluster: &Cluster, node: u16, args: &[&str]) -> (i32, Value) {
         }
         pause(LOOK_EVERY);
     }
-    panic!("{args:?} comes to no end");
+    panic!("{args:?} never completed");
 }
 
 #[test]
-fn a_legal_hold_forbids_to_erase_what_it_keeps_until_it_is_lifted() {
+fn a_legal_hold_prevents_erasure_until_it_is_lifted() {
     let cluster = shared::cluster();
     let put = ["tenant", "put", "bank", "--retention", "routine=59m"];
-    assert_ne!(run(cluster, 1, &put).0, 0, "an hour is the least");
+    assert_ne!(run(cluster, 1, &put).0, 0, "the minimum retention is one hour");
     let put = ["tenant", "put", "bank", "--retention", "routine=1h,notable=forever"];
     assert_eq!(run(cluster, 1, &put).0, 0);
     let line = json!({ "tenant": "bank", "agent_id": "ann-bot", "kind": "tool_call", "name": "find", "args": {} });
@@ -40,7 +41,7 @@ fn a_legal_hold_forbids_to_erase_what_it_keeps_until_it_is_lifted() {
         ["audit", "legal-hold", "set", "--tenant", "bank", "--agent", "ann-bot", "--reason", "file 1", "--by", "ann"];
     let (code, held) = run(cluster, 1, &set);
     assert_eq!((code, &held["scope"], &held["set_by"]), (0, &json!("agent"), &json!("ann")), "{held}");
-    assert_eq!(run(cluster, 2, &set).1["id"], held["id"], "the same again is the same hold");
+    assert_eq!(run(cluster, 2, &set).1["id"], held["id"], "setting the same hold again is idempotent");
     let (code, other) = run(cluster, 1, &set.map(|word| if word == "ann-bot" { "ben-bot" } else { word }));
     assert!(code == 0 && other["id"] != held["id"], "{other}");
     assert_eq!(run(cluster, 2, &set).1["id"], held["id"], "also after another hold was set");

@@ -1,5 +1,6 @@
-//! Tests the record of a reveal on real processes: it is made once, names the person, is part of a
-//! trail that verifies, and goes with the agent's erasure.
+//! End-to-end test of the audit record that is written when someone reveals personal data. The
+//! record is written only once, names the person who made the request, and is erased with the
+//! agent. The audit trail must still verify.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! Tests service levels on real processes: the answers of several nodes are added up, and an outage
-//! breaks the promise.
+//! End-to-end test of service level reporting. Response counts from several nodes are aggregated,
+//! and an outage breaches the SLO target.
 
 use serde_json::{Value, json};
 
@@ -16,13 +16,13 @@ fn decide(cluster: &Cluster, node: u16, count: usize) {
     assert_eq!(status, 200, "{answer}");
 }
 
-/// Returns the only tenant of an answer.
+/// Asserts that a response lists exactly one tenant, and returns that tenant's entry.
 fn only(list: &Value) -> Value {
     assert_eq!(list["tenants"].as_array().map(Vec::len), Some(1), "{list}");
     list["tenants"][0].clone()
 }
 
-/// Returns the numbers of answers and failures in each window.
+/// Returns the number of responses and the number of failures in each window.
 fn counts(view: &Value) -> Vec<(u64, u64)> {
     let windows = view["windows"].as_array().expect("windows").iter();
     windows.map(|window| (window["answered"].as_u64().unwrap_or(0), window["failed"].as_u64().unwrap_or(0))).collect()
@@ -30,7 +30,7 @@ fn counts(view: &Value) -> Vec<(u64, u64)> {
 
 #[tokio::test]
 #[ignore = "slow: waits for an outage"]
-async fn slow_what_all_listeners_answer_is_added_up_and_an_outage_breaks_the_promise() {
+async fn slow_responses_from_all_nodes_are_aggregated_and_an_outage_breaches_the_target() {
     let cluster = Cluster::start_in_zones().expect("a cluster");
     let (code, answer) = cluster.cli(2, &["tenant", "put", "t", "--sla", "99.5,20000,30000"]).expect("it runs");
     assert_eq!(code, 0, "{answer}");
@@ -45,13 +45,14 @@ async fn slow_what_all_listeners_answer_is_added_up_and_an_outage_breaks_the_pro
     let view = only(&list);
     assert_eq!((&view["tenant"], &view["status"]), (&json!("t"), &json!("ok")), "{view}");
     assert_eq!(view["targets"], json!({ "availability_ppm": 995_000, "p95_ms": 20_000, "p99_ms": 30_000 }));
-    assert_eq!(counts(&view), [(160, 0); 3], "refusals count for nobody");
+    assert_eq!(counts(&view), [(160, 0); 3], "invalid requests are not counted");
     let own = |node| counts(&only(&cluster.get(node, "/v1/sla?tenant=t&scope=node").expect("an answer")));
     assert_eq!([own(1), own(2), own(3)], [vec![(120, 0); 3], vec![(40, 0); 3], vec![(0, 0); 3]]);
     let nobody = cluster.get(1, "/v1/sla?tenant=nobody").expect_err("nobody was counted");
     assert!(nobody.to_string().contains("unknown-tenant"), "{nobody}");
 
-    // Without a quorum, nothing is decided. The answers of the last node count as failures.
+    // Without a quorum, no decisions can be made. The remaining node's error responses are counted
+    // as failures.
     cluster.kill(2).expect("killed");
     cluster.kill(3).expect("killed");
     for line in lines(3) {
@@ -68,5 +69,5 @@ async fn slow_what_all_listeners_answer_is_added_up_and_an_outage_breaks_the_pro
         (&view["status"], &view["availability"], &view["latency"]),
         (&json!("breached"), &json!("breached"), &json!("ok"))
     );
-    assert_eq!(view["budget"]["used_permille"], 3_000, "a budget is one answer at the least");
+    assert_eq!(view["budget"]["used_permille"], 3_000, "the error budget is at least one response");
 }

@@ -1,5 +1,6 @@
-//! Tests on real processes that 40 agents in several partitions keep within one budget, and that every
-//! view of their spending agrees with the model server's own arithmetic.
+//! End-to-end tests for shared budgets. Forty agents in several partitions must stay within one
+//! budget, and every report of their spending must match the total that the model server computes
+//! independently.
 
 use std::process::{Command, Stdio};
 
@@ -43,7 +44,9 @@ fn forty_agents_share_five_dollars_and_all_totals_agree() {
     assert_eq!(entries.filter_map(|entry| entry["details"]["charged"]["usd_micros"].as_i64()).sum::<i64>(), total);
 }
 
-/// The partition keeps the rest of the first reservation. Neither that nor the parent's rest covers the second.
+/// After the first reservation is settled, the partition keeps the unused amount. Neither that
+/// amount nor the parent partition's remainder covers the second reservation on its own, but
+/// together they do.
 #[test]
 fn a_call_that_fits_into_the_rest_of_a_shared_budget_is_allowed() {
     let cluster = shared::cluster();

@@ -1,4 +1,5 @@
-//! Tests on real processes that a partition splits under load, and that its agents lose nothing.
+//! End-to-end test that splits a partition under load and checks that its agents keep all of their
+//! state.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,7 +11,7 @@ use nethical_tests::cluster::{Cluster, nethical, pause};
 
 const AGENTS: u64 = 40;
 
-/// Sends an action, which must get a decision.
+/// Submits an action, asserts that it gets a decision, and returns the decision.
 fn act(cluster: &Cluster, node: u16, agent: &str, request_id: Option<&str>) -> Value {
     let mut action = json!({ "tenant": "t", "agent_id": agent, "kind": "tool_call", "name": "search", "args": {} });
     if let Some(request_id) = request_id {
@@ -21,7 +22,7 @@ fn act(cluster: &Cluster, node: u16, agent: &str, request_id: Option<&str>) -> V
     decision
 }
 
-/// Asks for a dry run, which must get an answer.
+/// Submits a dry run and asserts that it succeeds.
 fn dry_run(cluster: &Cluster, node: u16, agent: &str) {
     let mut action = json!({ "tenant": "t", "agent_id": agent, "kind": "tool_call", "name": "search", "args": {} });
     action["options"] = json!({ "mode": "dry_run" });
@@ -35,8 +36,8 @@ fn cli(cluster: &Cluster, arguments: &[&str]) -> Value {
     printed
 }
 
-/// Lets agents act until told to stop. Each decision must leave one unit less than the one before.
-/// Returns the logs that decided.
+/// Submits actions until `stop` is set, and checks that each decision reduces the agent's remaining
+/// quota by exactly one. Returns the audit logs that recorded the decisions.
 fn load(cluster: &Cluster, stop: &AtomicBool) -> BTreeSet<String> {
     let mut logs = BTreeSet::new();
     for round in 1u64.. {
@@ -54,7 +55,8 @@ fn load(cluster: &Cluster, stop: &AtomicBool) -> BTreeSet<String> {
     logs
 }
 
-/// Adds a node to a region, and waits until the cluster is balanced. True if it is.
+/// Adds a node to a region and waits for rebalancing. Returns `true` if the cluster became
+/// balanced.
 fn grow(cluster: &Cluster, region: &str) -> bool {
     let mut add = nethical();
     add.args(["dev", "add-node", "--region", region, "--wait", "3m", "--data"]).arg(cluster.data());
@@ -107,7 +109,8 @@ fn slow_agents_keep_their_counters_holds_requests_and_names_while_their_partitio
     assert_no_noisy_export(&cluster);
 }
 
-/// Checks that counts with noise are refused for a period in which agents moved.
+/// Checks that differentially private counts are refused for a period in which agents moved between
+/// partitions.
 fn assert_no_noisy_export(cluster: &Cluster) {
     cli(cluster, &["tenant", "put", "t", "--privacy-mode", "differential"]);
     cli(

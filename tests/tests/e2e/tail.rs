@@ -1,5 +1,5 @@
-//! Tests live tails end to end: decisions during a tail, a killed node, and a tail that continues
-//! at another node. Every entry appears exactly once.
+//! End-to-end test of `nethical audit tail`. Every entry must appear exactly once, even if the node
+//! is killed or the stream is resumed on another node.
 
 use std::collections::BTreeSet;
 use std::process::Stdio;
@@ -12,10 +12,11 @@ use tokio::process::{Child, ChildStderr, ChildStdout, Command};
 use nethical_client::{Client, Protocol};
 use nethical_tests::cluster::{Cluster, nethical};
 
-/// Time limit, far longer than any step takes. Only a tail that lost an entry reaches it.
+/// Timeout for each step. It is far longer than any step takes, so it is reached only if the stream
+/// has lost an entry.
 const TIMEOUT: Duration = Duration::from_secs(180);
 
-/// A running `nethical audit tail -o json`.
+/// A running `nethical audit tail -o json` process.
 struct Tail {
     child: Child,
     entries: Lines<BufReader<ChildStdout>>,
@@ -23,7 +24,7 @@ struct Tail {
 }
 
 impl Tail {
-    /// Starts a tail, and waits until it follows the trail.
+    /// Starts `nethical audit tail` and waits until it is streaming entries.
     async fn start(cluster: &Cluster, node: u16, more: &[&str]) -> Self {
         let mut child = Command::from(nethical())
             .args(["audit", "tail", "-o", "json", "--tenant", "t", "--endpoint", &cluster.http(node)])
@@ -40,7 +41,7 @@ impl Tail {
         tail
     }
 
-    /// Reads remarks up to one that contains these words.
+    /// Reads stderr until a line contains `words`, and returns that line.
     async fn remark(&mut self, words: &str) -> String {
         let read = async {
             loop {
@@ -53,7 +54,8 @@ impl Tail {
         tokio::time::timeout(TIMEOUT, read).await.unwrap_or_else(|_| panic!("no remark {words:?}"))
     }
 
-    /// Reads entries until all of these have appeared. Fails on duplicates and unexpected ones.
+    /// Reads entries until all decision ids in `wanted` have appeared. Panics on a duplicate entry
+    /// or an unexpected decision.
     async fn expect(&mut self, mut wanted: BTreeSet<String>) {
         let mut seen = BTreeSet::new();
         while !wanted.is_empty() {
@@ -66,7 +68,7 @@ impl Tail {
         }
     }
 
-    /// Sends Ctrl-C. Returns the cursor to continue from.
+    /// Sends `SIGINT` (Ctrl-C) and returns the cursor from which the stream can be resumed.
     async fn interrupt(mut self) -> String {
         let pid = self.child.id().and_then(|id| rustix::process::Pid::from_raw(id as i32)).expect("it runs");
         rustix::process::kill_process(pid, rustix::process::Signal::INT).expect("a signal");
@@ -76,7 +78,7 @@ impl Tail {
     }
 }
 
-/// Sends an action of each of `count` agents. Returns the decisions' ids.
+/// Submits one action for each of `count` agents and returns the decision ids.
 async fn decide(client: &Client, count: usize) -> BTreeSet<String> {
     let action = |agent: usize| {
         let line = json!({ "tenant": "t", "agent_id": format!("a{agent}"), "kind": "tool_call", "name": "search", "args": {} });
@@ -91,7 +93,7 @@ async fn decide(client: &Client, count: usize) -> BTreeSet<String> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow: waits for a failover"]
-async fn slow_a_tail_tells_every_decision_once_across_a_killed_node_and_goes_on_elsewhere() {
+async fn slow_a_tail_streams_every_decision_once_across_a_node_crash_and_resumes_on_another_node() {
     let mut cluster = Cluster::start_in_zones().expect("a cluster");
     let client = cluster.client(Protocol::Http, &[2, 3]).expect("a client");
     decide(&client, 20).await;
@@ -111,5 +113,5 @@ async fn slow_a_tail_tells_every_decision_once_across_a_killed_node_and_goes_on_
     elsewhere.expect(meanwhile).await;
     let (code, page) =
         cluster.cli(2, &["audit", "query", "--tenant", "t", "--order", "asc", "--cursor", &cursor]).expect("a page");
-    assert_eq!((code, page["entries"].as_array().map(Vec::len)), (0, Some(30)), "a page goes on where a tail ended");
+    assert_eq!((code, page["entries"].as_array().map(Vec::len)), (0, Some(30)), "a query resumes at the tail's cursor");
 }

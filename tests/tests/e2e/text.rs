@@ -1,5 +1,5 @@
-//! Tests text search on real processes: every node finds entries by their words once a tenant has
-//! enabled it, and none of an erased agent.
+//! End-to-end test of full-text search. Once a tenant has enabled it, every node finds the matching
+//! entries, except for the entries of an erased agent.
 
 use std::time::Duration;
 
@@ -8,9 +8,9 @@ use serde_json::{Value, json};
 use nethical_tests::cluster::{Cluster, pause};
 use nethical_tests::shared;
 
-/// Interval between two attempts.
+/// Polling interval.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
-/// Maximum number of attempts.
+/// Maximum number of polls.
 const LOOKS: usize = 240;
 
 fn act(cluster: &Cluster, agent: &str, text: &str) {
@@ -22,7 +22,7 @@ fn act(cluster: &Cluster, agent: &str, text: &str) {
     assert_eq!(status, 200, "{answer}");
 }
 
-/// Returns the exit code, and the agents of the entries that a node finds.
+/// Searches for `text` on a node. Returns the exit code and the agent of each matching entry.
 fn found(cluster: &Cluster, node: u16, text: &str) -> (i32, Vec<String>) {
     let (code, page) =
         cluster.cli(node, &["audit", "query", "--tenant", "air", "--order", "asc", "--text", text]).expect("it runs");
@@ -30,7 +30,8 @@ fn found(cluster: &Cluster, node: u16, text: &str) -> (i32, Vec<String>) {
     (code, page["entries"].as_array().into_iter().flatten().map(agent).collect())
 }
 
-/// Retries, because a replica may be slightly behind or not know a setting yet.
+/// Repeats a search until it finds exactly the expected agents. Retries are needed because a
+/// replica may lag or may not have applied a setting yet.
 fn until_found(cluster: &Cluster, node: u16, text: &str, agents: &[&str]) {
     let mut last = None;
     for _ in 0..LOOKS {
@@ -46,12 +47,12 @@ fn until_found(cluster: &Cluster, node: u16, text: &str, agents: &[&str]) {
 }
 
 #[test]
-fn entries_are_found_by_their_words_once_their_tenant_wants_it() {
+fn text_search_finds_entries_once_their_tenant_enables_it() {
     let cluster = shared::cluster();
     act(cluster, "ann", "A refund for Jürgen, the fare was non-refundable");
     act(cluster, "bob", "Refund refused");
     act(cluster, "cid", "The fare of order A-77 is for a refundable seat");
-    assert_eq!(found(cluster, 2, "refund").0, 1, "nobody asked for an index");
+    assert_eq!(found(cluster, 2, "refund").0, 1, "text search is not enabled yet");
     let (code, ack) = cluster.cli(2, &["tenant", "put", "air", "--text-search", "on"]).expect("it runs");
     assert_eq!(code, 0, "{ack}");
     for node in 1..=3 {
@@ -70,7 +71,7 @@ fn entries_are_found_by_their_words_once_their_tenant_wants_it() {
         until_found(cluster, node, "jürgen", &[]);
     }
     for bad in ["", "!?", "\"open"] {
-        assert_eq!(found(cluster, 1, bad).0, 1, "{bad:?} means nothing");
+        assert_eq!(found(cluster, 1, bad).0, 1, "{bad:?} is not a valid query");
     }
     let (code, _) = cluster.cli(1, &["tenant", "put", "air", "--text-search", "off"]).expect("it runs");
     assert_eq!((code, found(cluster, 1, "refund").0), (0, 1));

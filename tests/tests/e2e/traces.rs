@@ -1,4 +1,5 @@
-//! Tests that a collector of OpenTelemetry gets the whole path of a decision, across two nodes.
+//! Tests that an OpenTelemetry collector receives the complete trace of a decision that spans two
+//! nodes.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -9,7 +10,8 @@ use prost::Message;
 
 use nethical_tests::cluster::{Cluster, pause};
 
-/// `ExportTraceServiceRequest` of OTLP and its parts, as far as this test reads them.
+/// The OTLP message `ExportTraceServiceRequest`. This type and the types below declare only the
+/// fields that the test reads.
 #[derive(Clone, PartialEq, Message)]
 struct Export {
     #[prost(message, repeated, tag = "1")]
@@ -40,7 +42,7 @@ struct Span {
     name: String,
 }
 
-/// Answers one request of an exporter. `None` if it broke off.
+/// Handles one export request. Returns `None` if the request is incomplete or invalid.
 fn receive(mut stream: TcpStream) -> Option<Export> {
     let mut reader = BufReader::new(&stream);
     let head: Vec<String> = (&mut reader).lines().map_while(Result::ok).take_while(|line| !line.is_empty()).collect();
@@ -51,7 +53,7 @@ fn receive(mut stream: TcpStream) -> Option<Export> {
     Export::decode(body.as_slice()).ok()
 }
 
-/// Starts a collector. Returns its URL, and the spans that it gets.
+/// Starts a collector. Returns its URL and a channel of the spans that it receives.
 fn collector() -> (String, Receiver<Span>) {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let url = format!("http://{}/v1/traces", listener.local_addr().expect("it is bound"));
@@ -65,7 +67,7 @@ fn collector() -> (String, Receiver<Span>) {
     (url, spans)
 }
 
-/// Returns the names from the root of a span's trace down to the span.
+/// Returns the names of the spans from the root of the trace down to `span`, joined with `/`.
 fn path(spans: &[Span], span: &Span) -> String {
     match spans.iter().find(|other| other.trace_id == span.trace_id && other.id == span.parent_id) {
         Some(parent) => format!("{}/{}", path(spans, parent), span.name),
@@ -93,7 +95,8 @@ fn a_trace_follows_a_decision_from_the_listener_to_the_leader_and_back() {
     let mut spans = Vec::new();
     while !missing.is_empty() {
         assert!(begun.elapsed() < Duration::from_secs(60), "the collector lacks {missing:?}");
-        // One of the nodes leads the agent's partition, and the others forward to it.
+        // One node is the leader of the agent's partition, and the other nodes forward the request
+        // to it.
         for node in 1..=3 {
             cluster.post(node, "/v1/decisions", action).expect("an answer");
         }

@@ -1,4 +1,4 @@
-//! Tests on real processes that the usage of a limit covers all partitions that share it.
+//! End-to-end test that the reported usage of a shared limit includes all partitions.
 
 use serde_json::{Value, json};
 
@@ -12,7 +12,8 @@ fn set(cluster: &Cluster, id: &str, how: &[&str]) {
     assert_eq!(code, 0, "{args:?}: {answer}");
 }
 
-/// Sends an action of each of ten agents, through all nodes. Returns the limits in each decision.
+/// Submits one action for each of ten agents, spread over all nodes. Returns the quota information
+/// from each decision.
 fn act(cluster: &Cluster) -> Vec<Value> {
     let act = |number: u64| {
         let action = json!({
@@ -28,7 +29,7 @@ fn act(cluster: &Cluster) -> Vec<Value> {
 }
 
 #[test]
-fn what_is_said_of_a_shared_limit_is_true_over_all_partitions() {
+fn the_reported_usage_of_a_shared_limit_includes_all_partitions() {
     let cluster = Cluster::start_in_zones().expect("a cluster");
     assert_eq!(cluster.cli(1, &["tenant", "put", "t"]).expect("it runs").0, 0);
     let budget = ["--budget", "1000", "--window", "315360000"];
@@ -49,7 +50,7 @@ fn what_is_said_of_a_shared_limit_is_true_over_all_partitions() {
             let cap = limit["cap"].as_u64().unwrap_or(0);
             let left = limit["remaining"].as_u64().unwrap_or(0);
             let used = if limit["limit"] == "tokens" { 5 } else { 1 };
-            // The number may only lack the recent usage of other partitions.
+            // The remaining amount may be too high only by the recent usage of other partitions.
             assert!((cap - used * acted..=cap - used).contains(&left), "after {acted}: {limit}");
         }
     }
@@ -64,7 +65,8 @@ fn what_is_said_of_a_shared_limit_is_true_over_all_partitions() {
             _ => AGENTS,
         };
         assert_eq!((&limit["used"], &limit["missing_partitions"]), (&json!(used), &Value::Null), "{limit}");
-        // Partitions' clocks may differ, so a shared rate keeps back what arrives in a second.
+        // Partition clocks may differ, so a shared rate limit holds back one second's worth of
+        // refill.
         let cap = if limit["limit"]["id"] == "rate" { 999 } else { 1_000 };
         assert_eq!(limit["remaining"], cap - used, "{limit}");
     }

@@ -1,5 +1,5 @@
-//! Tests an independent witness of a running cluster. It survives `kill -9` without forgetting, and
-//! stops a cluster that was put back to an older state.
+//! Tests an independent witness against a running cluster. The witness must keep its state after
+//! `kill -9`, and must cause a cluster that was rolled back to stop deciding.
 
 use std::path::Path;
 use std::process::Command;
@@ -10,19 +10,20 @@ use serde_json::json;
 use nethical_launcher::process::Process;
 use nethical_tests::cluster::{Cluster, nethical, pause, spawn_quietly};
 
-/// Time limit for steps that need rounds of ten seconds and pauses after failures, on a busy
-/// machine.
+/// Timeout for each step. It allows for ten-second witness rounds, backoff after failures and a
+/// busy host.
 const WAIT: Duration = Duration::from_secs(180);
 const NAME: &str = "w.example/1";
 
-/// Starts a witness. Dropping the result kills it.
+/// Starts a witness. Dropping the returned process kills the witness.
 fn start_witness(data: &Path, port: u16, log: &str) -> Process {
     let mut command = nethical();
     command.args(["audit", "witness", "--listen", &format!("127.0.0.1:{port}"), "--log", log, "--data"]).arg(data);
     spawn_quietly(&mut command).expect("it starts")
 }
 
-/// Creates the witness's key, before any node knows of it.
+/// Creates the witness's key and returns its verifier key, which the nodes need in their
+/// configuration.
 fn key(data: &Path) -> String {
     let output = nethical()
         .args(["audit", "witness", "--print-key", "--name", NAME, "--data"])
@@ -44,7 +45,8 @@ fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
     }
 }
 
-/// Returns the size of the cluster log's checkpoint on a node, if the witness has signed it.
+/// Returns the size of the cluster log's checkpoint on a node, or `None` if the witness has not
+/// cosigned it.
 fn witnessed(cluster: &Cluster, node: u16) -> Option<u64> {
     let note = cluster.get(node, "/log/cluster/checkpoint").ok()?;
     let note = note.as_str()?;
@@ -52,7 +54,7 @@ fn witnessed(cluster: &Cluster, node: u16) -> Option<u64> {
     note.lines().nth(1)?.parse().ok().filter(|_| is_signed)
 }
 
-/// Sends actions, so that some logs grow.
+/// Submits actions so that some of the audit logs grow.
 fn decide(cluster: &Cluster, node: u16, agents: &str) {
     for number in 0..20 {
         let line =
@@ -81,7 +83,7 @@ fn conflicts(cluster: &Cluster) -> u64 {
 
 #[test]
 #[ignore = "slow: restarts a cluster and its witness"]
-fn slow_a_witness_remembers_through_its_death_and_catches_a_cluster_that_was_set_back() {
+fn slow_a_witness_keeps_its_state_across_a_crash_and_detects_a_rolled_back_cluster() {
     let directory = tempfile::tempdir().expect("a directory");
     let data = directory.path().join("witness");
     let vkey = key(&data);
@@ -99,14 +101,15 @@ fn slow_a_witness_remembers_through_its_death_and_catches_a_cluster_that_was_set
         (1..=3).map(|node| witnessed(&cluster, node)).collect::<Option<Vec<u64>>>()
     });
 
-    // The cluster works without the killed witness, which continues where it was after a restart.
+    // The cluster keeps working while the witness is down. After a restart, the witness resumes
+    // where it stopped.
     drop(witness);
     decide(&cluster, 2, "b");
     let witness = start_witness(&data, port, &log);
     let second = until("the witness signs more", || witnessed(&cluster, 2).filter(|size| *size > first[1]));
 
-    // Restore the whole cluster to its present state later, so that it continues with another
-    // history.
+    // Copy the cluster's data now and roll back to the copy later, so that the cluster's history
+    // forks.
     cluster.stop().expect("it stops");
     let before = directory.path().join("before");
     copy(cluster.data(), &before);
@@ -120,17 +123,20 @@ fn slow_a_witness_remembers_through_its_death_and_catches_a_cluster_that_was_set
         std::fs::remove_dir_all(cluster.dir(node)).expect("removed");
         copy(&before.join(&name), &cluster.dir(node));
     }
-    // `nethical dev` ends nodes that never become ready.
+    // Stop the witness while the cluster starts. Otherwise the nodes might never become ready, and
+    // `nethical dev` would stop them.
     drop(witness);
     cluster.run_dev().expect("it starts");
     let witness = start_witness(&data, port, &log);
-    until("the witness is found to know another history", || Some(conflicts(&cluster)).filter(|count| *count > 0));
+    until("the witness reports a conflict", || Some(conflicts(&cluster)).filter(|count| *count > 0));
     let action = json!({ "tenant": "t", "agent_id": "d", "kind": "tool_call", "name": "find" }).to_string();
     for node in 1..=3 {
         let status = || cluster.get(node, "/v1/status").ok().map(|status| status.to_string());
-        until("each node names the reason", || status().filter(|text| text.contains("the disks are from the past")));
+        until("each node names the reason", || {
+            status().filter(|text| text.contains("has cosigned a conflicting history"))
+        });
         assert_ne!(cluster.post(node, "/v1/decisions", action.as_bytes()).expect("an answer").0, 200);
     }
-    assert_eq!(witnessed(&cluster, 1), None, "nobody vouches for the other history");
+    assert_eq!(witnessed(&cluster, 1), None, "the forked history is not cosigned");
     drop(witness);
 }

@@ -1,12 +1,12 @@
-//! Finds import cycles among sibling modules. A module stands for all modules below it, and may use
-//! its own ancestors and descendants freely.
+//! Finds import cycles between sibling modules. Imports of a submodule are attributed to the
+//! sibling that contains it. A module may freely import its own ancestors and descendants.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::modules::{Dependency, Modules};
 use crate::source::Source;
 
-/// For each module, the siblings that it uses, with the location of one such use.
+/// Maps each module to the siblings that it imports, and to the file and line of one such import.
 type Graph = BTreeMap<String, BTreeMap<String, String>>;
 
 /// Finds the imports that are part of a cycle.
@@ -20,13 +20,14 @@ pub fn cycles(modules: &Modules<'_>) -> Vec<String> {
     let mut complaints = Vec::new();
     for (from, used) in &graph {
         for (to, location) in used.iter().filter(|(to, _)| reaches(&graph, to, from)) {
-            complaints.push(format!("{location}: {from} uses {to}, which leads back to it"));
+            complaints.push(format!("{location}: import cycle: {from} imports {to}, which depends on {from}"));
         }
     }
     complaints
 }
 
-/// Returns the two sibling modules that contain the given ones; `None` if one contains the other.
+/// Returns the ancestors of `from` and `to` at the level where their paths diverge. Returns `None`
+/// if one module contains the other.
 fn siblings(from: &str, to: &str) -> Option<(String, String)> {
     let from: Vec<&str> = from.split('/').collect();
     let to: Vec<&str> = to.split('/').collect();
@@ -34,7 +35,7 @@ fn siblings(from: &str, to: &str) -> Option<(String, String)> {
     Some((from.get(..=common)?.join("/"), to.get(..=common)?.join("/")))
 }
 
-/// Searches the graph depth first.
+/// Returns `true` if `goal` is reachable from `start`, using a depth-first search.
 fn reaches(graph: &Graph, start: &str, goal: &str) -> bool {
     let mut visited = BTreeSet::new();
     let mut stack = vec![start];
@@ -54,8 +55,8 @@ fn every_import_of_a_cycle_is_reported() {
     };
     let lib = ("lib.rs", "use b::c::C; #[cfg(test)] mod spec;");
     let fine = [lib, ("b.rs", "use crate::d::D; mod c;"), ("b/c.rs", "use super::B; use crate::d;"), ("d.rs", "")];
-    assert!(reported(&fine).is_empty(), "a module and its own children are no cycle");
-    assert!(reported(&[lib, ("d.rs", "use crate::spec;"), ("spec.rs", "use crate::d::D;")]).is_empty(), "tests may");
+    assert!(reported(&fine).is_empty(), "imports between parent and child are not a cycle");
+    assert!(reported(&[lib, ("d.rs", "use crate::spec;"), ("spec.rs", "use crate::d::D;")]).is_empty(), "test module");
     let direct = [lib, ("b.rs", "mod c;"), ("b/c.rs", "fn f() { m!(crate::d::g()) }"), ("d.rs", "use super::b::c::C;")];
     assert_eq!(reported(&direct), ["b/c.rs", "d.rs"]);
     let re_exported = [lib, ("b.rs", "use crate::d::D;"), ("b/c.rs", "struct C;"), ("d.rs", "use crate::C;")];

@@ -1,22 +1,23 @@
-//! Compares documents with the code that they describe: error pages, commands, the code map, links
-//! and metric names.
+//! Checks that the documentation matches the code: error codes, the test command, the code map,
+//! links, metric names and alerts.
 
 use std::collections::BTreeSet;
 
 use nethical_client::Code;
 
-/// The test command of people and of CI.
+/// The command that both contributors and CI use to run the tests.
 const TEST_COMMAND: &str = "cargo test --workspace --locked";
 
 /// Pages that the documentation build generates. `node/console/tests/docs.spec.ts` checks the links
 /// to their headings.
 const GENERATED_PAGES: [&str; 2] = ["docs/reference/commands.md", "docs/reference/http.md"];
 
-/// Finds codes without a correct page, and pages without a code.
+/// Finds error codes whose section in docs/reference/errors.md is missing or out of date, and
+/// sections that belong to no error code.
 pub fn missing_codes(book: &str) -> Vec<String> {
     let mut complaints = Vec::new();
     for code in Code::ALL {
-        // Lines may be wrapped anywhere.
+        // Normalise whitespace, because the text may be wrapped at any point.
         let page = page_of(book, code.as_str()).map(|page| page.split_whitespace().collect::<Vec<_>>().join(" "));
         let Some(page) = page else {
             complaints.push(format!("docs/reference/errors.md: no section `## {code}`"));
@@ -25,7 +26,7 @@ pub fn missing_codes(book: &str) -> Vec<String> {
         let class = format!("{:?}", code.class()).to_lowercase();
         for line in [format!("Class: {class}. HTTP status: {}.", code.status()), code.advice().to_owned()] {
             if !page.contains(&line) {
-                complaints.push(format!("docs/reference/errors.md: `## {code}` does not say {line:?}"));
+                complaints.push(format!("docs/reference/errors.md: `## {code}` does not contain {line:?}"));
             }
         }
     }
@@ -33,8 +34,7 @@ pub fn missing_codes(book: &str) -> Vec<String> {
     let order: Vec<&str> = Code::ALL.iter().map(|code| code.as_str()).collect();
     if complaints.is_empty() && titles != order {
         complaints.push(
-            "docs/reference/errors.md: sections beyond the codes, or in another order than protocol/src/error.rs"
-                .to_owned(),
+            "docs/reference/errors.md: has extra sections, or its order differs from protocol/src/error.rs".to_owned(),
         );
     }
     complaints
@@ -45,8 +45,9 @@ fn page_of<'a>(book: &'a str, code: &str) -> Option<&'a str> {
     rest.split("\n## ").next()
 }
 
-/// Finds links of a document to files and headings that do not exist. `read` gives a file's text by
-/// its path from the root; a directory has an empty one.
+/// Finds links in a Markdown document that point to missing files or headings. `read` takes a path
+/// relative to the repository root and returns the file's contents, or an empty string for a
+/// directory.
 pub fn broken_links(path: &str, text: &str, read: impl Fn(&str) -> Option<String>) -> Vec<String> {
     let directory = path.rsplit_once('/').map_or("", |(directory, _)| directory);
     let targets = text.split("](").skip(1).filter_map(|rest| rest.split(')').next());
@@ -59,7 +60,8 @@ pub fn broken_links(path: &str, text: &str, read: impl Fn(&str) -> Option<String
     broken.map(|target| format!("{path}: links to `{target}`, which does not exist")).collect()
 }
 
-/// Finds links in a source file of the console, such as `/docs/reference/errors.html`, to pages that do not exist.
+/// Finds documentation links in a console source file, such as `/docs/reference/errors.html`, that
+/// point to missing pages.
 pub fn broken_console_links(path: &str, text: &str, exists: impl Fn(&str) -> bool) -> Vec<String> {
     let urls = text.split("/docs/").skip(1).filter_map(|rest| rest.split(['"', '`', '#', '\n']).next());
     let pages = urls.filter_map(|url| url.strip_suffix(".html")).map(|name| format!("docs/{name}.md"));
@@ -67,7 +69,7 @@ pub fn broken_console_links(path: &str, text: &str, exists: impl Fn(&str) -> boo
     broken.map(|page| format!("{path}: links to `{page}`, which does not exist")).collect()
 }
 
-/// Returns a path from the root for one that is relative to a directory.
+/// Resolves `file` against `directory`, and returns a path relative to the repository root.
 fn resolved(directory: &str, file: &str) -> String {
     let mut parts: Vec<&str> = directory.split('/').filter(|part| !part.is_empty()).collect();
     for part in file.split('/') {
@@ -80,7 +82,7 @@ fn resolved(directory: &str, file: &str) -> String {
     parts.join("/")
 }
 
-/// Returns the anchors that renderers of Markdown make of a document's headings.
+/// Returns the anchors that Markdown renderers generate for a document's headings.
 fn anchors(text: &str) -> impl Iterator<Item = String> {
     text.lines().filter(|line| line.starts_with('#')).map(|line| {
         let title = line.trim_start_matches('#').trim().to_lowercase().replace(' ', "-");
@@ -88,7 +90,7 @@ fn anchors(text: &str) -> impl Iterator<Item = String> {
     })
 }
 
-/// Checks that the README, the justfile and CI have the same test command.
+/// Checks that the README, the justfile and the CI script all use the same test command.
 pub fn test_command_differences(readme: &str, ci: &str, justfile: &str) -> Vec<String> {
     let has_command = |text: &str| text.lines().any(|line| line.trim().trim_start_matches("step ") == TEST_COMMAND);
     let files = [("README.md", readme), (".ci/run", ci), ("justfile", justfile)];
@@ -96,19 +98,21 @@ pub fn test_command_differences(readme: &str, ci: &str, justfile: &str) -> Vec<S
     missing.map(|(name, _)| format!("{name}: has no line `{TEST_COMMAND}`")).collect()
 }
 
-/// Finds crates that are missing in the code map, and paths in it that do not exist.
+/// Finds crates that the code map in ARCHITECTURE.md omits, and paths in the code map that do not
+/// exist.
 pub fn code_map_differences(book: &str, manifests: &[(String, String)], exists: impl Fn(&str) -> bool) -> Vec<String> {
     let map = book.split("## Code map").nth(1).unwrap_or_default().split("\n## ").next().unwrap_or_default();
     let unnamed = manifests.iter().filter(|(directory, _)| !map.contains(&format!("`{directory}/`")));
-    let unnamed = unnamed.map(|(directory, _)| format!("ARCHITECTURE.md: the code map leaves out `{directory}/`"));
+    let unnamed = unnamed.map(|(directory, _)| format!("ARCHITECTURE.md: the code map omits `{directory}/`"));
     let words = map.split('`').skip(1).step_by(2);
     let gone = words.filter(|word| word.contains('/') && !word.contains([' ', '*', '{']) && !exists(word));
     unnamed
-        .chain(gone.map(|path| format!("ARCHITECTURE.md: the code map names `{path}`, which does not exist")))
+        .chain(gone.map(|path| format!("ARCHITECTURE.md: the code map lists `{path}`, which does not exist")))
         .collect()
 }
 
-/// Finds references in code, such as `ARCHITECTURE 5` or `SPEC G1`, that do not exist in the book.
+/// Finds references in source code to numbered design decisions or guarantees that ARCHITECTURE.md
+/// does not contain. `book` is the text of that file.
 pub fn dangling_references(book: &str, path: &str, text: &str) -> Vec<String> {
     let lines = text.lines().enumerate();
     lines
@@ -123,13 +127,14 @@ pub fn dangling_references(book: &str, path: &str, text: &str) -> Vec<String> {
         .collect()
 }
 
-/// Returns the numbers at the beginning of a text: `3, 4)` gives 3 and 4.
+/// Parses the comma-separated numbers at the start of a string. For example, `3, 4)` yields 3 and
+/// 4.
 fn numbers(text: &str) -> impl Iterator<Item = u32> {
     let list = text.split(|c: char| !(c.is_ascii_digit() || c == ',' || c == ' ')).next().unwrap_or_default();
     list.split(',').map_while(|number| number.trim().parse().ok())
 }
 
-/// Finds metric names in a dashboard or an alert that the code does not have.
+/// Finds metric names in a dashboard or alert file that the source code does not define.
 pub fn unknown_metrics(path: &str, text: &str, code: &str) -> Vec<String> {
     let words = text.split(|c: char| !(c.is_ascii_alphanumeric() || c == '_'));
     let names: BTreeSet<&str> = words.filter(|word| word.starts_with("nethical_")).collect();
@@ -138,11 +143,11 @@ pub fn unknown_metrics(path: &str, text: &str, code: &str) -> Vec<String> {
         suffix.unwrap_or(name).to_owned()
     };
     let unknown = names.into_iter().filter(|name| !code.contains(&format!("\"{}\"", base(name))));
-    unknown.map(|name| format!("{path}: {name} is a metric of nobody")).collect()
+    unknown.map(|name| format!("{path}: the metric {name} is not defined in the code")).collect()
 }
 
-/// Finds alerts whose runbook entry is missing or not linked, entries that lack a part, and entries
-/// without an alert.
+/// Finds alerts that have no runbook entry or do not link to it, runbook entries that are missing a
+/// required part, and runbook entries that belong to no alert.
 pub fn unexplained_alerts(alerts: &str, runbook: &str) -> Vec<String> {
     let mut complaints = Vec::new();
     let mut names = BTreeSet::new();
@@ -154,7 +159,7 @@ pub fn unexplained_alerts(alerts: &str, runbook: &str) -> Vec<String> {
             complaints.push(format!("deploy/alerts.yml: {name} has no line `{link}`"));
         }
         let entry = page_of(runbook, name).unwrap_or_default();
-        let missing = ["**For agents:**", "**Look:**", "**Do:**"].into_iter().filter(|part| !entry.contains(part));
+        let missing = ["**Impact:**", "**Diagnosis:**", "**Action:**"].into_iter().filter(|part| !entry.contains(part));
         complaints.extend(missing.map(|part| format!("docs/operations/runbook.md: `## {name}` has no {part}")));
     }
     let titles = runbook.lines().filter_map(|line| line.strip_prefix("## ")).filter(|title| !names.contains(title));
@@ -163,7 +168,7 @@ pub fn unexplained_alerts(alerts: &str, runbook: &str) -> Vec<String> {
 }
 
 #[test]
-fn a_missing_a_wrong_and_an_invented_page_are_told() {
+fn missing_outdated_and_extra_error_sections_are_reported() {
     let page = |code: &Code| {
         let class = format!("{:?}", code.class()).to_lowercase();
         format!("\n## {code}\n\nClass: {class}. HTTP status: {}.\n\n{}\n", code.status(), code.advice())
@@ -178,7 +183,7 @@ fn a_missing_a_wrong_and_an_invented_page_are_told() {
 }
 
 #[test]
-fn a_link_to_nothing_is_told() {
+fn a_broken_link_is_reported() {
     let read = |path: &str| match path {
         "README.md" => Some("# Try it, now\n".to_owned()),
         "docs/a.md" => Some("## One `two`\n".to_owned()),
@@ -203,7 +208,7 @@ fn a_console_link_to_a_moved_page_is_reported() {
 }
 
 #[test]
-fn another_test_command_is_told() {
+fn a_different_test_command_is_reported() {
     let good = format!("x\n{TEST_COMMAND}\n");
     let step = format!("#!/bin/bash\nstep {TEST_COMMAND}\n");
     assert!(test_command_differences(&good, &step, &good).is_empty());
@@ -212,7 +217,7 @@ fn another_test_command_is_told() {
 }
 
 #[test]
-fn a_map_of_another_country_is_told() {
+fn an_outdated_code_map_is_reported() {
     let crates = [("server".to_owned(), String::new())];
     let exists = |path: &str| path == "server/" || path == "server/src/key.rs";
     assert!(
@@ -224,16 +229,17 @@ fn a_map_of_another_country_is_told() {
 }
 
 #[test]
-fn a_reference_to_nothing_is_told() {
+fn a_dangling_reference_is_reported() {
     let book = "## Promises\n- **G1** x\n## Decisions\n3. **Entry** x\n4. **Body** x\n";
-    assert!(dangling_references(book, "a.rs", "//! see (ARCHITECTURE 3, 4) and SPEC G1, ARCHITECTURE.md").is_empty());
-    assert_eq!(dangling_references(book, "a.rs", "//! (ARCHITECTURE 3, 5)\n//! SPEC G2").len(), 2);
+    // The spaces are escaped so that the check does not report these examples when it scans this file.
+    assert!(dangling_references(book, "a.rs", "(ARCHITECTURE\x203, 4) and SPEC\x20G1, ARCHITECTURE.md").is_empty());
+    assert_eq!(dangling_references(book, "a.rs", "//! (ARCHITECTURE\x203, 5)\n//! SPEC\x20G2").len(), 2);
 }
 
 #[test]
-fn an_alert_without_an_entry_is_told() {
+fn an_alert_without_a_runbook_entry_is_reported() {
     let alerts = "- alert: NodeDown\n  runbook: docs/operations/runbook.md#nodedown\n";
-    let entry = "# Runbook\n\n## NodeDown\n\n**For agents:** x\n**Look:** x\n**Do:** x\n";
+    let entry = "# Runbook\n\n## NodeDown\n\n**Impact:** x\n**Diagnosis:** x\n**Action:** x\n";
     assert_eq!(unexplained_alerts(alerts, entry), Vec::<String>::new());
     assert_eq!(unexplained_alerts(alerts, "# Runbook\n").len(), 3);
     assert_eq!(unexplained_alerts("- alert: NodeDown\n", entry).len(), 1);
@@ -241,7 +247,7 @@ fn an_alert_without_an_entry_is_told() {
 }
 
 #[test]
-fn an_unknown_metric_is_told() {
+fn an_unknown_metric_is_reported() {
     let code = "pub const A: &str = \"nethical_latency_seconds\";";
     assert!(unknown_metrics("a.yml", "rate(nethical_latency_seconds_bucket[5m])", code).is_empty());
     assert_eq!(unknown_metrics("a.yml", "nethical_moonlight_total", code).len(), 1);

@@ -1,4 +1,5 @@
-//! Compares the dependencies between crates in the manifests with those in ARCHITECTURE.md.
+//! Checks that the dependencies between workspace crates match the list in ARCHITECTURE.md, and
+//! that each workspace dependency has an explanatory comment.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -7,13 +8,13 @@ use crate::tree::ROOT;
 
 /// Heading of the list of dependencies in ARCHITECTURE.md.
 const HEADING: &str = "## Who may use whom";
-/// Word for a crate that uses none of ours.
+/// The word that the list uses for a crate that depends on no other workspace crate.
 const NOBODY: &str = "nobody";
 
-/// The names of the crates that each crate uses.
+/// Maps each crate to the workspace crates that it depends on.
 pub type Edges = BTreeMap<String, BTreeSet<String>>;
 
-/// Returns every manifest of the workspace, as directory and text.
+/// Returns the directory and the manifest text of every workspace member.
 pub fn manifests() -> Vec<(String, String)> {
     let read = |path: &str| std::fs::read_to_string(Path::new(ROOT).join(path)).expect("a manifest");
     let root: toml::Table = read("Cargo.toml").parse().expect("the workspace's manifest");
@@ -21,7 +22,8 @@ pub fn manifests() -> Vec<(String, String)> {
     members.map(|member| (member.to_owned(), read(&format!("{member}/Cargo.toml")))).collect()
 }
 
-/// Finds dependencies that only one of the two lists has.
+/// Finds crates and dependencies that appear in either ARCHITECTURE.md or the manifests, but not in
+/// both.
 pub fn differences(architecture: &str, manifests: &[(String, String)]) -> Vec<String> {
     let written = written_edges(architecture);
     let real = real_edges(manifests);
@@ -40,12 +42,13 @@ pub fn differences(architecture: &str, manifests: &[(String, String)]) -> Vec<St
         complaints.extend(unwritten.chain(unused));
     }
     if written == Edges::new() || real.values().all(|used| *used == none) {
-        complaints.push("no edges were found at all".to_owned());
+        complaints.push("found no dependencies between crates; the parser may be broken".to_owned());
     }
     complaints
 }
 
-/// Parses lines such as `cluster, sim → ledger, audit` below the heading.
+/// Parses the dependency list in ARCHITECTURE.md, whose lines look like
+/// `cluster, sim → ledger, audit`.
 fn written_edges(architecture: &str) -> Edges {
     let section = architecture.split(HEADING).nth(1).unwrap_or_default();
     let section = section.split("\n## ").next().unwrap_or_default();
@@ -59,13 +62,14 @@ fn written_edges(architecture: &str) -> Edges {
     edges
 }
 
-/// Returns the name of a manifest's package.
+/// Returns the package name that a manifest declares.
 pub fn package_name(manifest: &str) -> String {
     let manifest: toml::Table = manifest.parse().expect("a manifest");
     manifest["package"]["name"].as_str().expect("a name").to_owned()
 }
 
-/// Packages are listed without their prefix.
+/// Collects the dependencies between workspace crates from the manifests. The `nethical-` prefix is
+/// removed from package names.
 fn real_edges(manifests: &[(String, String)]) -> Edges {
     let of = |text: &str| {
         let manifest: toml::Table = text.parse().expect("a manifest");
@@ -77,7 +81,8 @@ fn real_edges(manifests: &[(String, String)]) -> Edges {
     manifests.iter().map(|(_, text)| (name(text), of(text))).collect()
 }
 
-/// Finds workspace dependencies without a comment above them or above their block.
+/// Finds entries in `[workspace.dependencies]` that have no explanatory comment. One comment covers
+/// all entries up to the next blank line.
 pub fn unexplained(manifest: &str) -> Vec<String> {
     let section = manifest.split("[workspace.dependencies]\n").nth(1).unwrap_or_default();
     let section = section.split("\n[").next().unwrap_or_default();
@@ -87,7 +92,7 @@ pub fn unexplained(manifest: &str) -> Vec<String> {
         match line.chars().next() {
             Some('#') => is_explained = true,
             Some(_) if !is_explained && !WELL_KNOWN.iter().any(|name| line.starts_with(&format!("{name} ="))) => {
-                complaints.push(format!("Cargo.toml: no reason beside `{line}`"));
+                complaints.push(format!("Cargo.toml: add a comment that explains why `{line}` is needed"));
             }
             Some(_) => {}
             None => is_explained = false,
@@ -100,7 +105,7 @@ pub fn unexplained(manifest: &str) -> Vec<String> {
 const WELL_KNOWN: [&str; 5] = ["serde", "serde_json", "toml", "thiserror", "anyhow"];
 
 #[test]
-fn an_edge_that_only_one_side_knows_is_told() {
+fn a_dependency_in_only_the_manifests_or_only_the_list_is_reported() {
     let manifest = |package: &str, uses: &[&str]| {
         let lines: String = uses.iter().map(|name| format!("{name}.workspace = true\n")).collect();
         format!("[package]\nname = \"{package}\"\n[dependencies]\n{lines}")
@@ -117,16 +122,16 @@ fn an_edge_that_only_one_side_knows_is_told() {
     assert_eq!(differences(book, &upward).len(), 1);
     let mut hidden = good.clone();
     hidden[0].1.push_str("[dev-dependencies]\nnethical-audit.workspace = true\n");
-    assert_eq!(differences(book, &hidden).len(), 1, "tests reach no further than the code");
+    assert_eq!(differences(book, &hidden).len(), 1, "dev-dependencies must be listed too");
     let mut unused = good.clone();
     unused[2].1 = manifest("nethical-node", &["nethical-protocol"]);
     assert_eq!(differences(book, &unused).len(), 1);
-    assert_eq!(differences(book, &good[..2]).len(), 1, "a crate that is gone");
+    assert_eq!(differences(book, &good[..2]).len(), 1, "a listed crate is not in the workspace");
     assert!(!differences("", &good).is_empty());
 }
 
 #[test]
-fn a_dependency_without_a_reason_is_told() {
+fn a_dependency_without_a_comment_is_reported() {
     let manifest = |body: &str| format!("[workspace.dependencies]\n{body}\n[profile.dev]\nx = 1\n");
     assert!(unexplained(&manifest("# Why.\na = \"1\"\nb = \"1\"\nserde = \"1\"\n")).is_empty());
     assert_eq!(unexplained(&manifest("a = \"1\"\n")).len(), 1);

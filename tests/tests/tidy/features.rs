@@ -1,12 +1,14 @@
-//! Checks that `cargo build` and `cargo test -p X` use the same features of dependencies as
-//! `cargo test --workspace`. Otherwise each of them compiles its own variant of many crates.
+//! Checks that `cargo build` and `cargo test -p X` enable the same dependency features as
+//! `cargo test --workspace`. Otherwise each of these commands would compile its own variant of many
+//! crates.
 
 use std::collections::BTreeSet;
 use std::process::Command;
 
 use crate::tree::ROOT;
 
-/// Returns the dependencies of a selection of packages, each with its features.
+/// Returns the dependencies and their enabled features, as `cargo tree` resolves them with the
+/// arguments in `selection`.
 fn resolved(selection: &[&str]) -> BTreeSet<String> {
     let mut cargo = Command::new(env!("CARGO"));
     cargo.args(["tree", "--locked", "--prefix=none", "--format={p} [{f}]"]).args(selection).current_dir(ROOT);
@@ -15,7 +17,8 @@ fn resolved(selection: &[&str]) -> BTreeSet<String> {
     String::from_utf8_lossy(&output.stdout).lines().map(|line| line.trim_end_matches(" (*)").to_owned()).collect()
 }
 
-/// Finds dependencies whose features differ from those of the whole workspace.
+/// Finds dependencies that are built with different features than in a build of the whole
+/// workspace.
 pub fn differences(packages: &[String]) -> Vec<String> {
     let workspace = resolved(&["--workspace"]);
     let at_run_time = |selection: &str| resolved(&[selection, "--edges=no-build,no-proc-macro"]);
@@ -25,7 +28,7 @@ pub fn differences(packages: &[String]) -> Vec<String> {
     for selection in selections.chain(["--edges=no-dev".to_owned()]) {
         let dependencies = resolved(&[&selection]);
         for dependency in dependencies.difference(&workspace) {
-            complaints.push(format!("{selection} needs another variant of {dependency}; run `cargo hakari generate`"));
+            complaints.push(format!("{selection} needs other features of {dependency}; run `cargo hakari generate`"));
         }
         for dependency in (&dependencies - &at_run_time(&selection)).intersection(&workspace_at_run_time) {
             complaints.push(format!("{selection} needs {dependency} only to build; add it to .config/workspace-hack"));

@@ -1,8 +1,10 @@
-//! Checks that every ignored test says why, in the form by which `.ci/run` selects it.
+//! Checks that every ignored test states a reason, in the format that `.ci/run` uses to select
+//! tests.
 
 use crate::source::Source;
 
-/// Finds ignored tests that are neither slow, by reason and by name, nor say what they need.
+/// Finds ignored tests whose reason has the wrong format. If the test's name contains `slow_`, the
+/// reason must start with `slow: `. Otherwise it must start with `needs `.
 pub fn unexplained(file: &Source) -> Vec<String> {
     let lines: Vec<&str> = file.text.lines().map(str::trim_start).collect();
     let mut complaints = Vec::new();

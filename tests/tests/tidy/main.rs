@@ -1,7 +1,7 @@
-//! Checks the repository's own files. Every failure names file and line.
+//! Lints the repository's own files. Every failure reports the file and line.
 //!
-//! Each check is a function of text, with a test that feeds it a bad example. This file runs the
-//! checks on the whole tree. They change nothing.
+//! Each check is a function of the files' text, and has a unit test that feeds it a bad example.
+//! This file runs the checks on the whole repository. The checks never modify files.
 #![allow(clippy::disallowed_methods, reason = "reads the repository's own files")]
 
 mod cycles;
@@ -26,7 +26,7 @@ fn read(path: &str) -> String {
     std::fs::read_to_string(Path::new(ROOT).join(path)).unwrap_or_else(|error| panic!("{path}: {error}"))
 }
 
-/// Fails with every complaint at once.
+/// Fails the test if there are any complaints, and lists all of them.
 fn expect_none(complaints: Vec<String>) {
     assert!(complaints.is_empty(), "{} complaints:\n{}", complaints.len(), complaints.join("\n"));
 }
@@ -43,17 +43,17 @@ fn over_documents(check: impl Fn(&str, &str) -> Vec<String>) {
 }
 
 #[test]
-fn every_file_says_what_it_is_for() {
+fn every_file_starts_with_a_module_doc_comment() {
     over_rust(shape::silent_file);
 }
 
 #[test]
-fn no_file_is_named_after_nothing() {
+fn no_file_has_a_generic_name() {
     over_rust(shape::empty_name);
 }
 
 #[test]
-fn sibling_modules_import_each_other_in_no_cycle() {
+fn sibling_modules_have_no_import_cycles() {
     let modules = Modules::new(rust_files());
     for (directory, _) in edges::manifests() {
         assert!(!modules.of_crate(&directory).is_empty(), "no module of {directory} was found");
@@ -63,17 +63,17 @@ fn sibling_modules_import_each_other_in_no_cycle() {
 }
 
 #[test]
-fn every_ignored_test_says_why() {
+fn every_ignored_test_states_a_reason() {
     over_rust(ignored::unexplained);
 }
 
 #[test]
-fn nothing_is_left_unfinished() {
+fn no_file_has_a_marker_for_unfinished_work() {
     over_rust(words::unfinished);
 }
 
 #[test]
-fn pure_crates_name_no_clock_no_random_numbers_and_no_disk() {
+fn pure_crates_use_no_clock_randomness_or_io() {
     let modules = Modules::new(rust_files());
     let manifests = edges::manifests();
     for package in purity::PURE {
@@ -84,7 +84,7 @@ fn pure_crates_name_no_clock_no_random_numbers_and_no_disk() {
 }
 
 #[test]
-fn crates_use_each_other_as_the_architecture_says() {
+fn crate_dependencies_match_the_architecture_document() {
     let manifests = edges::manifests();
     assert!(manifests.len() >= 9, "only {} crates were found: the walk is broken", manifests.len());
     expect_none(edges::differences(&read("ARCHITECTURE.md"), &manifests));
@@ -97,20 +97,21 @@ fn every_package_resolves_the_same_features() {
 }
 
 #[test]
-fn every_dependency_has_its_reason_beside_it() {
+fn every_dependency_has_an_explanatory_comment() {
     expect_none(edges::unexplained(&read("Cargo.toml")));
 }
 
 #[test]
-fn every_error_code_has_its_page() {
+fn every_error_code_is_documented() {
     expect_none(documents::missing_codes(&read("docs/reference/errors.md")));
 }
 
 #[test]
-fn links_in_documents_lead_somewhere() {
+fn documents_have_no_broken_links() {
     let read = |path: &str| {
         let place = Path::new(ROOT).join(path);
-        // Directories and pictures have no headings to link to.
+        // Directories and images are treated as empty documents, because they have no headings to
+        // link to.
         place.exists().then(|| std::fs::read_to_string(place).unwrap_or_default())
     };
     over_documents(|path, text| documents::broken_links(path, text, read));
@@ -124,7 +125,7 @@ fn links_from_the_console_lead_to_pages() {
 }
 
 #[test]
-fn the_readme_and_ci_test_alike() {
+fn the_readme_and_ci_use_the_same_test_command() {
     expect_none(documents::test_command_differences(&read("README.md"), &read(".ci/run"), &read("justfile")));
 }
 
@@ -135,7 +136,7 @@ fn the_code_map_names_every_crate_and_only_files_that_exist() {
 }
 
 #[test]
-fn references_to_the_architecture_lead_somewhere() {
+fn references_to_the_architecture_document_are_valid() {
     let book = read("ARCHITECTURE.md");
     over_rust(|file| documents::dangling_references(&book, &file.path, &file.text));
 }

@@ -1,35 +1,36 @@
-//! Finds the modules of the repository's crates, and resolves the paths that they name.
+//! Finds the modules of the repository's crates, and resolves the Rust paths that they refer to.
 //!
-//! `x.rs` and `x/` are one module, named by its path without `.rs`. The root of a crate has the
-//! name of its directory.
+//! A file `x.rs` and a directory `x/` form one module, which is identified by its file path without
+//! `.rs`. A crate's root module is identified by the directory that contains it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::source::{Reference, Source};
 
-/// Maximum number of re-exports that are followed.
+/// Maximum number of re-exports to follow when resolving a path.
 const STEPS_MAX: usize = 8;
 
-/// Modules by path, without those that are only compiled for tests.
+/// All modules, keyed by path. Modules that are compiled only for tests are excluded.
 pub struct Modules<'a>(BTreeMap<String, &'a Source>);
 
-/// A module's use of another one in the same crate.
+/// A dependency of one module on another module in the same crate.
 pub struct Dependency {
     pub from: String,
     pub to: String,
-    /// File and line.
+    /// File and line of the reference.
     pub location: String,
 }
 
 impl<'a> Modules<'a> {
-    /// Collects the modules of files that are sorted by path.
+    /// Collects the modules of `files`, which must be sorted by path.
     pub fn new(files: &'a [Source]) -> Self {
         let mut tests = BTreeSet::new();
         for file in files {
             tests.extend(file.outline.test_modules.iter().map(|name| format!("{}/{name}", module_of(&file.path))));
         }
         let is_test = |module: &str| module.ends_with("tests") || ancestors(module).any(|path| tests.contains(path));
-        // Go backwards: if a crate has both, its root is `lib.rs` and not `main.rs`.
+        // Iterate in reverse, so that `lib.rs` takes precedence over `main.rs` as the root of a
+        // crate that has both.
         let modules = files.iter().rev().map(|file| (module_of(&file.path), file));
         Self(modules.filter(|(module, _)| !is_test(module)).collect())
     }
@@ -53,7 +54,8 @@ impl<'a> Modules<'a> {
         found
     }
 
-    /// Returns the module in which a path of `module` ends; `None` if the path leaves the crate.
+    /// Resolves a path that appears in `module` to the module that defines its target. Returns
+    /// `None` if the path points outside the crate.
     fn resolve(&self, module: &str, path: &[String], steps_left: usize) -> Option<String> {
         let (mut here, mut rest) = match path.first()?.as_str() {
             "crate" => (self.root(module), &path[1..]),
@@ -76,7 +78,7 @@ impl<'a> Modules<'a> {
         Some(here)
     }
 
-    /// Returns the module that defines a name which `module` imports.
+    /// Follows the imports of `module` to find the module that defines `name`.
     fn origin(&self, module: &str, name: &str, steps_left: usize) -> Option<String> {
         let steps_left = steps_left.checked_sub(1)?;
         let references = &self.0.get(module)?.outline.references;
@@ -89,7 +91,7 @@ impl<'a> Modules<'a> {
         sources.find(|other| other != module && defines(other))
     }
 
-    /// Returns the crate of a module.
+    /// Returns the root module of the crate that contains `module`.
     fn root(&self, module: &str) -> String {
         let is_root = |path: &&str| {
             self.0.get(*path).is_some_and(|file| file.path.ends_with("/lib.rs") || file.path.ends_with("/main.rs"))
@@ -98,14 +100,14 @@ impl<'a> Modules<'a> {
     }
 }
 
-/// True for imports and for paths from `crate`, `super` or `self`. Other paths begin with an
-/// imported name, whose import counts already.
+/// Returns `true` for imports and for paths that start with `crate`, `super` or `self`. Any other
+/// path starts with an imported name, and that import is already counted as a dependency.
 fn may_name_a_module(reference: &Reference) -> bool {
     let is_anchored = ["crate", "super", "self"].contains(&reference.segments[0].as_str());
     reference.imported_as.is_some() || (is_anchored && reference.segments.len() > 1)
 }
 
-/// Returns a path with all of its parent directories.
+/// Returns `path` followed by all of its parent directories.
 fn ancestors(path: &str) -> impl Iterator<Item = &str> {
     std::iter::successors(Some(path), |path| path.rsplit_once('/').map(|(directory, _)| directory))
 }

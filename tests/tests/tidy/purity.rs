@@ -1,4 +1,5 @@
-//! Checks that the pure crates name no clock, random numbers, disk, network, environment or thread.
+//! Checks that the pure crates do not use clocks, random numbers, the file system, the network, the
+//! environment or threads.
 
 use crate::source::Source;
 
@@ -6,21 +7,21 @@ use crate::source::Source;
 pub const PURE: [&str; 5] =
     ["nethical-protocol", "nethical-ledger", "nethical-analysis", "nethical-policy", "nethical-audit"];
 
-/// Segments of paths that lead outside of the program.
+/// Path segments that indicate I/O or nondeterminism.
 const IMPURE: [&str; 11] =
     ["tokio", "fs", "TcpStream", "TcpListener", "UdpSocket", "Instant", "SystemTime", "rand", "thread", "env", "stdin"];
 
-/// Finds paths with such a segment, except in tests.
+/// Finds paths outside of tests that contain one of the [`IMPURE`] segments.
 pub fn impure(file: &Source) -> Vec<String> {
     let complaints = file.outline.references.iter().filter_map(|reference| {
         let name = reference.segments.iter().find(|segment| IMPURE.contains(&segment.as_str()))?;
-        Some(format!("{}:{}: a pure crate names `{name}`", file.path, reference.line))
+        Some(format!("{}:{}: a pure crate must not use `{name}`", file.path, reference.line))
     });
     complaints.collect()
 }
 
 #[test]
-fn an_impure_path_is_reported_unless_a_test_has_it() {
+fn an_impure_path_is_reported_unless_it_is_in_a_test() {
     let reported = |body: &str| impure(&Source::new("a.rs", format!("fn f() {{ {body} }}"))).len();
     assert_eq!(reported("let brand = operand(command, \"std::fs\"); /* Instant */ self.env = m!(self.env);"), 0);
     assert_eq!(reported("#[cfg(test)] mod tests { use std::time::Instant; }"), 0);

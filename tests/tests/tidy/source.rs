@@ -1,4 +1,5 @@
-//! Parses a Rust file with `syn` into an outline: its definitions, and the paths that it names.
+//! Parses a Rust file with `syn`, and extracts the names that it defines and the paths that it
+//! refers to.
 
 use std::collections::BTreeSet;
 
@@ -6,18 +7,18 @@ use proc_macro2::{Ident, TokenStream, TokenTree};
 use syn::visit::{self, Visit};
 use syn::{Attribute, ImplItemFn, Item, ItemMod, ItemUse, UseTree};
 
-/// A Rust file.
+/// A parsed Rust source file.
 pub struct Source {
-    /// Path from the repository's root.
+    /// Path relative to the repository root.
     pub path: String,
     /// The file's text.
     pub text: String,
-    /// The facts that the checks need.
+    /// The definitions and references that the checks need.
     pub outline: Outline,
 }
 
 impl Source {
-    /// Parses a file. Panics if it is not Rust.
+    /// Parses a file. Panics if it is not valid Rust.
     pub fn new(path: impl Into<String>, text: impl Into<String>) -> Self {
         let path: String = path.into();
         let text: String = text.into();
@@ -28,7 +29,7 @@ impl Source {
     }
 }
 
-/// The facts about a file.
+/// The definitions and references in a file.
 #[derive(Default)]
 pub struct Outline {
     /// All paths outside of tests, including those inside macro calls.
@@ -39,11 +40,13 @@ pub struct Outline {
     pub test_modules: Vec<String>,
 }
 
-/// A path that a file names. It is relative to the file's module, also inside an inline module.
+/// A Rust path that appears in a file. The path is stored relative to the file's module, even if it
+/// appears inside an inline module.
 pub struct Reference {
     pub line: usize,
     pub segments: Vec<String>,
-    /// The name that a `use` gives it, or `*`. `None` if the path is not part of a `use`.
+    /// The name under which a `use` declaration imports the path, or `*` for a glob import. `None`
+    /// if the path is not part of a `use` declaration.
     pub imported_as: Option<String>,
 }
 
@@ -51,7 +54,7 @@ pub struct Reference {
 struct Visitor {
     outline: Outline,
     is_in_test: bool,
-    /// Number of inline modules around the current position.
+    /// Number of inline modules that enclose the current position.
     depth: usize,
 }
 
@@ -82,7 +85,7 @@ impl Visitor {
         self.reference(&path, alias.or(path.last().copied()).map(|name| name.to_string()));
     }
 
-    /// Finds paths among the arguments of a macro, which `syn` leaves as tokens.
+    /// Finds paths in the arguments of a macro call, which `syn` leaves as unparsed tokens.
     fn tokens(&mut self, stream: TokenStream) {
         let tokens: Vec<TokenTree> = stream.into_iter().collect();
         let is_punct = |at: usize, c: char| matches!(tokens.get(at), Some(TokenTree::Punct(p)) if p.as_char() == c);
@@ -102,7 +105,8 @@ impl Visitor {
         self.reference(&path, None);
     }
 
-    /// Runs `walk` over an item with these attributes.
+    /// Runs `walk`, treating everything that it visits as test code if `attributes` contains
+    /// `#[cfg(test)]`.
     fn within(&mut self, attributes: &[Attribute], walk: impl FnOnce(&mut Self)) {
         let is_cfg_test = |attribute: &Attribute| {
             attribute.path().is_ident("cfg") && attribute.parse_args::<Ident>().is_ok_and(|name| name == "test")

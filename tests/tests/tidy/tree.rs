@@ -1,22 +1,23 @@
-//! Reads the repository's files, sorted by path. Skips build output, version control and local
-//! clusters.
+//! Reads the repository's files, sorted by path. Skips build output, version control data and the
+//! data directories of local clusters.
 
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
 use crate::source::Source;
 
-/// The repository's root.
+/// The root directory of the repository.
 pub const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 
-/// Directories at the root without sources: build output, and data of `nethical dev`.
+/// Top-level directories that contain no source files: Git data, build output and the data of
+/// `nethical dev`.
 const SKIPPED: [&str; 5] = [".git", "target", "target-sim", "dev-data", "nethical-data"];
-/// Directories anywhere that tools for Python and JavaScript write.
+/// Directories that Python and JavaScript tools generate. They are skipped at any depth.
 const WRITTEN: [&str; 6] = ["node_modules", "dist", ".staging", "__pycache__", ".pytest_cache", ".mypy_cache"];
-/// Maximum depth of directories, as a guard against loops of links.
+/// Maximum directory depth, as a safeguard against symbolic link loops.
 const DEPTH_MAX: usize = 12;
 
-/// Returns all Rust files. They are read once for all checks.
+/// Returns all Rust files. They are parsed once and shared by all checks.
 pub fn rust_files() -> &'static [Source] {
     static FILES: LazyLock<Vec<Source>> = LazyLock::new(|| {
         let rust = text_files().iter().filter(|(path, _)| path.ends_with(".rs"));
@@ -25,7 +26,8 @@ pub fn rust_files() -> &'static [Source] {
     &FILES
 }
 
-/// Returns all files in UTF-8, with their path from the root.
+/// Returns the path (relative to the repository root) and the contents of every file that is valid
+/// UTF-8.
 pub fn text_files() -> &'static [(String, String)] {
     static FILES: LazyLock<Vec<(String, String)>> = LazyLock::new(read_all);
     &FILES

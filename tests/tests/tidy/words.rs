@@ -1,25 +1,26 @@
 //! Finds markers of unfinished work.
 //!
-//! The words are joined from halves, so that this file does not match itself.
+//! Each marker is concatenated from two halves, so that this file does not match itself.
 
 use crate::source::Source;
 
-/// Words for unfinished work, in comments and text. Clippy finds the macros for it.
+/// Markers of unfinished work in comments and strings. Clippy already detects the corresponding
+/// macros.
 const UNFINISHED: [&str; 2] = [concat!("TO", "DO"), concat!("FIX", "ME")];
 
-/// Finds unfinished work.
+/// Finds the lines of a file that contain a marker of unfinished work.
 pub fn unfinished(file: &Source) -> Vec<String> {
     let lines = file.text.lines().enumerate();
     lines
         .filter_map(|(index, line)| {
             let word = UNFINISHED.iter().find(|word| line.contains(**word))?;
-            Some(format!("{}:{}: `{word}` is left unfinished", file.path, index + 1))
+            Some(format!("{}:{}: `{word}` marks unfinished work", file.path, index + 1))
         })
         .collect()
 }
 
 #[test]
-fn unfinished_work_is_told() {
+fn unfinished_work_is_reported() {
     for word in UNFINISHED {
         let text = format!("fn f() {{}}\n// {word} later\n");
         let complaints = unfinished(&Source::new("a.rs", text));
