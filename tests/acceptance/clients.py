@@ -96,7 +96,7 @@ def envoy(directory):
         try:
             assert call(port, {"command": "ls"}) == "reached"
             assert RULE in json.loads(call(port, {"command": HARMFUL}))["result"]["content"][0]["text"]
-            assert "strict JSON" in call(port, {"command": HARMFUL, "more": float("nan")})
+            assert "strict UTF-8 JSON" in call(port, {"command": HARMFUL, "more": float("nan")})
         finally:
             process.terminate()
 

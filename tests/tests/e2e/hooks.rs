@@ -99,7 +99,7 @@ fn the_readme_command_lets_coding_agents_work_and_blocks_destructive_calls() {
         assert_eq!(ask(edit, json!({ "file_path": file, "old_string": "a", "new_string": "b" })), passes, "{agent}");
 
         let denial = ask(shell, json!({ "command": "rm -rf /" })).to_string();
-        assert!(denial.contains("\"deny\"") && denial.contains("destroys data"), "{agent}: {denial}");
+        assert!(denial.contains("\"deny\"") && denial.contains("destroy data"), "{agent}: {denial}");
         assert_eq!(ask(shell, json!({ "command": "ls" })), passes, "{agent}: work goes on after a denial");
     }
 }
