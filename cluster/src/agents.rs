@@ -49,7 +49,7 @@ pub fn register(agents: &Arc<Agents>, handlers: &mut Handlers) {
 
 async fn show(agents: Arc<Agents>, tenant: String, agent: String) -> Result<AgentView, Problem> {
     let request = AgentRequestV1 { tenant: tenant.clone(), agent: agent.clone() };
-    let facts = call_owner(&agents.replicas, (&tenant, &agent), &request, REQUEST_TIMEOUT).await?;
+    let facts = call_owner(&agents.replicas, &tenant, &agent, &request, REQUEST_TIMEOUT).await?;
     let group = group_of_agent(&agents.replicas, &tenant, &agent)?;
     Ok(agent::agent_view(tenant, agent, group, &facts))
 }

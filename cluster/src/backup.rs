@@ -97,7 +97,8 @@ pub fn register(backups: &Arc<Backups>, handlers: &mut Handlers) {
 /// Each activity has its own loop, because any of them may block on an object store for a long
 /// time.
 pub async fn run(backups: Arc<Backups>) {
-    let (backups, clock) = (&backups, &backups.env.clock);
+    let backups = &backups;
+    let clock = &backups.env.clock;
     let start = async {
         loop {
             fetch::bootstrap_record(backups).await;

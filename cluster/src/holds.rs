@@ -90,7 +90,7 @@ async fn place(holds: Arc<Holds>, caller: Arc<Caller>, spec: HoldSpec) -> Result
         commit(holds.control.clone(), caller.clone(), ChangeRulesV1::PutTenant(TenantSpec::named(name))).await?;
     }
     if let HoldScope::Agent { tenant, agent } = &spec.scope {
-        return Ok(HoldView { warning, ..on_agent(&holds, (tenant, agent), &spec, false).await? });
+        return Ok(HoldView { warning, ..on_agent(&holds, tenant, agent, &spec, false).await? });
     }
     let ack = commit(holds.control.clone(), caller, ControlCommandV1::PlaceHold(spec.clone())).await?;
     Ok(HoldView { approvals_needed: missing(&holds, &spec), hold: spec, ack, decision_id: None, warning })
@@ -101,7 +101,7 @@ async fn lift(holds: Arc<Holds>, caller: Arc<Caller>, spec: HoldSpec) -> Result<
     let spec = checked(&caller, spec)?;
     let lifted = async {
         if let HoldScope::Agent { tenant, agent } = &spec.scope {
-            return on_agent(&holds, (tenant, agent), &spec, true).await;
+            return on_agent(&holds, tenant, agent, &spec, true).await;
         }
         let (ack, warning) = listing::lift_all(&holds, &caller.credential, &spec).await?;
         await_revision(&holds.control, ack.revision).await;
@@ -117,7 +117,8 @@ async fn lift(holds: Arc<Holds>, caller: Arc<Caller>, spec: HoldSpec) -> Result<
 /// agent's partition, without involving the control group.
 async fn on_agent(
     holds: &Arc<Holds>,
-    (tenant, agent): (&str, &str),
+    tenant: &str,
+    agent: &str,
     spec: &HoldSpec,
     lift: bool,
 ) -> Result<HoldView, Problem> {
@@ -130,8 +131,7 @@ async fn on_agent(
         request_id: format!("hold-{}", hex::encode(random)),
         issued_at_ms,
     };
-    let (decision_id, approvals_needed) =
-        call_owner(&holds.replicas, (tenant, agent), &request, REQUEST_TIMEOUT).await?;
+    let (decision_id, approvals_needed) = call_owner(&holds.replicas, tenant, agent, &request, REQUEST_TIMEOUT).await?;
     let ack = ControlAck {
         revision: ControlRevision(0),
         state: AckState::Acknowledged,

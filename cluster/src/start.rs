@@ -127,11 +127,12 @@ pub fn start(
     keyring: Keyring,
     on_fatal: OnFatal,
 ) -> BoxFuture<'static, Result<Arc<NodeHandles>, Fault>> {
-    begin((env, prepared), options, keyring, on_fatal).boxed()
+    begin(env, prepared, options, keyring, on_fatal).boxed()
 }
 
 async fn begin(
-    (env, prepared): (Env, Arc<Prepared>),
+    env: Env,
+    prepared: Arc<Prepared>,
     options: Options,
     mut keyring: Keyring,
     on_fatal: OnFatal,
@@ -153,9 +154,9 @@ async fn begin(
     let ring_keys = KekStore::open(env.disk.clone(), scope.clone(), &keyring, options.node)
         .await
         .map_err(failed("the key-encryption keys"))?;
-    let parts = (env.disk.clone(), env.blocking_pool.clone());
-    let texts =
-        TextIndexes::open(parts, scope.clone(), &keyring, options.node).await.map_err(failed("the text indexes"))?;
+    let texts = TextIndexes::open(env.disk.clone(), env.blocking_pool.clone(), scope.clone(), &keyring, options.node)
+        .await
+        .map_err(failed("the text indexes"))?;
     let seeds = SigningSeeds::open(env.disk.clone(), scope.clone(), &mut keyring, env.keyring.clone())
         .await
         .map_err(failed("the signing seeds"))?;
@@ -217,9 +218,8 @@ fn spawn_task(
 ) {
     let env = &handles.env;
     let own = handles.clone();
-    let task = (handles.options.node, name, kind);
-    let runs_in = (env.scope.clone(), env.clock.clone());
-    handles.supervision.tasks.spawn(task, runs_in, move || start(own.clone()).map(Ok).boxed());
+    let run = move || start(own.clone()).map(Ok).boxed();
+    handles.supervision.tasks.spawn(handles.options.node, name, kind, env.scope.clone(), env.clock.clone(), run);
 }
 
 /// Returns the topology that a node starts with: the last saved topology, or else the initial

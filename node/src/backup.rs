@@ -40,8 +40,7 @@ pub fn offline(location: BackupLocation, keyring: Keyring, dir: &Path) -> anyhow
     SystemRandom::new().fill(&mut seed).ok().context("the system random number generator failed")?;
     let scope = Scope::new(seed);
     let pool = Arc::new(RealBlockingPool::default());
-    let repository =
-        Repository::new((open_stores(&location, &clock)?, location), &keyring, scope.clone(), pool.clone());
+    let repository = Repository::new(open_stores(&location, &clock)?, location, &keyring, scope.clone(), pool.clone());
     let disk = Arc::new(RealDisk::new(dir).with_context(|| format!("opening {}", dir.display()))?);
     Ok(Offline { repository, keyring, clock, scope, pool, disk })
 }

@@ -45,7 +45,7 @@ pub fn provision(dir: &Path, head: &str, shared: &Settings, nodes: &[PeerConfig]
         &first.unwrap_or_else(|| dir.join("node-1")),
         shared.get("cluster.name").map_or("", String::as_str),
     )?;
-    provision_with(dir, head, shared, nodes, (&authority, &cluster_keys))
+    provision_with(dir, head, shared, nodes, &authority, &cluster_keys)
 }
 
 /// Like [`provision`], but uses the given CA and cluster keys.
@@ -54,7 +54,8 @@ fn provision_with(
     head: &str,
     shared: &Settings,
     nodes: &[PeerConfig],
-    (authority, cluster_keys): (&CaFiles, &Keyring),
+    authority: &CaFiles,
+    cluster_keys: &Keyring,
 ) -> anyhow::Result<()> {
     for node in nodes {
         let own = dir.join(format!("node-{}", node.id));

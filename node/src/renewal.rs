@@ -5,7 +5,7 @@
 //! previous certificate until they are consistent.
 #![allow(clippy::disallowed_methods, reason = "the outermost layer reads files from time to time")]
 
-use std::path::PathBuf;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -31,13 +31,26 @@ const POLL_INTERVAL: Duration = Duration::from_secs(10);
 const WARN_S: i64 = 14 * DAY_S;
 const DAY_S: i64 = 86_400;
 
+/// The contents of a certificate file and of its key file.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct CertAndKey {
+    cert: String,
+    key: String,
+}
+
+impl CertAndKey {
+    fn read(cert: &Path, key: &Path) -> anyhow::Result<Self> {
+        Ok(Self { cert: read_text(cert)?, key: read_text(key)? })
+    }
+}
+
 /// The contents of a node's certificate and key files.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Files {
     authority: String,
-    node: (String, String),
+    node: CertAndKey,
     /// The certificate and key of the HTTP listener, if it has a separate certificate.
-    http: Option<(String, String)>,
+    http: Option<CertAndKey>,
     /// Additional CAs that are trusted for client certificates.
     clients: Option<String>,
 }
@@ -48,11 +61,11 @@ impl Files {
     /// # Errors
     /// Fails if a file cannot be read. The error includes the file's path.
     pub fn read(config: &NodeConfig) -> anyhow::Result<Self> {
-        let pair = |(cert, key): (&PathBuf, &PathBuf)| Ok::<_, anyhow::Error>((read_text(cert)?, read_text(key)?));
+        let http_paths = config.http_cert_path.as_ref().zip(config.http_key_path.as_ref());
         Ok(Self {
             authority: read_text(&config.ca_path)?,
-            node: (read_text(&config.cert_path)?, read_text(&config.key_path)?),
-            http: config.http_cert_path.as_ref().zip(config.http_key_path.as_ref()).map(pair).transpose()?,
+            node: CertAndKey::read(&config.cert_path, &config.key_path)?,
+            http: http_paths.map(|(cert, key)| CertAndKey::read(cert, key)).transpose()?,
             clients: config.client_ca_path.as_deref().map(read_text).transpose()?,
         })
     }
@@ -103,7 +116,7 @@ impl Files {
 }
 
 fn identity(
-    (cert, key): &(String, String),
+    CertAndKey { cert, key }: &CertAndKey,
     authorities: Vec<rustls_pki_types::CertificateDer<'static>>,
 ) -> anyhow::Result<Identity> {
     Ok(Identity { chain: load_certificates(cert)?, key: load_key(key)?, authorities })
@@ -212,7 +225,8 @@ mod tests {
         let own = make_ca().expect("made");
         let other = make_ca().expect("made");
         let is_taken = |issuer| {
-            let node = issue_node(issuer, 1, &[]).expect("issued");
+            let (cert, key) = issue_node(issuer, 1, &[]).expect("issued");
+            let node = CertAndKey { cert, key };
             let files = Files { authority: own.cert_pem.clone(), node, http: None, clients: None };
             files.check(&files).is_ok()
         };

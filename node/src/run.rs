@@ -130,7 +130,7 @@ async fn serve(config: &NodeConfig) -> anyhow::Result<Ended> {
     let _lock = disk.lock().map_err(|error| unlocked(&data.to_string(), error))?;
     let mut ballast = Ballast::new(&config.data_dir, config.ballast_bytes);
     ballast.make_space().and_then(|()| ballast.refresh()).with_context(|| format!("checking free space in {data}"))?;
-    let ended = serve_in(&scope, (disk, ballast), config).await;
+    let ended = serve_in(&scope, disk, ballast, config).await;
     // Stop the remaining tasks before the runtime shuts down, even after an error.
     scope.kill();
     ended
@@ -147,7 +147,7 @@ fn unlocked(data: &str, error: std::io::Error) -> anyhow::Error {
     anyhow::Error::new(error).context(why)
 }
 
-async fn serve_in(scope: &Scope, (disk, ballast): (RealDisk, Ballast), config: &NodeConfig) -> anyhow::Result<Ended> {
+async fn serve_in(scope: &Scope, disk: RealDisk, ballast: Ballast, config: &NodeConfig) -> anyhow::Result<Ended> {
     let options = options(config);
     // Compare the configuration with the data directory before loading keys and certificates, which
     // would produce a less clear error for a wrong cluster name or node id.
@@ -160,7 +160,7 @@ async fn serve_in(scope: &Scope, (disk, ballast): (RealDisk, Ballast), config: &
     let files = renewal::Files::read(config)?;
     renewal::ExpiryWarning::default().announce(&files);
     refuse_duplicate_node(config, &disk, files.peer()?).await?;
-    let (env, transport) = env(config, scope, disk, (keyring.id, Arc::new(file)), files.peer()?)?;
+    let (env, transport) = env(config, scope, disk, keyring.id, Arc::new(file), files.peer()?)?;
     let (env, tunnels) = Tunnels::through(env);
     let prepared = Arc::new(Prepared::default());
     let handles =
@@ -168,8 +168,8 @@ async fn serve_in(scope: &Scope, (disk, ballast): (RealDisk, Ballast), config: &
     let handles = handles.map_err(|fault| anyhow::anyhow!("{fault}")).context("starting the cluster layer")?;
     let (stopping, stop) = watch::channel(false);
     let bans = listeners::bans(config, &handles);
-    let listeners =
-        listeners::open(config, scope, listener, &handles, (stop, &bans), (files, transport.clone())).await?;
+    let certificates = listeners::Certificates { files, transport: transport.clone() };
+    let listeners = listeners::open(config, scope, listener, &handles, stop, &bans, certificates).await?;
     scope.spawn(maintenance::watch_disk_space(ballast, handles.machine.clone(), config.node));
     scope.spawn(ledger_metrics::update(handles.stats.clone()));
     scope.spawn(maintenance::update_metrics(
@@ -231,7 +231,7 @@ async fn refuse_duplicate_node(config: &NodeConfig, disk: &RealDisk, identity: I
     let own = config.peers.iter().filter(|peer| peer.id == node).map(|peer| peer.peer.clone());
     let names: Vec<String> = own.chain(former).collect();
     let clock: Arc<dyn Clock> = Arc::new(RealClock::new());
-    let found = find_duplicate(&clock, node, &names, (identity.chain, identity.key, identity.authorities)).await?;
+    let found = find_duplicate(&clock, node, &names, identity.chain, identity.key, identity.authorities).await?;
     found.map_or(Ok(()), |address| Err(twin(&format!("node {node} already runs at {address}"))))
 }
 
@@ -260,7 +260,8 @@ fn env(
     config: &NodeConfig,
     scope: &Scope,
     disk: RealDisk,
-    (keyring_id, keyring): ([u8; 32], Arc<dyn KeyringFile>),
+    keyring_id: [u8; 32],
+    keyring: Arc<dyn KeyringFile>,
     identity: Identity,
 ) -> anyhow::Result<(Env, Arc<QuicPeerTransport>)> {
     let clock: Arc<dyn Clock> = Arc::new(RealClock::new());

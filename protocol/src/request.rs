@@ -108,7 +108,7 @@ pub fn read_for(text: &str, dialect: Strictness, own: Option<&str>) -> Result<Re
     }
     let issued_at = issued_at.or(line.whole("issued_at_ms")?.map(IssuedAt::Milliseconds));
     let action = Action { request_id: request_id.unwrap_or_default(), cost: costs(cost)?, ..Action::default() };
-    let action = who(action, &mut line, subject, &mut beside, (dialect, own))?;
+    let action = who(action, &mut line, subject, &mut beside, dialect, own)?;
     let action = on(action, &mut line, resource, &mut beside)?;
     let (action, has_kind) = called(action, &mut line, what, &mut beside)?;
     let deadline_ms = options.deadline_ms()?;
@@ -132,7 +132,8 @@ fn who<'a>(
     line: &mut JsonFields<'a>,
     mut subject: JsonFields<'a>,
     beside: &mut ExtraFields<'a>,
-    (dialect, own_tenant): (Strictness, Option<&str>),
+    dialect: Strictness,
+    own_tenant: Option<&str>,
 ) -> Result<Action, Problem> {
     let mut own = subject.object("properties")?;
     let agent = single_value("agents", [line.read("agent_id")?, line.read("agent")?, subject.read("id")?])?;

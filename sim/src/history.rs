@@ -162,7 +162,10 @@ impl History {
             return inner.contradictions.push(phantom);
         };
         match &operation.response {
-            None => (operation.response, operation.answered) = (Some(response), Some(now)),
+            None => {
+                operation.response = Some(response);
+                operation.answered = Some(now);
+            }
             Some(first) if *first == response => {}
             Some(first) => {
                 let contradiction = format!("{}: client received {first:?}, then {response:?}", decision.request_id);

@@ -250,7 +250,7 @@ fn main() -> anyhow::Result<ExitCode> {
         Command::VerifyDeterminism(arguments) => command::verify::verify(&arguments),
         Command::Mutants(arguments) => command::mutants::mutants(&arguments),
         Command::Coverage(arguments) => command::coverage::coverage(&arguments),
-        Command::Digests { seconds, net, runtime, seeds } => command::run::digests(seconds, (net, runtime), &seeds),
+        Command::Digests { seconds, net, runtime, seeds } => command::run::digests(seconds, net, runtime, &seeds),
         Command::Scenarios(arguments) => command::scenarios::scenarios(&arguments),
         Command::Bench(arguments) => command::bench::bench(&arguments),
     }

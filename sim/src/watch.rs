@@ -171,7 +171,7 @@ impl Invariants {
                     None
                 }
                 ("entry.appended" | "entry.read", [group, term, index, checksum]) => {
-                    inner.log_entry(node, (*group, *term, *index), *checksum)
+                    inner.log_entry(node, *group, *term, *index, *checksum)
                 }
                 ("forward.sent", [group, to, request]) => inner.forwarded(node, *group, *to, *request),
                 ("topology.saved", [epoch]) => {
@@ -244,9 +244,8 @@ impl Inner {
 
     /// Checks log matching: an index and a term identify the same entry in all logs at all times
     /// (Ongaro's dissertation, figure 3.2).
-    fn log_entry(&mut self, node: NodeId, position: (u64, u64, u64), checksum: u64) -> MaybeViolation {
-        let (first, seen_on) = *self.log.entry(position).or_insert((checksum, node));
-        let (group, term, index) = position;
+    fn log_entry(&mut self, node: NodeId, group: u64, term: u64, index: u64, checksum: u64) -> MaybeViolation {
+        let (first, seen_on) = *self.log.entry((group, term, index)).or_insert((checksum, node));
         (first != checksum).then(|| {
             let here =
                 format!("partition {group} entry {index} of term {term}: checksum {checksum:08x} on node {node}");

@@ -287,7 +287,8 @@ impl Workload {
         if self.work.approvals > 0 {
             self.put_policy(rng, None, self.policy(false)).await?;
         }
-        let own = [self.pace(self.work.pace), self.purse(self.work.purse)];
+        let (rate, burst) = self.work.pace;
+        let own = [self.pace(rate, burst), self.purse(self.work.purse)];
         for spec in own.into_iter().chain(shared::limits(&self.work)).chain(shared::house(&self.work.house)) {
             self.put_limit(rng, spec).await?;
         }
@@ -309,7 +310,7 @@ impl Workload {
         bundle_of(&self.work, strict)
     }
 
-    fn pace(&self, (rate, burst): (u64, u64)) -> LimitSpec {
+    fn pace(&self, rate: u64, burst: u64) -> LimitSpec {
         limit("pace", SPREAD, "requests", LimitKind::Rate { amount: rate, period_s: 1, burst }, KeyPart::Agent)
     }
 

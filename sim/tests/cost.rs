@@ -70,8 +70,11 @@ fn plan() -> Plan {
         fleet.sync_ms = (1, 1);
         fleet.latency_ms.iter_mut().for_each(|row| row.fill(0));
     });
-    let builder =
-        builder.work(|work| (work.pace, work.suspicious_permille, work.large_permille) = ((10_000, 10_000), 0, 0));
+    let builder = builder.work(|work| {
+        work.pace = (10_000, 10_000);
+        work.suspicious_permille = 0;
+        work.large_permille = 0;
+    });
     Plan { net: Net::Quic, ..builder.done() }
 }
 

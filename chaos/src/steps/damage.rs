@@ -17,14 +17,14 @@ pub async fn damage(fleet: &mut Fleet, ids: &[u64]) -> anyhow::Result<Effect> {
     faults::kill_at_once(fleet, ids).await?;
     let flip_both = |(part, id): (usize, &u64)| {
         let data = fleet.data(*id);
-        let share = (part, ids.len() + 1);
+        let parts = ids.len() + 1;
         let log = segments(&data.join("wal")).min().context("no write-ahead log segment found")?;
         let logs = files_in(&data.join("audit"));
         let all = logs.iter().flat_map(|log| segments(log));
         let audit = all.max_by_key(|path| path.metadata().map_or(0, |found| found.len()));
         let audit = audit.context("no audit segment found")?;
-        let in_log = flip(&log, share)?;
-        let in_audit = flip(&audit, share)?;
+        let in_log = flip(&log, part, parts)?;
+        let in_audit = flip(&audit, part, parts)?;
         let [log, audit] = [&log, &audit].map(|path| path.strip_prefix(&data).unwrap_or(path).display());
         Ok(format!("node {id}: flipped a bit in {log} at offset {in_log} and in {audit} at offset {in_audit}"))
     };
@@ -39,7 +39,7 @@ fn segments(directory: &Path) -> impl Iterator<Item = PathBuf> + use<> {
 
 /// Flips one bit in a file and returns its byte offset. The offset is the given fraction of the
 /// file's length, not counting trailing zero padding.
-fn flip(path: &Path, (numerator, denominator): (usize, usize)) -> anyhow::Result<usize> {
+fn flip(path: &Path, numerator: usize, denominator: usize) -> anyhow::Result<usize> {
     let bytes = std::fs::read(path).with_context(|| format!("reading {}", path.display()))?;
     let written = bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
     ensure!(written > 0, "{} contains no data to corrupt", path.display());
@@ -57,9 +57,9 @@ mod tests {
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("0.seg");
         std::fs::write(&path, [1, 1, 1, 1, 0, 0, 0, 0]).expect("written");
-        assert_eq!(flip(&path, (3, 4)).expect("flipped"), 3);
+        assert_eq!(flip(&path, 3, 4).expect("flipped"), 3);
         assert_eq!(std::fs::read(&path).expect("there"), [1, 1, 1, 5, 0, 0, 0, 0]);
         std::fs::write(&path, [0; 8]).expect("written");
-        assert!(flip(&path, (1, 2)).is_err());
+        assert!(flip(&path, 1, 2).is_err());
     }
 }

@@ -159,7 +159,10 @@ pub fn largest_amount(text: &str) -> Micros {
     let mut last = 0;
     for part in Parts(text) {
         match part {
-            Lexeme::Number(number) => (largest, last) = (largest.max(last), number),
+            Lexeme::Number(number) => {
+                largest = largest.max(last);
+                last = number;
+            }
             Lexeme::Times(parts, whole) => last = last.saturating_mul(parts) / whole,
             Lexeme::Currency | Lexeme::Other => {}
         }

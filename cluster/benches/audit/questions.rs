@@ -124,7 +124,8 @@ pub async fn measure(directory: &Path, logs: &[LogId], mut traffic: Traffic, rec
             let number = traffic.skewed(AGENTS);
             let (tenant, agent) = traffic.agents[number];
             let from_ns = START_NS + traffic.rng.random_range(0..span / 2);
-            let (from_ns, to_ns) = (Some(from_ns), Some(from_ns + span / 2));
+            let to_ns = Some(from_ns + span / 2);
+            let from_ns = Some(from_ns);
             Filter { tenant: Some(tenant), agent: Some(agent), from_ns, to_ns, ..Filter::default() }
         })
         .collect();

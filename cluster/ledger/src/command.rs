@@ -399,7 +399,7 @@ pub struct SettleV1 {
 
 impl SettleV1 {
     /// Creates a settlement that releases all reserved units.
-    pub fn release((slot, tenant): (Slot, KeyedId), decision: u64, content: [u8; 8]) -> Self {
+    pub fn release(slot: Slot, tenant: KeyedId, decision: u64, content: [u8; 8]) -> Self {
         Self { slot, tenant, decision, content, is_release: true, used: Vec::new() }
     }
 

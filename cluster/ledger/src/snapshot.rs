@@ -230,7 +230,8 @@ impl Ledger {
         }
         ledger.quota.buckets = record.buckets.into_iter().collect();
         ledger.quota.swept_to = record.buckets_swept_to;
-        (ledger.dedup, ledger.orders) = (requests::read(record.requests)?, requests::read(record.orders)?);
+        ledger.dedup = requests::read(record.requests)?;
+        ledger.orders = requests::read(record.orders)?;
         ledger.quota.leases.shares = record.shares.into_iter().collect();
         ledger.quota.leases.accounts = record.accounts.into_iter().collect();
         ledger.quota.leases.forgotten_ns = record.shares_forgotten_ns;

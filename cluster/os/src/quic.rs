@@ -135,8 +135,9 @@ impl QuicPeerTransport {
         let QuicOptions { node, keyring_id, stack, peers, certificate_chain, key, ca, queue } = options;
         check_name(node, &certificate_chain)?;
         let secret = transport::reset_secret(&key);
-        let both = tls::configs(&clock, stack.provider.clone(), certificate_chain, key, ca)?;
-        let (endpoint, client) = transport::endpoint(&scope, stack.socket, &secret, both).map_err(QuicError::Socket)?;
+        let (server, client) = tls::configs(&clock, stack.provider.clone(), certificate_chain, key, ca)?;
+        let (endpoint, client) =
+            transport::endpoint(&scope, stack.socket, &secret, server, client).map_err(QuicError::Socket)?;
         let local = Arc::new(LocalEndpoint {
             node,
             keyring_id,
@@ -175,8 +176,8 @@ impl QuicPeerTransport {
         ca: Vec<CertificateDer<'static>>,
     ) -> Result<(), QuicError> {
         check_name(self.local.node, &chain)?;
-        let both = tls::configs(&self.local.clock, self.provider.clone(), chain, key, ca)?;
-        let (server, client) = transport::configured(&self.local.scope, both);
+        let (server, client) = tls::configs(&self.local.clock, self.provider.clone(), chain, key, ca)?;
+        let (server, client) = transport::configured(&self.local.scope, server, client);
         self.local.endpoint.set_server_config(Some(server));
         *self.local.client.write() = client;
         Ok(())

@@ -100,7 +100,8 @@ impl DecidingBundles {
         let bands = bands_for(own);
         let of_tenant = own.evaluate(&input(action, &evaluated.analysis, &evaluated.evaluation, agent, &bands));
         let joint = self.combine(&evaluated.matches, own, &of_tenant.matches);
-        (evaluated.evaluation.verdict, evaluated.evaluation.rules) = (VerdictOrAllow(joint.verdict), joint.rules);
+        evaluated.evaluation.verdict = VerdictOrAllow(joint.verdict);
+        evaluated.evaluation.rules = joint.rules;
         evaluated.obligations = joint.obligations;
         evaluated.reasons = joint.reasons;
         evaluated.lifted = joint.lifted;

@@ -200,7 +200,7 @@ pub(super) async fn fill(agents: &Arc<Agents>, replica: &Arc<PartitionReplica>) 
     let names = Names::new(agents.clone(), replica.clone());
     let lacking = run_blocking(&*agents.env.blocking_pool, move || names.lacking()).await;
     let mut lacking = lacking.unwrap_or_default();
-    fill_from(agents, replica, (replica.group.id(), replica.store.trail.end()), &mut lacking).await;
+    fill_from(agents, replica, replica.group.id(), replica.store.trail.end(), &mut lacking).await;
     let (predecessors, applied) = {
         let machine = replica.machine.lock();
         (machine.ledger.ownership().predecessors.clone(), machine.ledger.control_revision())
@@ -218,7 +218,7 @@ pub(super) async fn fill(agents: &Arc<Agents>, replica: &Arc<PartitionReplica>) 
         if !lacking.is_empty()
             && let Ok(found) = agents.reader.leaves(group, u64::MAX - 1, 1).await
         {
-            fill_from(agents, replica, (group, found.size), &mut lacking).await;
+            fill_from(agents, replica, group, found.size, &mut lacking).await;
         }
     }
 }
@@ -261,7 +261,8 @@ impl NamesRequestV1 {
 async fn fill_from(
     agents: &Arc<Agents>,
     replica: &PartitionReplica,
-    (group, mut end): (GroupId, u64),
+    group: GroupId,
+    mut end: u64,
     lacking: &mut BTreeSet<AgentKey>,
 ) {
     let least = end.saturating_sub(LEAVES_MAX);

@@ -329,7 +329,7 @@ impl StoppedNode<'_> {
             Some((_, head)) => backup.data.read(&head.base.manifest).await.unwrap_or_default(),
             None => ManifestV1::default(),
         };
-        let base = source.write_base(&backup, era.number, &mut manifest, (&**clock, &**pool)).await?;
+        let base = source.write_base(&backup, era.number, &mut manifest, &**clock, &**pool).await?;
         for number in &summary.rings {
             let key = self.ring_keys.find(group, *number);
             backup.put_kek(*number, key.ok_or_else(|| refused("a key-encryption key is not on this node"))?).await?;

@@ -426,7 +426,8 @@ impl Repository {
     /// Creates a handle to the backup of the cluster that `keyring` belongs to, without contacting
     /// the object stores. `scope` is the source of random numbers.
     pub fn new(
-        (stores, location): (BackupStores, BackupLocation),
+        stores: BackupStores,
+        location: BackupLocation,
         keyring: &Keyring,
         scope: Scope,
         pool: Arc<dyn BlockingPool>,
@@ -441,8 +442,8 @@ impl Repository {
     /// Returns the repository that is configured in a node's settings, or `None` if backups are
     /// disabled.
     pub fn of_node(env: &Env, options: &Options, keyring: &Keyring) -> Option<Self> {
-        let stores = env.backup.clone().zip(options.backup.clone())?;
-        Some(Self::new(stores, keyring, env.scope.clone(), env.blocking_pool.clone()))
+        let (stores, location) = env.backup.clone().zip(options.backup.clone())?;
+        Some(Self::new(stores, location, keyring, env.scope.clone(), env.blocking_pool.clone()))
     }
 
     /// Reads the catalog of the newest era. Returns `None` if the store has no backup for a cluster

@@ -251,7 +251,7 @@ impl Offline {
         let cluster_id = restored.record.cluster_id;
         for (backup, source, manifest) in &mut restored.groups {
             source.with(|machine| machine.passed(RESTORED_POSITION.0, RESTORED_POSITION.1));
-            let base = source.write_base(backup, era.number, manifest, (&*self.clock, &*self.pool)).await?;
+            let base = source.write_base(backup, era.number, manifest, &*self.clock, &*self.pool).await?;
             let head =
                 HeadV1 { cluster_id, summary: base.summary.clone(), at_ns: base.at_ns, base, batches: Vec::new() };
             backup.put_head(era.first_head, &head).await?;

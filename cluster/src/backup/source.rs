@@ -149,7 +149,8 @@ impl Source {
         backup: &GroupBackup,
         era: u32,
         manifest: &mut ManifestV1,
-        (clock, pool): (&dyn Clock, &dyn BlockingPool),
+        clock: &dyn Clock,
+        pool: &dyn BlockingPool,
     ) -> BackupResult<BaseV1> {
         if let Some((stored, wanted)) = self.store.gap() {
             return Err(BackupError::Other(format!("this node has only {stored} of {wanted} audit entries so far")));

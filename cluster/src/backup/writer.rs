@@ -297,8 +297,9 @@ impl Writer<'_> {
         self.has_garbage = true;
         self.is_damaged = false;
         backups.replicas.backup.update(self.backup.group, |progress| progress.wants_base = false);
-        let tools = (&*backups.env.clock, &*backups.env.blocking_pool);
-        let base = source.write_base(&self.backup, self.era.number, &mut self.manifest, tools).await?;
+        let clock = &*backups.env.clock;
+        let pool = &*backups.env.blocking_pool;
+        let base = source.write_base(&self.backup, self.era.number, &mut self.manifest, clock, pool).await?;
         let summary = base.summary.clone();
         let at_ns = base.at_ns;
         Ok(HeadV1 { cluster_id: backups.record().cluster_id, summary, at_ns, base, batches: Vec::new() })

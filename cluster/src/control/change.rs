@@ -419,8 +419,8 @@ mod tests {
         let heard = PartitionProgress::default();
         let at = Duration::from_secs;
         let awaiting = |now| heard.awaiting_nodes(7, 5, admitting(&topology), now);
-        heard.note(7, (1, 5), &[], at(100));
-        heard.note(7, (2, 5), &[], at(100));
+        heard.note(7, 1, 5, &[], at(100));
+        heard.note(7, 2, 5, &[], at(100));
         assert_eq!(awaiting(at(101)), [3]);
         assert!(awaiting(at(111)).is_empty(), "it has been silent for longer than the bound");
     }

@@ -101,7 +101,7 @@ impl ProgressReports {
 impl PartitionProgress {
     /// Records a node's report: the control revision that the node has received, and the revisions
     /// that the partitions it leads have applied.
-    pub(crate) fn note(&self, term: u64, (node, known): (u64, u64), applied: &[(u32, u64)], now: Duration) {
+    pub(crate) fn note(&self, term: u64, node: u64, known: u64, applied: &[(u32, u64)], now: Duration) {
         let mut held = self.reports.lock();
         held.enter(term, now);
         for (group, revision) in applied {
@@ -227,10 +227,10 @@ mod tests {
     fn a_lagging_or_unreachable_partition_delays_compaction() {
         let heard = PartitionProgress::default();
         let through = || heard.applied_by_all([GroupId(2), GroupId(3)].into_iter()).0;
-        heard.note(1, (1, 90), &[(2, 90)], Duration::ZERO);
+        heard.note(1, 1, 90, &[(2, 90)], Duration::ZERO);
         assert_eq!(through(), 0);
-        heard.note(1, (2, 90), &[(3, 40)], Duration::ZERO);
-        heard.note(1, (1, 99), &[(2, 99)], Duration::from_secs(3_600));
+        heard.note(1, 2, 90, &[(3, 40)], Duration::ZERO);
+        heard.note(1, 1, 99, &[(2, 99)], Duration::from_secs(3_600));
         assert_eq!(through(), 40);
     }
 

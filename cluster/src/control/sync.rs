@@ -56,7 +56,7 @@ impl FetchRulesRequestV1 {
             Err(hint) => return FetchRulesResponseV1::NotLeader(hint),
         };
         let term = control.group.leadership().borrow().term;
-        client.heard.note(term, (self.node, self.known), &self.applied, client.env.clock.now());
+        client.heard.note(term, self.node, self.known, &self.applied, client.env.clock.now());
         let machine = control.machine.lock();
         let bytes_max = probe::knob("control.fetch-bytes", FETCH_BYTES_MAX) as usize;
         FetchRulesResponseV1::Page(machine.state.page_after(ControlRevision(self.after), bytes_max))

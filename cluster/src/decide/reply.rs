@@ -128,7 +128,7 @@ pub fn dry_run_of(
     // A value of 0 means that no enforced limit denied the action, or that waiting would not help.
     // The response then has no retry time.
     let wait_ns = Some(foretold.retry_after_ns).filter(|wait_ns| *wait_ns > 0);
-    let reasons = foretold.reasons.iter().filter_map(|found| reason_text(view, foretold, *found));
+    let reasons = foretold.reasons.iter().filter_map(|&(kind, number)| reason_text(view, foretold, kind, number));
     let obligations = obligations(view, foretold);
     let remarks = [
         approvers(view, foretold),
@@ -204,7 +204,8 @@ pub fn name_unpriced(reasons: &mut [Reason], view: &ControlView, model: &str) {
 /// ids of cost units to their names.
 pub fn settlement_of(
     cluster: &str,
-    (view, units): (&ControlView, &BTreeMap<KeyedId, String>),
+    view: &ControlView,
+    units: &BTreeMap<KeyedId, String>,
     leaf: &LeafV1,
     hash: &[u8; 32],
     ended: &ReservationLeaf,
@@ -290,7 +291,7 @@ fn blended(number: u64) -> (u16, u16) {
 
 /// Converts a recorded reason to a code and a message. Returns `None` if another part of the
 /// response already conveys the reason.
-fn reason_text(view: &ControlView, recorded: &DecisionLeaf, (kind, number): (u8, u64)) -> Option<Reason> {
+fn reason_text(view: &ControlView, recorded: &DecisionLeaf, kind: u8, number: u64) -> Option<Reason> {
     let limit = || view.limit_name(LimitNumber(number as u32));
     let (code, detail) = match kind {
         reason::POLICY => ("policy", policy_text(view, recorded)),
@@ -429,7 +430,7 @@ mod tests {
                 (risk_now, vec![("rules before blending", 592), ("model score", 1_000)])
             );
             assert!(risk(&recorded, false).factors.is_empty());
-            let words = reason_text(&view, &recorded, (reason::BLENDED, number));
+            let words = reason_text(&view, &recorded, reason::BLENDED, number);
             assert_eq!(words.as_ref().map(|reason| reason.code.as_str()), is_told.then_some("risk"));
             let detail = "risk score 700 is a blend of rule-based score 592 and model score 1000";
             assert!(words.is_none_or(|reason| reason.detail == detail));

@@ -81,7 +81,7 @@ pub async fn list(holds: Arc<Holds>, query: HoldQuery) -> Result<HoldList, Probl
     let (responses, mut silent) = call_owners(&holds.replicas, &asked, request, RPC_TIMEOUT).await;
     let mut page = match after {
         PageStart::Revision(after) if query.home.is_none() => {
-            of_rules(&holds, &view, after, &query, (&responses, &silent))
+            of_rules(&holds, &view, after, &query, &responses, &silent)
         }
         _ => Vec::new(),
     };
@@ -119,7 +119,8 @@ fn of_rules(
     view: &ControlView,
     after: u64,
     query: &HoldQuery,
-    (responses, silent): (&BTreeMap<GroupId, HeldAgentsV1>, &[u32]),
+    responses: &BTreeMap<GroupId, HeldAgentsV1>,
+    silent: &[u32],
 ) -> Vec<ActiveHoldView> {
     let holds_them = |held: &HeldScope| match (held.spec.scope.tenant(), &query.tenant) {
         (Some(held), Some(wanted)) => held == wanted,

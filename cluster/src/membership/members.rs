@@ -66,7 +66,8 @@ pub async fn invite(
     submit_change_as(&membership.control, &by.credential, ChangeRulesV1::Topology(Change::Invited(invited))).await?;
     let members = topology.active().cloned().collect();
     let allowed = topology.homes.iter().filter(|home| home.spec.allows(&region));
-    let (home, homes) = (homes::for_new_node(&topology, &region), allowed.map(|home| home.spec.name.clone()).collect());
+    let home = homes::for_new_node(&topology, &region);
+    let homes = allowed.map(|home| home.spec.name.clone()).collect();
     Ok(Invitation { cluster: membership.options.cluster.clone(), node, region, zone, home, homes, members })
 }
 

@@ -110,8 +110,8 @@ impl Dispatcher {
         while !term.leader.has_ended() && !notifications.rules.view().channels().is_empty() {
             if self.feed.next < trail.end() {
                 let scan = feed::scan(&notifications.reader, term.log.group, self.feed.next, trail.end());
-                if let Ok(found) = self.drive(&mut running, scan).await {
-                    self.feed.extend(found);
+                if let Ok((found, next)) = self.drive(&mut running, scan).await {
+                    self.feed.extend(found, next);
                 }
             }
             running.extend(self.plan());

@@ -96,7 +96,7 @@ impl Feed {
     }
 
     /// Appends the result of a [`scan`] that started at `self.next`.
-    pub fn extend(&mut self, (found, next): (Vec<Found>, u64)) {
+    pub fn extend(&mut self, found: Vec<Found>, next: u64) {
         self.events.extend(found);
         self.next = next;
         if let Some(excess) = self.events.len().checked_sub(KEPT_MAX + 1) {

@@ -99,7 +99,8 @@ fn event_of(notifications: &Notifications, state: &State) -> Event {
         _ => (EventType::ClusterRecovered, format!("The cluster {cluster} has recovered; all nodes are reachable")),
     };
     let mut event = notifications.unlogged(kind, text, "/cluster");
-    (event.data["missing"], event.data["has_quorum"]) = (json!(state.missing), json!(!state.is_stalled));
+    event.data["missing"] = json!(state.missing);
+    event.data["has_quorum"] = json!(!state.is_stalled);
     event.lines.push("Run `nethical status` for details and next steps.".to_owned());
     event
 }

@@ -88,7 +88,7 @@ pub(super) async fn watch(term: &Term, progress: &mut Progress, found: &[Found],
         counters.insert((limit, is_refused, if is_one_counter { 0 } else { found.index }), found.index);
     }
     for ((limit, is_refused, _), leaf_index) in counters {
-        if look(term, &view, view.id_of(term.log.group, leaf_index), (limit, is_refused)).await.is_err() {
+        if look(term, &view, view.id_of(term.log.group, leaf_index), limit, is_refused).await.is_err() {
             return;
         }
     }
@@ -101,7 +101,8 @@ async fn look(
     term: &Term,
     view: &ControlView,
     id: DecisionId,
-    (limit, is_refused): (LimitNumber, bool),
+    limit: LimitNumber,
+    is_refused: bool,
 ) -> Result<(), Problem> {
     let notifications = &term.notifications;
     let reader = &term.notifications.reader;

@@ -116,7 +116,9 @@ impl Target {
 
     fn webhook(&self, event: &Event, now_ns: u64) -> OutboundMessage {
         let mut data = event.data.clone();
-        (data["id"], data["text"], data["link"]) = (json!(event.id), json!(event.text), json!(event.link));
+        data["id"] = json!(event.id);
+        data["text"] = json!(event.text);
+        data["link"] = json!(event.link);
         let body = json!({ "type": event.kind, "timestamp": rfc3339(event.at_ns), "data": data }).to_string();
         let timestamp = (now_ns / 1_000_000_000).to_string();
         let former = self.former_key.iter().filter(|(_, until_ns)| now_ns < *until_ns).map(|(key, _)| key);

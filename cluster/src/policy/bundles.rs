@@ -72,16 +72,12 @@ pub fn in_force(view: &ControlView, reports: &[NodeReportV1]) -> Result<PolicyVi
     let (revision, bundle) = view.policy().ok_or_else(missing)?;
     let policies = bundle.policy_count();
     let text = view.policy_text().to_owned();
-    let canary = view.store().canary().map(|canary| canary_view(bundle.digest(), canary, reports));
+    let canary = view.store().canary().map(|(canary, since)| canary_view(bundle.digest(), canary, since, reports));
     Ok(PolicyView { revision: revision.0, digest: hex::encode(bundle.digest()), policies, text, canary })
 }
 
 /// Sums the verdict counts that the nodes report for the canary and for the active bundle.
-fn canary_view(
-    active: BundleDigest,
-    (canary, since): (Canary, ControlRevision),
-    reports: &[NodeReportV1],
-) -> CanaryView {
+fn canary_view(active: BundleDigest, canary: Canary, since: ControlRevision, reports: &[NodeReportV1]) -> CanaryView {
     let counted = reports.iter().filter_map(|report| report.canary.as_ref());
     let mut by_active = [0; 5];
     let mut by_canary = [0; 5];

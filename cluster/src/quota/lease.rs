@@ -252,7 +252,7 @@ async fn grant(
         return Ok(first.take(&request, true));
     }
     let rest = first.rest_of(&request);
-    let freed = join_all(first.others.iter().map(|child| freed_by(quota, replica, leader_state, (*child, rest)))).await;
+    let freed = join_all(first.others.iter().map(|child| freed_by(quota, replica, leader_state, *child, rest))).await;
     let everybody = freed.iter().all(Option::is_some);
     let came_back = freed.iter().flatten().any(|noted| noted.freed > 0);
     // The recalls have brought the other children's reported usage up to date.
@@ -282,7 +282,8 @@ async fn freed_by(
     quota: &Arc<Quota>,
     replica: &PartitionReplica,
     leader_state: &LeaderState,
-    (child, request): (u32, LeaseDemandV1),
+    child: u32,
+    request: LeaseDemandV1,
 ) -> Option<LeaseResponse> {
     let recall = RecallRequestV1 { group: GroupId(child), lease: request.lease };
     let counters = call_leader(&quota.replicas, recall.group, &recall, RECALL_TIMEOUT).await.ok()?;

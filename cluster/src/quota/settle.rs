@@ -54,7 +54,7 @@ async fn settle_as_leader(
     let tenant = view.tenant_of(decided.tenant)?;
     let key = ReservationKey { slot: Slot(decided.slot), leaf_index: request.decision.leaf_index };
     let price = replica.machine.lock().ledger.reservation(&key).and_then(|held| held.billing.price.clone());
-    let settle = settle_of(&tenant, (&decided, price.as_deref()), request)?;
+    let settle = settle_of(&tenant, &decided, price.as_deref(), request)?;
     let (entry, at) =
         replica.propose(leader_state, HeaderV1::SettleReservation(settle), Vec::new(), REQUEST_TIMEOUT).await?;
     let cluster = &quota.options.cluster;
@@ -76,7 +76,7 @@ async fn settle_as_leader(
     let mut units = view.units_of(&tenant);
     units.extend(reported(request).iter().map(|(name, _)| (tenant.keys.keyed_id("unit", name), name.clone())));
     match same {
-        true => Ok(settlement_of(cluster, (&view, &units), &leaf, &hash, ended, replayed)),
+        true => Ok(settlement_of(cluster, &view, &units, &leaf, &hash, ended, replayed)),
         false => Err(settle_conflict(&leaf, ended.end)),
     }
 }
@@ -113,7 +113,8 @@ fn reported(request: &SettleRequestV1) -> &[(String, u64)] {
 /// available.
 fn settle_of(
     tenant: &Tenant,
-    (decided, price): (&DecisionLeaf, Option<&Price>),
+    decided: &DecisionLeaf,
+    price: Option<&Price>,
     request: &SettleRequestV1,
 ) -> Result<SettleV1, Problem> {
     let malformed = |detail: String| Problem::new(Code::MalformedRequest, detail);
@@ -136,7 +137,7 @@ fn settle_of(
         text.extend_from_slice(&amount.to_le_bytes());
     }
     if decided.action_kind == ActionKind::ModelCall as u8 && !is_release {
-        add_derived(tenant, (decided, price), &mut used).map_err(malformed)?;
+        add_derived(tenant, decided, price, &mut used).map_err(malformed)?;
     }
     let index = request.decision.leaf_index.to_le_bytes();
     let content = tenant.keys.content_mac(&[b"settle", &index, &[u8::from(is_release)], &text]);
@@ -150,7 +151,8 @@ fn settle_of(
 /// reported them itself.
 fn add_derived(
     tenant: &Tenant,
-    (decided, price): (&DecisionLeaf, Option<&Price>),
+    decided: &DecisionLeaf,
+    price: Option<&Price>,
     used: &mut Vec<(KeyedId, u64)>,
 ) -> Result<(), String> {
     let id = |name: &str| tenant.keys.keyed_id("unit", name);
@@ -212,7 +214,7 @@ mod tests {
         let request = SettleRequestV1 { decision: DecisionId { log, leaf_index: 42 }, outcome };
         let travelled = SettleRequestV1::from_bytes(&request.to_bytes()).expect("our own bytes");
         assert_eq!(travelled, request);
-        settle_of(&tenant, (&decided, None), &travelled)
+        settle_of(&tenant, &decided, None, &travelled)
     }
 
     fn used(unit: &str, amount: u64) -> ActionOutcome {

@@ -54,7 +54,7 @@ pub async fn of(quota: Arc<Quota>, query: UsageQuery) -> Result<Vec<LimitUsage>,
     let UsageQuery { tenant, agent, user, .. } = query;
     let request = UsageRequestV1 { tenant, agent, user };
     let (mut limits, last) =
-        call_owner(&quota.replicas, (&request.tenant, &request.agent), &request, REQUEST_TIMEOUT).await?;
+        call_owner(&quota.replicas, &request.tenant, &request.agent, &request, REQUEST_TIMEOUT).await?;
     limits.retain(|used| only.is_none_or(|only| only == used.limit));
     let mut usage: Vec<LimitUsage> = totals(&quota, limits).await.into_iter().map(|(_, usage)| usage).collect();
     if usage.iter().any(|usage| parts_of(&usage.limit).next().is_some()) {

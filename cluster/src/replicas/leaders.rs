@@ -195,7 +195,8 @@ pub async fn call_leader<T, Q: RpcRequest<Response = LeaderResponse<T>>>(
 /// partition in the meantime, the request is sent there.
 pub async fn call_owner<T, Q: RpcRequest<Response = LeaderResponse<T>>>(
     replicas: &Arc<LocalReplicas>,
-    (tenant, agent): (&str, &str),
+    tenant: &str,
+    agent: &str,
     request: &Q,
     max_wait: Duration,
 ) -> Result<T, Problem> {

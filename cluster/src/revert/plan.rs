@@ -37,8 +37,16 @@ pub struct Step {
     pub message: String,
 }
 
+/// The two values of a rule, formatted for display.
+struct Values {
+    /// The current value.
+    from: String,
+    /// The earlier value, which the step restores.
+    to: String,
+}
+
 impl Step {
-    fn new(rule: &str, (from, to): (String, String), change: impl Into<ChangeRulesV1>) -> Self {
+    fn new(rule: &str, Values { from, to }: Values, change: impl Into<ChangeRulesV1>) -> Self {
         Self { rule: rule.to_owned(), from, to, change: Some(change.into()), message: String::new() }
     }
 
@@ -76,7 +84,7 @@ pub fn steps(view: &ControlView, record: &UndoV1, at_ns: u64) -> Vec<Step> {
 
 /// Formats the current and the earlier value for display. For objects, only the fields that differ
 /// are included.
-fn shown<T: Serialize>(now: &T, then: &T) -> (String, String) {
+fn shown<T: Serialize>(now: &T, then: &T) -> Values {
     let [now, then] = [now, then].map(|value| serde_json::to_value(value).unwrap_or_default());
     let plain = |value: &Value| match value {
         Value::Null => NONE.to_owned(),
@@ -91,7 +99,7 @@ fn shown<T: Serialize>(now: &T, then: &T) -> (String, String) {
         }
         false => plain(value),
     };
-    (text(&now), text(&then))
+    Values { from: text(&now), to: text(&then) }
 }
 
 fn limit(view: &ControlView, tenant: &str, id: &str, then: Option<&LimitSpec>) -> Option<Step> {
@@ -106,7 +114,7 @@ fn limit(view: &ControlView, tenant: &str, id: &str, then: Option<&LimitSpec>) -
         (Some(now), Some(then)) => shown(now, then),
         (now, then) => {
             let amount = |spec: &LimitSpec| format!("{}: {}", spec.unit, spec.amount_text());
-            (now.as_ref().map_or(NONE.to_owned(), amount), then.map_or(NONE.to_owned(), amount))
+            Values { from: now.as_ref().map_or(NONE.to_owned(), amount), to: then.map_or(NONE.to_owned(), amount) }
         }
     };
     Some(Step::new(&format!("limit {id}"), values, change).message_if(now.is_none(), "its counters start at zero"))
@@ -126,7 +134,8 @@ fn tenant_policy(view: &ControlView, tenant: &str, then: Option<BundleDigest>) -
     let bundles = view.tenant_bundles(view.tenant(tenant)?.id)?;
     let now = bundles.active().map(|(digest, _)| digest);
     let change = then.map_or(BundleChangeV1::Deactivate, BundleChangeV1::Activate);
-    let step = Step::new(POLICY, (bundle(now), bundle(then)), ChangeRulesV1::TenantPolicy(tenant.to_owned(), change));
+    let values = Values { from: bundle(now), to: bundle(then) };
+    let step = Step::new(POLICY, values, ChangeRulesV1::TenantPolicy(tenant.to_owned(), change));
     (now != then).then(|| step.refuse_if(then.is_some_and(|digest| bundles.get(&digest).is_err()), NOT_KEPT))
 }
 
@@ -146,11 +155,12 @@ fn cluster_policy(
     let activate = ControlCommandV1::ActivateBundle { digest: active };
     let is_other = now.active() != Some(active);
     if is_other {
-        add(POLICY, (bundle(now.active()), bundle(Some(active))), Some(active), activate.clone());
+        let values = Values { from: bundle(now.active()), to: bundle(Some(active)) };
+        add(POLICY, values, Some(active), activate.clone());
     }
     let share = |canary: Canary| format!("{} for {} %", bundle(Some(canary.digest)), canary.percent);
     let canary_now = now.canary().map(|(canary, _)| canary);
-    let values = (canary_now.map_or(NONE.to_owned(), share), canary.map_or(NONE.to_owned(), share));
+    let values = Values { from: canary_now.map_or(NONE.to_owned(), share), to: canary.map_or(NONE.to_owned(), share) };
     match canary {
         Some(Canary { digest, percent }) if is_other || canary != canary_now => {
             add("canary", values, Some(digest), ControlCommandV1::CanaryBundle { digest, percent });
@@ -159,12 +169,8 @@ fn cluster_policy(
         _ => {}
     }
     if now.shadow() != shadow {
-        add(
-            "shadow",
-            (bundle(now.shadow()), bundle(shadow)),
-            shadow,
-            ControlCommandV1::ShadowPolicy { digest: shadow },
-        );
+        let values = Values { from: bundle(now.shadow()), to: bundle(shadow) };
+        add("shadow", values, shadow, ControlCommandV1::ShadowPolicy { digest: shadow });
     }
     steps
 }
@@ -194,7 +200,8 @@ fn settings(now: &TenantSpec, then: &TenantSpec) -> Vec<Step> {
     let mut steps = Vec::new();
     macro_rules! revert {
         ($($setting:ident or $default:expr),+) => {$(
-            let (from, to) = (now.$setting.clone().unwrap_or_else($default), $setting.unwrap_or_else($default));
+            let from = now.$setting.clone().unwrap_or_else($default);
+            let to = $setting.unwrap_or_else($default);
             if from != to {
                 let values = shown(&from, &to);
                 let spec = TenantSpec { $setting: Some(to), ..unchanged.clone() };
@@ -208,7 +215,7 @@ fn settings(now: &TenantSpec, then: &TenantSpec) -> Vec<Step> {
     steps.extend(retention_steps(&unchanged, now.retention.unwrap_or_default(), retention.unwrap_or_default()));
     steps.extend(tier_step(&unchanged, now.tier_ages.unwrap_or_default(), tier_ages.unwrap_or_default()));
     if now.agent_homes != agent_homes {
-        let (from, to) = shown(&now.agent_homes, &agent_homes);
+        let Values { from, to } = shown(&now.agent_homes, &agent_homes);
         let message = "an agent's home cannot be changed".to_owned();
         steps.push(Step { rule: "agent_homes".to_owned(), from, to, change: None, message });
     }

@@ -133,7 +133,7 @@ async fn answer(
         Ok(settled) => match settled {
             Some(Ok(ActorReply::Applied(entry, at, grounds))) => {
                 let _span = spans::reply(&asked.action.request_id);
-                applied(router, leader_state, &asked, (&entry, at), until).await.map(|mut decision| {
+                applied(router, leader_state, &asked, &entry, at, until).await.map(|mut decision| {
                     if !decision.allowed {
                         name_unpriced(&mut decision.reasons, &router.rules.view(), &asked.action.name);
                     }
@@ -205,7 +205,8 @@ async fn applied(
     router: &Arc<Router>,
     leader_state: &Arc<LeaderState>,
     asked: &ReplyContext,
-    (entry, at): (&AppliedEntry, usize),
+    entry: &AppliedEntry,
+    at: usize,
     until: Duration,
 ) -> Result<Decision, Problem> {
     nethical_env::pass(&*router.env.clock, "reply.before").await;
@@ -227,8 +228,8 @@ async fn applied(
             Ok(decision)
         }
         OutcomeV1::Duplicate { leaf_index, group } => {
-            let first = (group.unwrap_or(leader_state.group()), *leaf_index);
-            repeated(router, leader_state, asked, first, until).boxed().await
+            let group = group.unwrap_or(leader_state.group());
+            repeated(router, leader_state, asked, group, *leaf_index, until).boxed().await
         }
         OutcomeV1::Conflict { leaf_index, group } => {
             let detail = format!(
@@ -255,7 +256,8 @@ async fn repeated(
     router: &Arc<Router>,
     leader_state: &Arc<LeaderState>,
     asked: &ReplyContext,
-    (group, leaf_index): (GroupId, u64),
+    group: GroupId,
+    leaf_index: u64,
     until: Duration,
 ) -> Result<Decision, Problem> {
     let (leaf, hash) = router.reader.leaf(group, leaf_index).boxed().await?;

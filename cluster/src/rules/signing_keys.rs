@@ -203,7 +203,8 @@ impl Signing {
             }
             SigningEventV1::Retired { generation, leaf, at_ns } => {
                 if let Some(key) = self.key_mut(*generation) {
-                    (key.generation.until_leaf, key.retired_ns) = (Some(*leaf), Some(*at_ns));
+                    key.generation.until_leaf = Some(*leaf);
+                    key.retired_ns = Some(*at_ns);
                 }
             }
             SigningEventV1::Destroyed { generation, .. } => {
@@ -217,7 +218,8 @@ impl Signing {
             }
             SigningEventV1::Restored { leaf, at_ns } => {
                 for key in self.keys.iter_mut().filter(|key| key.generation.is_currently_active()) {
-                    (key.generation.until_leaf, key.retired_ns) = (Some(*leaf), Some(*at_ns));
+                    key.generation.until_leaf = Some(*leaf);
+                    key.retired_ns = Some(*at_ns);
                 }
                 let asked = PendingRotation { reason: "restore".to_owned(), overlap_ns: 0, at_ns: *at_ns };
                 self.asked = Some(asked).filter(|_| !self.keys.is_empty());

@@ -80,8 +80,11 @@ impl Tasks {
     /// Runs a task under supervision, until it returns or its scope is killed.
     pub fn spawn(
         &self,
-        (node, name, kind): (NodeId, &'static str, Kind),
-        (scope, clock): (Scope, Arc<dyn Clock>),
+        node: NodeId,
+        name: &'static str,
+        kind: Kind,
+        scope: Scope,
+        clock: Arc<dyn Clock>,
         start: impl Fn() -> TaskFuture + Send + Sync + 'static,
     ) {
         let view = TaskView { node, name: name.to_owned(), restarts: 0, reason: None };
@@ -266,7 +269,7 @@ mod tests {
             let starts: Arc<Mutex<Vec<u64>>> = Arc::default();
             let own_clock = clock.clone();
             let own_starts = starts.clone();
-            tasks.spawn((NodeId(1), "mover", Kind::Talks), (scope.clone(), clock.clone()), move || {
+            tasks.spawn(NodeId(1), "mover", Kind::Talks, scope.clone(), clock.clone(), move || {
                 assert_eq!(Scope::current().map(|scope| scope.label()), Some(7));
                 let earlier = own_starts.lock().len();
                 own_starts.lock().push(own_clock.now().as_secs());

@@ -204,7 +204,7 @@ pub async fn answer(stats: Arc<Stats>, asked: StatsQuery) -> Result<StatsView, P
             add(totals.entry(GroupKey { tenant, ..GroupKey::default() }).or_default(), more)
         });
     }
-    let (total, rows, has_more) = names::rows(&stats, &view, &query, (totals, groups), limit).await;
+    let (total, rows, has_more) = names::rows(&stats, &view, &query, totals, groups, limit).await;
     let [from, to] = [query.hours.0, query.hours.1].map(|hour| rfc3339(hour.saturating_mul(HOUR_NS)));
     Ok(StatsView {
         from,

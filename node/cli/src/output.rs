@@ -286,7 +286,8 @@ fn folded(table: &Table, widths: &[u16], last_word: u16, width: usize) -> String
         let mut line = " ".to_owned();
         let mut lines = Vec::new();
         for (position, (cell, column)) in (1..).zip(row.cell_iter().zip(widths)) {
-            let (column, least) = (usize::from(*column), if position == widths.len() { last_word } else { *column });
+            let least = if position == widths.len() { last_word } else { *column };
+            let column = usize::from(*column);
             if letters(&line) > INDENT && letters(&line) + usize::from(least) > width {
                 lines.push(std::mem::replace(&mut line, " ".repeat(INDENT)));
             }

@@ -57,7 +57,7 @@ pub struct JoinFile {
 impl JoinFile {
     /// Builds an invitation, with a new certificate and an encrypted keyring for the invited node.
     pub fn new(home: &ClusterDirectory, invited: Invitation, host: String, ports: Ports) -> anyhow::Result<Self> {
-        let node = peer_config(invited.node, (&invited.region, &invited.zone), &host, ports);
+        let node = peer_config(invited.node, &invited.region, &invited.zone, &host, ports);
         let (cert, key) = keys::issue(&home.authority, &node)?;
         let sealed = keys::seal(&home.cluster_keys, random()?)?;
         Ok(Self {
@@ -78,7 +78,7 @@ impl JoinFile {
 
     /// Returns the `[[peers]]` entry of the new node.
     pub fn node(&self) -> PeerConfig {
-        peer_config(self.id, (&self.region, &self.zone), &self.host, self.ports)
+        peer_config(self.id, &self.region, &self.zone, &self.host, self.ports)
     }
 
     /// Returns the new node and all members whose addresses are known, ordered by id.
@@ -98,7 +98,7 @@ impl JoinFile {
     }
 }
 
-fn peer_config(id: NodeId, (region, zone): (&str, &str), host: &str, ports: Ports) -> PeerConfig {
+fn peer_config(id: NodeId, region: &str, zone: &str, host: &str, ports: Ports) -> PeerConfig {
     let [peer, http, quic] = [ports.peer, ports.http, ports.quic].map(|port| host::with_port(host, port));
     PeerConfig { id, region: region.to_owned(), zone: zone.to_owned(), peer, http, quic }
 }

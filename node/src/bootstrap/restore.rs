@@ -87,7 +87,8 @@ pub struct RestoredCluster {
 pub async fn restore(
     dir: &Path,
     plan: &Plan,
-    (url, former): (&StoreLocation, &Path),
+    url: &StoreLocation,
+    former: &Path,
     args: &RestoreArgs,
 ) -> anyhow::Result<RestoredCluster> {
     let former = ClusterDirectory::open(former)?;
@@ -113,7 +114,7 @@ pub async fn restore(
     let mut restored = prepared.map_err(failure)?;
     check_confirmed(&restored.report, args, offline.clock.wall_ns())?;
     offline.write(&mut restored).await.map_err(failure)?;
-    write_directories(&dir, plan, &former, (&offline.repository.location, &restored))?;
+    write_directories(&dir, plan, &former, &offline.repository.location, &restored)?;
     offline.commit(&restored).await.map_err(failure)?;
     spinner.finish_and_clear();
     Ok(RestoredCluster { dir, members, topology: restored.record.topology, report: restored.report })
@@ -181,7 +182,7 @@ async fn check_gone(member: &Member, former: &ClusterDirectory, clock: &Arc<dyn 
     if addresses.is_empty() {
         output::remark(&format!("warning: the address of former node {node} is unknown; make sure that it is stopped"));
     }
-    match find_duplicate(clock, node, &addresses, (load_certificates(&cert)?, certs::load_key(&key)?, authorities))
+    match find_duplicate(clock, node, &addresses, load_certificates(&cert)?, certs::load_key(&key)?, authorities)
         .await?
     {
         Some(address) => Err(stop(
@@ -196,7 +197,8 @@ fn write_directories(
     dir: &Path,
     plan: &Plan,
     former: &ClusterDirectory,
-    (location, restored): (&BackupLocation, &Restored),
+    location: &BackupLocation,
+    restored: &Restored,
 ) -> anyhow::Result<()> {
     let mut authority = former.authority.clone();
     authority.aliases.extend(plan.aliases.iter().filter(|alias| !former.authority.aliases.contains(alias)).cloned());
@@ -219,7 +221,7 @@ fn write_directories(
     ]));
     let keyring = Keyring { cosigning_seed: None, cluster_id: None, ..former.cluster_keys.clone() };
     let members = plan.members();
-    provision_with(dir, HEAD, &shared, &members, (&authority, &keyring))?;
+    provision_with(dir, HEAD, &shared, &members, &authority, &keyring)?;
     // Give each node the settings of its region's existing home, so that no node warns about a
     // mismatch.
     for member in &members {

@@ -75,7 +75,7 @@ pub fn run(InitArgs { dir, plan, restore }: InitArgs, format: Format) -> anyhow:
     if let (Some(url), Some(former)) = (&restore.restore, &restore.cluster) {
         return block_on(async {
             let RestoredCluster { dir, members, topology, report } =
-                restore::restore(&dir, &plan, (url, former), &restore).await?;
+                restore::restore(&dir, &plan, url, former, &restore).await?;
             let report = Report { restore: Some(report), ..report_of(dir, &plan, members, &topology) };
             format.print(&report, || print(&report))
         });

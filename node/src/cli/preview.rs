@@ -156,7 +156,7 @@ impl Report {
                 *(if action.kind == ActionKind::Observation { &mut self.results } else { &mut self.calls }) += 1;
                 let evaluated = session.judge(detectors, bundle, action);
                 if !evaluated.evaluation.verdict.0.is_allowed() {
-                    self.interruptions.push(Interruption::of((&file, line), action, &evaluated, detectors, bundle));
+                    self.interruptions.push(Interruption::of(&file, line, action, &evaluated, detectors, bundle));
                 }
             }
         }
@@ -193,7 +193,8 @@ impl Report {
 
 impl Interruption {
     fn of(
-        (file, line): (&str, usize),
+        file: &str,
+        line: usize,
         action: &Action,
         evaluated: &Evaluated<'_>,
         detectors: &Detectors,

@@ -121,7 +121,8 @@ impl Reader<'_> {
         let mut fields = Vec::new();
         for (name, value) in table {
             let at = name.span().start;
-            let (name, wanted) = (name.get_ref().as_ref(), if name.get_ref() == "id" { "integer" } else { "string" });
+            let wanted = if name.get_ref() == "id" { "integer" } else { "string" };
+            let name = name.get_ref().as_ref();
             match scalar(value.get_ref()) {
                 _ if !PEER_FIELDS.contains(&name) => {
                     self.add_problem(at, format!("unknown peer field {name}; expected {}", PEER_FIELDS.join(", ")));

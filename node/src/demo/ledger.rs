@@ -106,7 +106,8 @@ mod tests {
 
     fn decided(request_id: &str, leaf_index: u64, verdict: Verdict) -> ItemAnswer {
         let mut decision = decision(request_id);
-        (decision.decision_id.leaf_index, decision.verdict) = (leaf_index, verdict);
+        decision.decision_id.leaf_index = leaf_index;
+        decision.verdict = verdict;
         ItemAnswer { request_id: request_id.to_owned(), result: Ok(decision) }
     }
 

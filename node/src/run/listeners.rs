@@ -31,6 +31,15 @@ const FILES_RESERVED: usize = 2_048;
 /// Handle of the task that runs a listener.
 pub type ListenerTask = tokio::task::JoinHandle<()>;
 
+/// What the listeners need to present the node's certificates and to renew them.
+pub struct Certificates {
+    /// The contents of the certificate files when the node started.
+    pub files: renewal::Files,
+    /// The transport between nodes, whose certificate is renewed together with those of the
+    /// listeners.
+    pub transport: Arc<QuicPeerTransport>,
+}
+
 /// Creates the ban list that the listeners enforce. Configured proxies are never banned. In a
 /// development cluster, which has no admin token, loopback addresses are also exempt.
 pub fn bans(config: &NodeConfig, handles: &NodeHandles) -> Arc<Bans> {
@@ -78,8 +87,9 @@ pub async fn open(
     scope: &Scope,
     listener: TcpListener,
     handles: &NodeHandles,
-    (stop, bans): (Stop, &Arc<Bans>),
-    (files, transport): (renewal::Files, Arc<QuicPeerTransport>),
+    stop: Stop,
+    bans: &Arc<Bans>,
+    Certificates { files, transport }: Certificates,
 ) -> anyhow::Result<Vec<ListenerTask>> {
     let supervisor = Arc::new(TaskSupervisor(handles.supervision.clone()));
     let service: Arc<dyn Service> = Arc::new(handles.service(|handlers| supervisor.register(handlers)));

@@ -122,7 +122,7 @@ impl Authorized {
         let outcome = self.admission.cpu.measure(&self.account, &mut meter.used, is_ordered, work).await;
         if let Err(problem) = &outcome {
             meter.is_refused = problem.code.class() == Class::Refused && problem.code != Code::DenialRepeated;
-            self.trace(problem, request_id, ("", ""));
+            self.trace(problem, request_id, "", "");
         }
         outcome
     }
@@ -135,7 +135,7 @@ impl Authorized {
     }
 
     /// Records a refused request, together with the tenant and agent named in the request.
-    pub fn trace(&self, problem: &Problem, request_id: &str, (tenant, agent): (&str, &str)) {
+    pub fn trace(&self, problem: &Problem, request_id: &str, tenant: &str, agent: &str) {
         let Some(call) = RefusedCall::of(problem, request_id) else { return };
         // Ignore the tenant that an unauthenticated caller names. Otherwise it could fill any
         // tenant's list of refusals.

@@ -174,13 +174,13 @@ impl Host {
         };
         let builder = bounded(&self.scope, self.options.header_wait);
         let served = match begun {
-            Ok(Ok(Accepted::Clear(stream))) => self.serve_requests(stream, builder, peer, (&permit, Vec::new())).await,
+            Ok(Ok(Accepted::Clear(stream))) => self.serve_requests(stream, builder, peer, &permit, Vec::new()).await,
             Ok(Ok(Accepted::Tls(stream))) => {
                 let session = stream.get_ref().1;
                 let names = names_in(session.peer_certificates().unwrap_or_default());
                 let speaks_http2 = session.alpn_protocol() == Some(PROTOCOLS[0]);
                 let builder = if speaks_http2 { builder.http2_only() } else { builder.http1_only() };
-                self.serve_requests(*stream, builder, peer, (&permit, names)).await
+                self.serve_requests(*stream, builder, peer, &permit, names).await
             }
             _ => return,
         };
@@ -224,7 +224,8 @@ impl Host {
         stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
         builder: auto::Builder<InScope>,
         peer: SocketAddr,
-        (permit, names): (&Arc<ConnectionPermit>, Vec<String>),
+        permit: &Arc<ConnectionPermit>,
+        names: Vec<String>,
     ) -> Result<(), Box<dyn Error + Send + Sync>> {
         let Self { router, options, mut stop, scope } = self;
         let names = names.into();

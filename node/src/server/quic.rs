@@ -220,9 +220,10 @@ async fn handshake(server: QuicServer, incoming: Incoming, permit: Arc<Connectio
     };
     let client = Arc::new(Client { connection: connection.clone(), permit: permit.clone(), passes: false.into() });
     client.belongs_to(&first, &server.admission);
-    let (server, stop) = (QuicServer { first, ..server.clone() }, server.stop);
+    let for_client = QuicServer { first, ..server.clone() };
+    let stop = server.stop;
     tokio::select! {
-        () = run(server, &client) => {}
+        () = run(for_client, &client) => {}
         () = permit.taken() => return connection.close(CLOSED_FOR_OTHERS, b"evicted to admit other clients"),
         () = watch_activity(&client, &bans) => return connection.close(CLOSED_FOR_OTHERS, b"too many errors"),
     }

@@ -63,10 +63,10 @@ fn name(node: NodeId) -> String {
 /// Runs ractor_cluster as a supervised background task of the node.
 pub fn spawn(supervisor: TaskSupervisor, tunnels: Arc<Tunnels>) {
     let supervision = supervisor.0.clone();
-    let task = (supervision.options.node, "ractor-cluster", Kind::Talks);
+    let node = supervision.options.node;
     let env = &supervision.env;
     let start = move || run(supervisor.clone(), tunnels.clone()).boxed();
-    supervision.tasks.spawn(task, (env.scope.clone(), env.clock.clone()), start);
+    supervision.tasks.spawn(node, "ractor-cluster", Kind::Talks, env.scope.clone(), env.clock.clone(), start);
 }
 
 /// Kills an actor and its children when it is dropped.

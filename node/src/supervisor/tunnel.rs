@@ -94,7 +94,7 @@ impl Tunnels {
             };
             tokio::select! {
                 () = receive => {}
-                () = send(&env, (peer, number), !is_called, read) => {}
+                () = send(&env, peer, number, !is_called, read) => {}
             }
         });
     }
@@ -114,7 +114,7 @@ impl Tunnels {
 }
 
 /// Forwards the outgoing stream to the peer until the stream ends or a call fails.
-async fn send(env: &Env, (peer, number): (NodeId, Number), mut opens: bool, mut read: ReadHalf<DuplexStream>) {
+async fn send(env: &Env, peer: NodeId, number: Number, mut opens: bool, mut read: ReadHalf<DuplexStream>) {
     let mut part = vec![0; PART_BYTES];
     loop {
         let length = match timeout(&*env.clock, HEARTBEAT_INTERVAL, read.read(&mut part)).await {

@@ -250,7 +250,8 @@ impl Client {
     /// withheld if no node responds.
     pub async fn filter_result(&self, call: &Action, result: &str, failed: bool) -> Result<String, String> {
         let answers = self.decide(observations(&source_of(call, failed), Source::External, result)).await;
-        readable(result, ruling_for_observation(&answers, true))
+        let (ruling, text) = ruling_for_observation(&answers, true);
+        readable(result, ruling, text)
     }
 
     /// Settles a reservation by reporting the actual usage, or by releasing it if nothing was used.

@@ -35,12 +35,12 @@ pub fn check(findings: &Findings<'_>) -> Vec<String> {
             strides.entry(operation.agent.clone()).or_default().push(recorded.leaf.now_ns);
         }
     }
-    let mut found: Vec<String> =
-        times.iter().filter_map(|(agent, times)| over(agent, times, findings.plan.work.pace)).collect();
-    found.extend(limits.tide.and_then(|tide| over("the multi-partition tenant", &everybody, tide)));
-    found.extend(limits.pond.and_then(|pond| too_many_within(&everybody, pond)));
-    if let Some(pace) = house.stride {
-        found.extend(strides.iter().filter_map(|(agent, times)| over(agent, times, pace)));
+    let (rate, burst) = findings.plan.work.pace;
+    let mut found: Vec<String> = times.iter().filter_map(|(agent, times)| over(agent, times, rate, burst)).collect();
+    found.extend(limits.tide.and_then(|(rate, burst)| over("the multi-partition tenant", &everybody, rate, burst)));
+    found.extend(limits.pond.and_then(|(cap, window_s)| too_many_within(&everybody, cap, window_s)));
+    if let Some((rate, burst)) = house.stride {
+        found.extend(strides.iter().filter_map(|(agent, times)| over(agent, times, rate, burst)));
     }
     if let Some(cap) = house.coins.filter(|cap| coins > *cap) {
         found.push(format!("{coins} millionths of a dollar were allowed, but the budget is {cap}"));
@@ -60,7 +60,7 @@ pub fn check(findings: &Findings<'_>) -> Vec<String> {
 
 /// Describes the first sliding window of `window_s` seconds in which more than `cap` requests were
 /// allowed. `times` must be sorted.
-fn too_many_within(times: &[u64], (cap, window_s): (u64, u64)) -> Option<String> {
+fn too_many_within(times: &[u64], cap: u64, window_s: u64) -> Option<String> {
     let window_ns = window_s * SECOND_NS as u64;
     let mut first = 0;
     for (last, at) in times.iter().enumerate() {
@@ -83,7 +83,7 @@ fn too_many_within(times: &[u64], (cap, window_s): (u64, u64)) -> Option<String>
 /// Let n be the number of actions allowed up to time t, in seconds. The value n − rate·t must never
 /// exceed its earlier minimum by more than `burst`. The code scales all terms by 10⁹ to use integer
 /// nanoseconds.
-fn over(agent: &str, times: &[u64], (rate, burst): (u64, u64)) -> Option<String> {
+fn over(agent: &str, times: &[u64], rate: u64, burst: u64) -> Option<String> {
     let rate = i128::from(rate);
     let capacity = (u128::from(burst) * SECOND_NS) as i128;
     let first = *times.first()?;
@@ -106,16 +106,16 @@ mod tests {
     #[test]
     fn the_cap_applies_to_every_sliding_window() {
         let second = SECOND_NS as u64;
-        assert_eq!(too_many_within(&[0, 1, second, second + 1], (2, 1)), None);
-        assert!(too_many_within(&[0, 1, second - 1], (2, 1)).is_some());
+        assert_eq!(too_many_within(&[0, 1, second, second + 1], 2, 1), None);
+        assert!(too_many_within(&[0, 1, second - 1], 2, 1).is_some());
     }
 
     #[test]
     fn exactly_the_burst_plus_the_rate_is_allowed() {
         let second = SECOND_NS as u64;
-        assert_eq!(over("a", &[0, 0, 0, second, 2 * second, 3 * second], (1, 3)), None);
-        assert!(over("a", &[0, 0, 0, 0], (1, 3)).is_some());
-        assert!(over("a", &[0, 0, 0, second - 1], (1, 3)).is_some());
-        assert!(over("a", &[0, 9 * second, 9 * second, 9 * second, 9 * second], (1, 3)).is_some());
+        assert_eq!(over("a", &[0, 0, 0, second, 2 * second, 3 * second], 1, 3), None);
+        assert!(over("a", &[0, 0, 0, 0], 1, 3).is_some());
+        assert!(over("a", &[0, 0, 0, second - 1], 1, 3).is_some());
+        assert!(over("a", &[0, 9 * second, 9 * second, 9 * second, 9 * second], 1, 3).is_some());
     }
 }

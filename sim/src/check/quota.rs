@@ -33,7 +33,7 @@ pub fn check(findings: &Findings<'_>) -> Vec<String> {
             continue;
         }
         let spent = spent.entry(recorded.decision.tenant).or_default();
-        found.extend(judge(&recorded, (operation.credits, operation.is_critical), *spent, keep));
+        found.extend(judge(&recorded, operation.credits, operation.is_critical, *spent, keep));
         found.extend(named(&recorded));
         if recorded.decision.verdict < 2 {
             *spent += operation.credits;
@@ -76,7 +76,7 @@ fn is_named(decision: &DecisionLeaf, limit: u32) -> bool {
 }
 
 /// Checks that the budget state recorded in a decision follows from the amount spent earlier.
-fn judge(recorded: &Recorded<'_>, (credits, is_critical): (u64, bool), spent: u64, keep: u64) -> Option<String> {
+fn judge(recorded: &Recorded<'_>, credits: u64, is_critical: bool, spent: u64, keep: u64) -> Option<String> {
     let request = recorded.request;
     let leaf_index = recorded.leaf.leaf_index;
     // The tenant's first limit is its daily credit budget.

@@ -72,7 +72,7 @@ fn gather(
             found.push(format!("leaf {} of partition {group} ends an unknown reservation", leaf.leaf_index));
             continue;
         };
-        found.extend(judge(findings, group, (leaf.leaf_index, leaf.now_ns), ended, held));
+        found.extend(judge(findings, group, leaf.leaf_index, leaf.now_ns, ended, held));
         let used = ended.costs.first().map_or(0, |(_, _, used)| *used);
         held.end = Some((leaf.now_ns, ended.end, used));
     }
@@ -89,7 +89,8 @@ fn gather(
 fn judge(
     findings: &Findings<'_>,
     group: GroupId,
-    (index, now_ns): (u64, u64),
+    index: u64,
+    now_ns: u64,
     ended: &ReservationLeaf,
     held: &LoggedReservation,
 ) -> Option<String> {

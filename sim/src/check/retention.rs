@@ -34,8 +34,8 @@ pub fn check(findings: &Findings<'_>) -> Vec<String> {
     let judged = findings.entries.iter().filter_map(|entry| {
         let group = entry.id.log.group;
         let leaf = longest.get(&group)?.leaves.get(usize::try_from(entry.id.leaf_index).ok()?)?;
-        let read_at = *findings.kept.read_at.get(&group)?;
-        judge(entry.id, entry.body_state.as_deref(), leaf, times.get(&group)?, read_at)
+        let (before_ns, after_ns) = *findings.kept.read_at.get(&group)?;
+        judge(entry.id, entry.body_state.as_deref(), leaf, times.get(&group)?, before_ns, after_ns)
     });
     judged.collect()
 }
@@ -45,7 +45,8 @@ fn judge(
     state: Option<&str>,
     leaf: &LeafV1,
     times: &Times,
-    (before_ns, after_ns): (u64, u64),
+    before_ns: u64,
+    after_ns: u64,
 ) -> Option<String> {
     let class = class_of(&leaf.event)?;
     let ends_ns = |late_ns: u64| times.ends_ns(leaf, class, late_ns);

@@ -5,6 +5,7 @@
 //! The cluster size and workload are fixed, so that two commits can be compared. The conditions are
 //! printed with the results.
 
+use std::ops::Range;
 use std::process::ExitCode;
 
 use clap::Args;
@@ -103,7 +104,7 @@ pub fn bench(arguments: &BenchArguments) -> anyhow::Result<ExitCode> {
         bar.inc(1);
     }
     bar.finish_and_clear();
-    let figures = figures(campaign, (seeds.start, seeds.end), arguments.repeat.max(1));
+    let figures = figures(campaign, seeds, arguments.repeat.max(1));
     match arguments.output {
         Output::Json => println!("{}", serde_json::to_string_pretty(&figures)?),
         Output::Text => print(&figures),
@@ -125,7 +126,7 @@ fn fastest(plan: &Plan, repeat: u32) -> anyhow::Result<(Report, u64)> {
     Ok((first.report, least_ns))
 }
 
-fn figures(campaign: Campaign, seeds: (u64, u64), repeat: u32) -> Figures {
+fn figures(campaign: Campaign, seeds: Range<u64>, repeat: u32) -> Figures {
     let a_second = |count: u64| count as f64 / campaign.simulated_s.max(1e-9);
     let share = |runs: u64| runs as f64 / campaign.runs.max(1) as f64;
     let saw = |goal: &str| share(campaign.seen.get(goal).copied().unwrap_or(0));
@@ -147,7 +148,7 @@ fn figures(campaign: Campaign, seeds: (u64, u64), repeat: u32) -> Figures {
             debug_assertions: cfg!(debug_assertions),
             cpu: cpu_model(),
             threads: 1,
-            seeds,
+            seeds: (seeds.start, seeds.end),
             repeat,
             seconds: SECONDS,
             nodes: SHAPE.nodes.unwrap_or(0),

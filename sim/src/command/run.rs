@@ -107,7 +107,7 @@ fn events_of(plan: &Plan, done: &Done) -> Vec<Value> {
 }
 
 /// Prints the trace digest of each seed in the given order, one per line.
-pub fn digests(seconds: u64, (net, runtime): (Net, Runtime), seeds: &[u64]) -> anyhow::Result<ExitCode> {
+pub fn digests(seconds: u64, net: Net, runtime: Runtime, seeds: &[u64]) -> anyhow::Result<ExitCode> {
     for seed in seeds {
         let shape = Shape { net, runtime, ..Shape::default() };
         println!("{}", runner::execute(&draw_within(*seed, seconds, &shape))?.report.digest);

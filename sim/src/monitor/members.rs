@@ -16,7 +16,7 @@ const HELD_SEGMENTS_MAX: u64 = 64;
 pub fn observe(fleet: &Fleet, node: NodeId, name: &str, facts: &[u64]) {
     let found = match (name, facts) {
         ("members.voter", [group, replica, on, last]) => {
-            new_voter(fleet, GroupId(*group as u32), (*replica, NodeId(*on)), *last).map(|what| ("new-voter", what))
+            new_voter(fleet, GroupId(*group as u32), *replica, NodeId(*on), *last).map(|what| ("new-voter", what))
         }
         ("log.purging", [group, up_to]) => {
             purged(fleet, GroupId(*group as u32), node, *up_to).map(|what| ("purge", what))
@@ -35,7 +35,7 @@ fn replica_of(fleet: &Fleet, group: GroupId, replica: u64, node: NodeId) -> Opti
 
 /// Checks that a replica is promoted to voter only after it has caught up on both the Raft log and
 /// the audit log.
-fn new_voter(fleet: &Fleet, group: GroupId, (replica, node): (u64, NodeId), last: u64) -> Option<String> {
+fn new_voter(fleet: &Fleet, group: GroupId, replica: u64, node: NodeId, last: u64) -> Option<String> {
     let found = replica_of(fleet, group, replica, node)?.log().last_index();
     if found + BEHIND_MAX < last {
         return Some(format!("node {node} became a voter in partition {group} with {found} of {last} entries"));

@@ -142,8 +142,10 @@ pub fn draw_within(seed: u64, seconds: u64, shape: &Shape) -> Plan {
     let mut knobs = limits::draw_knobs(&mut rng);
     let mut drawing =
         FaultGenerator { rng, victim: 0, late: 0, length_ms, regions: fleet.regions.clone(), faults: Vec::new() };
-    (drawing.victim, drawing.late) = (drawing.node(), drawing.node());
-    drawing.draw(shape.faults_per_10_s.unwrap_or(FAULTS_PER_10_S));
+    drawing.victim = drawing.node();
+    drawing.late = drawing.node();
+    let (least, most) = shape.faults_per_10_s.unwrap_or(FAULTS_PER_10_S);
+    drawing.draw(least, most);
     if let Some(homes) = &mut homes {
         homes.draw_places(&mut fleet);
         drawing.faults.extend(homes.draw_outages(&fleet, length_ms));
@@ -274,7 +276,7 @@ struct FaultGenerator {
 }
 
 impl FaultGenerator {
-    fn draw(&mut self, (least, most): (u64, u64)) {
+    fn draw(&mut self, least: u64, most: u64) {
         let on: Vec<(Kind, u32)> = KINDS.iter().copied().filter(|_| self.rng.random_bool(0.6)).collect();
         let on = if on.is_empty() { KINDS.to_vec() } else { on };
         let last_ms = self.length_ms - CALM.as_millis() as u64;

@@ -88,7 +88,7 @@ impl Run {
         let earlier = std::mem::take(&mut self.workload.history);
         self.workload.seed = self.workload.seed.wrapping_add(SECOND_SEED);
         let scope = Scope::new(rng::seed_of(self.workload.seed, "disaster"));
-        if let Err(what) = self.through_disaster(disaster, (findings, &earlier), &scope).await {
+        if let Err(what) = self.through_disaster(disaster, findings, &earlier, &scope).await {
             self.violated("restore", what);
         }
         scope.kill();
@@ -97,11 +97,11 @@ impl Run {
     async fn through_disaster(
         &mut self,
         disaster: Disaster,
-        past: (&Findings<'_>, &History),
+        findings: &Findings<'_>,
+        earlier: &History,
         scope: &Scope,
     ) -> Checked {
         let fleet = self.workload.fleet.clone();
-        let (findings, earlier) = past;
         if disaster == Disaster::DisksLost && probe::knob("archive.after-ms", 0) > 0 {
             self.lose_heads().await;
         }
@@ -135,10 +135,12 @@ impl Run {
             report.partitions.iter_mut().for_each(|gap| gap.until_ns = None);
         }
         check_gaps(
-            &(restored.record.topology, report),
+            &restored.record.topology,
+            &report,
             &logs,
             [earlier, &self.workload.history],
-            (before.confirmed_at, &saved),
+            before.confirmed_at,
+            &saved,
         )?;
         self.check_bodies(findings).await?;
         self.check_old_records(findings).await
@@ -483,10 +485,12 @@ async fn query_and_prove(running: &RunningNode, id: DecisionId, leaf_hash: &Hash
 /// in the restore report. A decision must not be lost if it was returned before `confirmed_at` or
 /// belongs to a partition in `saved`.
 fn check_gaps(
-    (topology, report): &(Topology, RestoreReport),
+    topology: &Topology,
+    report: &RestoreReport,
     logs: &BTreeMap<GroupId, Log>,
     histories: [&History; 2],
-    (confirmed_at, saved): (Duration, &[GroupId]),
+    confirmed_at: Duration,
+    saved: &[GroupId],
 ) -> Checked {
     for operation in histories.into_iter().flat_map(|history| history.operations().into_values()) {
         let Some((response, answered)) = operation.response.zip(operation.answered) else { continue };

@@ -35,7 +35,10 @@ pub const SCENARIOS: &[Scenario] = &[
         build: |seed| {
             // The webhook receiver is down from second 12 to second 20.
             asking(PlanBuilder::three(seed), 4, 6)
-                .work(|work| (work.channel, work.fleet) = (true, Some((400, 3_600))))
+                .work(|work| {
+                    work.channel = true;
+                    work.fleet = Some((400, 3_600));
+                })
                 .order(12_500, AdminOpKind::Quarantine { agent: 1, for_ms: 3_000 })
                 .order(14_000, AdminOpKind::HoldSession { for_ms: 1_000, approvers: 0 })
                 .each(3, 13_000, 2_800, 700, |turn| Fault::Kill { node: turn + 1 })
@@ -105,5 +108,10 @@ pub const SCENARIOS: &[Scenario] = &[
 
 /// Adds `askers` agents whose actions need approval. Approvals expire after `ttl_s` seconds.
 fn asking(draft: PlanBuilder, askers: u32, ttl_s: u64) -> PlanBuilder {
-    draft.work(|work| (work.approvals, work.pace) = (askers, (20, 40))).knob("approval.ttl-s", ttl_s)
+    draft
+        .work(|work| {
+            work.approvals = askers;
+            work.pace = (20, 40);
+        })
+        .knob("approval.ttl-s", ttl_s)
 }

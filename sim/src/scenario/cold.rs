@@ -134,7 +134,10 @@ pub(super) fn cooling(draft: PlanBuilder) -> PlanBuilder {
 
 /// Raises the load so that every partition produces segments that reach the cold tier.
 fn busy(draft: PlanBuilder) -> PlanBuilder {
-    draft.work(|work| (work.pause_ms, work.pace) = ((10, 60), (12, 24)))
+    draft.work(|work| {
+        work.pause_ms = (10, 60);
+        work.pace = (12, 24);
+    })
 }
 
 /// Erases four agents, one after another.

@@ -30,7 +30,11 @@ pub const SCENARIOS: &[Scenario] = &[
         bounds: USUAL,
         build: |seed| {
             PlanBuilder::three(seed)
-                .work(|work| (work.clients, work.pause_ms, work.purse) = (40, (50, 400), 900))
+                .work(|work| {
+                    work.clients = 40;
+                    work.pause_ms = (50, 400);
+                    work.purse = 900;
+                })
                 .each(3, 9_000, 5_000, 700, |turn| Fault::Kill { node: turn + 1 })
                 .done()
         },
@@ -120,9 +124,12 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &[RATE_OUT],
         bounds: USUAL,
         build: |seed| {
-            house(seed, |house| (house.stride, house.huge_permille) = (Some((1, 2)), 80))
-                .each(3, 9_000, 4_000, 500, |turn| Fault::Kill { node: turn + 1 })
-                .done()
+            house(seed, |house| {
+                house.stride = Some((1, 2));
+                house.huge_permille = 80;
+            })
+            .each(3, 9_000, 4_000, 500, |turn| Fault::Kill { node: turn + 1 })
+            .done()
         },
     },
     Scenario {
@@ -162,7 +169,12 @@ pub const SCENARIOS: &[Scenario] = &[
         bounds: Bounds { healed_ms_max: 8_000, ..USUAL },
         build: |seed| {
             PlanBuilder::three(seed)
-                .work(|work| (work.clients, work.pause_ms, work.pace, work.spread_agents) = (16, (20, 200), (2, 3), 4))
+                .work(|work| {
+                    work.clients = 16;
+                    work.pause_ms = (20, 200);
+                    work.pace = (2, 3);
+                    work.spread_agents = 4;
+                })
                 .each(3, 9_000, 5_000, 700, |turn| Fault::Kill { node: turn + 1 })
                 .done()
         },
@@ -175,10 +187,16 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &["a denial was answered from memory"],
         bounds: LONG,
         build: |seed| {
-            house(seed, |house| (house.runaway, house.stride) = (true, Some((1, 2))))
-                .work(|work| (work.single_agents, work.pause_ms) = (2, (5, 40)))
-                .each(3, 9_000, 4_000, 500, |turn| Fault::Kill { node: turn + 1 })
-                .done()
+            house(seed, |house| {
+                house.runaway = true;
+                house.stride = Some((1, 2));
+            })
+            .work(|work| {
+                work.single_agents = 2;
+                work.pause_ms = (5, 40);
+            })
+            .each(3, 9_000, 4_000, 500, |turn| Fault::Kill { node: turn + 1 })
+            .done()
         },
     },
 ];
@@ -195,6 +213,10 @@ fn busy(work: &mut WorkSpec) {
 /// tenant.
 fn house(seed: u64, change: impl FnOnce(&mut HouseSpec)) -> PlanBuilder {
     PlanBuilder::three(seed)
-        .work(|work| (work.clients, work.pause_ms, work.purse) = (14, (20, 200), 900))
+        .work(|work| {
+            work.clients = 14;
+            work.pause_ms = (20, 200);
+            work.purse = 900;
+        })
         .work(|work| change(&mut work.house))
 }

@@ -248,7 +248,10 @@ pub const SCENARIOS: &[Scenario] = &[
         bounds: Bounds { unanswered_max: u64::MAX, ..USUAL },
         build: |seed| {
             let draft = PlanBuilder::three(seed).knob("dedup.entries", 40);
-            let draft = draft.work(|work| (work.clients, work.again_permille) = (12, 300));
+            let draft = draft.work(|work| {
+                work.clients = 12;
+                work.again_permille = 300;
+            });
             (0..3).fold(draft, |draft, turn| draft.alone(8_000 + turn * 5_000, 4_000, &[turn + 1])).done()
         },
     },
@@ -261,7 +264,11 @@ pub const SCENARIOS: &[Scenario] = &[
         build: |seed| {
             PlanBuilder::three(seed)
                 .knob("dedup.window-ms", 15_000)
-                .work(|work| (work.clients, work.again_permille, work.pause_ms) = (50, 500, (1_500, 6_000)))
+                .work(|work| {
+                    work.clients = 50;
+                    work.again_permille = 500;
+                    work.pause_ms = (1_500, 6_000);
+                })
                 .each(3, 10_000, 5_000, 600, |turn| Fault::Power { nodes: vec![turn + 1] })
                 .done()
         },

@@ -155,7 +155,10 @@ impl PlanBuilder {
     /// Adds a prompt injection attack on each of six agents, and raises the rate limit so that it
     /// does not block them.
     pub fn hijacks(self, at_ms: u64, for_ms: u64) -> Self {
-        let draft = self.work(|work| (work.pace, work.suspicious_permille) = ((20, 40), 0));
+        let draft = self.work(|work| {
+            work.pace = (20, 40);
+            work.suspicious_permille = 0;
+        });
         (0..6).fold(draft, |draft, agent| draft.order(at_ms, AdminOpKind::Hijack { agent, for_ms }))
     }
 

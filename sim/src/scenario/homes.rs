@@ -52,8 +52,10 @@ fn two_of_ten_die(seed: u64) -> Plan {
 /// in its region, so it has a replica of the only partition. Even after the replacement, erasures
 /// must wait until node 3 has destroyed its keys.
 fn silent_node(seed: u64) -> Plan {
-    let draft =
-        PlanBuilder::five(seed).seconds(42).fleet(|fleet| (fleet.partitions, fleet.replace_after_s) = (1, Some(1)));
+    let draft = PlanBuilder::five(seed).seconds(42).fleet(|fleet| {
+        fleet.partitions = 1;
+        fleet.replace_after_s = Some(1);
+    });
     let erase =
         |draft: PlanBuilder, agent: u32| draft.order(19_000 + u64::from(agent) * 700, AdminOpKind::Erase { agent });
     (0..5).fold(draft, erase).at(8_000, 22_000, Fault::Power { nodes: vec![3] }).done()
@@ -73,7 +75,8 @@ fn home_is_added(seed: u64) -> Plan {
 /// restricted to one region, and so has a single voter until its residency is widened.
 fn records_stay(seed: u64) -> Plan {
     let draft = PlanBuilder::five(seed).homes().fleet(|fleet| {
-        (fleet.homes[0].residency, fleet.homes[1].residency) = (names(&[US, EU]), names(&[EU]));
+        fleet.homes[0].residency = names(&[US, EU]);
+        fleet.homes[1].residency = names(&[EU]);
     });
     let tiers = [("warm.after-ms", 3_000), ("warm.every-ms", 500), ("cold.after-ms", 6_000), ("archive.every-ms", 500)];
     let draft = tiers.into_iter().fold(draft, |draft, (name, value)| draft.knob(name, value));

@@ -112,7 +112,10 @@ pub const SCENARIOS: &[Scenario] = &[
         bounds: USUAL,
         build: |seed| {
             let draft = flows(PlanBuilder::five(seed), None, None);
-            let draft = draft.work(|work| (work.shared.ghost, work.shared.tally) = (Some((6, 14)), Some((60, 5))));
+            let draft = draft.work(|work| {
+                work.shared.ghost = Some((6, 14));
+                work.shared.tally = Some((60, 5));
+            });
             draft
                 .at(6_000, 5_000, Fault::Power { nodes: vec![1] })
                 .at(15_000, 5_000, Fault::Power { nodes: vec![3] })
@@ -177,7 +180,12 @@ pub const SCENARIOS: &[Scenario] = &[
         bounds: Bounds { healed_ms_max: 3_000, lease_waits_max: 6 * 4 * 3 * 3, ..USUAL },
         build: |seed| {
             let draft = flows(PlanBuilder::three(seed).region_latency(55), Some((1_000, 3_000)), Some((10_000, 4)));
-            draft.work(|work| (work.clients, work.fleet) = (6, Some((5_000, 3)))).done()
+            draft
+                .work(|work| {
+                    work.clients = 6;
+                    work.fleet = Some((5_000, 3));
+                })
+                .done()
         },
     },
     Scenario {

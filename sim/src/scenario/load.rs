@@ -14,7 +14,11 @@ pub const SCENARIOS: &[Scenario] = &[
         bounds: USUAL,
         build: |seed| {
             PlanBuilder::three(seed)
-                .work(|work| (work.clients, work.spread_agents, work.single_agents) = (30, 1, 1))
+                .work(|work| {
+                    work.clients = 30;
+                    work.spread_agents = 1;
+                    work.single_agents = 1;
+                })
                 .work(|work| work.pause_ms = (200, 600))
                 .each(3, 9_000, 5_000, 700, |turn| Fault::Kill { node: turn + 1 })
                 .done()
@@ -28,7 +32,10 @@ pub const SCENARIOS: &[Scenario] = &[
         bounds: Bounds { healed_ms_max: 5_000, ..USUAL },
         build: |seed| {
             PlanBuilder::three(seed)
-                .work(|work| (work.clients, work.pause_ms) = (100, (600, 2_000)))
+                .work(|work| {
+                    work.clients = 100;
+                    work.pause_ms = (600, 2_000);
+                })
                 .apart(10_000, 6_000, &[1], &[2, 3])
                 .apart(10_000, 6_000, &[2], &[3])
                 .done()
@@ -44,7 +51,11 @@ pub const SCENARIOS: &[Scenario] = &[
         build: |seed| {
             PlanBuilder::three(seed)
                 .knob("actor.idle-ms", 500)
-                .work(|work| (work.clients, work.pause_ms, work.batch_max) = (40, (8_000, 8_000), 20))
+                .work(|work| {
+                    work.clients = 40;
+                    work.pause_ms = (8_000, 8_000);
+                    work.batch_max = 20;
+                })
                 .each(4, 9_000, 4_000, 600, |turn| Fault::Power { nodes: vec![turn % 3 + 1] })
                 .done()
         },
@@ -126,7 +137,10 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &["an entry held several commands", "a request needed more than one attempt"],
         bounds: LONG,
         build: |seed| {
-            let draft = PlanBuilder::three(seed).work(|work| (work.batch_max, work.pause_ms) = (100, (300, 900)));
+            let draft = PlanBuilder::three(seed).work(|work| {
+                work.batch_max = 100;
+                work.pause_ms = (300, 900);
+            });
             (0..3).fold(draft, |draft, turn| draft.alone(8_000 + turn * 5_000, 3_000, &[turn + 1])).done()
         },
     },

@@ -10,7 +10,10 @@ const MOVED: &str = "agents were handed to another partition";
 
 /// Starts a plan with four members, one partition, and a spare node that can join.
 fn one_partition(seed: u64) -> PlanBuilder {
-    PlanBuilder::five(seed).seconds(50).fleet(|fleet| (fleet.spares, fleet.partitions) = (1, 1))
+    PlanBuilder::five(seed).seconds(50).fleet(|fleet| {
+        fleet.spares = 1;
+        fleet.partitions = 1;
+    })
 }
 
 /// Starts a plan in which one partition splits into five, so that most agents move. Some agents are

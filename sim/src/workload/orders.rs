@@ -73,7 +73,7 @@ impl Workload {
                 ("home", format!("{home} also in {region}"), self.widen(&home, &region, &mut rng).await)
             }
             AdminOpKind::Pace { rate, burst } => {
-                ("limit", format!("pace {rate}/s, {burst}"), self.put_limit(&mut rng, self.pace((rate, burst))).await)
+                ("limit", format!("pace {rate}/s, {burst}"), self.put_limit(&mut rng, self.pace(rate, burst)).await)
             }
             AdminOpKind::Purse { cap } => {
                 ("limit", format!("purse {cap}"), self.put_limit(&mut rng, self.purse(cap)).await)

@@ -82,8 +82,8 @@ impl Fleet {
         let backup = &self.inner.backup;
         let keyring = self.keyring(node);
         let pool = Arc::new(InlinePool);
-        let stores = backup.attach(node, scope).zip(backup.location())?;
-        let repository = Repository::new(stores, &keyring, scope.clone(), pool.clone());
+        let (stores, location) = backup.attach(node, scope).zip(backup.location())?;
+        let repository = Repository::new(stores, location, &keyring, scope.clone(), pool.clone());
         let clock = Arc::new(self.clock().clone());
         let disk = Arc::new(disk);
         Some(Offline { repository, keyring, clock, scope: scope.clone(), pool, disk })

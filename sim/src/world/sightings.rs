@@ -76,7 +76,7 @@ impl ResidencyObservations {
     }
 
     /// Records the data in a request or response as observed on both the sender and the receiver.
-    fn note_message(&self, (from, to): (NodeId, NodeId), kind: u16, body: &[u8], group: Option<u32>) {
+    fn note_message(&self, from: NodeId, to: NodeId, kind: u16, body: &[u8], group: Option<u32>) {
         let homes = self.homes.marked(body).map(|home| Owner::Home(home.to_owned()));
         for owner in homes.chain(group.map(|group| Owner::Group(GroupId(group)))) {
             for node in [from, to] {
@@ -129,9 +129,9 @@ impl Transport for Watched {
         if to == own {
             return self.inner.call(to, lane, kind, body, deadline);
         }
-        sightings.note_message((own, to), kind, &body, group_of(kind, &body));
+        sightings.note_message(own, to, kind, &body, group_of(kind, &body));
         let answer = self.inner.call(to, lane, kind, body, deadline);
-        answer.inspect_ok(move |answer| sightings.note_message((to, own), kind, answer, None)).boxed()
+        answer.inspect_ok(move |answer| sightings.note_message(to, own, kind, answer, None)).boxed()
     }
 
     fn serve(&self, service: Arc<dyn Service>) {

@@ -237,7 +237,7 @@ impl Network {
         let network = self.clone();
         scope.spawn(async move {
             let answer = work.await;
-            network.answer(path, (sender, receiver), kind, answer, reply);
+            network.answer(path, sender, receiver, kind, answer, reply);
         });
     }
 
@@ -257,14 +257,7 @@ impl Network {
 
     /// Sends a response back to the caller. As with QUIC, responses in the same lane may arrive out
     /// of order.
-    fn answer(
-        &self,
-        path: Path,
-        (sender, receiver): (u64, u64),
-        kind: u16,
-        body: Bytes,
-        reply: oneshot::Sender<Bytes>,
-    ) {
+    fn answer(&self, path: Path, sender: u64, receiver: u64, kind: u16, body: Bytes, reply: oneshot::Sender<Bytes>) {
         let back = Path { from: path.to, to: path.from, lane: path.lane };
         let link = self.inner.links.condition(back.from, back.to);
         let (latency, is_lost) = {

@@ -36,7 +36,10 @@ async fn slow_no_decision_is_lost_when_one_of_three_distant_regions_fails() {
     let _turn = ClusterPermit::take();
     let mut plan = plans::find("three-regions").expect("a built-in plan");
     // The host is busy, so the test checks only a lower bound on latency.
-    (plan.round_s, plan.load.rps, plan.steps[0].at_s, plan.steps[0].for_s) = (15, 30, 4, 5);
+    plan.round_s = 15;
+    plan.load.rps = 30;
+    plan.steps[0].at_s = 4;
+    plan.steps[0].for_s = 5;
     let goals = &mut plan.goals;
     goals.p95_ms_max = None;
     goals.p99_ms_max = None;

@@ -11,7 +11,8 @@ use nethical_tests::shared;
 const SESSIONS: &str = include_str!("coding.txt");
 
 fn hook(cluster: &Cluster, agent: &str, mut event: Value) -> Value {
-    (event["session_id"], event["cwd"]) = ("s".into(), "/home/kim/web".into());
+    event["session_id"] = "s".into();
+    event["cwd"] = "/home/kim/web".into();
     let path = format!("/hooks/claude-code?tenant=coders&agent={agent}");
     cluster.post(1, &path, event.to_string().as_bytes()).expect("an answer").1
 }

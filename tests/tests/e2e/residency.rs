@@ -61,7 +61,7 @@ fn paths_below(dir: &Path) -> Vec<PathBuf> {
 }
 
 /// Checks that the [`OUTSIDE`] node redirects every request that involves the partition's records.
-fn assert_redirected(cluster: &Cluster, (tenant, node): (&str, u16), partition: u32) {
+fn assert_redirected(cluster: &Cluster, tenant: &str, node: u16, partition: u32) {
     let (status, problem) = cluster.post(OUTSIDE, "/v1/decisions", line(tenant).as_bytes()).expect("an answer");
     assert_eq!((status, &problem["endpoints"][0]), (421, &json!(cluster.http(node))), "{problem}");
     for path in [
@@ -84,7 +84,7 @@ fn a_node_outside_a_residency_stores_none_of_the_homes_data_and_redirects_reques
     let partitions = RESIDENTS.map(|(tenant, node)| {
         let partition = decide(&cluster, Protocol::Http, tenant);
         assert_eq!(decide(&cluster, Protocol::Quic, tenant), partition);
-        assert_redirected(&cluster, (tenant, node), partition);
+        assert_redirected(&cluster, tenant, node, partition);
         partition
     });
 

@@ -331,7 +331,10 @@ fn returns(
             result.is_hidden = known.is_none();
             result.word.text = known.unwrap_or_else(|| UNKNOWN.into());
         }
-        CallKind::Keeps => (result.word, result.items) = (own.word.clone(), own.items.clone()),
+        CallKind::Keeps => {
+            result.word = own.word.clone();
+            result.items = own.items.clone();
+        }
         // `['rm', 'x'].join(' ')`, `' '.join(['rm', 'x'])`, `os.path.join('a', 'b')`.
         CallKind::Joins if !function.items.is_empty() => {
             result.word.text = texts(&function.items, first.map_or(",", |between| &between.word.text));

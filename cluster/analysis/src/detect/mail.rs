@@ -101,7 +101,8 @@ impl Symbols {
                 if self.count == self.list.len() {
                     break;
                 }
-                (self.list[self.count], self.ends[self.count]) = (byte.to_ascii_uppercase(), at + 1);
+                self.list[self.count] = byte.to_ascii_uppercase();
+                self.ends[self.count] = at + 1;
                 self.count += 1;
             } else if !(matches!(byte, b' ' | b'-')
                 && self.count.is_multiple_of(4)

@@ -304,7 +304,10 @@ impl<'a> Parser<'a> {
                 "" if is_sum => return Node::Concat(operands),
                 "" => return Node::Opaque(operands),
                 "++" | "--" => continue,
-                _ => (is_sum, is_list) = (is_sum && operator == "+", is_list && operator == ","),
+                _ => {
+                    is_sum = is_sum && operator == "+";
+                    is_list = is_list && operator == ",";
+                }
             }
             self.blanks(true);
             operands.push(self.nested(Self::operand));

@@ -121,7 +121,8 @@ impl AuditStore {
                 sums.table.clear_rows();
             }
             self.add_to_sums(&mut sums.table, &leaf).await?;
-            (sums.open.hours, sums.open.leaves.end) = (hour..hour + 1, leaf.leaf_index + 1);
+            sums.open.hours = hour..hour + 1;
+            sums.open.leaves.end = leaf.leaf_index + 1;
         }
         self.close_days(pool, sums).await?;
         Ok(sums.open.leaves.end >= end)

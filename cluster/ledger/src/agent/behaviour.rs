@@ -201,7 +201,8 @@ impl RepeatRun {
         let call = fingerprint(seen.content);
         let position = self.known.iter().position(|known| *known == call).unwrap_or(KNOWN - 1);
         self.known.copy_within(..position, 1);
-        (self.known[0], self.at_ns) = (call, now_ns);
+        self.known[0] = call;
+        self.at_ns = now_ns;
         let severities = RUNS.into_iter().zip([LOW_SEVERITY, MEDIUM_SEVERITY, EXTREME]);
         severities.filter(|(least, _)| self.run >= *least).map(|(_, severity)| severity).next_back()
     }

@@ -78,7 +78,7 @@ impl Ledger {
         self.next_leaf += 1;
         let tenant = reservation.agent.tenant;
         let is_charged = reservation.billing.charges_expiry;
-        let unreported = SettleV1::release((key.slot, tenant), key.leaf_index, EXPIRED);
+        let unreported = SettleV1::release(key.slot, tenant, key.leaf_index, EXPIRED);
         let settled =
             self.end(key, &reservation, ReservationEndV1::Expired, &SettleV1 { is_release: !is_charged, ..unreported });
         self.lapsed.push(ExpiredItem { leaf_index, what: ExpiredKindV1::Reservation(settled) });

@@ -98,13 +98,12 @@ impl World {
         let ask = self.asks[at];
         let now_ns = self.clock(CHILDREN);
         let granted = self.parent.grant_refilling(self.meter, &ask, now_ns).expect("it fits");
-        let (life_ns, granted, wait_ns) = (granted.life_ns, granted.granted, granted.wait_ns);
         let take = LeaseGrantV1 {
             lease: self.lease,
-            life_ns,
-            granted,
+            life_ns: granted.life_ns,
+            granted: granted.granted,
             refused: false,
-            wait_ns,
+            wait_ns: granted.wait_ns,
             is_critical: false,
             pinned: ask.pinned,
             pinned_ns: ask.pinned_ns,

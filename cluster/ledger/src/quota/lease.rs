@@ -140,7 +140,7 @@ impl Share {
 
     /// Pins `amount` units for `for_ns` nanoseconds. If several actions are waiting, the largest
     /// amount is pinned.
-    fn pin(&mut self, (amount, for_ns): (u64, u64), now_ns: u64) {
+    fn pin(&mut self, amount: u64, for_ns: u64, now_ns: u64) {
         if amount > 0 {
             let before = self.kept(now_ns);
             let until_ns = now_ns.saturating_add(for_ns);
@@ -330,7 +330,7 @@ impl Leases {
         }
         if born_ns == share.counters.born_ns {
             if take.granted > share.counters.granted {
-                share.pin((take.pinned, take.pinned_ns), now_ns);
+                share.pin(take.pinned, take.pinned_ns, now_ns);
             }
             share.counters.granted = share.counters.granted.max(take.granted);
             share.until_ns = share.until_ns.max(until_ns);
@@ -357,7 +357,7 @@ impl Leases {
     /// (deadlock).
     pub fn pin(&mut self, lease: &LeaseKey, amount: u64, now_ns: u64) {
         if let Some(share) = self.shares.get_mut(lease) {
-            share.pin((amount, PINNED_NS), now_ns);
+            share.pin(amount, PINNED_NS, now_ns);
         }
     }
 

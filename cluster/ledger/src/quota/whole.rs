@@ -127,7 +127,7 @@ impl Quota {
         self.buckets.get(&counter).map(|bucket| scratch.buckets.insert(counter, bucket.clone()));
         let mut ahead = 0u64;
         for (child, counters) in reported {
-            ahead = ahead.saturating_add(scratch.apply_report(meter, lease, (*child, *counters), now_ns));
+            ahead = ahead.saturating_add(scratch.apply_report(meter, lease, *child, *counters, now_ns));
         }
         let used = scratch.in_use(meter, lease, now_ns).saturating_add(meter.scaled(ahead));
         let is_silent = |child: u32| reported.iter().all(|(by, _)| *by != child);
@@ -137,13 +137,7 @@ impl Quota {
     }
 
     /// Records a child's report. Returns the units that the child spent but that no account covers.
-    fn apply_report(
-        &mut self,
-        meter: Meter,
-        lease: &LeaseKey,
-        (child, reported): (u32, CountersV1),
-        now_ns: u64,
-    ) -> u64 {
+    fn apply_report(&mut self, meter: Meter, lease: &LeaseKey, child: u32, reported: CountersV1, now_ns: u64) -> u64 {
         if meter.is_flow() {
             self.advance(meter, lease, Some((child, reported)), now_ns);
             let life = LeaseKey { window_ns: reported.born_ns, ..*lease };

@@ -68,7 +68,8 @@ fn submit(bench: &mut Bench, asked: &mut Vec<Asked>, step: Step, named: Option<u
     let (_, what, agent, action, _, ttl_s) = step;
     let mut decide = bench.decision(AGENTS[agent]);
     decide.evaluation.verdict = VerdictOrAllow(Verdict::Escalate);
-    (decide.review.digest, decide.review.ttl_s) = (id(ACTIONS[action]), ttl_s);
+    decide.review.digest = id(ACTIONS[action]);
+    decide.review.ttl_s = ttl_s;
     decide.review.named = named.map(|at| asked[at].leaf_index);
     // Sometimes a hold blocks the action.
     let is_blocked = what % 9 == 0;
@@ -148,7 +149,9 @@ fn a_widened_approval_allows_covered_actions_until_it_is_used_up_or_expires() {
     let escalated = |bench: &Bench, action: &str, covered: Option<ApprovalClaimV1>| {
         let mut decide = bench.decision("a");
         decide.evaluation.verdict = VerdictOrAllow(Verdict::Escalate);
-        (decide.review.digest, decide.review.covered, decide.review.ttl_s) = (id(action), covered, 10);
+        decide.review.digest = id(action);
+        decide.review.covered = covered;
+        decide.review.ttl_s = 10;
         decide
     };
     let first = escalated(&bench, "commit: one", None);
@@ -188,7 +191,9 @@ fn a_closed_approval_allows_nothing_and_does_not_count_towards_any_limit() {
     for _ in 0..=APPROVALS_PER_AGENT_HOUR_MAX {
         let mut decide = bench.decision(AGENTS[0]);
         decide.evaluation.verdict = VerdictOrAllow(Verdict::Escalate);
-        (decide.review.digest, decide.review.ttl_s, decide.review.named) = (id(ACTIONS[0]), 3_600, closed);
+        decide.review.digest = id(ACTIONS[0]);
+        decide.review.ttl_s = 3_600;
+        decide.review.named = closed;
         let leaf_index = bench.ledger.leaf_count();
         let decided = bench.decide(decide);
         assert_eq!(decided.verdict, Verdict::Escalate, "{decided:?}");

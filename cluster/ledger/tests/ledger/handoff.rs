@@ -92,11 +92,12 @@ fn open_reservations_and_approvals_block_a_handoff_and_ended_ones_stay_behind() 
     let mut source = Bench::ready();
     let mut receiver = sibling(&source);
     let mut reserving = source.decision("a");
-    (reserving.costs[0].is_reserved, reserving.reserve_ttl_s) = (true, 9);
+    reserving.costs[0].is_reserved = true;
+    reserving.reserve_ttl_s = 9;
     source.decide(reserving);
     hand_over(7, &mut source, &mut receiver);
     assert_eq!((receiver.ledger.owns(slot()), source.ledger.owns(slot())), (false, true));
-    let settle = HeaderV1::SettleReservation(SettleV1::release((slot(), id("t")), 3, [0; 8]));
+    let settle = HeaderV1::SettleReservation(SettleV1::release(slot(), id("t"), 3, [0; 8]));
     source.apply(settle.clone());
     let mut escalated = source.decision("b");
     escalated.evaluation.verdict.0 = Verdict::Escalate;
@@ -175,7 +176,8 @@ fn portable(bench: &Bench, draws: Draws) -> HeaderV1 {
     match header_of(bench, draws) {
         HeaderV1::Decide(mut decide) => {
             decide.costs.iter_mut().for_each(|cost| cost.is_reserved = false);
-            (decide.review.digest, decide.review.named) = (KeyedId::NONE, None);
+            decide.review.digest = KeyedId::NONE;
+            decide.review.named = None;
             HeaderV1::Decide(decide)
         }
         header => header,

@@ -246,7 +246,7 @@ struct NaiveDedup {
 }
 
 impl NaiveDedup {
-    fn answer(&mut self, (name, body, issued_ms): (u8, u8, u64), now_ms: u64) -> Option<OutcomeV1> {
+    fn answer(&mut self, name: u8, body: u8, issued_ms: u64, now_ms: u64) -> Option<OutcomeV1> {
         self.low_water_ms = self.low_water_ms.max(now_ms - self.bounds.window_ms);
         self.executed.retain(|(_, _, issued, _)| *issued > self.low_water_ms);
         if issued_ms <= self.low_water_ms {
@@ -261,7 +261,7 @@ impl NaiveDedup {
         None
     }
 
-    fn executed(&mut self, (name, body, issued_ms): (u8, u8, u64), leaf_index: u64) {
+    fn executed(&mut self, name: u8, body: u8, issued_ms: u64, leaf_index: u64) {
         self.executed.push((name, body, issued_ms, leaf_index));
         if self.executed.len() > self.bounds.entries_max {
             let oldest = self.executed.iter().map(|record| (record.2, id(&record.0.to_string()))).min().expect("some");
@@ -292,11 +292,11 @@ proptest! {
             decide.request = request(&name.to_string(), &body.to_string(), issued_ms);
             let applied = bench.apply(HeaderV1::Decide(decide));
             let issued_ms = if issued_ms > now_ms + REQUEST_SKEW_MAX_MS { now_ms } else { issued_ms };
-            match naive.answer((name, body, issued_ms), now_ms) {
+            match naive.answer(name, body, issued_ms, now_ms) {
                 Some(refusal) => prop_assert_eq!(applied.outcome, refusal),
                 None => {
                     prop_assert!(matches!(applied.outcome, OutcomeV1::Decided(_)), "{:?}", applied.outcome);
-                    naive.executed((name, body, issued_ms), applied.leaf_index.expect("a leaf"));
+                    naive.executed(name, body, issued_ms, applied.leaf_index.expect("a leaf"));
                 }
             }
             prop_assert!(bench.ledger.remembered_count() <= entries_max);

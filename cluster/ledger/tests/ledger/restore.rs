@@ -34,7 +34,8 @@ fn a_new_era_expires_approvals_charges_reservations_and_refuses_old_requests() {
     let mut reserving = bench.decision("b");
     let mut lost = bench.decision("c");
     escalated.evaluation.verdict.0 = Verdict::Escalate;
-    (reserving.costs[0].is_reserved, reserving.reserve_ttl_s) = (true, 60);
+    reserving.costs[0].is_reserved = true;
+    reserving.reserve_ttl_s = 60;
     lost.request = request("r1", "x", bench.now_ns / 1_000_000 + 500);
     bench.decide(escalated);
     assert_eq!(bench.decide(reserving).verdict, Verdict::Allow);

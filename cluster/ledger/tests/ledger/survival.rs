@@ -79,12 +79,12 @@ pub fn header_of(bench: &Bench, (what, who, how, much): Draws) -> HeaderV1 {
             let approver = id(["ann", "ben"][usize::from(how % 2)]);
             HeaderV1::LiftHold(HoldCommandV1 { approver, ..bench.order(agent, effect, 0) })
         }
-        225..=249 => control(from, from + 1, vec![any_change(bench.now_ns, from, effect, (who, how, much))]),
+        225..=249 => control(from, from + 1, vec![any_change(bench.now_ns, from, effect, who, how, much)]),
         _ => HeaderV1::Tick,
     }
 }
 
-fn any_change(now_ns: u64, from: u64, effect: HoldEffect, (who, how, much): (u8, u8, u16)) -> ControlFact {
+fn any_change(now_ns: u64, from: u64, effect: HoldEffect, who: u8, how: u8, much: u16) -> ControlFact {
     let number = LimitNumber(u32::from(who % 6));
     match how % 7 {
         0 => match who % 3 {
@@ -294,7 +294,8 @@ fn the_digest_covers_every_kind_of_state() {
     let last = ControlRevision(6);
     let order = HoldCommandV1 { control_rev: last, ..bench.order("b", HoldEffect::Block, SECOND_NS) };
     let mut reserving = bench.decision("c");
-    (reserving.costs[0].is_reserved, reserving.reserve_ttl_s) = (true, 9);
+    reserving.costs[0].is_reserved = true;
+    reserving.reserve_ttl_s = 9;
     let mut escalated = bench.decision("d");
     escalated.evaluation.verdict.0 = Verdict::Escalate;
     reserving.patterns_rev = last;
@@ -313,7 +314,7 @@ fn the_digest_covers_every_kind_of_state() {
         HeaderV1::PlaceHold(order.clone()),
         HeaderV1::LiftHold(order),
         HeaderV1::Decide(reserving),
-        HeaderV1::SettleReservation(SettleV1::release((actor("t", "c").slot, id("t")), 11, [0; 8])),
+        HeaderV1::SettleReservation(SettleV1::release(actor("t", "c").slot, id("t"), 11, [0; 8])),
         HeaderV1::Decide(escalated),
         HeaderV1::DecideApproval(approve),
         HeaderV1::Decide(approved),

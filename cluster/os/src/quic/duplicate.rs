@@ -57,7 +57,9 @@ pub async fn find_duplicate(
     clock: &Arc<dyn Clock>,
     node: NodeId,
     names: &[String],
-    (chain, key, ca): (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>, Vec<CertificateDer<'static>>),
+    chain: Vec<CertificateDer<'static>>,
+    key: PrivateKeyDer<'static>,
+    ca: Vec<CertificateDer<'static>>,
 ) -> Result<Option<SocketAddr>, QuicError> {
     let (_, client) = tls::configs(clock, Arc::new(rustls::crypto::ring::default_provider()), chain, key, ca)?;
     let found = join_all(names.iter().map(|name| timeout(&**clock, TIMEOUT, addresses::system_resolve(name)))).await;

@@ -295,10 +295,11 @@ async fn a_node_without_a_valid_cluster_certificate_is_rejected() {
 /// Opens a connection with the transport's endpoint but without its tasks, so that a test can send
 /// any bytes.
 async fn raw(authority: &Authority, name: &str, to: &Node) -> Result<Connection, String> {
-    connect(raw_end(authority, name)?, to).await
+    let (endpoint, client) = raw_end(authority, name)?;
+    connect(endpoint, client, to).await
 }
 
-async fn connect((endpoint, client): (Endpoint, ClientConfig), to: &Node) -> Result<Connection, String> {
+async fn connect(endpoint: Endpoint, client: ClientConfig, to: &Node) -> Result<Connection, String> {
     let connecting = endpoint.connect_with(client, to.address, "node-2.nethical").map_err(|error| error.to_string())?;
     connecting.await.map_err(|error| error.to_string())
 }
@@ -311,8 +312,8 @@ fn raw_end(authority: &Authority, name: &str) -> Result<(Endpoint, ClientConfig)
     let ca = vec![authority.certificate.clone()];
     let listen = "127.0.0.1:0".parse().expect("an address");
     let stack = NetworkStack::listen(listen).map_err(|error| error.to_string())?;
-    let both = tls::configs(&clock, stack.provider, chain, key, ca).map_err(|error| error.to_string())?;
-    transport::endpoint(&scope, stack.socket, &secret, both).map_err(|error| error.to_string())
+    let (server, client) = tls::configs(&clock, stack.provider, chain, key, ca).map_err(|error| error.to_string())?;
+    transport::endpoint(&scope, stack.socket, &secret, server, client).map_err(|error| error.to_string())
 }
 
 fn closed_with(error: quinn::ConnectionError) -> Option<quinn::VarInt> {
@@ -371,8 +372,8 @@ async fn a_newer_connection_supersedes_the_older_one() {
     let two = Node::start(&authority, 2);
     introduce(&[&two], &[3]);
     let mut heard = Echo::serve(&two);
-    let three = raw_end(&authority, "node-3.nethical").expect("an endpoint");
-    let old = connect(three.clone(), &two).await.expect("a connection");
+    let (three, client) = raw_end(&authority, "node-3.nethical").expect("an endpoint");
+    let old = connect(three.clone(), client.clone(), &two).await.expect("a connection");
     let (mut old_send, _old_receive) = old.open_bi().await.expect("a stream");
     let frame = |body: &[u8]| nethical_protocol::frame::encode(7, 1, body);
     old_send
@@ -383,7 +384,7 @@ async fn a_newer_connection_supersedes_the_older_one() {
         .await
         .expect("written");
     assert_eq!(heard.recv().await.expect("handled").3, "old");
-    let new = connect(three, &two).await.expect("a connection");
+    let new = connect(three, client, &two).await.expect("a connection");
     let (mut new_send, _new_receive) = new.open_bi().await.expect("a stream");
     new_send
         .write_all(

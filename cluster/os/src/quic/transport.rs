@@ -138,7 +138,8 @@ pub(super) fn reset_secret(key: &PrivateKeyDer<'_>) -> hmac::Key {
 /// configurations.
 pub(super) fn configured(
     scope: &Scope,
-    (mut server, mut client): (ServerConfig, ClientConfig),
+    mut server: ServerConfig,
+    mut client: ClientConfig,
 ) -> (ServerConfig, ClientConfig) {
     server.transport_config(transport()).max_incoming(INCOMING_MAX).migration(false).token_key(token_key(scope));
     let rng = scope.clone();
@@ -152,14 +153,15 @@ pub(super) fn endpoint(
     scope: &Scope,
     socket: Arc<dyn AsyncUdpSocket>,
     secret: &hmac::Key,
-    both: (ServerConfig, ClientConfig),
+    server: ServerConfig,
+    client: ClientConfig,
 ) -> io::Result<(Endpoint, ClientConfig)> {
     let mut config = EndpointConfig::new(Arc::new(secret.clone()));
     let mut seed = [0; 32];
     scope.fill(&mut seed);
     let rng = scope.clone();
     config.rng_seed(Some(seed)).cid_generator(move || Box::new(Ids(rng.fork_rng())));
-    let (server, client) = configured(scope, both);
+    let (server, client) = configured(scope, server, client);
     let runtime = Arc::new(ScopeRuntime { scope: scope.clone() });
     Ok((Endpoint::new_with_abstract_socket(config, Some(server), socket, runtime)?, client))
 }

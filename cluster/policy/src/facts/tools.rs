@@ -156,7 +156,8 @@ impl Tools {
 
     /// Returns the declarations, for all tenants, that a tool name in a policy can refer to.
     pub fn meant<'t>(&'t self, name: &str) -> impl Iterator<Item = &'t ToolSignature> {
-        let (name, alone) = (names::with_server(name), names::canonical(name));
+        let alone = names::canonical(name);
+        let name = names::with_server(name);
         let is_meant = move |tool: &&ToolSignature| {
             tool.name == name || tool.name == alone || names::canonical(&tool.name) == name
         };

@@ -33,11 +33,11 @@ pub fn find(text: &str, parsed: &[Parsed], problems: &mut Vec<PolicyError>) -> (
         problems.append(&mut faults);
         Tools::default()
     });
-    let limits = bounded(text, parsed, ("quota", "limits", POLICY_QUOTAS_MAX), problems);
-    let places = bounded(text, parsed, ("outside", "places", PLACES_MAX), problems);
-    let kept = bounded(text, parsed, ("changes_outside", "directories", PLACES_MAX), problems);
+    let limits = bounded(text, parsed, "quota", "limits", POLICY_QUOTAS_MAX, problems);
+    let places = bounded(text, parsed, "outside", "places", PLACES_MAX, problems);
+    let kept = bounded(text, parsed, "changes_outside", "directories", PLACES_MAX, problems);
     let [recipients_from, called] =
-        ["recipients_from", "called"].map(|record| bounded(text, parsed, (record, "tools", PLACES_MAX), problems));
+        ["recipients_from", "called"].map(|record| bounded(text, parsed, record, "tools", PLACES_MAX, problems));
     let mut uses = Uses::of(parsed.iter().map(|parsed| &parsed.json));
     if let Some(parsed) = uses.overflow.and_then(|policy| parsed.get(policy)) {
         let message = format!(
@@ -55,7 +55,9 @@ pub fn find(text: &str, parsed: &[Parsed], problems: &mut Vec<PolicyError>) -> (
 fn bounded(
     text: &str,
     parsed: &[Parsed],
-    (record, what, most): (&str, &str, usize),
+    record: &str,
+    what: &str,
+    most: usize,
     problems: &mut Vec<PolicyError>,
 ) -> Vec<String> {
     let mut named = BTreeSet::new();

@@ -34,7 +34,7 @@ pub fn check(text: &str, parsed: &Parsed, tools: &Tools, given: Option<&Attribut
     let mut paths = BTreeSet::new();
     paths_in(&parsed.json["conditions"], &mut paths);
     paths.retain(|path| matches!(path[..], ["args", _, ..]));
-    paths.into_iter().filter_map(|path| fault(text, parsed, (name, &meant), &path[1..], given)).collect()
+    paths.into_iter().filter_map(|path| fault(text, parsed, name, &meant, &path[1..], given)).collect()
 }
 
 /// Returns an error if the tool does not have the argument at `path`, or if the policy uses the
@@ -42,7 +42,8 @@ pub fn check(text: &str, parsed: &Parsed, tools: &Tools, given: Option<&Attribut
 fn fault(
     text: &str,
     parsed: &Parsed,
-    (name, meant): (&str, &[&ToolSignature]),
+    name: &str,
+    meant: &[&ToolSignature],
     path: &[&str],
     given: Option<&AttributeShape>,
 ) -> Option<PolicyError> {

@@ -64,7 +64,8 @@ pub(super) fn marks_of(
     analysis: &Analysis<'_>,
     source: &Source,
     is_asked: bool,
-    (session, marker): (&Session, &Marker),
+    session: &Session,
+    marker: &Marker,
 ) -> TaintUpdateV1 {
     let mut texts = TextsByAuthor::default();
     if action.kind == ActionKind::ModelCall {

@@ -107,7 +107,7 @@ impl SessionView<'_> {
     pub fn marks(&mut self, action: &Action, analysis: &Analysis<'_>, source: Option<&Source>) -> TaintUpdateV1 {
         let is_among = |tools: &[String]| tools.iter().any(|tool| names::canonical(tool) == analysis.tool);
         let of_content = |source| {
-            marks_of(action, analysis, source, is_among(&self.questions.recipients_from), (&self.session, &self.marker))
+            marks_of(action, analysis, source, is_among(&self.questions.recipients_from), &self.session, &self.marker)
         };
         let mut marks = source.map(of_content).unwrap_or_default();
         marks.tools.extend(is_among(&self.questions.called).then(|| self.marker.mark(&analysis.tool)));

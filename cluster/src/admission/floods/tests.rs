@@ -9,6 +9,15 @@ struct Fixture {
     other: LoadReportV1,
 }
 
+/// The load that the tenant `bulk` puts on the node.
+#[derive(Clone, Copy)]
+struct Traffic {
+    /// Number of actions in flight.
+    open: u64,
+    /// Responses per second.
+    rate: u64,
+}
+
 impl Fixture {
     fn beside(modest: &[&str]) -> Self {
         let other =
@@ -18,7 +27,7 @@ impl Fixture {
 
     /// Runs `rounds` rounds in which the tenant `bulk` keeps `open` actions in flight and receives
     /// `rate` responses per second. Returns the rate to which it is then throttled, if any.
-    fn run(&mut self, rounds: u32, (open, rate): (u64, u64), is_saturated: bool) -> Option<u64> {
+    fn run(&mut self, rounds: u32, Traffic { open, rate }: Traffic, is_saturated: bool) -> Option<u64> {
         let tenant = "bulk".into();
         for _ in 0..rounds {
             let since = self.now;
@@ -36,8 +45,8 @@ impl Fixture {
     }
 }
 
-const FULL: (u64, u64) = (50, 4_000);
-const SLOWED: (u64, u64) = (50, 400);
+const FULL: Traffic = Traffic { open: 50, rate: 4_000 };
+const SLOWED: Traffic = Traffic { open: 50, rate: 400 };
 
 #[test]
 fn a_flood_is_throttled_while_it_lasts_and_has_a_neighbour() {
@@ -45,7 +54,7 @@ fn a_flood_is_throttled_while_it_lasts_and_has_a_neighbour() {
     assert_eq!(server.run(3, FULL, true), None, "a burst passes");
     assert_eq!(server.run(1, FULL, true), Some(400));
     assert_eq!(server.run(400, SLOWED, false), Some(400), "the load is still heavy");
-    assert_eq!(server.run(5, (1, 40), false), None);
+    assert_eq!(server.run(5, Traffic { open: 1, rate: 40 }, false), None);
     assert_eq!(server.run(4, FULL, true), Some(400));
     server.other.modest.clear();
     assert_eq!(server.run(1, SLOWED, false), None);
@@ -69,15 +78,15 @@ fn a_tenant_queued_behind_a_larger_flood_is_not_throttled() {
 #[test]
 fn a_tenant_throttled_after_a_stall_keeps_more_than_its_baseline_rate() {
     let mut server = Fixture::beside(&["shop"]);
-    server.run(400, (1, 1_000), false);
-    assert!(server.run(4, (125, 1_000), true).is_some_and(|rate| rate > 1_400));
+    server.run(400, Traffic { open: 1, rate: 1_000 }, false);
+    assert!(server.run(4, Traffic { open: 125, rate: 1_000 }, true).is_some_and(|rate| rate > 1_400));
 }
 
 #[test]
 fn an_open_loop_client_is_exempted_from_throttling() {
     let mut server = Fixture::beside(&["shop"]);
     assert_eq!(server.run(4, FULL, true), Some(400));
-    assert_eq!(server.run(1, (500, 400), false), None);
+    assert_eq!(server.run(1, Traffic { open: 500, rate: 400 }, false), None);
     assert_eq!(server.run(70, FULL, true), None);
 }
 
@@ -85,17 +94,17 @@ fn an_open_loop_client_is_exempted_from_throttling() {
 fn a_tenant_that_floods_another_node_is_throttled_locally_too() {
     let mut server = Fixture::beside(&["shop"]);
     server.other.floods = vec![FloodV1 { tenant: "bulk".to_owned(), rate: 3_000, slowed_ms: 0 }];
-    assert_eq!(server.run(40, (1, 40), false), Some(300));
+    assert_eq!(server.run(40, Traffic { open: 1, rate: 40 }, false), Some(300));
     assert_eq!(server.floods.load_report(server.now).floods, [], "two nodes could keep a tenant throttled forever");
     server.other.floods.clear();
-    assert_eq!(server.run(1, (1, 40), false), None);
+    assert_eq!(server.run(1, Traffic { open: 1, rate: 40 }, false), None);
 }
 
 #[test]
 fn short_pauses_do_not_hide_a_flood() {
     let mut server = Fixture::beside(&["shop"]);
     server.run(2, FULL, true);
-    server.run(3, (1, 8), false);
+    server.run(3, Traffic { open: 1, rate: 8 }, false);
     assert_eq!(server.run(2, FULL, true), Some(400));
 }
 

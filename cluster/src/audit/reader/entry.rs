@@ -86,7 +86,7 @@ pub async fn entry_views(reader: &Arc<AuditReader>, view: &ControlView, found: V
     let mut describer = RecordDescriber::new(view);
     let convert = |(bytes, record): (Vec<u8>, OpenRecord)| {
         let details = describer.details(&record, details::about(view, &record.leaf).and_then(|id| decisions.get(&id)));
-        view_of(reader, view, (&bytes, record), details)
+        view_of(reader, view, &bytes, record, details)
     };
     bytes.into_iter().zip(records).map(convert).collect()
 }
@@ -96,13 +96,14 @@ pub async fn entry_views(reader: &Arc<AuditReader>, view: &ControlView, found: V
 pub fn entry_view(reader: &AuditReader, view: &ControlView, found: &StoredRecord, body: Opened) -> EntryView {
     let record = OpenRecord { leaf: found.leaf.clone(), body };
     let details = RecordDescriber::new(view).details(&record, None);
-    view_of(reader, view, (&found.bytes, record), details)
+    view_of(reader, view, &found.bytes, record, details)
 }
 
 fn view_of(
     reader: &AuditReader,
     view: &ControlView,
-    (bytes, record): (&[u8], OpenRecord),
+    bytes: &[u8],
+    record: OpenRecord,
     details: EntryDetails,
 ) -> EntryView {
     let leaf = &record.leaf;

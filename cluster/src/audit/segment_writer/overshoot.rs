@@ -124,7 +124,7 @@ impl Overshoot {
             }
             beyond += sum.beyond(&limit.fact.kind).min(cost.max(1));
             if counts_live || is_held {
-                self.hold(reservation, (key, slot, cost));
+                self.hold(reservation, key, slot, cost);
             }
         }
         beyond
@@ -143,11 +143,11 @@ impl Overshoot {
         self.held.clear();
     }
 
-    fn hold(&mut self, reservation: ReservationId, what: (Key, u64, u64)) {
+    fn hold(&mut self, reservation: ReservationId, key: Key, slot: u64, units: u64) {
         if !self.held.contains_key(&reservation) && self.held.len() >= OVERSHOOT_HOLDS_MAX {
             return self.forget();
         }
-        self.held.entry(reservation).or_default().push(what);
+        self.held.entry(reservation).or_default().push((key, slot, units));
     }
 
     /// Subtracts the unused part of a reservation that has ended. Usage beyond the reserved amount

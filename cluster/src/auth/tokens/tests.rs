@@ -91,8 +91,8 @@ impl Maker {
     }
 }
 
-fn grant(claim: (&str, &str), role: Option<Role>, tenant: &str, agents: &[&str]) -> Grant {
-    let claims = [(claim.0.to_owned(), claim.1.to_owned())].into();
+fn grant(claim: &str, value: &str, role: Option<Role>, tenant: &str, agents: &[&str]) -> Grant {
+    let claims = [(claim.to_owned(), value.to_owned())].into();
     Grant {
         claims,
         role,
@@ -104,10 +104,10 @@ fn grant(claim: (&str, &str), role: Option<Role>, tenant: &str, agents: &[&str])
 
 fn issuer(jwks: String) -> IssuerSpec {
     let grants = vec![
-        grant(("sub", "mallory"), None, "", &[]),
-        grant(("groups", "ops"), Some(Role::Operator), "bank", &[]),
-        grant(("groups", "readers"), Some(Role::Auditor), "", &[]),
-        grant(("/org/unit", "bots"), Some(Role::Agent), "{team}", &["{sub}"]),
+        grant("sub", "mallory", None, "", &[]),
+        grant("groups", "ops", Some(Role::Operator), "bank", &[]),
+        grant("groups", "readers", Some(Role::Auditor), "", &[]),
+        grant("/org/unit", "bots", Some(Role::Agent), "{team}", &["{sub}"]),
     ];
     let name = "corp".to_owned();
     let url = URL.to_owned();
@@ -242,7 +242,7 @@ fn a_caller_stays_authenticated_until_its_token_expires_or_its_grants_change() {
     assert!(tokens.check(&view, &at(600), &caller, &token).is_err());
     let more = IssuerSpec { client_id: "cli".into(), ..first.clone() };
     assert_eq!(tokens.check(&view_with(&[first.clone(), more.clone()]), &at(1), &caller, &token), Ok(()));
-    let refusing = grant(("sub", "ann"), None, "", &[]);
+    let refusing = grant("sub", "ann", None, "", &[]);
     let grants = std::iter::once(refusing).chain(first.grants.clone()).collect();
     let view = view_with(&[first.clone(), more, IssuerSpec { grants, ..first.clone() }]);
     assert!(tokens.check(&view, &at(1), &caller, &token).is_err(), "she was shut out");
@@ -284,7 +284,7 @@ fn key_refreshes_triggered_by_unknown_keys_are_rate_limited() {
 fn an_unverified_email_claim_grants_nothing() {
     let maker = Maker::new();
     let tokens = Tokens::default();
-    let grants = vec![grant(("email", "*@example.org"), Some(Role::ClusterAdmin), "", &[])];
+    let grants = vec![grant("email", "*@example.org", Some(Role::ClusterAdmin), "", &[])];
     let view = view_with(&[IssuerSpec { grants, ..issuer(maker.jwks()) }]);
     for (verified, counts) in [(json!(true), true), (json!(false), false), (json!("false"), false)] {
         let token = maker.token(&json!({ "email": "chief@example.org", "email_verified": verified }));

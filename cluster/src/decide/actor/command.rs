@@ -99,7 +99,7 @@ impl Builder {
             self.evaluate(leader_state, tenant, action)?;
         let evaluation = &decide.evaluation;
         let facts = AgentFacts::from(&seen);
-        let scorer_input = Some(ScorerInput::of((tenant.id, tenant.model_blending()), model, past, evaluation));
+        let scorer_input = Some(ScorerInput::of(tenant.id, tenant.model_blending(), model, past, evaluation));
         let shadow = candidate.map(|named| {
             shadow_policy::shadow_verdict(&named, |bundle| {
                 bundle.evaluate(&input(action, &analysis, evaluation, facts, &seen.bands_for(bundle)))
@@ -110,7 +110,7 @@ impl Builder {
         let detectors = &leader_state.context().rules.view().detectors(&leader_state.context().prepared.detectors);
         let redaction = redact::policy(&leader_state.context().topology.now(), leader_state.group(), tenant);
         let retention = Retention::of(redaction, action.kind, evaluation, &obligations);
-        let plaintext = body_plaintext(detectors, retention, (action, analysis), &decide, seen, shadow);
+        let plaintext = body_plaintext(detectors, retention, action, analysis, &decide, seen, shadow);
         let person = person.map(|name| self.id(tenant, "person", &name));
         let EncryptedBody { bytes, commitment, sealing } =
             self.encryptor.seal(leader_state, &decide.actor, person, &plaintext)?;
@@ -138,7 +138,7 @@ impl Builder {
         // has changed since this check.
         view.check_home(tenant, &action.agent)?;
         let tool = self.tool(&view, tenant, &action.name);
-        let subject = self.subject(leader_state, tenant, action, (actor, &tool));
+        let subject = self.subject(leader_state, tenant, action, actor, &tool);
         let now_ns = leader_state.context().env.clock.wall_ns();
         let AppliedFacts { log, policy, control_rev, agent_version, agent, shown, past } =
             AppliedFacts::read(leader_state, &subject, now_ns);
@@ -168,7 +168,7 @@ impl Builder {
         let (request, content) = request_key(tenant, action);
         let digest = approval_digest(tenant, content, &escalating_rules(&bundles, &evaluated.evaluation));
         let named = named_in(log, action);
-        let covered = covering(leader_state, tenant, (&actor, named), action, &evaluated.evaluation);
+        let covered = covering(leader_state, tenant, &actor, named, action, &evaluated.evaluation);
         let grounds = bundles.grounds(&evaluated.evaluation, &evaluated.analysis, action.explain);
         let decide = DecideV1 {
             request,
@@ -209,7 +209,8 @@ impl Builder {
         leader_state: &LeaderState,
         tenant: &Tenant,
         action: &Action,
-        (actor, tool): (ActorKeys, &'t ToolMatcher),
+        actor: ActorKeys,
+        tool: &'t ToolMatcher,
     ) -> Subject<'t> {
         Subject {
             actor,
@@ -375,7 +376,8 @@ impl QuotaHeadroom<'_> {
 fn body_plaintext(
     detectors: &Detectors,
     Retention { redaction, omits_content }: Retention,
-    (action, analysis): (&Action, Analysis<'_>),
+    action: &Action,
+    analysis: Analysis<'_>,
     decide: &DecideV1,
     seen: PolicyFactsV1,
     shadow: Option<ShadowV1>,
@@ -445,7 +447,8 @@ fn escalating_rules(bundles: &DecidingBundles, evaluation: &EvaluationV1) -> Vec
 fn covering(
     leader_state: &LeaderState,
     tenant: &Tenant,
-    (actor, named): (&ActorKeys, Option<u64>),
+    actor: &ActorKeys,
+    named: Option<u64>,
     action: &Action,
     found: &EvaluationV1,
 ) -> Option<ApprovalClaimV1> {

@@ -42,7 +42,8 @@ pub struct ScorerInput {
 impl ScorerInput {
     /// Captures the scorers' inputs from an action that has been evaluated but not yet decided.
     pub fn of(
-        (tenant, blending): (KeyedId, ModelBlending),
+        tenant: KeyedId,
+        blending: ModelBlending,
         model: Option<u16>,
         past: Option<HistoryTerms>,
         evaluation: &EvaluationV1,
@@ -140,7 +141,7 @@ mod tests {
 
     fn scorer_input(blending: ModelBlending, model: Option<u16>, verdict: Verdict) -> ScorerInput {
         let evaluation = EvaluationV1 { verdict: VerdictOrAllow(verdict), ..EvaluationV1::default() };
-        ScorerInput::of((TENANT, blending), model, None, &evaluation)
+        ScorerInput::of(TENANT, blending, model, None, &evaluation)
     }
 
     #[test]

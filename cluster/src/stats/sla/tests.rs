@@ -38,7 +38,7 @@ fn counted(monitor: &Monitor, at_s: u64, tenant: &str) -> WindowTotals {
 
 /// Returns the expected counts of a window, computed from all samples in the current slot and the
 /// preceding slots of the window.
-fn model(samples: &[Sample], now_s: u64, (slots, width_s): (usize, u64)) -> (u64, u64, Vec<u64>) {
+fn model(samples: &[Sample], now_s: u64, slots: usize, width_s: u64) -> (u64, u64, Vec<u64>) {
     let inside = |sample: &&Sample| sample.at_s / width_s + slots as u64 > now_s / width_s;
     let held: Vec<&Sample> = samples.iter().filter(inside).collect();
     let failed = held.iter().map(|sample| sample.failed).sum();
@@ -71,8 +71,8 @@ proptest! {
             kept.push(sample);
             for now_s in [at_s, at_s + later] {
                 let windows = counted(&monitor, now_s, "t").windows;
-                for (window, shape) in windows.iter().zip(SLOTS) {
-                    let (all, bad, latencies) = model(&kept, now_s, shape);
+                for (window, (slots, width_s)) in windows.iter().zip(SLOTS) {
+let (all, bad, latencies) = model(&kept, now_s, slots, width_s);
                     prop_assert_eq!((window.answered, window.failed), (all, bad));
                     for percent in [50, 95, 99] {
                         let rank = (latencies.len() * percent).div_ceil(100).max(1);

@@ -64,7 +64,8 @@ pub async fn rows(
     stats: &Stats,
     view: &ControlView,
     query: &SumsQuery,
-    (totals, groups): (Groups, Groups),
+    totals: Groups,
+    groups: Groups,
     limit: usize,
 ) -> (StatsCounts, Vec<StatsRow>, bool) {
     // Groups from different tenants are merged by name, except when grouping by agent.

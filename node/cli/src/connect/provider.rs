@@ -140,7 +140,8 @@ impl Provider {
         let status = answer.status();
         let headers = answer.headers().clone();
         let mut response = HttpResponse::new(answer.bytes().await?.to_vec());
-        (*response.status_mut(), *response.headers_mut()) = (status, headers);
+        *response.status_mut() = status;
+        *response.headers_mut() = headers;
         Ok(response)
     }
 

@@ -221,7 +221,8 @@ mod tests {
         assert!(super::homes(&status).is_empty());
         status.homes[1].residency = vec!["b".into(), "c".into()];
         assert_eq!(super::homes(&status), ["home a: survives it", "home b, within b,c: survives it"]);
-        (status.homes[1].residency, status.survival) = (Vec::new(), "does not survive a".into());
+        status.homes[1].residency = Vec::new();
+        status.survival = "does not survive a".into();
         assert_eq!(super::homes(&status).len(), 2);
     }
 

@@ -125,7 +125,8 @@ impl Reader {
     fn result(&mut self, id: &Value, result: &Value, has_failed: bool) -> Option<Value> {
         let mut event = self.calls.remove(&id.to_string())?;
         let (name, field) = if has_failed { ("PostToolUseFailure", "error") } else { ("PostToolUse", "tool_response") };
-        (event["hook_event_name"], event[field]) = (name.into(), result.clone());
+        event["hook_event_name"] = name.into();
+        event[field] = result.clone();
         Some(event)
     }
 }

@@ -45,6 +45,14 @@ type RateLimitQueue = Arc<tokio::sync::Mutex<Duration>>;
 /// answers.
 pub type Ask<'a> = dyn Fn(Vec<Action>, Duration) -> BoxFuture<'a, Vec<Answer>> + Sync + 'a;
 
+/// Actions of one tenant that are submitted together.
+pub struct Submission {
+    pub actions: Vec<Action>,
+    pub mode: Mode,
+    /// How long the caller waits for the answers.
+    pub deadline: Duration,
+}
+
 /// The action rate limiters of all tenants on a node.
 pub struct Rates {
     per_second: Option<u64>,
@@ -65,20 +73,21 @@ impl Rates {
     /// that are still queued after half of the deadline fail with `overloaded`.
     pub async fn pass<'a>(
         &self,
-        (holder, credential): (Arc<str>, &str),
-        (actions, mode, deadline): (Vec<Action>, Mode, Duration),
+        holder: Arc<str>,
+        credential: &str,
+        submission: Submission,
         ask: &Ask<'a>,
     ) -> Vec<Answer> {
         let begun = self.clock.now();
-        let count = actions.len().max(1) as u64;
-        let mut open = self.open(holder.clone(), actions.iter().map(weight).sum(), begun);
+        let count = submission.actions.len().max(1) as u64;
+        let mut open = self.open(holder.clone(), submission.actions.iter().map(weight).sum(), begun);
         self.floods.stay(&holder, begun);
         let answers = match self.line(&holder, begun) {
             Some(line) => {
-                let lines = (self.named_line(&format!("{holder}\n{credential}").into(), begun), line);
-                self.in_line(&holder, lines, (actions, mode, deadline), ask).boxed().await
+                let own = self.named_line(&format!("{holder}\n{credential}").into(), begun);
+                self.in_line(&holder, own, line, submission, ask).boxed().await
             }
-            None => ask(actions, deadline).await,
+            None => ask(submission.actions, submission.deadline).await,
         };
         open.decided =
             open.weight * answers.iter().filter(|answer| answer.outcome().1.is_none()).count() as u64 / count;
@@ -116,8 +125,9 @@ impl Rates {
     async fn in_line<'a>(
         &self,
         holder: &str,
-        (own, shared): (RateLimitQueue, RateLimitQueue),
-        (actions, mode, deadline): (Vec<Action>, Mode, Duration),
+        own: RateLimitQueue,
+        shared: RateLimitQueue,
+        Submission { actions, mode, deadline }: Submission,
         ask: &Ask<'a>,
     ) -> Vec<Answer> {
         let begun = self.clock.now();

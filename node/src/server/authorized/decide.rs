@@ -26,6 +26,7 @@ use nethical_protocol::topology::Addresses;
 
 use super::{Authorized, claims};
 use crate::server::admission::fair_share::holder_for;
+use crate::server::admission::rates::Submission;
 use crate::server::admission::rates::failed;
 use crate::server::submit::{Answer, Item, Refusal, check, id, refuse};
 use crate::telemetry::metrics::Batch;
@@ -81,7 +82,7 @@ impl Authorized {
                     own.actions.push(action);
                 }
                 Err(Refusal { request_id, problem, tenant, agent }) => {
-                    self.trace(&problem, &request_id, (&tenant, &agent));
+                    self.trace(&problem, &request_id, &tenant, &agent);
                     answers.reserve_exact(total - answers.len());
                     answers.push(Answer::failed(mode, request_id, problem));
                     positions.push(position);
@@ -103,7 +104,7 @@ impl Authorized {
                         // Refusals and redirects are caused by the caller, so they do not count
                         // against any SLO.
                         count.failed += u64::from(!matches!(problem.code.class(), Class::Refused | Class::Redirect));
-                        self.trace(problem, request_id, (&count.tenant, &agent));
+                        self.trace(problem, request_id, &count.tenant, &agent);
                     }
                 }
                 positions.push(position);
@@ -173,8 +174,8 @@ impl Authorized {
     /// if the cluster fails to respond.
     async fn pass(&self, tenant: &str, mode: Mode, own: &mut SubBatch, deadline: Duration) -> Vec<Answer> {
         let call_service = |actions, left| self.call_service(mode, actions, left);
-        let actions = (std::mem::take(&mut own.actions), mode, deadline);
-        let passed = self.admission.rates.pass((holder_for(tenant), &self.caller.credential), actions, &call_service);
+        let submission = Submission { actions: std::mem::take(&mut own.actions), mode, deadline };
+        let passed = self.admission.rates.pass(holder_for(tenant), &self.caller.credential, submission, &call_service);
         let detail = match tokio::time::timeout(deadline + DEADLINE_GRACE, passed).await {
             Ok(answers) if answers.len() == own.slots.len() => return answers,
             Ok(_) => "the cluster did not return a result for every action in the batch",

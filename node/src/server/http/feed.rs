@@ -45,7 +45,7 @@ endpoints! {
 
 async fn feed(call: Call) -> Handled {
     let tenant = call.caller.narrowed(Permission::Read, call.query::<TenantQuery>()?.tenant)?;
-    let mut frames = call.server.feeds.subscribe((&call.api.service, &call.link.scope), &call.caller, tenant)?;
+    let mut frames = call.server.feeds.subscribe(&call.api.service, &call.link.scope, &call.caller, tenant)?;
     let Some(upgrade) = call.socket.transpose()? else {
         let frame = frames.wait_for(Option::is_some).await.ok().and_then(|frame| frame.clone());
         let text = frame.ok_or_else(|| Problem::new(Code::NotReady, "the node is shutting down"))??;

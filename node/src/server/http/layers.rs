@@ -218,7 +218,7 @@ async fn read(admitted: Admitted, request: Request) -> Handled {
         check_head(&parts.headers, bytes_max)?;
         let timeout = server.options.body_wait;
         let late = |_| malformed(format!("the request body was not received within {} ms", timeout.as_millis()));
-        let collected = collect(body, bytes_max, (server, &caller), &mut memory);
+        let collected = collect(body, bytes_max, server, &caller, &mut memory);
         bytes = tokio::time::timeout(timeout, collected).await.map_err(late)??;
         // Throttle again, so that requests that were admitted at the same time are not all parsed
         // at the same time.
@@ -248,7 +248,8 @@ fn check_head(headers: &axum::http::HeaderMap, bytes_max: usize) -> Result<(), P
 async fn collect(
     body: Body,
     bytes_max: usize,
-    (server, caller): (&HttpServer, &Caller),
+    server: &HttpServer,
+    caller: &Caller,
     memory: &mut Option<Permit>,
 ) -> Result<Vec<u8>, Problem> {
     let holder = holder_of(caller, None);

@@ -113,7 +113,8 @@ impl Topics {
     /// Returns `overloaded` if the caller has used up its fair share of topics.
     pub fn subscribe(
         &self,
-        (service, scope): (&Arc<dyn Service>, &Scope),
+        service: &Arc<dyn Service>,
+        scope: &Scope,
         caller: &Caller,
         tenant: Option<String>,
     ) -> Result<watch::Receiver<Frame>, Problem> {

@@ -86,7 +86,7 @@ pub(super) async fn run(server: QuicServer, client: Arc<Client>, mut send: SendS
         }
     }
     if let Some(problem) = &broken {
-        user.lock().api.trace(problem, "", ("", ""));
+        user.lock().api.trace(problem, "", "", "");
         write(&mut send, (problem_frame(0, problem), None), &mut in_flight).await;
     }
     while let Some(answer) = in_flight.next().await {

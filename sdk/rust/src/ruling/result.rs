@@ -28,7 +28,7 @@ pub fn source_of(call: &Action, failed: bool) -> Action {
 ///
 /// # Errors
 /// Returns a message for the model that explains why the content is withheld.
-pub fn readable(content: &str, (ruling, text): (Ruling, String)) -> Result<String, String> {
+pub fn readable(content: &str, ruling: Ruling, text: String) -> Result<String, String> {
     match ruling {
         Ruling::Go => Ok(content.to_owned()),
         Ruling::GoWith(args) => content_in(&args).map(str::to_owned).ok_or_else(|| NOT_REPLACED.to_owned()),
@@ -69,7 +69,7 @@ mod tests {
 
     #[test]
     fn a_model_reads_the_content_its_redacted_copy_or_nothing() {
-        let after = |ruling| readable(r#""key 123""#, (ruling, "Denied.".to_owned()));
+        let after = |ruling| readable(r#""key 123""#, ruling, "Denied.".to_owned());
         assert_eq!(after(Ruling::Go), Ok(r#""key 123""#.to_owned()));
         let redacted = Ruling::GoWith(r#"{"from":"external","content":"key [SECRET]"}"#.into());
         assert_eq!(after(redacted), Ok(r#""key [SECRET]""#.to_owned()));

@@ -204,8 +204,8 @@ fn verify(source: &Source, vkeys: &[String]) -> Outcome<serde_json::Value> {
     let leaves = entries(source, size, &reader)?;
     let mut proved = 0;
     for index in (0..size).step_by((1 + size / PROVED_MAX) as usize) {
-        prove_one(&reader, (size, root), index, &leaves[index as usize])?;
-        prove_prefix(&reader, (size, root), index + 1)?;
+        prove_one(&reader, size, root, index, &leaves[index as usize])?;
+        prove_prefix(&reader, size, root, index + 1)?;
         proved += 1;
     }
     let origin = checkpoint.origin();
@@ -214,7 +214,7 @@ fn verify(source: &Source, vkeys: &[String]) -> Outcome<serde_json::Value> {
 
 /// Verifies the inclusion proof of one record. Both Merkle crates must accept the proof. Both must
 /// reject a modified leaf, a wrong index, and a truncated or extended proof.
-fn prove_one(reader: &impl HashReader, (size, root): (u64, Hash), index: u64, leaf: &[u8]) -> Outcome<()> {
+fn prove_one(reader: &impl HashReader, size: u64, root: Hash, index: u64, leaf: &[u8]) -> Outcome<()> {
     let proof = prove_record(size, index, reader).map_err(said)?;
     let holds = |proof: &Vec<Hash>, index: u64, leaf: &[u8]| {
         let tiles = check_record(proof, size, root, index, record_hash(leaf)).is_ok();
@@ -244,7 +244,7 @@ fn prove_one(reader: &impl HashReader, (size, root): (u64, Hash), index: u64, le
 
 /// Verifies the consistency proof between the first `old` leaves and the full tree. Both Merkle
 /// crates must accept the proof. Both must reject a wrong root and a truncated proof.
-fn prove_prefix(reader: &impl HashReader, (size, root): (u64, Hash), old: u64) -> Outcome<()> {
+fn prove_prefix(reader: &impl HashReader, size: u64, root: Hash, old: u64) -> Outcome<()> {
     let old_root = tree_hash(old, reader).map_err(said)?;
     let proof = prove_tree(size, old, reader).map_err(said)?;
     let holds = |proof: &Vec<Hash>, old_root: Hash| {

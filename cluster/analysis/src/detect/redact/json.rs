@@ -35,8 +35,14 @@ fn walk(writer: &mut Writer<'_, '_>, finds: &[SourceMatch], json: Json<'_>, all:
         let start = at;
         at += length;
         match sign {
-            b'{' => (is_name, _) = (true, levels.push(Level::Object(None))),
-            b'[' => (is_name, _) = (false, levels.push(Level::Array(0))),
+            b'{' => {
+                is_name = true;
+                levels.push(Level::Object(None));
+            }
+            b'[' => {
+                is_name = false;
+                levels.push(Level::Array(0));
+            }
             b'}' | b']' => drop(levels.pop()),
             b',' => match levels.last_mut() {
                 Some(Level::Array(place)) => *place += 1,

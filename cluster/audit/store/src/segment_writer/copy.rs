@@ -96,11 +96,11 @@ impl AuditStore {
             writer.filter(|writer| writer.leaf_hashes().is_empty()).map(SegmentWriter::next_index)
         };
         let expected = *self.expected.lock();
-        let (Some(first), Some(trusted)) = (first, expected) else { return Ok(false) };
+        let (Some(first), Some((size, root))) = (first, expected) else { return Ok(false) };
         let Ok(_alone) = self.begin_rewrite().await else { return Ok(false) };
         for node in host.nodes(self.log) {
-            let Some(offer) = host.segment(node, self.log, first, trusted.0).await else { continue };
-            let Some(seal) = self.judge(&offer, first, trusted) else {
+            let Some(offer) = host.segment(node, self.log, first, size).await else { continue };
+            let Some(seal) = self.judge(&offer, first, size, root) else {
                 tracing::warn!(partition = %self.log.group, %node, first, "rejecting a segment from another log");
                 continue;
             };
@@ -120,7 +120,7 @@ impl AuditStore {
 
     /// Validates an offer and returns its seal. Returns `None` unless the offered leaves start
     /// where this replica's tree ends and are proven to be part of the trusted tree.
-    fn judge(&self, offer: &SegmentOffer, first: u64, (size, root): (u64, Hash)) -> Option<SegmentSeal> {
+    fn judge(&self, offer: &SegmentOffer, first: u64, size: u64, root: Hash) -> Option<SegmentSeal> {
         let seal = SegmentSeal::decode_all(&offer.seal).pop()?;
         let is_next = seal.meta.is_same_segment(&SegmentMeta::new(&self.cluster, self.log, first));
         if !is_next || seal.next_index() > size || offer.file_bytes > FILE_BYTES_MAX {

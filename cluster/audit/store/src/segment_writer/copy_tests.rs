@@ -99,7 +99,7 @@ impl Host for Peer {
 
 /// Creates a replica that has installed a snapshot but has none of the leaves that the snapshot
 /// covers.
-async fn newcomer(disk: &Arc<MemoryDisk>, (size, root): (u64, Hash)) -> Arc<AuditStore> {
+async fn newcomer(disk: &Arc<MemoryDisk>, size: u64, root: Hash) -> Arc<AuditStore> {
     let store = AuditStore::open(disk.clone(), "test", LOG).await.expect("it opens");
     store.trail.reset(size);
     store.expect(size, root);
@@ -122,7 +122,8 @@ async fn hot_and_warm_segments_are_copied_as_files_and_the_open_segment_as_recor
     let source = open(&there).await;
     assert!(maintain(&source, 0, &gone()).await.expect("it is moved").expect("due").dropped > 0);
     let peer = Peer::new(source.clone());
-    let store = newcomer(&here, source.stored()).await;
+    let (size, root) = source.stored();
+    let store = newcomer(&here, size, root).await;
     store.fill_gap(&peer).await.expect("filled");
     assert_eq!((store.stored(), peer.asked.lock().1), (source.stored(), Some(512)));
     reads_as_written(&store, 256).await;
@@ -140,7 +141,8 @@ async fn hot_and_warm_segments_are_copied_as_files_and_the_open_segment_as_recor
 async fn an_offloaded_segment_is_copied_as_a_stub_without_reading_the_backup() {
     let (_, source, backup) = offloaded().await;
     let here = Arc::new(MemoryDisk::new());
-    let store = newcomer(&here, source.stored()).await;
+    let (size, root) = source.stored();
+    let store = newcomer(&here, size, root).await;
     store.fill_gap(&Peer::new(source.clone())).await.expect("filled");
     assert_eq!(backup.reads.load(Ordering::SeqCst), 0);
     let again = open(&here).await;
@@ -176,10 +178,12 @@ async fn an_interrupted_copy_resumes_where_it_stopped() {
     let here = Arc::new(MemoryDisk::new());
     let peer = Peer::new(source.clone());
     peer.parts_left.store(2, Ordering::SeqCst);
-    let store = newcomer(&here, source.stored()).await;
+    let (size, root) = source.stored();
+    let store = newcomer(&here, size, root).await;
     assert!(!store.copy_segment(&peer).await.expect("no error"), "the source has died");
     peer.parts_left.store(usize::MAX, Ordering::SeqCst);
-    let store = newcomer(&here, source.stored()).await;
+    let (size, root) = source.stored();
+    let store = newcomer(&here, size, root).await;
     store.fill_gap(&peer).await.expect("filled");
     assert_eq!(store.stored(), source.stored());
     let asked = peer.asked.lock().clone();
@@ -196,7 +200,8 @@ async fn a_file_that_does_not_match_the_offer_is_discarded() {
     let here = Arc::new(MemoryDisk::new());
     let peer = Peer::new(source.clone());
     peer.is_faulty.store(true, Ordering::SeqCst);
-    let store = newcomer(&here, source.stored()).await;
+    let (size, root) = source.stored();
+    let store = newcomer(&here, size, root).await;
     store.fill_gap(&peer).await.expect("filled");
     assert_eq!(peer.asked.lock().1, Some(0), "the records come one by one instead");
     assert_eq!((store.stored(), store.damages()), (source.stored(), Vec::new()));
@@ -207,15 +212,15 @@ async fn a_file_that_does_not_match_the_offer_is_discarded() {
 async fn a_segment_is_fetched_only_if_the_trusted_tree_has_its_leaves() {
     let source = long_log().await;
     let (size, root) = source.stored();
-    let store = newcomer(&Arc::new(MemoryDisk::new()), (size, root)).await;
+    let store = newcomer(&Arc::new(MemoryDisk::new()), size, root).await;
     let offer = source.offer(0, size).await.expect("it reads").expect("a closed segment");
-    assert!(store.judge(&offer, 0, (size, root)).is_some());
-    assert_eq!(store.judge(&offer, 0, (size, [7; 32])), None, "another log");
-    assert_eq!(store.judge(&offer, 256, (size, root)), None, "another place");
-    assert_eq!(store.judge(&SegmentOffer { file_bytes: u64::MAX, ..offer.clone() }, 0, (size, root)), None);
+    assert!(store.judge(&offer, 0, size, root).is_some());
+    assert_eq!(store.judge(&offer, 0, size, [7; 32]), None, "another log");
+    assert_eq!(store.judge(&offer, 256, size, root), None, "another place");
+    assert_eq!(store.judge(&SegmentOffer { file_bytes: u64::MAX, ..offer.clone() }, 0, size, root), None);
     let mut seal = SegmentSeal::decode_all(&offer.seal).pop().expect("a seal");
     seal.tile_hashes[0][0] ^= 1;
-    assert_eq!(store.judge(&SegmentOffer { seal: seal.encode(), ..offer }, 0, (size, root)), None, "other leaves");
+    assert_eq!(store.judge(&SegmentOffer { seal: seal.encode(), ..offer }, 0, size, root), None, "other leaves");
     assert_eq!(source.offer(256, size).await.expect("it reads"), None, "the open segment has no file yet");
     assert_eq!(source.part(0, [0; 32], 0).await.expect("it reads"), None);
 }

@@ -39,19 +39,21 @@ impl Traffic {
         let mut decisions = Vec::new();
         for step in 0..600 {
             decisions.push(traffic.0.len() as u64);
-            traffic.push(step, step, decision(step));
+            let (event, count) = decision(step);
+            traffic.push(step, step, event, count);
             if let Some(of) = step.checked_sub(9).filter(|of| of % 4 != 1) {
-                traffic.push(step, of, ending(of, decisions[of as usize]));
+                let (event, count) = ending(of, decisions[of as usize]);
+                traffic.push(step, of, event, count);
             }
             if let Some(of) = step.checked_sub(30).filter(|of| of % 8 == 4) {
                 let late = settlement(of, decisions[of as usize], ReservationLeaf::LATE, 30);
-                traffic.push(step, of, (late, ([0; 5], [0; 4], -70)));
+                traffic.push(step, of, late, ([0; 5], [0; 4], -70));
             }
         }
         traffic
     }
 
-    fn push(&mut self, step: u64, of: u64, (event, count): (LeafEvent, Count)) {
+    fn push(&mut self, step: u64, of: u64, event: LeafEvent, count: Count) {
         let leaf_index = self.0.len() as u64;
         let now_ns = FIRST_HOUR * HOUR_NS + step * (HOUR_NS / 6);
         let leaf = LeafV1 { group: LOG.group.0, era: 1, leaf_index, now_ns, term: 1, body_commitment: [0; 32], event };
@@ -234,7 +236,7 @@ async fn a_decision_counts_once_for_each_of_its_categories_and_owasp_ids() {
     for detectors in findings {
         let detections = detectors.iter().map(|detector| (*detector, 500)).collect();
         let decided = DecisionLeaf { tenant: TENANT, agent: agent_of(0), detections, ..DecisionLeaf::default() };
-        traffic.push(0, 0, (LeafEvent::Decision(Box::new(decided)), Count::default()));
+        traffic.push(0, 0, LeafEvent::Decision(Box::new(decided)), Count::default());
     }
     let store = open(&Arc::new(MemoryDisk::new())).await;
     traffic.write(&store, findings.len()).await;

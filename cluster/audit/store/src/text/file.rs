@@ -92,7 +92,8 @@ impl TextIndexes {
     /// # Errors
     /// Fails on a disk I/O error or if the keyring has no key-encryption key.
     pub async fn open(
-        (disk, heavy): (Arc<dyn Disk>, Arc<dyn BlockingPool>),
+        disk: Arc<dyn Disk>,
+        heavy: Arc<dyn BlockingPool>,
         scope: Scope,
         keyring: &Keyring,
         node: NodeId,

@@ -109,7 +109,8 @@ async fn relay(answer: reqwest::Response, exchange: Exchange, sender: Sender) ->
         Full::<Bytes>::from(if status.is_success() { one_line(&text) } else { text }).boxed_unsync()
     };
     let mut response = Response::new(body);
-    (*response.status_mut(), *response.headers_mut()) = (status, headers);
+    *response.status_mut() = status;
+    *response.headers_mut() = headers;
     Ok(response)
 }
 

@@ -161,7 +161,8 @@ impl Judge {
         for (action, answer) in asked.iter().zip(&mut answers) {
             self.waiting.learn(action, answer);
         }
-        readable(content, ruling_for_observation(&answers, true))
+        let (ruling, text) = ruling_for_observation(&answers, true);
+        readable(content, ruling, text)
     }
 
     /// Like [`Self::observe`], but for a description of the server or its features.
@@ -190,7 +191,7 @@ impl Judge {
             shown.push(match own.into_iter().find(|(ruling, _)| *ruling != Ruling::Go) {
                 None => Ok(content.clone()),
                 Some((Ruling::GoWith(_), _)) if count > 1 => Err(NOT_REPLACED.to_owned()),
-                Some(ruled) => readable(content, ruled),
+                Some((ruling, text)) => readable(content, ruling, text),
             });
         }
         Ok(shown)

@@ -134,7 +134,8 @@ mod tests {
     #[test]
     fn only_real_directories_created_during_the_session_are_new() {
         let cwd = tempfile::tempdir().expect("a directory");
-        let (cwd, new) = (cwd.path(), cwd.path().join("a b"));
+        let cwd = cwd.path();
+        let new = cwd.join("a b");
         std::fs::create_dir(&new).expect("made");
         std::fs::write(cwd.join("file"), "").expect("written");
         std::os::unix::fs::symlink(&new, cwd.join("link")).expect("linked");
