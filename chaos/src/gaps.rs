@@ -42,7 +42,7 @@ pub struct RestoreReport {
 struct Gap {
     partition: u64,
     /// Number of recovered entries, which is also the index of the first lost entry.
-    kept: u64,
+    recovered: u64,
     /// Time up to which the backup was complete, in nanoseconds since the Unix epoch.
     until_ns: Option<u64>,
 }
@@ -98,7 +98,7 @@ pub fn split(
         let allowed = u64::from(record["verdict"] == "allow" || record["verdict"] == "restrict");
         let found = restores.iter().filter(|restore| restore.report.era == era + 1).find_map(|restore| {
             let mut gaps = restore.report.partitions.iter();
-            gaps.find(|gap| gap.partition == partition && index >= gap.kept).map(|gap| (restore, gap))
+            gaps.find(|gap| gap.partition == partition && index >= gap.recovered).map(|gap| (restore, gap))
         });
         let Some((restore, gap)) = found else {
             losses.allowed_since += if Some(era) == last_era { allowed } else { 0 };
@@ -149,7 +149,7 @@ mod tests {
     use super::*;
 
     fn restores(excess_max: &str) -> [Restore; 1] {
-        let partitions = vec![Gap { partition: 2, kept: 10, until_ns: Some(95_000_000_000) }];
+        let partitions = vec![Gap { partition: 2, recovered: 10, until_ns: Some(95_000_000_000) }];
         let limits = vec![LimitAtRisk { tenant: "t".to_owned(), excess_max: excess_max.to_owned() }];
         [Restore { disaster_ms: 100_000, first_verdict_s: None, report: RestoreReport { era: 2, partitions, limits } }]
     }

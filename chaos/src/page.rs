@@ -70,7 +70,7 @@ fn facts(report: &Report) -> Markup {
         |report: &Value, field: &str| report[field].as_u64().map_or("?".to_owned(), |number| number.to_string());
     let journal = &findings.journal.report;
     let trail = &findings.trail.report;
-    let wrong = journal["broken"].as_array().map_or("?".to_owned(), |broken| broken.len().to_string());
+    let wrong = journal["violations"].as_array().map_or("?".to_owned(), |violations| violations.len().to_string());
     let recovery = findings.recovery.seconds.map_or("none".to_owned(), |seconds| format!("{seconds:.1} s"));
     let achieved_rps: f64 = findings.regions.iter().map(|region| region.load.achieved_rps).sum();
     let sent_late: u64 = findings.regions.iter().map(|region| region.load.sent_late).sum();
@@ -81,12 +81,12 @@ fn facts(report: &Report) -> Markup {
         ("Initial cluster", format!("{} nodes, {} partitions", plan.nodes, plan.partitions)),
         ("Steps that took effect", format!("{} of {}", report.effects(), findings.steps.len())),
         ("Recovery time after the last step", recovery),
-        ("Decisions received by clients", number(journal, "told")),
+        ("Decisions received by clients", number(journal, "acknowledged")),
         ("Decisions lost, duplicated or altered", wrong),
         ("Allowed actions", number(journal, "allowed")),
         ("Actions counted by the shared limit", number(&findings.quota.report[0], "used")),
         ("Audit records", number(trail, "entries")),
-        ("Audit log replicas verified", number(trail, "copies")),
+        ("Audit log replicas verified", number(trail, "replicas")),
     ];
     html! {
         dl {

@@ -95,7 +95,7 @@ impl ConfigProblem {
 
 impl std::fmt::Display for ConfigProblem {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        if self.origin.place.is_empty() {
+        if self.origin.source.is_empty() {
             f.write_str(&self.message)
         } else {
             write!(f, "{}: {}", self.origin, self.message)
@@ -107,7 +107,7 @@ impl std::fmt::Display for ConfigProblem {
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
 pub struct Origin {
     /// A file path as the operator typed it, a `$VARIABLE`, a flag, or `default`.
-    pub place: String,
+    pub source: String,
     /// Line number in the file, starting at 1.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub line: Option<usize>,
@@ -116,7 +116,7 @@ pub struct Origin {
 impl Origin {
     /// Returns an origin without a line number.
     pub fn named(place: impl Into<String>) -> Self {
-        Self { place: place.into(), line: None }
+        Self { source: place.into(), line: None }
     }
 
     /// Returns the origin of built-in defaults.
@@ -128,8 +128,8 @@ impl Origin {
 impl std::fmt::Display for Origin {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self.line {
-            Some(line) => write!(f, "{}:{line}", self.place),
-            None => f.write_str(&self.place),
+            Some(line) => write!(f, "{}:{line}", self.source),
+            None => f.write_str(&self.source),
         }
     }
 }

@@ -58,22 +58,23 @@ pub async fn run(args: DemoArgs, format: Format) -> anyhow::Result<()> {
         std::fs::remove_dir_all(&dir).with_context(|| format!("removing {}", dir.display()))?;
     }
     outcome?;
-    let broken: Vec<&str> = story.steps().iter().flat_map(|step| &step.broken).map(String::as_str).collect();
+    let failures: Vec<&str> = story.steps().iter().flat_map(|step| &step.failures).map(String::as_str).collect();
     let elapsed_s = started.elapsed().as_secs_f64();
     match format {
         Format::Json => {
-            let report = serde_json::json!({ "ok": broken.is_empty(), "elapsed_s": elapsed_s, "steps": story.steps() });
+            let report =
+                serde_json::json!({ "ok": failures.is_empty(), "elapsed_s": elapsed_s, "steps": story.steps() });
             output::print_json(&report)?;
         }
-        Format::Table if broken.is_empty() => {
+        Format::Table if failures.is_empty() => {
             output::print_line(&format!("\nAll checks passed ({elapsed_s:.0} s).\n\n{}", next_step()))?;
         }
         Format::Table => {}
     }
-    if broken.is_empty() {
+    if failures.is_empty() {
         Ok(())
     } else {
-        Err(stop(Exit::Failed, format!("demo checks failed: {}", broken.join("; "))))
+        Err(stop(Exit::Failed, format!("demo checks failed: {}", failures.join("; "))))
     }
 }
 

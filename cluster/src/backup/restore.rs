@@ -45,7 +45,7 @@ pub struct RestoreReport {
     pub era: u32,
     /// The time up to which the backup contains all control state changes, such as policies, keys
     /// and holds on multiple agents. In nanoseconds since the Unix epoch.
-    pub rules_until_ns: u64,
+    pub control_until_ns: u64,
     /// The data that each partition recovered and lost.
     pub partitions: Vec<Gap>,
     /// The enforced limits that agents may be able to exceed, because the usage in the lost records
@@ -56,7 +56,7 @@ pub struct RestoreReport {
     pub earlier_holds: Vec<String>,
     /// Number of slots whose handoff was only partly in the backup. The agents in these slots may
     /// have lost counters and holds.
-    pub slots_cut: usize,
+    pub slots_interrupted: usize,
     /// If log time was ahead of the wall clock and the restore set it back, its previous value in
     /// nanoseconds since the Unix epoch.
     pub rewound_from_ns: Option<u64>,
@@ -70,7 +70,7 @@ pub struct Gap {
     pub partition: GroupId,
     /// Number of entries that were recovered. Entries of the previous era at this index or higher
     /// are lost.
-    pub kept: u64,
+    pub recovered: u64,
     /// The time up to which the backup is complete, in nanoseconds since the Unix epoch. `None` if
     /// the partition starts empty.
     pub until_ns: Option<u64>,
@@ -171,7 +171,7 @@ impl Offline {
             machines.insert(group, machine);
             groups.push((backup, source, manifest));
         }
-        let slots_cut = end_handoffs(&machines, &mut before);
+        let slots_interrupted = end_handoffs(&machines, &mut before);
         let topology = before.restored(nodes, Restore { rewound_from_ns, ..restore }).map_err(refused)?;
         let earlier_holds = holds_on_all(&self.view_of(&control.machine.lock())?, rewound_from_ns.unwrap_or(now_ns));
         let view = self.open_control(control, &topology, now_ns)?;
@@ -188,11 +188,11 @@ impl Offline {
         let limits = view.limits().filter_map(|(_, spec)| at_risk(spec)).collect();
         let report = RestoreReport {
             era,
-            rules_until_ns: control.replayed.head.at_ns,
+            control_until_ns: control.replayed.head.at_ns,
             partitions: gaps,
             limits,
             earlier_holds,
-            slots_cut,
+            slots_interrupted,
             rewound_from_ns,
         };
         Ok(Restored {
@@ -283,13 +283,13 @@ fn holds_on_all(view: &ControlView, now_ns: u64) -> Vec<String> {
 }
 
 fn gap_of(control: &ReplayedControl, group: GroupId, head: Option<&HeadV1>, ended: EraOpened) -> Gap {
-    let kept = head.map_or(0, |head| head.summary.tree.0);
+    let recovered = head.map_or(0, |head| head.summary.tree.0);
     let signed = control.machine.lock().log.newest(control.topology.log(group)).map_or(0, |newest| newest.size);
     Gap {
         partition: group,
-        kept,
+        recovered,
         until_ns: head.map(|head| head.at_ns),
-        lost_at_least: signed.saturating_sub(kept),
+        lost_at_least: signed.saturating_sub(recovered),
         records_missing: 0,
         approvals_expired: ended.approvals,
         reservations_charged: ended.reservations,

@@ -112,7 +112,7 @@ async fn list(args: ListArgs, format: Format) -> anyhow::Result<()> {
     let query = ApprovalQuery { tenant, state, limit: Some(limit as usize), ..ApprovalQuery::default() };
     let ask = |home, cursor| endpoint.call(ListApprovals { query: ApprovalQuery { home, cursor, ..query.clone() } });
     let found = page_of_all(cursor, ask).await?;
-    let header = ["ID", "STATE", "TENANT", "AGENT", "ACTION", "EXPIRES", "WHY"];
+    let header = ["ID", "STATE", "TENANT", "AGENT", "ACTION", "EXPIRES", "REASON"];
     format.list(&found, &header, found.approvals.iter().map(row), "no approvals found")?;
     output::print_next_page_hint(found.cursor.as_deref(), format);
     output::require_answers("partitions", &found.missing_partitions, "their approvals are missing")
@@ -157,7 +157,7 @@ fn show(view: &ApprovalView, format: Format) -> anyhow::Result<()> {
     }
     let [id, state, tenant, agent, _, expires, why] = row(view);
     let mut table = output::table(&["", ""]);
-    for (name, value) in [("id", id), ("state", state), ("tenant", tenant), ("agent", agent), ("why", why)] {
+    for (name, value) in [("id", id), ("state", state), ("tenant", tenant), ("agent", agent), ("reason", why)] {
         table.add_row(row![name, value]);
     }
     table.add_row(row!["opened", time(view.opened_at_ns)]);

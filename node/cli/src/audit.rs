@@ -157,18 +157,18 @@ pub struct VerifyReport {
     /// Number of logs verified.
     #[serde(rename = "partitions")]
     pub groups: u64,
-    /// Number of replica copies verified. Only offline verification sets this field.
-    pub copies: u64,
+    /// Number of replicas verified. Only offline verification sets this field.
+    pub replicas: u64,
     /// Number of checkpoints whose root hash and signature are valid.
     pub checkpoints: u64,
     /// Number of checkpoints in the cluster log whose root hash matches the recomputed partition
     /// log.
-    pub covered: u64,
+    pub checkpoints_matched: u64,
     /// Number of checkpoints in the cluster log that could not be checked offline, because the only
     /// available copy of the partition log is shorter than the checkpoint.
-    pub beyond: u64,
+    pub checkpoints_unchecked: u64,
     /// Number of checkpoints in the cluster log that cover entries lost in a restore.
-    pub lost: u64,
+    pub checkpoints_lost: u64,
     /// The verification result of each log.
     pub logs: Vec<LogReport>,
     /// The first entry that failed verification, if any.
@@ -295,22 +295,33 @@ fn print(report: &VerifyReport) -> anyhow::Result<()> {
         row![log.group, log.era, log.entries, log.root, ok]
     });
     output::print_rows(&header, rows, "no logs found")?;
-    let VerifyReport { entries, groups, copies, covered, beyond, bodies, .. } = *report;
+    let VerifyReport {
+        entries,
+        groups,
+        replicas,
+        checkpoints_matched: matched,
+        checkpoints_unchecked: unchecked,
+        bodies,
+        ..
+    } = *report;
     let BodyCounts { erased, dropped, expired } = bodies;
     let unless_zero = |count: u64, text: String| if count > 0 { text } else { String::new() };
-    if covered + beyond > 0 {
-        let beyond = unless_zero(beyond, format!("; {beyond} extend beyond the only local copy"));
-        output::print_line(&format!("{covered} checkpoints in the cluster log match their logs{beyond}"))?;
+    if matched + unchecked > 0 {
+        let unchecked = unless_zero(unchecked, format!("; {unchecked} extend beyond the only local copy"));
+        output::print_line(&format!("{matched} checkpoints in the cluster log match their logs{unchecked}"))?;
     }
-    if report.lost > 0 {
-        output::print_line(&format!("{} checkpoints cover entries that were lost in a restore", report.lost))?;
+    if report.checkpoints_lost > 0 {
+        output::print_line(&format!(
+            "{} checkpoints cover entries that were lost in a restore",
+            report.checkpoints_lost
+        ))?;
     }
     let verdict = if report.ok { "all verify" } else { "NOT ALL VERIFY" };
-    let copies = unless_zero(copies, format!(" ({copies} copies)"));
+    let replicas = unless_zero(replicas, format!(" ({replicas} replicas)"));
     let dropped = unless_zero(dropped, format!(" ({dropped} of them dropped)"));
     let erased = unless_zero(erased, format!(", {erased} bodies are erased{dropped}"));
     let expired = unless_zero(expired, format!(", {expired} have expired"));
-    output::print_line(&format!("{entries} entries in {groups} logs{copies}: {verdict}{erased}{expired}"))
+    output::print_line(&format!("{entries} entries in {groups} logs{replicas}: {verdict}{erased}{expired}"))
 }
 
 /// Parses the verifier keys returned by a node.

@@ -110,7 +110,7 @@ async fn list(args: PageArgs, format: Format) -> anyhow::Result<()> {
     let query = HoldQuery { tenant: args.tenant, limit: Some(args.limit as usize), ..HoldQuery::default() };
     let ask = |home, cursor| args.endpoint.call(ListHolds { query: HoldQuery { home, cursor, ..query.clone() } });
     let found = page_of_all(args.cursor, ask).await?;
-    let header = ["HELD", "EFFECT", "SINCE", "UNTIL", "BY", "WHY", "ENFORCED"];
+    let header = ["HELD", "EFFECT", "SINCE", "UNTIL", "BY", "REASON", "ENFORCED"];
     format.list(&found, &header, found.holds.iter().map(row), "no active holds")?;
     output::print_next_page_hint(found.cursor.as_deref(), format);
     output::require_answers("partitions", &found.missing_partitions, "holds on their agents are missing")

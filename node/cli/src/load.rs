@@ -172,7 +172,7 @@ pub struct LoadResult {
 #[derive(Debug, Default, Clone, Copy, Serialize)]
 pub struct ScheduleDelays {
     /// Number of requests that had to wait for an in-flight permit.
-    pub waited_for_place: u64,
+    pub waited_for_permit: u64,
     /// Number of requests that were sent more than 5 ms after their scheduled time, for any reason.
     pub sent_late: u64,
 }
@@ -207,7 +207,7 @@ pub async fn drive(decider: Arc<dyn Decider>, plan: Plan, notes: Arc<LoadFiles>)
             let Some(moment) = schedule.recv().await else { break };
             due = Some(moment);
         }
-        kept.waited_for_place += u64::from(due.is_some() && permits.available_permits() == 0);
+        kept.waited_for_permit += u64::from(due.is_some() && permits.available_permits() == 0);
         let permit = permits.clone().acquire_owned().await.context("the semaphore is never closed")?;
         let now = Instant::now();
         let intended = due.unwrap_or(now);
@@ -392,11 +392,11 @@ fn allow_connections() -> anyhow::Result<()> {
 
 /// Returns advice if the bottleneck was the load generator rather than the cluster.
 fn bottleneck_advice(report: &LoadReport, in_flight: u64) -> Option<String> {
-    let ScheduleDelays { waited_for_place, sent_late } = report.schedule;
+    let ScheduleDelays { waited_for_permit, sent_late } = report.schedule;
     let is_much = |requests: u64| requests * 100 > report.summary.submitted;
-    if is_much(waited_for_place) {
+    if is_much(waited_for_permit) {
         let hint = "if the cluster has spare capacity, raise --in-flight";
-        return Some(format!("{waited_for_place} requests had to wait because {in_flight} were in flight; {hint}"));
+        return Some(format!("{waited_for_permit} requests had to wait because {in_flight} were in flight; {hint}"));
     }
     let hint = "this machine is overloaded, which inflates the measured latency";
     is_much(sent_late).then(|| format!("{sent_late} requests were over {} ms late: {hint}", LATE.as_millis()))

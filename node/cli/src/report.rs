@@ -83,5 +83,5 @@ fn verify(file: &Path, key: &str, format: Format) -> anyhow::Result<()> {
     let verified = report::verify(&read_within(file, REPORT_BYTES_MAX)?, &trusted_keys(key)?);
     let manifest = verified.with_context(|| format!("verification of {} failed", file.display()))?;
     let text = format!("{}\nall {} sections match the signature", manifest.facts.join("\n"), manifest.sections.len());
-    format.line(&json!({ "facts": manifest.facts, "sections": manifest.sections }), &text)
+    format.line(&json!({ "statements": manifest.facts, "sections": manifest.sections }), &text)
 }

@@ -294,7 +294,7 @@ mod tests {
             let loaded = Layers { config, env_file, ..Layers::default() }.load();
             let config = loaded.config.unwrap_or_else(|| panic!("{:?}", loaded.problems));
             assert_eq!(config.heartbeat_ms, TIMERS_BETWEEN_REGIONS[0].1);
-            assert!(!loaded.problems.iter().any(|problem| problem.origin.place.ends_with(".toml")));
+            assert!(!loaded.problems.iter().any(|problem| problem.origin.source.ends_with(".toml")));
             config.home()
         };
         let homes: Vec<HomeSpec> = members.iter().map(home).collect();

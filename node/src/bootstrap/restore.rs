@@ -139,7 +139,7 @@ fn check_confirmed(report: &RestoreReport, args: &RestoreArgs, now_ns: u64) -> a
         );
         return Err(stop(Exit::Refused, why));
     }
-    let ended_ns = report.partitions.iter().filter_map(|gap| gap.until_ns).fold(report.rules_until_ns, u64::max);
+    let ended_ns = report.partitions.iter().filter_map(|gap| gap.until_ns).fold(report.control_until_ns, u64::max);
     if now_ns.saturating_sub(ended_ns) > CLOCK_JUMP_MAX_NS && !args.confirm_clock {
         let [now, ended] = [now_ns, ended_ns].map(second);
         let why = format!(

@@ -77,8 +77,8 @@ fn check(args: &CheckArgs, format: Format) -> anyhow::Result<()> {
     let mut problems = Vec::new();
     for file in &args.files {
         problems.extend(problems_of(file).into_iter().map(|mut problem| {
-            if problem.origin.place.is_empty() {
-                problem.origin.place = file.display().to_string();
+            if problem.origin.source.is_empty() {
+                problem.origin.source = file.display().to_string();
             }
             problem
         }));

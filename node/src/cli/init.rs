@@ -112,10 +112,10 @@ fn print_gaps(report: &RestoreReport, file: &Path) -> anyhow::Result<()> {
         administrative operations from that period.\n\
         Configuration, keys, erasures and holds on multiple agents are complete until {}.\n",
         report.era,
-        second(report.rules_until_ns)
+        second(report.control_until_ns)
     ))?;
     let rows = report.partitions.iter().map(|gap| {
-        let first_lost = format!("{}.{}.{}", gap.partition, report.era - 1, gap.kept);
+        let first_lost = format!("{}.{}.{}", gap.partition, report.era - 1, gap.recovered);
         let counts = [gap.lost_at_least, gap.approvals_expired as u64, gap.reservations_charged as u64];
         let [lost, approvals, reservations] = counts.map(|count| count.to_string());
         [
@@ -136,8 +136,8 @@ fn print_gaps(report: &RestoreReport, file: &Path) -> anyhow::Result<()> {
             report.limits.iter().map(|limit| [output::text_or_dash(&limit.tenant), &limit.id, &limit.excess_max]);
         output::print_rows(&["TENANT", "LIMIT", "MAY BE EXCEEDED BY AT MOST"], rows, "")?;
     }
-    if report.slots_cut > 0 {
-        let slots = report.slots_cut;
+    if report.slots_interrupted > 0 {
+        let slots = report.slots_interrupted;
         output::print_line(&format!(
             "\n{slots} slots were migrating between partitions. Their agents may be missing counters and holds."
         ))?;

@@ -74,7 +74,7 @@ struct Interruption {
     excerpt: String,
     dangers: Vec<Danger>,
     rules: Vec<String>,
-    why: String,
+    reason: String,
 }
 
 /// Replays the transcripts and prints the report.
@@ -172,9 +172,9 @@ impl Report {
     fn print(&self) -> anyhow::Result<()> {
         for session in self.interruptions.chunk_by(|one, other| one.file == other.file) {
             output::print_line(&output::sanitize(&session[0].file))?;
-            for Interruption { line, outcome, tool, excerpt, why, .. } in session {
+            for Interruption { line, outcome, tool, excerpt, reason, .. } in session {
                 output::print_line(&output::sanitize(&format!("  {outcome:<8}  line {line}, {tool}: {excerpt}")))?;
-                output::print_line(&output::sanitize(&format!("            {why}")))?;
+                output::print_line(&output::sanitize(&format!("            {reason}")))?;
             }
             output::print_line("")?;
         }
@@ -221,7 +221,7 @@ impl Interruption {
             excerpt: shown(&masked(order.or(telling).unwrap_or(&action.args_json))),
             dangers: analysis.found.findings.iter().map(|found| found.danger).collect(),
             rules: evaluation.rules.iter().filter_map(|rule| Some(bundle.describe(*rule)?.id.to_string())).collect(),
-            why: masked(&if grounds.is_empty() { reasons.join("; ") } else { grounds.join("; ") }),
+            reason: masked(&if grounds.is_empty() { reasons.join("; ") } else { grounds.join("; ") }),
         }
     }
 }

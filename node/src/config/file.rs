@@ -69,7 +69,7 @@ struct Reader<'t> {
 impl Reader<'_> {
     fn origin(&self, at: usize) -> Origin {
         let line = 1 + self.text.as_bytes()[..at.min(self.text.len())].iter().filter(|byte| **byte == b'\n').count();
-        Origin { place: self.path.to_owned(), line: Some(line) }
+        Origin { source: self.path.to_owned(), line: Some(line) }
     }
 
     fn add_problem(&mut self, at: usize, message: impl Into<String>) {
@@ -163,7 +163,7 @@ mod tests {
         let text = "[node]\nid = 7\nregoin = \"us-east-1\"\n\n[raft]\nheartbeat_ms = \"fast\"\n\n[[peers]]\nid = 1\nport = 3\n";
         let content = read("n.toml", text);
         assert_eq!(content.settings.len(), 1);
-        assert_eq!(content.settings[0].origin, Origin { place: "n.toml".into(), line: Some(2) });
+        assert_eq!(content.settings[0].origin, Origin { source: "n.toml".into(), line: Some(2) });
         let messages: Vec<String> = content.problems.iter().map(ToString::to_string).collect();
         assert_eq!(messages.len(), 3, "{messages:?}");
         assert!(

@@ -53,7 +53,7 @@ impl Content {
             if line.is_empty() || line.starts_with('#') {
                 continue;
             }
-            let origin = Origin { place: path.to_owned(), line: Some(index + 1) };
+            let origin = Origin { source: path.to_owned(), line: Some(index + 1) };
             let line = line.strip_prefix("export ").unwrap_or(line);
             match line.split_once('=') {
                 Some((name, value)) => self.add_variable(name.trim(), unquote(value.trim()), origin),

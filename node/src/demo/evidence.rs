@@ -72,6 +72,6 @@ pub fn verify_files(dir: &Path, story: &mut Story) -> anyhow::Result<()> {
     if !report.ok {
         return story.check(false, "the audit trail failed verification");
     }
-    let counts = format!("{} records in {} logs; {} replicas agree", report.entries, report.groups, report.copies);
+    let counts = format!("{} records in {} logs; {} replicas agree", report.entries, report.groups, report.replicas);
     story.show("VERIFIED", &counts)
 }

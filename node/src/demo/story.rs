@@ -31,7 +31,7 @@ pub struct Step {
     /// The lines of output that the scene produced.
     lines: Vec<String>,
     /// Descriptions of the checks that failed in this scene.
-    pub broken: Vec<String>,
+    pub failures: Vec<String>,
 }
 
 /// The narration of the scenes played so far.
@@ -47,7 +47,7 @@ impl Story {
     /// Creates a story whose first step is an unnumbered introduction.
     pub fn new(format: Format) -> Self {
         let detail = "The cluster starts".to_owned();
-        let start = Step { name: "cluster", detail, lines: Vec::new(), broken: Vec::new() };
+        let start = Step { name: "cluster", detail, lines: Vec::new(), failures: Vec::new() };
         Self { format, terminal: output::width(), steps: vec![start] }
     }
 
@@ -64,7 +64,7 @@ impl Story {
             }
             output::print_line(&format!("\n{}. {title}", self.steps.len()))?;
         }
-        self.steps.push(Step { name, detail: title.to_owned(), lines: Vec::new(), broken: Vec::new() });
+        self.steps.push(Step { name, detail: title.to_owned(), lines: Vec::new(), failures: Vec::new() });
         Ok(())
     }
 
@@ -96,7 +96,7 @@ impl Story {
         if holds {
             return Ok(());
         }
-        self.step()?.broken.push(otherwise.to_owned());
+        self.step()?.failures.push(otherwise.to_owned());
         self.show("FAILED", otherwise)
     }
 
@@ -131,6 +131,6 @@ mod tests {
         let mut story = Story::new(Format::Json);
         story.check(true, "kept").expect("noted");
         story.check(false, "not kept").expect("noted");
-        assert_eq!(story.steps()[0].broken, ["not kept"]);
+        assert_eq!(story.steps()[0].failures, ["not kept"]);
     }
 }

@@ -130,7 +130,7 @@ pub struct TierList {
     /// The tiers of each node, starting with the hot tier.
     pub tiers: Vec<TierView>,
     /// Number of segments currently moving between tiers, across all nodes.
-    pub under_way: u64,
+    pub moves_in_progress: u64,
     /// Segment moves that failed. The nodes retry them automatically.
     pub failed: Vec<FailedMove>,
     /// Partitions whose segments stay on the nodes, because no backup store is within the residency
@@ -197,5 +197,5 @@ pub struct FailedMove {
     /// Index of the segment's first entry.
     pub first: u64,
     /// Error message.
-    pub why: String,
+    pub reason: String,
 }

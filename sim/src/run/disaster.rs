@@ -392,7 +392,7 @@ impl Run {
         let mut logs = BTreeMap::<GroupId, Log>::new();
         for gap in &report.partitions {
             let group = gap.partition;
-            let kept = gap.kept as usize;
+            let kept = gap.recovered as usize;
             for (node, running) in self.workload.fleet.running_nodes() {
                 let Some(log) = read_log(&running.handles, group).await? else { continue };
                 ensure!(log.root == log.recomputed, "partition {group} on node {node}: root does not match leaves");
@@ -505,7 +505,7 @@ fn check_gaps(
         ensure!(answered > confirmed_at, "{id} was lost although it was confirmed as backed up");
         ensure!(!saved.contains(&group), "{id} was lost although all disks were saved");
         let gap = report.partitions.iter().find(|gap| gap.partition == group);
-        let until_ns = gap.map_or(Some(report.rules_until_ns), |gap| gap.until_ns).unwrap_or(EPOCH_NS);
+        let until_ns = gap.map_or(Some(report.control_until_ns), |gap| gap.until_ns).unwrap_or(EPOCH_NS);
         let until = Duration::from_nanos(until_ns - EPOCH_NS);
         ensure!(answered + CLOCK_ERROR >= until, "lost {id} from {answered:?}, but its gap begins at {until:?}");
     }

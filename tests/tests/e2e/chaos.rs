@@ -27,7 +27,7 @@ async fn slow_a_leader_is_killed_under_load_and_no_decision_is_lost() {
     let report = run(Options { plan, length, binary, keep: false }, std::future::pending()).await.expect("a verdict");
     assert_eq!(report.verdict, Verdict::Good, "{}: {:?}", report.summary(), report.reasons);
     assert_eq!(report.effects(), 1);
-    assert!(report.findings.journal.report["told"].as_u64() > Some(500), "{}", report.findings.journal.report);
+    assert!(report.findings.journal.report["acknowledged"].as_u64() > Some(500), "{}", report.findings.journal.report);
 }
 
 #[tokio::test]

@@ -22,7 +22,7 @@ fn decide(cluster: &Cluster, tenant: &str, actions: usize, text: &str) {
 /// Exports a tenant's decisions and returns the command's exit code.
 fn export(cluster: &Cluster, tenant: &str, form: &str, out: &Path) -> i32 {
     let out = out.to_str().expect("a name in UTF-8");
-    let args = ["audit", "export", "--tenant", tenant, "--kind", "decision", "--lines", form, "--out", out];
+    let args = ["audit", "export", "--tenant", tenant, "--kind", "decision", "--file-format", form, "--out", out];
     cluster.cli(2, &args).expect("it runs").0
 }
 

@@ -146,7 +146,7 @@ fn report(storage: &AuditStorage) -> TierList {
     let Tiers { hot, warm, cold, archive, under_way, failed } = tiers_of(storage);
     let node = storage.options.node.0;
     let mut failed: Vec<_> =
-        failed.into_iter().map(|(group, first, why)| FailedMove { node, group: group.0, first, why }).collect();
+        failed.into_iter().map(|(group, first, reason)| FailedMove { node, group: group.0, first, reason }).collect();
     failed.truncate(page_len::<FailedMove>(&failed, MESSAGE_PAGE_BYTES_MAX).min(FAILED_MAX));
     let view = |tier: &str, sums: TierView| TierView { node, tier: tier.to_owned(), ..sums };
     let mut tiers = vec![view("hot", hot), view("warm", warm)];
@@ -160,7 +160,7 @@ fn report(storage: &AuditStorage) -> TierList {
         |group: &GroupId| storage.replicas.backup.progress(*group).is_some_and(|progress| progress.is_excluded);
     let groups = storage.replicas.partitions().into_iter().map(|replica| replica.group.id());
     let kept_on_nodes = groups.filter(has_no_store).map(|group| group.0).collect();
-    TierList { tiers, under_way, failed, kept_on_nodes, missing_nodes: Vec::new() }
+    TierList { tiers, moves_in_progress: under_way, failed, kept_on_nodes, missing_nodes: Vec::new() }
 }
 
 /// Collects the tier status of all nodes.
@@ -169,7 +169,7 @@ pub async fn list(storage: Arc<AuditStorage>) -> TierList {
     let mut list = TierList { missing_nodes, ..TierList::default() };
     for answer in answers.into_values() {
         list.tiers.extend(answer.tiers);
-        list.under_way += answer.under_way;
+        list.moves_in_progress += answer.moves_in_progress;
         list.failed.extend(answer.failed);
         list.kept_on_nodes.extend(answer.kept_on_nodes);
     }

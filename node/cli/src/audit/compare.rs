@@ -23,35 +23,37 @@ const PAGES_MAX: usize = 10_000;
 struct Report {
     ok: bool,
     sent: usize,
-    told: usize,
+    acknowledged: usize,
     recorded: usize,
     /// Number of recorded actions that were allowed. These are the actions that count against
     /// limits.
     allowed: usize,
     /// Number of recorded decisions that the client never received.
-    untold: usize,
-    broken: Vec<String>,
+    unacknowledged: usize,
+    violations: Vec<String>,
 }
 
 /// Runs `nethical audit compare`.
 pub async fn run(journal: &Path, endpoint: &EndpointArgs, format: Format) -> anyhow::Result<()> {
     let records = journal::read(journal)?;
-    let (sent, told) = split(&records);
+    let (sent, acknowledged) = split(&records);
     let mut own = recorded(&endpoint.connect()?).await?;
     own.retain(|record| sent.contains(record.request_id.as_str()));
-    let known: BTreeSet<&str> = told.iter().map(|told| told.request_id.as_str()).collect();
-    let untold = own.iter().filter(|record| !known.contains(record.request_id.as_str())).count();
-    let broken = recorded::told_decisions_are_recorded_once(&told, &own);
-    let ok = broken.is_empty();
+    let known: BTreeSet<&str> = acknowledged.iter().map(|record| record.request_id.as_str()).collect();
+    let unacknowledged = own.iter().filter(|record| !known.contains(record.request_id.as_str())).count();
+    let violations = recorded::told_decisions_are_recorded_once(&acknowledged, &own);
+    let ok = violations.is_empty();
     let allowed = own.iter().filter(|record| record.verdict.is_allowed()).count();
     let sent = sent.len();
-    let told = told.len();
+    let acknowledged = acknowledged.len();
     let recorded = own.len();
-    let report = Report { ok, sent, told, recorded, allowed, untold, broken };
-    let text =
-        format!("{sent} sent, {told} acknowledged, {recorded} recorded ({untold} of them without an acknowledgement)");
+    let report = Report { ok, sent, acknowledged, recorded, allowed, unacknowledged, violations };
+    let text = format!(
+        "{sent} sent, {acknowledged} acknowledged, {recorded} recorded \
+         ({unacknowledged} of them without an acknowledgement)"
+    );
     format.line(&report, &text)?;
-    ensure!(ok, "{}", report.broken.join("; "));
+    ensure!(ok, "{}", report.violations.join("; "));
     Ok(())
 }
 

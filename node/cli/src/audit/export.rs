@@ -1,8 +1,8 @@
 //! `nethical audit export`: writes all matching entries to a file, a directory or standard output,
 //! in a format that other programs can read.
 //!
-//! A progress file (`*.place`) next to the output records the query and the cursor. It is updated
-//! after each page written to a file, or after each part written to a directory. If the export is
+//! A progress file (`*.progress`) next to the output records the query and the cursor. It is
+//! updated after each page written to a file, or after each part written to a directory. If the export is
 //! interrupted or run again later, it resumes from that cursor, so no entry is skipped or written
 //! twice.
 
@@ -36,14 +36,14 @@ const PAGE: usize = 500;
 
 /// The description and examples at the end of `nethical audit export --help`.
 pub const EXAMPLES: &str = "Writes the oldest entries first. To resume an export or append new entries, run the \
-    command again with the same --out. The progress is saved in FILE.place or DIR/export.place. A relative time such \
-    as `--since 7d` keeps the value that it had in the first run.\n\n\
+    command again with the same --out. The progress is saved in FILE.progress or DIR/export.progress. \
+    A relative time such as `--since 7d` keeps the value that it had in the first run.\n\n\
     Parquet is written as a directory of files with about 50,000 entries each. A file appears only when it is \
     complete.\n\n\
     Examples:\n  nethical audit export --out trail.ndjson\n  \
-    nethical audit export --tenant airline --lines csv --out airline.csv\n  \
-    nethical audit export --lines ocsf --out trail.ocsf\n  \
-    nethical audit export --lines parquet --out trail && duckdb -c \"FROM 'trail/*.parquet'\"";
+    nethical audit export --tenant airline --file-format csv --out airline.csv\n  \
+    nethical audit export --file-format ocsf --out trail.ocsf\n  \
+    nethical audit export --file-format parquet --out trail && duckdb -c \"FROM 'trail/*.parquet'\"";
 
 /// The format of exported entries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
@@ -65,11 +65,11 @@ pub struct ExportArgs {
     filter: FilterArgs,
     /// File or directory to write to. Defaults to standard output. If it contains an earlier
     /// export, that export is resumed.
-    #[arg(long, value_name = "FILE|DIR", required_if_eq("lines", "parquet"))]
+    #[arg(long, value_name = "FILE|DIR", required_if_eq("file_format", "parquet"))]
     out: Option<PathBuf>,
     /// Format of the entries.
     #[arg(long, value_enum, default_value_t = Form::Ndjson)]
-    lines: Form,
+    file_format: Form,
     /// Continue from this cursor. Only for standard output, because --out saves its own cursor.
     #[arg(long, conflicts_with = "out")]
     cursor: Option<String>,
@@ -99,7 +99,7 @@ pub async fn run(mut args: ExportArgs, format: Format) -> anyhow::Result<()> {
     let admin = args.endpoint.connect()?;
     let cluster = admin.call(GetVerifierKeys {}).await?.cluster;
     let mut sink = Sink::open(&args, cluster)?;
-    take_times(&mut args.filter, &sink.progress().question);
+    take_times(&mut args.filter, &sink.progress().query);
     let before = sink.entries();
     let cursor = sink.progress().cursor.clone();
     let mut pages = Pages::new(admin, &args.filter, "asc", PAGE, cursor);
@@ -144,9 +144,9 @@ fn print_summary(progress: &ExportProgress, before: u64, format: Format) -> anyh
 }
 
 fn query_of(args: &ExportArgs) -> ExportQuery {
-    let form = args.lines.to_possible_value().expect("no form is hidden").get_name().to_owned();
+    let form = args.file_format.to_possible_value().expect("no form is hidden").get_name().to_owned();
     let mut question = args.filter.query();
-    question.push(("lines".to_owned(), form));
+    question.push(("file-format".to_owned(), form));
     // Store times as the user typed them, so that a later run with `--since 7d` is recognized as
     // the same export.
     question.retain(|(key, _)| key != "from" && key != "to");
@@ -168,16 +168,16 @@ fn take_times(filter: &mut FilterArgs, question: &ExportQuery) {
 
 impl Sink {
     fn open(args: &ExportArgs, cluster: String) -> anyhow::Result<Self> {
-        let question = query_of(args);
-        let form = args.lines;
+        let query = query_of(args);
+        let form = args.file_format;
         if form == Form::Parquet {
             let dir = args.out.as_deref().unwrap_or(Path::new("."));
-            return Parts::open(dir, question).map(Self::Parts);
+            return Parts::open(dir, query).map(Self::Parts);
         }
         let (lines, progress) = match &args.out {
-            Some(path) => Lines::open(path, question)?,
+            Some(path) => Lines::open(path, query)?,
             None => {
-                (Lines::Standard, ExportProgress { question, cursor: args.cursor.clone(), ..ExportProgress::default() })
+                (Lines::Standard, ExportProgress { query, cursor: args.cursor.clone(), ..ExportProgress::default() })
             }
         };
         Ok(Self::Lines { lines, progress, form, cluster })
@@ -234,15 +234,15 @@ mod tests {
     #[test]
     fn a_resumed_export_resolves_relative_times_as_its_first_run_did() {
         let dir = tempfile::tempdir().expect("a directory");
-        let file = dir.path().join("trail.place");
+        let file = dir.path().join("trail.progress");
         let of = dir.path().join("trail");
         let first = Line::parse_from(["x", "--since", "7d"]).export;
-        ExportProgress { question: query_of(&first), ..ExportProgress::default() }.save(&file).expect("kept");
+        ExportProgress { query: query_of(&first), ..ExportProgress::default() }.save(&file).expect("kept");
         let mut later = Line::parse_from(["x", "--since", "7d"]).export;
         assert_ne!(later.filter.query(), first.filter.query(), "the clock goes on");
         let progress =
             ExportProgress::read(&file, &of, &query_of(&later)).expect("the same question").expect("a place");
-        take_times(&mut later.filter, &progress.question);
+        take_times(&mut later.filter, &progress.query);
         assert_eq!(later.filter.query(), first.filter.query());
         let other = Line::parse_from(["x", "--since", "8d"]).export;
         assert!(ExportProgress::read(&file, &of, &query_of(&other)).is_err());

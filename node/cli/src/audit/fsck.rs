@@ -104,7 +104,7 @@ fn print(found: &FsckList) -> anyhow::Result<()> {
         row![node.node, node.segments, node.read, node.scans_completed, node.repaired, damaged, whole]
     });
     output::print_rows(&header, rows, "no nodes")?;
-    let mut table = output::table(&["NODE", "PARTITION", "SEGMENT", "ENTRIES", "PROBLEM", "WHY NOT REPAIRED"]);
+    let mut table = output::table(&["NODE", "PARTITION", "SEGMENT", "ENTRIES", "PROBLEM", "REPAIR ERROR"]);
     for node in &found.nodes {
         for damage in &node.damage {
             let entries = format!("{}..{}", damage.first, damage.last);

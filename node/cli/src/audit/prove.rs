@@ -57,14 +57,14 @@ pub async fn run(args: ProveArgs, format: Format) -> anyhow::Result<()> {
     if format == Format::Json {
         return output::print_json(&proven);
     }
-    let Proven { leaf_index, tree_size, origin, leaf_hash, hashes, vouched, checkpoint, .. } = &proven;
+    let Proven { leaf_index, tree_size, origin, leaf_hash, hashes, cosignatures, checkpoint, .. } = &proven;
     output::print_line(&format!(
         "decision {id} is leaf {leaf_index} of {tree_size} in {origin}\nleaf hash {leaf_hash}\n{} sibling hashes lead to \
          the signed checkpoint:\n\n{}\n",
         hashes.len(),
         checkpoint.trim_end()
     ))?;
-    let rows = vouched.iter().map(|voucher| [&voucher.name, &voucher.at]);
+    let rows = cosignatures.iter().map(|cosignature| [&cosignature.name, &cosignature.at]);
     output::print_rows(&["STORED DURABLY BY", "AT"], rows, "no replica has cosigned the checkpoint")?;
     match &proven.cluster {
         Some(cluster) => print_cluster(cluster),
@@ -73,15 +73,16 @@ pub async fn run(args: ProveArgs, format: Format) -> anyhow::Result<()> {
 }
 
 fn print_cluster(cluster: &ProvenCluster) -> anyhow::Result<()> {
-    let ProvenCluster { origin, leaf_index, tree_size, hashes, checkpoint, vouched, witnessed } = cluster;
+    let ProvenCluster { origin, leaf_index, tree_size, hashes, checkpoint, cosignatures, witness_cosignatures } =
+        cluster;
     output::print_line(&format!(
         "\nthat checkpoint is leaf {leaf_index} of {tree_size} in {origin}\n{} sibling hashes lead to the signed \
          checkpoint:\n\n{}\n",
         hashes.len(),
         checkpoint.trim_end()
     ))?;
-    let replicas = vouched.iter().map(|voucher| row![voucher.name, "replica", voucher.at]);
-    let witnesses = witnessed.iter().map(|voucher| row![voucher.name, "witness", voucher.at]);
+    let replicas = cosignatures.iter().map(|cosignature| row![cosignature.name, "replica", cosignature.at]);
+    let witnesses = witness_cosignatures.iter().map(|cosignature| row![cosignature.name, "witness", cosignature.at]);
     output::print_rows(
         &["COSIGNED BY", "AS", "AT"],
         replicas.chain(witnesses),
@@ -110,7 +111,7 @@ struct Proven {
     checkpoint: String,
     /// Cosignatures by replicas, each confirming that the replica has durably stored all leaves
     /// that the checkpoint covers.
-    vouched: Vec<ValidCosignature>,
+    cosignatures: Vec<ValidCosignature>,
     /// The same proof in text form (c2sp.org/tlog-proof).
     receipt: String,
     /// Proof that the cluster log contains the checkpoint. Absent until the checkpoint is added to
@@ -134,10 +135,10 @@ struct ProvenCluster {
     checkpoint: String,
     /// Cosignatures by replicas, each confirming that the replica has durably stored the cluster
     /// log up to this checkpoint.
-    vouched: Vec<ValidCosignature>,
+    cosignatures: Vec<ValidCosignature>,
     /// Cosignatures by witnesses, each confirming that the witness has seen no conflicting history
     /// of the cluster log.
-    witnessed: Vec<ValidCosignature>,
+    witness_cosignatures: Vec<ValidCosignature>,
 }
 
 /// A valid cosignature.
@@ -164,7 +165,7 @@ fn check_receipt(view: &ReceiptView, asked: DecisionId, keys: &VerifierKeys) -> 
     ensure!(proof.index == asked.leaf_index, "the proof is for leaf {} instead", proof.index);
     let checkpoint = proof.verify(&leaf, &origin, &known.all)?;
     let note = Note::parse(&proof.checkpoint)?;
-    let vouched = vouched(&note, &keys_of(&keys.all_cosigners())?);
+    let cosignatures = vouched(&note, &keys_of(&keys.all_cosigners())?);
     let cluster = view.cluster.as_ref().map(|cluster| check_cluster(cluster, &checkpoint, keys, &known)).transpose()?;
     // A signature by a retired key is accepted only if the cluster log proves that the key was
     // active when it signed.
@@ -182,7 +183,7 @@ fn check_receipt(view: &ReceiptView, asked: DecisionId, keys: &VerifierKeys) -> 
         tree_size: checkpoint.size,
         hashes: proof.hashes.iter().map(hex::encode).collect(),
         checkpoint: proof.checkpoint,
-        vouched,
+        cosignatures,
         receipt: view.receipt.clone(),
         cluster,
     })
@@ -191,11 +192,11 @@ fn check_receipt(view: &ReceiptView, asked: DecisionId, keys: &VerifierKeys) -> 
 /// Returns the valid cosignatures on `note` that were made by any of `keys`.
 fn vouched(note: &Note, keys: &[VerifierKey]) -> Vec<ValidCosignature> {
     let found = note.cosigned_by(keys).into_iter();
-    let voucher = |(key, at_s): (&VerifierKey, u64)| ValidCosignature {
+    let cosignature = |(key, at_s): (&VerifierKey, u64)| ValidCosignature {
         name: key.name().to_owned(),
         at: time(at_s.saturating_mul(NANOS)),
     };
-    found.map(voucher).collect()
+    found.map(cosignature).collect()
 }
 
 /// Verifies that the cluster log contains exactly the partition checkpoint `of` as a leaf.
@@ -223,8 +224,8 @@ fn check_cluster(
         leaf_index: proof.index,
         tree_size: checkpoint.size,
         hashes: proof.hashes.iter().map(hex::encode).collect(),
-        vouched: vouched(&note, &keys_of(&keys.all_cosigners())?),
-        witnessed: vouched(&note, &keys_of(&keys.witnesses)?),
+        cosignatures: vouched(&note, &keys_of(&keys.all_cosigners())?),
+        witness_cosignatures: vouched(&note, &keys_of(&keys.witnesses)?),
         checkpoint: proof.checkpoint,
     })
 }
@@ -344,11 +345,11 @@ mod tests {
         let (view, id, keys) = proven();
         let shown = check_receipt(&view, id, &keys).expect("a true receipt");
         assert_eq!((shown.tree_size, shown.leaf_index, shown.origin.as_str()), (6, 4, "demo/p/3/1"));
-        let vouched = ValidCosignature { name: "demo/n/2".into(), at: "2026-01-01T00:00:00.000Z".into() };
-        assert_eq!(shown.vouched, [vouched]);
+        let cosignature = ValidCosignature { name: "demo/n/2".into(), at: "2026-01-01T00:00:00.000Z".into() };
+        assert_eq!(shown.cosignatures, [cosignature]);
         let above = shown.cluster.expect("it is covered");
         assert_eq!((above.leaf_index, above.tree_size, above.origin.as_str()), (1, 3, "demo/cluster/1"));
-        assert_eq!((above.vouched.len(), above.witnessed.len()), (1, 1));
+        assert_eq!((above.cosignatures.len(), above.witness_cosignatures.len()), (1, 1));
         let other = DecisionId { leaf_index: 3, ..id };
         assert!(check_receipt(&view, other, &keys).is_err(), "another index");
         let doctored = ReceiptView { leaf: STANDARD.encode([5]), ..view.clone() };
@@ -367,6 +368,6 @@ mod tests {
         let foreign = VerifierKeys { cluster_log: keys.vkeys[0].clone(), ..keys.clone() };
         assert!(check_receipt(&view, id, &foreign).is_err(), "a partition's key for the cluster log");
         let alone = VerifierKeys { cosigners: vec![], ..keys };
-        assert_eq!(check_receipt(&view, id, &alone).expect("the log signed it").vouched, []);
+        assert_eq!(check_receipt(&view, id, &alone).expect("the log signed it").cosignatures, []);
     }
 }

@@ -69,15 +69,15 @@ fn print(found: &TierList) -> anyhow::Result<()> {
     let header = ["NODE", "TIER", "SEGMENTS", "ENTRIES", "ON DISK", "RATIO", "PACKED", "DROPPED", "FREED"];
     let rows = found.tiers.iter().map(row_of);
     output::print_rows(&header, rows, "no nodes")?;
-    if found.under_way > 0 {
-        output::print_line(&format!("{} segments are being moved", found.under_way))?;
+    if found.moves_in_progress > 0 {
+        output::print_line(&format!("{} segments are being moved", found.moves_in_progress))?;
     }
     if !found.kept_on_nodes.is_empty() {
         let why = "no backup store meets the data residency of their home";
         output::print_line(&format!("segments of partitions {:?} stay on the nodes: {why}", found.kept_on_nodes))?;
     }
-    let header = ["NODE", "PARTITION", "FROM ENTRY", "WHY THE MOVE FAILED"];
-    let rows = found.failed.iter().map(|failed| row![failed.node, failed.group, failed.first, failed.why]);
+    let header = ["NODE", "PARTITION", "FROM ENTRY", "MOVE ERROR"];
+    let rows = found.failed.iter().map(|failed| row![failed.node, failed.group, failed.first, failed.reason]);
     if found.failed.is_empty() { Ok(()) } else { output::print_rows(&header, rows, "") }
 }
 

@@ -44,8 +44,8 @@ pub async fn verify(admin: &Admin, only: &[u32]) -> anyhow::Result<VerifyReport>
             log.claims.extend(claims.of(era).iter().map(|claim| (era.era, *claim)));
         }
         let fault = verify_log(admin, &mut log, &log_keys).await?;
-        report.covered += log.covered;
-        report.lost += log.lost;
+        report.checkpoints_matched += log.covered;
+        report.checkpoints_lost += log.lost;
         let id = LogId { group: GroupId(group), era: log.eras.current() };
         report.add_fetched(id, &log.tree, BodyCounts { erased: log.erased.count(), ..log.bodies }, fault);
         bar.inc(1);

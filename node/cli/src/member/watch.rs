@@ -24,8 +24,8 @@ struct ClusterView {
 #[derive(Debug, PartialEq, Eq)]
 struct Event {
     /// The node or partition that changed, such as `node 4`.
-    what: String,
-    /// What happened, worded to follow `what` in a sentence, such as `has joined`.
+    subject: String,
+    /// What happened, worded to follow `subject` in a sentence, such as `has joined`.
     event: String,
 }
 
@@ -53,8 +53,8 @@ pub async fn run(first: Admin, format: Format) -> anyhow::Result<()> {
         let at = when::time(when::now_ns());
         for event in &events {
             let line = match format {
-                Format::Json => json!({ "at": at, "what": event.what, "event": event.event }).to_string(),
-                Format::Table => output::sanitize(&format!("{at}  {} {}", event.what, event.event)),
+                Format::Json => json!({ "at": at, "subject": event.subject, "event": event.event }).to_string(),
+                Format::Table => output::sanitize(&format!("{at}  {} {}", event.subject, event.event)),
             };
             if !output::try_print_line(&line)? {
                 return Ok(());
@@ -73,7 +73,7 @@ async fn fetch_view(servers: &mut ServerPool) -> anyhow::Result<ClusterView> {
 }
 
 fn event(what: impl Into<String>, event: impl Into<String>) -> Event {
-    Event { what: what.into(), event: event.into() }
+    Event { subject: what.into(), event: event.into() }
 }
 
 fn events(before: &ClusterView, now: &ClusterView) -> Vec<Event> {
@@ -209,7 +209,7 @@ mod tests {
     }
 
     fn event_lines(before: &ClusterView, now: &ClusterView) -> Vec<String> {
-        events(before, now).into_iter().map(|event| format!("{} {}", event.what, event.event)).collect()
+        events(before, now).into_iter().map(|event| format!("{} {}", event.subject, event.event)).collect()
     }
 
     #[test]

@@ -100,9 +100,9 @@ struct PreparedCase {
 struct Failure {
     name: String,
     expected: Verdict,
-    got: Verdict,
+    actual: Verdict,
     /// Expected rules that did not determine the verdict.
-    missing: Vec<String>,
+    missing_rules: Vec<String>,
     /// The rules that actually determined the policy verdict.
     rules: Vec<String>,
 }
@@ -142,11 +142,11 @@ pub fn run(args: &TestArgs, format: Format) -> anyhow::Result<()> {
 }
 
 fn print(report: &Report) -> anyhow::Result<()> {
-    let mut table = output::table(&["CASE", "EXPECTED", "GOT", "RULES", "MISSING"]);
+    let mut table = output::table(&["CASE", "EXPECTED", "ACTUAL", "RULES", "MISSING"]);
     for failure in &report.failures {
         let expected = failure.expected.as_str();
-        let got = failure.got.as_str();
-        table.add_row([&failure.name, expected, got, &failure.rules.join(", "), &failure.missing.join(", ")]);
+        let actual = failure.actual.as_str();
+        table.add_row([&failure.name, expected, actual, &failure.rules.join(", "), &failure.missing_rules.join(", ")]);
     }
     if !table.is_empty() {
         output::print_table(&table, "")?;
@@ -224,13 +224,13 @@ fn judge(detectors: &Detectors, bundle: &Bundle, case: &PreparedCase) -> Option<
     let evaluation = evaluate_action(detectors, bundle, &case.action, seen, &bands).evaluation;
     let spoke = evaluation.rules.clone();
     let decided = decide_standalone(evaluation, case.action.kind, case.agent.status, case.agent.risk);
-    let got = decided.map_or(Verdict::Block, |decided| decided.verdict);
-    let missing: Vec<String> = case.rules.iter().filter(|id| !spoke.contains(&rule_hash(id))).cloned().collect();
-    if got == case.expect && missing.is_empty() {
+    let actual = decided.map_or(Verdict::Block, |decided| decided.verdict);
+    let missing_rules: Vec<String> = case.rules.iter().filter(|id| !spoke.contains(&rule_hash(id))).cloned().collect();
+    if actual == case.expect && missing_rules.is_empty() {
         return None;
     }
     let rules = spoke.iter().filter_map(|rule| bundle.describe(*rule)).map(|rule| rule.id.to_string()).collect();
-    Some(Failure { name: case.name.clone(), expected: case.expect, got, missing, rules })
+    Some(Failure { name: case.name.clone(), expected: case.expect, actual, missing_rules, rules })
 }
 
 #[cfg(test)]
@@ -268,11 +268,11 @@ mod tests {
     fn a_case_fails_on_a_wrong_verdict_or_a_missing_rule() {
         let line = r#"{"expect":"allow","rules":["escalate-irreversible-actions"],"request":{"kind":"tool_call","name":"delete_all"}}"#;
         let found = failures(&format!("\n{line}\n"), false);
-        assert_eq!((found.len(), &*found[0].name, found[0].got), (1, "line 2", Verdict::Escalate));
-        assert!(found[0].missing.is_empty() && found[0].rules == ["escalate-irreversible-actions"]);
+        assert_eq!((found.len(), &*found[0].name, found[0].actual), (1, "line 2", Verdict::Escalate));
+        assert!(found[0].missing_rules.is_empty() && found[0].rules == ["escalate-irreversible-actions"]);
         let other =
             line.replace("\"allow\"", "\"escalate\"").replace("[\"escalate-irreversible-actions\"]", "[\"nothing\"]");
-        assert_eq!(failures(&other, false)[0].missing, ["nothing"]);
+        assert_eq!(failures(&other, false)[0].missing_rules, ["nothing"]);
     }
 
     #[test]

@@ -16,7 +16,7 @@ pub const HELP: &str = "Queries every node. Alarms are advisory and never change
 /// Runs the command.
 pub async fn run(args: TenantArgs, format: Format) -> anyhow::Result<()> {
     let found = args.endpoint.call(ListAlarms { query: AlarmQuery { tenant: args.tenant } }).await?;
-    let header = ["TENANT", "PATTERN", "SEVERITY", "AGENTS", "BASELINE", "FIRST", "LAST", "EXAMPLES", "WHY"];
+    let header = ["TENANT", "PATTERN", "SEVERITY", "AGENTS", "BASELINE", "FIRST", "LAST", "EXAMPLES", "REASON"];
     format.list(&found, &header, found.alarms.iter().map(row), "no alarms")?;
     output::require_answers("nodes", &found.missing_nodes, "their alarms are missing")
 }

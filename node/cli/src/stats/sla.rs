@@ -17,13 +17,13 @@ use crate::output::{self, Exit, Format, or_dash, stop};
     tenant's SLO targets. Set the targets with `nethical tenant put --sla`. Each node's measurements reset when it \
     restarts.\n\n\
     Exits with 10 if an SLO is breached.\n\n\
-    Examples:\n  nethical stats sla\n  nethical stats sla airline\n  nethical stats sla airline --here -o json")]
+    Examples:\n  nethical stats sla\n  nethical stats sla airline\n  nethical stats sla airline --local -o json")]
 pub struct SlaArgs {
     /// Show only this tenant, with details for each time window. Default: all tenants.
     tenant: Option<String>,
     /// Count only the requests served by the contacted node.
     #[arg(long)]
-    here: bool,
+    local: bool,
     #[command(flatten)]
     endpoint: EndpointArgs,
 }
@@ -49,7 +49,7 @@ pub async fn run(args: SlaArgs, format: Format) -> anyhow::Result<()> {
 /// Fetches all pages and merges them.
 async fn all(args: &SlaArgs) -> anyhow::Result<SlaList> {
     let admin = args.endpoint.connect()?;
-    let scope = if args.here { SlaScope::Node } else { SlaScope::All };
+    let scope = if args.local { SlaScope::Node } else { SlaScope::All };
     let mut list = SlaList::default();
     let mut cursor = None;
     loop {

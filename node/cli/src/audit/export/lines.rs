@@ -38,7 +38,7 @@ impl Lines {
     pub fn open(path: &Path, question: ExportQuery) -> anyhow::Result<(Self, ExportProgress)> {
         let refuse = |why: &str| Err(stop(Exit::Refused, format!("{} {why}", path.display())));
         if path.is_dir() {
-            return refuse("is a directory; specify a file, or use --lines parquet");
+            return refuse("is a directory; specify a file, or use --file-format parquet");
         }
         let progress = match ExportProgress::read(&progress_file(path), path, &question)? {
             None if path.exists() => {
@@ -48,7 +48,7 @@ impl Lines {
             None => {
                 // Save the progress file first, so that the output is recognized as an export even
                 // if writing the first page fails.
-                let progress = ExportProgress { question, ..ExportProgress::default() };
+                let progress = ExportProgress { query: question, ..ExportProgress::default() };
                 progress.save(&progress_file(path))?;
                 progress
             }
@@ -85,7 +85,7 @@ impl Lines {
 }
 
 fn progress_file(path: &Path) -> PathBuf {
-    with_suffix(path, ".place")
+    with_suffix(path, ".progress")
 }
 
 /// Formats a page of entries, one per line. For CSV, the first page starts with the header row.
@@ -123,7 +123,7 @@ mod tests {
     fn an_export_resumes_after_its_last_complete_page_and_only_for_the_same_query() {
         let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("trail.ndjson");
-        let question = vec![("lines".to_owned(), "ndjson".to_owned())];
+        let question = vec![("file-format".to_owned(), "ndjson".to_owned())];
         let (mut sink, progress) = Lines::open(&path, question.clone()).expect("a new file");
         let page = ExportProgress { cursor: Some("c1".into()), bytes: 6, entries: 1, ..progress };
         assert!(sink.take("first\n", &page).expect("written"));

@@ -22,7 +22,7 @@ const PART_ROWS: u64 = 50_000;
 /// much memory, and twice as much while it compresses a part.
 const PART_RAW_BYTES: usize = 64 * 1024 * 1024;
 /// Name of the progress file in the export directory.
-const PROGRESS_FILE: &str = "export.place";
+const PROGRESS_FILE: &str = "export.progress";
 
 /// Writes an export as a directory of Parquet files.
 pub struct Parts {
@@ -52,7 +52,7 @@ impl Parts {
                 return refuse("is neither empty nor a resumable export; choose another directory, or empty this one");
             }
             None => {
-                let progress = ExportProgress { question, parts: Some(0), ..ExportProgress::default() };
+                let progress = ExportProgress { query: question, parts: Some(0), ..ExportProgress::default() };
                 progress.save(&dir.join(PROGRESS_FILE))?;
                 progress
             }
@@ -123,7 +123,7 @@ fn part(dir: &Path, number: u32) -> PathBuf {
 /// Returns `true` if the directory contains anything other than a temporary progress file.
 fn is_foreign(dir: &Path) -> anyhow::Result<bool> {
     let mut names = fs::read_dir(dir).with_context(|| format!("reading {}", dir.display()))?;
-    Ok(names.any(|name| name.is_ok_and(|name| name.file_name() != "export.place.tmp")))
+    Ok(names.any(|name| name.is_ok_and(|name| name.file_name() != "export.progress.tmp")))
 }
 
 #[cfg(test)]
@@ -134,7 +134,7 @@ mod tests {
     use super::*;
 
     fn question() -> ExportQuery {
-        vec![("lines".to_owned(), "parquet".to_owned())]
+        vec![("file-format".to_owned(), "parquet".to_owned())]
     }
 
     fn rows(dir: &Path) -> Vec<i64> {

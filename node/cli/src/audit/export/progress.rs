@@ -30,7 +30,7 @@ fn asked(question: &ExportQuery) -> Vec<&(String, String)> {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExportProgress {
     /// The query and output format of the export.
-    pub question: ExportQuery,
+    pub query: ExportQuery,
     /// The cursor after the last page written.
     pub cursor: Option<String>,
     /// Number of bytes written up to the cursor, summed over all parts.
@@ -62,8 +62,8 @@ impl ExportProgress {
                 format!("cannot resume {of}: its progress file {file} is corrupt; {hint}"),
             ));
         };
-        if asked(&progress.question) != asked(question) {
-            let asked = asked(&progress.question).into_iter().map(|(name, value)| format!("{name}={value}")).join(" ");
+        if asked(&progress.query) != asked(question) {
+            let asked = asked(&progress.query).into_iter().map(|(name, value)| format!("{name}={value}")).join(" ");
             let hint = format!("use the same options ({asked}), or choose another path");
             return Err(stop(Exit::Refused, format!("{of} was exported with a different query; {hint}")));
         }
@@ -95,17 +95,17 @@ mod tests {
     #[test]
     fn progress_is_loaded_for_the_same_query_and_refused_for_any_other() {
         let dir = tempfile::tempdir().expect("a directory");
-        let file = dir.path().join("trail.place");
+        let file = dir.path().join("trail.progress");
         let of = dir.path().join("trail");
-        let question = vec![("lines".to_owned(), "ndjson".to_owned())];
+        let question = vec![("file-format".to_owned(), "ndjson".to_owned())];
         assert_eq!(ExportProgress::read(&file, &of, &question).expect("no file"), None);
         let progress =
-            ExportProgress { question: question.clone(), cursor: Some("c".into()), bytes: 7, entries: 1, parts: None };
+            ExportProgress { query: question.clone(), cursor: Some("c".into()), bytes: 7, entries: 1, parts: None };
         progress.save(&file).expect("kept");
         assert_eq!(ExportProgress::read(&file, &of, &question).expect("it reads"), Some(progress));
         let error = ExportProgress::read(&file, &of, &Vec::new()).expect_err("another question").to_string();
-        assert!(error.contains("use the same options (lines=ndjson)"), "{error}");
-        fs::write(&file, "not a place").expect("written");
+        assert!(error.contains("use the same options (file-format=ndjson)"), "{error}");
+        fs::write(&file, "not JSON").expect("written");
         let error = ExportProgress::read(&file, &of, &question).expect_err("it does not read").to_string();
         assert!(error.contains("choose another path"), "{error}");
     }

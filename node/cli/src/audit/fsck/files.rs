@@ -24,7 +24,7 @@ pub struct Report {
     /// Whether all segments are present and intact.
     pub ok: bool,
     /// Number of log directories checked. Each is one replica's copy of a log.
-    pub copies: u64,
+    pub replicas: u64,
     /// Number of segments that should be present.
     pub segments: u64,
     /// Number of segments that were checked against a seal.
@@ -53,7 +53,7 @@ pub struct DamagedSegment {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last: Option<u64>,
     /// Description of the damage.
-    pub why: String,
+    pub reason: String,
 }
 
 /// Runs `nethical audit fsck --data`.
@@ -69,7 +69,7 @@ pub fn check(dir: &Path) -> anyhow::Result<Report> {
     // Search for manifests too, because all segment files of a log may be missing.
     let directories = log_directories(dir, |path| is_segment(path) || path.ends_with("manifest"))?;
     let bar = output::bar(directories.len() as u64, "reading logs");
-    let mut report = Report { copies: directories.len() as u64, ..Report::default() };
+    let mut report = Report { replicas: directories.len() as u64, ..Report::default() };
     for directory in &directories {
         check_directory(directory, &mut report)?;
         bar.inc(1);
@@ -98,14 +98,14 @@ fn check_directory(directory: &Path, report: &mut Report) -> anyhow::Result<()> 
             offloaded.extend((*sealed == SegmentSeal { warm: sealed.warm, ..seal }).then_some(sealed.meta.first_index));
         }
     }
-    let damaged = |segment: String, first: u64, last: Option<u64>, why: String| DamagedSegment {
+    let damaged = |segment: String, first: u64, last: Option<u64>, reason: String| DamagedSegment {
         directory: directory.display().to_string(),
         group: 0,
         era: 0,
         segment,
         first,
         last,
-        why,
+        reason,
     };
     let firsts: BTreeSet<u64> = seals.keys().chain(&hot).copied().collect();
     let mut end = 0;
@@ -118,12 +118,12 @@ fn check_directory(directory: &Path, report: &mut Report) -> anyhow::Result<()> 
         let bytes = std::fs::read(directory.join(&segment));
         report.segments += 1;
         if first > end {
-            let why = "these entries have neither a segment file nor a seal".to_owned();
-            report.damage.push(damaged(name(end), end, Some(first - 1), why));
+            let reason = "these entries have neither a segment file nor a seal".to_owned();
+            report.damage.push(damaged(name(end), end, Some(first - 1), reason));
         }
         let Some(seal) = seal else {
             let (next, fault) = check_unsealed(first, &bytes.unwrap_or_default());
-            report.damage.extend(fault.map(|(from, why)| damaged(segment, from, None, why)));
+            report.damage.extend(fault.map(|(from, reason)| damaged(segment, from, None, reason)));
             end = next;
             continue;
         };
@@ -137,14 +137,14 @@ fn check_directory(directory: &Path, report: &mut Report) -> anyhow::Result<()> 
             true => check_warm(seal, &bytes, |_, _, _| {}).map(drop),
             false => check_file(seal, &bytes),
         });
-        let (from, last, why) = match checked {
+        let (from, last, reason) = match checked {
             Ok(Ok(())) => continue,
             Ok(Err(damage)) => (damage.first, damage.last, damage.flaw.to_string()),
             Err(error) => (first, end - 1, format!("the file cannot be read: {error}")),
         };
         let group = seal.meta.log.group.0;
         let era = seal.meta.log.era;
-        report.damage.push(DamagedSegment { group, era, ..damaged(segment, from, Some(last), why) });
+        report.damage.push(DamagedSegment { group, era, ..damaged(segment, from, Some(last), reason) });
     }
     Ok(())
 }
@@ -158,11 +158,11 @@ fn check_unsealed(first: u64, bytes: &[u8]) -> (u64, Option<(u64, String)>) {
         Err(error) => return (first, Some((first, error.to_string()))),
     };
     let ScanEnd::Damaged { leaf_index, damage, .. } = scan.finish() else { return (scan.next_index(), None) };
-    let why = match scan.is_damaged_inside() {
+    let reason = match scan.is_damaged_inside() {
         true => format!("{damage}; intact records follow, so this is not a torn tail"),
         false => format!("{damage}; if this is a torn tail of the open segment, the node truncates it at startup"),
     };
-    (scan.next_index(), Some((leaf_index, why)))
+    (scan.next_index(), Some((leaf_index, reason)))
 }
 
 fn name(first: u64) -> String {
@@ -172,15 +172,15 @@ fn name(first: u64) -> String {
 fn print(report: &Report) -> anyhow::Result<()> {
     let rows = report.damage.iter().map(|found| {
         let entries = format!("{}..{}", found.first, found.last.map_or(String::new(), |last| last.to_string()));
-        row![found.directory, found.segment, entries, found.why]
+        row![found.directory, found.segment, entries, found.reason]
     });
     output::print_rows(&["DIRECTORY", "SEGMENT", "ENTRIES", "PROBLEM"], rows, "no damage found")?;
-    let Report { copies, segments, sealed, offloaded, .. } = report;
+    let Report { replicas, segments, sealed, offloaded, .. } = report;
     if *offloaded > 0 {
         output::print_line(&format!("{offloaded} segments are offloaded; check them with `nethical backup verify`"))?;
     }
     output::print_line(&format!(
-        "read {segments} segments in {copies} log copies, and checked {sealed} of them against their seals"
+        "read {segments} segments in {replicas} log replicas, and checked {sealed} of them against their seals"
     ))
 }
 

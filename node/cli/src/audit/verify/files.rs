@@ -112,8 +112,9 @@ fn hold_claims(logs: &mut BTreeMap<LogId, Longest>, report: &mut VerifyReport) {
             });
             match held {
                 Ok(beyond) => {
-                    report.covered += claims.of(log).len() as u64 - beyond;
-                    *if end.is_some() { &mut report.lost } else { &mut report.beyond } += beyond;
+                    report.checkpoints_matched += claims.of(log).len() as u64 - beyond;
+                    *if end.is_some() { &mut report.checkpoints_lost } else { &mut report.checkpoints_unchecked } +=
+                        beyond;
                 }
                 Err(FalseClaim { claim, reason }) => {
                     longest.bad = true;
@@ -315,7 +316,7 @@ fn verify_copy(copy: &Copy, bar: &ProgressBar) -> anyhow::Result<LogVerification
 fn merge(copy: &Copy, checked: LogVerification, logs: &mut BTreeMap<LogId, Longest>, report: &mut VerifyReport) {
     let LogVerification { report: checked, hashes, eras } = checked;
     let directory = copy.directory.display();
-    report.copies += 1;
+    report.replicas += 1;
     report.checkpoints += checked.checkpoints;
     if let Some(bad) = checked.first_bad {
         report.blame(BadEntry { segment: format!("{} in {directory}", bad.segment), ..bad });

@@ -38,7 +38,8 @@ const EVENT_BYTES_MAX: u64 = 64 * 1024 * 1024;
 #[derive(Debug, Clone, PartialEq, Eq, Args, Serialize, Deserialize)]
 pub struct Hook {
     /// The coding agent.
-    #[arg(value_enum, value_name = "CODER")]
+    #[arg(value_enum, value_name = "CODING_AGENT")]
+    #[serde(rename = "coding_agent")]
     pub coder: CodingAgent,
     /// Comma-separated URLs of the nodes' HTTP listeners, tried in order. If omitted, the
     /// configuration from `nethical hook install` is used.

@@ -39,7 +39,7 @@ pub struct InstallArgs {
 #[derive(Debug, Args)]
 pub struct PlaceArgs {
     /// The coding agent. Default: all coding agents installed for this user.
-    #[arg(value_enum, value_name = "CODER")]
+    #[arg(value_enum, value_name = "CODING_AGENT")]
     coder: Option<CodingAgent>,
     /// Settings file to change. Default: the agent's user-level settings file.
     #[arg(long, value_name = "FILE", requires = "coder")]

@@ -56,7 +56,7 @@ fn every_kind_of_corruption_is_reported() {
         harm(&file(&dir, 256));
         let report = check(dir.path()).expect("it reads");
         let damage = &report.damage[0];
-        assert!(!report.ok && damage.why.contains(why), "{why}: {damage:?}");
+        assert!(!report.ok && damage.reason.contains(why), "{why}: {damage:?}");
         assert!((256..512).contains(&damage.first) && damage.last.is_some_and(|last| last < 512), "{damage:?}");
     }
 }

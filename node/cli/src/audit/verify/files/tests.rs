@@ -62,7 +62,7 @@ fn intact_copies_verify_and_are_counted_once() {
     let dir = cluster(&[segment("demo", 5, 1), segment("demo", 7, 1)]);
     let report = verify(dir.path()).expect("readable");
     assert!(report.ok, "{report:?}");
-    assert_eq!((report.groups, report.copies, report.entries), (1, 2, 7));
+    assert_eq!((report.groups, report.replicas, report.entries), (1, 2, 7));
 }
 
 #[test]
@@ -171,7 +171,7 @@ fn checkpoints_in_the_cluster_log_are_checked_against_each_log() {
     let five = (5, tree::root_of(&leaves));
     let report = verified(&[two, five]);
     assert!(report.ok, "{report:?}");
-    assert_eq!((report.groups, report.covered, report.beyond), (2, 2, 0));
+    assert_eq!((report.groups, report.checkpoints_matched, report.checkpoints_unchecked), (2, 2, 0));
     let report = verified(&[two, (5, [1; 32])]);
     let bad = report.first_bad.expect("another history");
     assert!((bad.group, bad.leaf_index) == (3, 4) && bad.reason.contains("leaf 1 of the cluster log"), "{bad:?}");
