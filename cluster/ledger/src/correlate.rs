@@ -7,13 +7,13 @@
 //! partitions deliver their leaves has little effect. It compares five patterns with their
 //! baselines:
 //!
-//! - *Multi-id probes*: several new agents try the same action fingerprint, and either most of them
+//! - *Sybil probing*: several new agents try the same action fingerprint, and either most of them
 //!   are denied or the fingerprint itself is new.
 //! - *Coordinated attack*: more agents than usual commit violations at the same time, and growth in
 //!   ordinary traffic does not explain the increase.
 //! - *Distributed reconnaissance*: several agents are each denied access to many resources that
 //!   they have not used before.
-//! - *Anomalous cluster*: a minority of the agents performs exactly the same actions in one minute,
+//! - *Lockstep agents*: a minority of the agents performs exactly the same actions in one minute,
 //!   and most of those agents do so again in another minute.
 //! - *Payload entropy shift*: several agents send payloads whose entropy differs from their own
 //!   baseline for the same tool.

@@ -243,7 +243,7 @@ pub mod reason {
     /// A monetary limit applies, but the model has no price. The value is the limit's number.
     pub const UNPRICED: u8 = 19;
     /// The first of seven consecutive kinds for an invalid approval: unknown, pending, denied,
-    /// expired, used, mismatch and void. The value is the approval's leaf index.
+    /// expired, used, mismatch and invalidated. The value is the approval's leaf index.
     pub const UNAPPROVED: u8 = 20;
 }
 

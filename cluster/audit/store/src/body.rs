@@ -111,8 +111,8 @@ pub struct AnalysisFactsV1 {
     pub places: [Vec<String>; 5],
     /// The dangers that the analysis found, each with the object that it affects.
     pub findings: Vec<Finding>,
-    /// The tools for which a policy's condition on the session (`context.returned` or
-    /// `context.after`) was true.
+    /// The tools for which a policy's condition on the session (`context.recipients_from` or
+    /// `context.called`) was true.
     pub answers: QueriedTools,
 }
 

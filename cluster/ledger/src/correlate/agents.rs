@@ -62,7 +62,7 @@ impl Agent {
     }
 
     /// Returns `true` if the agent had never been seen before and first acted within the window of
-    /// the multi-id probes pattern.
+    /// the Sybil probing pattern.
     pub fn is_new(&self, cell: u64) -> bool {
         !self.returned && cell < self.first + Pattern::SybilProbing.cells()
     }

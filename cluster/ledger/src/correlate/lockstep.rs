@@ -1,8 +1,8 @@
 //! Detects groups of agents that perform exactly the same actions within a minute.
 //!
 //! A single occurrence may be a coincidence, or a script that all agents run. A group is reported
-//! as an anomalous cluster only if most of its agents act in lockstep again within the window, and
-//! no agents shared the same set of actions before the window.
+//! only if most of its agents act in lockstep again within the window, and no agents shared
+//! the same set of actions before the window.
 
 use std::collections::{BTreeMap, VecDeque};
 
