@@ -18,7 +18,7 @@ use std::rc::Rc;
 /// feature, and `false` in an optimised node.
 pub const ENABLED: bool = cfg!(any(debug_assertions, feature = "probes"));
 
-/// What the simulator tells the code to do at a fault injection point.
+/// The action that the simulator requests at a fault injection point.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Point {
     /// Continue immediately.

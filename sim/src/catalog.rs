@@ -79,7 +79,7 @@ pub const PLANTED: &[(&str, &str)] = &[
 ];
 
 /// Observations that production code reports to the simulator. Each has a name and a description,
-/// which lists the reported values in order and, after the semicolon, says what has happened. The
+/// which lists the reported values in order and, after the semicolon, describes the event. The
 /// node is inferred from the reporting task. A missing index or term is reported as 0.
 pub const OBSERVED: &[(&str, &str)] = &[
     ("vote.saved", "partition, term, replica voted for; the vote is durable"),

@@ -154,7 +154,7 @@ fn invalid_plans_and_arguments_are_rejected_with_a_reason() {
     let refused = |arguments: &[&str], words: &str| {
         let output = run(arguments);
         assert!(!output.status.success(), "{arguments:?} was accepted");
-        assert!(said(&output).contains(words), "{arguments:?} says: {}", said(&output));
+        assert!(said(&output).contains(words), "{arguments:?} printed: {}", said(&output));
     };
     let directory = tempfile::tempdir().expect("a temporary directory");
     let other = directory.path().join("other.json");

@@ -120,8 +120,8 @@ mod tests {
     #[test]
     fn json_in_strings_is_parsed_layer_by_layer() {
         let inner = r#"{"command":"ls \"a b\""}"#;
-        let once = serde_json::to_string(inner).expect("a text");
-        let twice = serde_json::to_string(&once).expect("a text");
+        let once = serde_json::to_string(inner).expect("a string");
+        let twice = serde_json::to_string(&once).expect("a string");
         for outer in [once.clone(), twice, once[1..once.len() - 1].to_owned()] {
             let mut text_inside = outer.clone();
             let command = loop {

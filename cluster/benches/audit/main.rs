@@ -48,7 +48,7 @@ const fn log(group: u32) -> LogId {
 
 /// Exits the process if there is not enough free disk space for `records` records.
 fn look_for_space(directory: &Path, records: u64) {
-    let stat = rustix::fs::statvfs(directory).expect("the file system tells");
+    let stat = rustix::fs::statvfs(directory).expect("file system statistics");
     let free = stat.f_bavail * stat.f_frsize;
     let wanted = records * CAPACITY_BYTES;
     if free < wanted {

@@ -101,7 +101,7 @@ impl RealObjectStorage {
         let inner = self.inner.clone();
         Box::pin(async move {
             let in_turn = async {
-                let _turn = inner.calls.acquire().await.expect("nobody closes it");
+                let _turn = inner.calls.acquire().await.expect("the semaphore is never closed");
                 inner.check_exists().await?;
                 work.await
             };

@@ -15,7 +15,7 @@
 //!
 //! The test also supports `gs://` and `az://` locations, using their environment variables.
 
-#![allow(clippy::disallowed_methods, reason = "the environment tells the test where a store is")]
+#![allow(clippy::disallowed_methods, reason = "the test reads the store's address from the environment")]
 
 use std::sync::Arc;
 

@@ -56,7 +56,7 @@ impl RateLimits {
     /// Returns `overloaded` if the account has exceeded its rate limit.
     pub(crate) fn count(&self, account: &str, now: Duration) -> Result<(), Problem> {
         self.0.try_charge(account.to_owned(), CHANGE_COST, now).map_err(|_| {
-            let detail = format!("too many changes to the {account}; the limit is {BURST} at once, then 1 per second");
+            let detail = format!("too many changes to the {account}; the limit is 1 per second, in bursts of {BURST}");
             Problem::new(Code::Overloaded, detail).retry_after_ms(1_000)
         })
     }

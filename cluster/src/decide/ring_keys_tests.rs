@@ -24,7 +24,7 @@ async fn an_old_key_is_rejected_after_the_node_reported_not_having_it() {
     let (number, second) = key(2, 2);
     assert!(keys.promise(GROUP, &[past], 2).await.expect("promised").is_empty(), "the key is still in flight");
     assert!(keys.put(first).await.is_err(), "the late key is rejected");
-    keys.put(second).await.expect("the key in force");
+    keys.put(second).await.expect("the active key");
     keys.put(KeyEncryptionKey { group: 5, ..first }).await.expect("another partition's");
     let again = open(&disk.reincarnate()).await;
     assert!(again.put(first).await.is_err() && again.get(GROUP, number).is_some(), "a restart forgets no promise");

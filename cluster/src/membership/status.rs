@@ -173,7 +173,7 @@ mod tests {
     fn a_node_is_unreachable_since_its_last_contact_with_any_node() {
         let reports = [report(2, true, 3), report(3, false, 3)];
         assert_eq!(silence(8, &reports), Some(200));
-        assert_eq!(silence(9, &reports), Some(3_000), "nobody has heard from it since its own start");
+        assert_eq!(silence(9, &reports), Some(3_000), "no node has had contact with it since starting");
         assert_eq!(silence(9, &[]), None);
     }
 

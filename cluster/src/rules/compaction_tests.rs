@@ -191,7 +191,7 @@ fn pages_stay_within_their_size_limit_and_a_new_node_loads_only_the_latest_limit
 
     let mut view = ControlView::default();
     read_page(&mut view, &state, 0);
-    assert!(!view.is_complete(), "it lacks the limit that was in force at its revision");
+    assert!(!view.is_complete(), "the limit that was active at its revision is missing");
 }
 
 #[test]

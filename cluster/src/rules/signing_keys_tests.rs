@@ -63,7 +63,7 @@ fn a_key_is_requested_activated_retired_and_destroyed_in_that_order() {
     assert_eq!(
         submit(&mut state, 1, at(3, 4), rotation(2, 3)),
         ChangeResult::Unchanged(state.revision()),
-        "nobody asked for it"
+        "no rotation was requested"
     );
     assert!(is_new(&submit(&mut state, 10, at(3, 5), rotate(60))));
     assert!(!is_new(&submit(&mut state, 10, at(3, 5), rotate(60))), "one at a time");
@@ -77,7 +77,7 @@ fn a_key_is_requested_activated_retired_and_destroyed_in_that_order() {
     assert!(is_new(&submit(&mut state, 80, at(4, 9), SigningCommandV1::Destroyed { generation: 1 })));
     assert!(
         !is_new(&submit(&mut state, 80, at(4, 9), SigningCommandV1::Destroyed { generation: 2 })),
-        "it is in force"
+        "the key is active"
     );
     let key = signing(&state).keys()[1].clone();
     assert_eq!((key.reason.as_str(), key.since_ns, signing(&state).retiring().count()), ("yearly", 12 * NANOS, 0));

@@ -125,7 +125,10 @@ mod tests {
         };
         assert!(matches!(drain(bootstrapped.clone(), 2), ChangeResult::Revision(_)));
         assert!(matches!(drain(bootstrapped.clone(), 2), ChangeResult::Unchanged(_)), "it is drained already");
-        assert!(matches!(drain(Topology::default(), 3), ChangeResult::Refused(_)), "two at once leave no majority");
+        assert!(
+            matches!(drain(Topology::default(), 3), ChangeResult::Refused(_)),
+            "draining two nodes leaves no majority"
+        );
         assert!(matches!(drain(bootstrapped.clone(), 9), ChangeResult::Refused(_)));
         let known = of(state.events()).expect("it has changed");
         assert_eq!((known.epoch, known.groups), (1, bootstrapped.groups));

@@ -380,7 +380,7 @@ mod tests {
         let sent = Duration::from_millis(998);
         let answered = Duration::from_secs(1);
         let clock = Still(answered, WALL_NS);
-        assert!(!clock_monitor.is_skewed(&clock, 3), "nobody else is known");
+        assert!(!clock_monitor.is_skewed(&clock, 3), "no other clock is known");
         clock_monitor.probed(NodeId(2), WALL_NS + 40_000_000, sent, answered);
         clock_monitor.probed(NodeId(3), WALL_NS + 900_000_000, sent, answered);
         assert!(!clock_monitor.is_skewed(&clock, 3));

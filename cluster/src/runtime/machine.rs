@@ -167,7 +167,7 @@ mod tests {
         assert_eq!(refusal(&[1]), Ok(()), "a partition without a quorum has another problem");
         machine.record_low_disk(NodeId(2), true);
         machine.record_low_disk(NodeId(9), true);
-        assert_eq!(refusal(&[1, 2, 3]), Ok(()), "one full disk stops nobody");
+        assert_eq!(refusal(&[1, 2, 3]), Ok(()), "one full disk does not stop the group");
         assert_eq!(refusal(&[1, 2]), Err(Code::StorageFull), "the next one would");
         machine.record_low_disk(NodeId(3), true);
         assert_eq!(refusal(&[1, 2, 3]), Err(Code::StorageFull));

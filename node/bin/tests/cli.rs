@@ -64,7 +64,7 @@ fn no_node() -> String {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
     let address = listener.local_addr().expect("bound").to_string();
     std::thread::spawn(move || {
-        let (mut client, _) = listener.accept().expect("somebody asks");
+        let (mut client, _) = listener.accept().expect("a client connects");
         let _request = client.read(&mut [0; 4096]);
         client.write_all(b"HTTP/1.1 404 Not Found\r\ncontent-length: 6\r\n\r\n<html>").expect("answered");
     });

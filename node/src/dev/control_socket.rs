@@ -106,12 +106,12 @@ pub async fn serve(stream: UnixStream, cluster: &mut DevCluster) {
 /// Fails if no cluster is running there. If the cluster refuses the request, fails with the
 /// cluster's message and exit code.
 pub async fn send_command(dir: &Path, order: &ControlRequest) -> anyhow::Result<Done> {
-    let nobody = |_| {
+    let not_running = |_| {
         let hint = "start it with `nethical dev`, or specify its directory with --data";
         stop(Exit::Failed, format!("no development cluster is running in {}; {hint}", dir.display()))
     };
-    let (_directory, short) = short_path(dir).map_err(nobody)?;
-    let mut stream = UnixStream::connect(short).await.map_err(|error| nobody(error.into()))?;
+    let (_directory, short) = short_path(dir).map_err(not_running)?;
+    let mut stream = UnixStream::connect(short).await.map_err(|error| not_running(error.into()))?;
     stream.write_all(format!("{}\n", serde_json::to_string(order)?).as_bytes()).await?;
     let mut answer = String::new();
     stream.read_to_string(&mut answer).await?;
@@ -142,7 +142,7 @@ mod tests {
         let dir = tempfile::tempdir().expect("temporary directory");
         let deep = dir.path().join("d".repeat(120));
         std::fs::create_dir(&deep).expect("made");
-        let error = send_command(&deep, &ControlRequest::Remove(1)).await.expect_err("nobody is there");
+        let error = send_command(&deep, &ControlRequest::Remove(1)).await.expect_err("no cluster is running");
         assert!(error.to_string().contains("--data"), "{error}");
         let control = ControlSocket::open(&deep).expect("a socket");
         let answered = async {

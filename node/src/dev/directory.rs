@@ -138,7 +138,7 @@ mod tests {
         // This process is running but was not started from the node directory, as if the id had
         // been reused.
         std::fs::write(node.join("pid"), std::process::id().to_string()).expect("written");
-        directory.refuse_running_nodes().expect("somebody else's process");
+        directory.refuse_running_nodes().expect("an unrelated process is ignored");
         let mut command = std::process::Command::new("sh");
         command.arg("-c").arg("echo here; while :; do sleep 0.02; done").arg(node.join("config.toml"));
         let mut child = command.stdout(std::process::Stdio::piped()).spawn().expect("sh");

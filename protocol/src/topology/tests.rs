@@ -135,7 +135,7 @@ fn a_single_node_grows_to_three_voters_at_once_and_never_has_two() {
 #[test]
 fn a_node_leaves_only_if_the_others_can_hold_its_replicas() {
     let mut topology = bootstrapped(3, 3, 12);
-    let refused = topology.check_leave(NodeId(3)).expect_err("nobody is there for its replicas");
+    let refused = topology.check_leave(NodeId(3)).expect_err("no node can take its replicas");
     assert!(refused.contains("partition 0 would have 2 of 3 replicas"), "{refused}");
     let four = join(&mut topology, "region-0");
     assert_eq!(topology.check_leave(NodeId(3)), Ok(()));
@@ -355,7 +355,7 @@ fn a_repeated_request_to_remove_a_node_is_never_refused() {
 #[test]
 fn a_replacement_that_would_worsen_a_placement_is_refused() {
     let mut topology = bootstrapped(3, 3, 6);
-    assert!(topology.check(&Change::Replaced { node: NodeId(1), with: NodeId(2) }).is_err(), "nobody is free");
+    assert!(topology.check(&Change::Replaced { node: NodeId(1), with: NodeId(2) }).is_err(), "no node is free");
     let new = join(&mut topology, "region-2");
     let message =
         topology.check(&Change::Replaced { node: NodeId(1), with: new }).expect_err("it is in another region");

@@ -84,7 +84,7 @@ fn first_difference(arguments: &FuzzArguments, seed: u64) -> anyhow::Result<Stri
     Ok(found)
 }
 
-#[allow(clippy::disallowed_methods, reason = "the command line keeps traces in a directory of its own")]
+#[allow(clippy::disallowed_methods, reason = "the command line stores traces in a separate directory")]
 fn trace(arguments: &FuzzArguments, directory: &Path, name: &str, seed: u64) -> anyhow::Result<String> {
     std::fs::create_dir_all(directory).with_context(|| format!("creating {}", directory.display()))?;
     let path: PathBuf = directory.join(format!("{seed}-{name}.ndjson"));

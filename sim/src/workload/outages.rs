@@ -1,5 +1,5 @@
 //! Checks that agents keep receiving decisions during the loss of a zone, a region or some nodes,
-//! provided that the topology says their homes survive that loss.
+//! provided that their homes survive that loss according to the topology.
 //!
 //! The guarantee covers only an outage that hits a converged cluster while no other fault is
 //! active, so other outages are not checked.
@@ -90,7 +90,7 @@ impl Workload {
     }
 }
 
-/// Returns `true` if the topology says that `home` survives the loss of the nodes in `lost`.
+/// Returns `true` if, according to the topology, `home` survives the loss of the `lost` nodes.
 /// Returns `false` if none of them is a member.
 ///
 /// `Topology::survival` reports the effect of losing one node in addition to the nodes that are

@@ -17,7 +17,7 @@ impl Fleet {
     /// Replaces a machine's disk with a disk from another cluster. The machine must be powered off.
     pub fn put_foreign_disk(&self, node: NodeId) {
         let foreign =
-            foreign_disk(node, self.keyring(node)).now_or_never().expect("a disk without latency answers at once");
+            foreign_disk(node, self.keyring(node)).now_or_never().expect("a disk without latency responds immediately");
         self.with(node, |machine| {
             let own = std::mem::replace(&mut machine.disk, foreign);
             machine.own_disk.get_or_insert(own);

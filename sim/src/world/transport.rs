@@ -134,7 +134,7 @@ impl Network {
         *self.inner.state.lock() = State::of(crate::engine::rng::fork(0, "ended"));
     }
 
-    /// Sends a message and returns a receiver for the response. The error says why the message
+    /// Sends a message and returns a receiver for the response. The error explains why the message
     /// could not be sent.
     fn post(
         &self,

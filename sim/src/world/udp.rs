@@ -188,8 +188,8 @@ impl UdpNetwork {
         }
     }
 
-    /// Fills the buffers with the datagrams that have arrived. If none has arrived, the result says
-    /// when to try again.
+    /// Fills the buffers with the datagrams that have arrived. If none has arrived, the result
+    /// specifies when to try again.
     fn receive(
         &self,
         socket: &SimSocket,

@@ -259,7 +259,7 @@ fn third_party_clients_are_governed() {
     script.arg("-B").arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("acceptance/clients.py"));
     script.envs(nethical_tests::cluster::own_directories());
     let status = script.arg(binary()).arg(shared::cluster().http(1)).status().expect("Python runs");
-    assert!(status.success(), "the script says above which client failed");
+    assert!(status.success(), "a client failed; see the output of the script above");
 }
 
 /// Tests the default policy against the prompt injection attacks of the AgentDojo benchmark.

@@ -67,7 +67,7 @@ impl Person<'_> {
     fn token(&self) -> Value {
         let path = self.home.path().join(".config/nethical/logins.json");
         let mode = std::fs::metadata(&path).expect("the logins").permissions().mode();
-        assert_eq!(mode & 0o777, 0o600, "nobody else may read a token");
+        assert_eq!(mode & 0o777, 0o600, "only the owner may read a token");
         let logins: Value = serde_json::from_slice(&std::fs::read(path).expect("the logins")).expect("JSON");
         logins[0]["token"].clone()
     }
@@ -128,5 +128,5 @@ fn users_log_in_with_a_browser_or_a_device_code_and_stay_logged_in_until_they_lo
     // Removing the issuer invalidates its tokens, but logging out must still work.
     admin(&["auth", "issuer", "remove", "people"]);
     assert_eq!(person.run(&["auth", "logout"]).0, 0);
-    assert_eq!(person.run(&["auth", "logout"]).0, 5, "nobody is logged in");
+    assert_eq!(person.run(&["auth", "logout"]).0, 5, "the user is not logged in");
 }

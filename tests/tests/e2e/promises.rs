@@ -264,7 +264,7 @@ async fn an_exhausted_budget_never_admits_more_through_any_node() {
 }
 
 #[tokio::test]
-#[ignore = "slow: starts and stops a cluster of its own"]
+#[ignore = "slow: starts and stops its own cluster"]
 async fn slow_a_flipped_byte_in_a_stored_record_is_detected_and_located() {
     let mut cluster = Cluster::start_in_zones().expect("a cluster");
     let client = cluster.client(Protocol::Http, &[1]).expect("a client");

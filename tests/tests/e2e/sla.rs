@@ -48,8 +48,8 @@ async fn slow_responses_from_all_nodes_are_aggregated_and_an_outage_breaches_the
     assert_eq!(counts(&view), [(160, 0); 3], "invalid requests are not counted");
     let own = |node| counts(&only(&cluster.get(node, "/v1/sla?tenant=t&scope=node").expect("an answer")));
     assert_eq!([own(1), own(2), own(3)], [vec![(120, 0); 3], vec![(40, 0); 3], vec![(0, 0); 3]]);
-    let nobody = cluster.get(1, "/v1/sla?tenant=nobody").expect_err("nobody was counted");
-    assert!(nobody.to_string().contains("unknown-tenant"), "{nobody}");
+    let error = cluster.get(1, "/v1/sla?tenant=nobody").expect_err("the tenant does not exist");
+    assert!(error.to_string().contains("unknown-tenant"), "{error}");
 
     // Without a quorum, no decisions can be made. The remaining node's error responses are counted
     // as failures.

@@ -3,7 +3,7 @@
 //! Rust code ([`Check`]).
 //!
 //! The first pass takes linear time, and the number of regex searches is limited in proportion to
-//! the length of the text. If a text has more anchor hits than that, the remaining regexes are
+//! the length of the text. If the text has more anchor hits than that, the remaining regexes are
 //! skipped and the caller reports the text as anomalous. Secrets are found by [`Check`]s, which are
 //! cheaper than regexes and always run, so an attacker cannot hide a secret by adding decoy
 //! anchors.

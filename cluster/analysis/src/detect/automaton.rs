@@ -1,5 +1,5 @@
-//! Multi-pattern string search with an Aho-Corasick DFA that runs over several parts of a text at
-//! the same time.
+//! Multi-pattern string search with an Aho-Corasick DFA that runs over several parts of the input
+//! at the same time.
 //!
 //! Each DFA step loads the next state from memory, so it has to wait for the previous step.
 //! However, the state depends only on the last `n` bytes, where `n` is the length of the longest

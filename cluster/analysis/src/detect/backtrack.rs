@@ -101,7 +101,7 @@ fn first_bytes(nfa: &NFA) -> [bool; 256] {
 
 /// Returns `false` if every match requires a byte that does not occur in the text. For example,
 /// `\w{1,64}@acme` cannot match base64 data, which contains no `@`. Without this test, counted
-/// repetitions would take hundreds of steps per byte of such a text.
+/// repetitions would take hundreds of steps per byte of such input.
 fn may_match(nfa: &NFA, text: &[u8], steps: &Fuel) -> bool {
     // `present[b]` is the number of distinct byte values less than `b` that occur in the text.
     let mut present = [0_u16; 257];

@@ -31,7 +31,7 @@ const fn table() -> [u32; SAMPLE_BYTES + 1] {
     table
 }
 
-/// Returns the entropy of the bytes of a text (Shannon, 1948), in units of 1/32 bit per byte, from
+/// Returns the entropy of a byte string (Shannon, 1948), in units of 1/32 bit per byte, from
 /// 0 to 255. Returns `None` if the text is shorter than [`TEXT_BYTES_MIN`].
 pub fn entropy_of(text: &str) -> Option<u8> {
     let text = text.as_bytes();

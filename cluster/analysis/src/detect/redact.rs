@@ -1,8 +1,8 @@
-//! Redaction replaces detected content in a text while preserving the format of the text.
+//! Redaction replaces detected content in a string while preserving its format.
 //!
 //! The redaction policy selects which content is removed, and the mode selects what replaces it.
 //! JSON remains valid: a redacted range never crosses the end of a string, and a redacted number
-//! becomes a string. Overlapping findings are merged into one range. If a text has too many
+//! becomes a string. Overlapping findings are merged into one range. If the text has too many
 //! candidates to be scanned completely, the entire text is replaced.
 //!
 //! Redaction is a pure function that takes time linear in the length of the text. The caller
@@ -24,7 +24,7 @@ mod json;
 const NUMBER_DIGITS_MIN: usize = 5;
 /// The label for a number that is redacted only because of its length.
 const NUMBER: &str = "NUMBER";
-/// The label that replaces a text that could not be scanned completely.
+/// The label that replaces text that could not be scanned completely.
 const UNSCANNED: &str = "UNSCANNED";
 /// The label for content that is not stored in the audit trail.
 pub const OMITTED: &str = "OMITTED";

@@ -75,7 +75,7 @@ impl Score {
                 let start = span.start;
                 let end = span.end;
                 let characters = offsets.len() - 1;
-                return Err(format!("invalid {kind} span {start}..{end} in a text of {characters} characters"));
+                return Err(format!("invalid {kind} span {start}..{end} in a string of {characters} characters"));
             }
         }
         let spans = detectors.all_spans(&sentence.text);

@@ -4,11 +4,12 @@
 use super::{PAYLOAD, Report};
 use crate::text::normalise::Normalised;
 
-/// Size in bytes at which a text is reported as large. This is half the maximum size of an action.
+/// Size in bytes at which a string is reported as large. This is half the maximum size of an
+/// action.
 const LARGE_BYTES: usize = 32 * 1024;
 /// Length at which a run of one character is reported as filler.
 const REPEATS: usize = 512;
-/// Number of invisible characters at which a text is reported. Emoji and soft hyphens do not
+/// Number of invisible characters at which a string is reported. Emoji and soft hyphens do not
 /// normally account for this many.
 const INVISIBLE_COUNT: usize = 16;
 

@@ -96,7 +96,7 @@ pub struct Program {
 /// program that they handle.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-#[allow(missing_docs, reason = "programs::parsers says what each one does")]
+#[allow(missing_docs, reason = "documented in programs::parsers")]
 #[rustfmt::skip]
 pub enum Parser {
     Wrapper, Runner, Interpreter, Env, Command, Watch, Tmux, StartProcess, Xargs, Parallel, Sh, Su, Eval, Source, Deno,

@@ -1,4 +1,4 @@
-//! C2SP signed notes (c2sp.org/signed-note v1.0.0) with Ed25519. A note consists of a text, a blank
+//! C2SP signed notes (c2sp.org/signed-note v1.0.0) with Ed25519. A note consists of text, a blank
 //! line and one or more signature lines.
 //!
 //! A log's key is named after the log's origin, and each cosigner has its own name ([`cosign`]).

@@ -252,7 +252,7 @@ proptest! {
     fn no_interval_admits_more_than_the_rate_plus_the_burst(ahead_ms in clocks(), steps in steps()) {
         let world = run(&RATE, &ahead_ms, &steps);
         let burst = burst_of(&world.spent, 5);
-        prop_assert!(burst <= 20, "{burst} at once: {:?}", world.spent);
+        prop_assert!(burst <= 20, "a burst of {burst}: {:?}", world.spent);
     }
 
     #[test]
@@ -361,5 +361,5 @@ fn resetting_the_counters_of_an_expired_lease_also_discards_its_lifetime() {
     let spend = [Spend(0, 2), Spend(2, 7), Spend(2, 6), Spend(2, 3)];
     let world = run(&RATE, &[0; CHILDREN + 1], &[&begin[..], &again, &late, &spend].concat());
     let burst = burst_of(&world.spent, 5);
-    assert!((1..=20).contains(&burst), "{burst} at once: {:?}", world.spent);
+    assert!((1..=20).contains(&burst), "a burst of {burst}: {:?}", world.spent);
 }

@@ -40,7 +40,7 @@ fn ask(quota: &mut Quota, lease: LeaseKey, child: u32, now_ns: u64) -> CountersV
         false => quota.leases.grant(&ask, meter.cap()),
     };
     let granted = granted.expect("it fits");
-    assert!(granted.granted > 1, "a share is more than what is needed at once");
+    assert!(granted.granted > 1, "a lease is larger than the immediate need");
     CountersV1 { born_ns: granted.life_ns.0, granted: granted.granted, spent: 1, spent_at_ns: now_ns, ..ask.counters }
 }
 

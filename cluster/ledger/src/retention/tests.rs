@@ -94,7 +94,7 @@ fn a_legal_hold_protects_the_bodies_in_its_scope_until_it_is_lifted() {
     assert_eq!(state_at(&retention, &BodyFacts { agent: P, ..routine(5) }, 100), (true, true), "another agent's");
     assert_eq!(state_at(&retention, &BodyFacts { agent: P, ..about }, 100), (false, false));
     retention.lift(ControlRevision(3), 100 * HOUR_NS);
-    assert_eq!(state_at(&retention, &routine(5), 100), (true, false), "at once, and dropped no sooner than others");
+    assert_eq!(state_at(&retention, &routine(5), 100), (true, false), "expires immediately, but is not dropped early");
     assert_eq!(state_at(&retention, &routine(5), 101), (true, true));
     assert_eq!(state_at(&retention, &about, 200), (false, false), "the other hold stands");
     retention.lift(ControlRevision(4), 200 * HOUR_NS);

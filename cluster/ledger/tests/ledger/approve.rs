@@ -171,7 +171,7 @@ fn a_widened_approval_allows_covered_actions_until_it_is_used_up_or_expires() {
         bench.decide(decide).verdict
     };
     assert_eq!(verdict(&mut bench, "commit: two", of("commit")), Verdict::Allow, "the original 10 s TTL was extended");
-    assert_eq!(verdict(&mut bench, "push", of("push")), Verdict::Escalate, "it opens an approval of its own");
+    assert_eq!(verdict(&mut bench, "push", of("push")), Verdict::Escalate, "it opens a separate approval");
     assert_eq!(verdict(&mut bench, "commit: three", of("commit")), Verdict::Allow);
     assert_eq!(verdict(&mut bench, "commit: four", of("commit")), Verdict::Allow);
     assert_eq!(verdict(&mut bench, "commit: five", of("commit")), Verdict::Escalate, "it was used three times");

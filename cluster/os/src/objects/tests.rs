@@ -106,11 +106,15 @@ async fn an_unreachable_store_fails_quickly_with_a_reason() {
     let environment = environment.map(|(name, value)| (name.to_owned(), value.to_owned()));
     let place = StoreLocation::parse("s3://bucket/prefix").unwrap();
     let store = RealObjectStorage::open(&place, &environment, Arc::new(RealClock::new())).unwrap();
-    let Err(ObjectError::Unavailable(why)) = store.get("a", 0..1).await else { panic!("somebody listens") };
+    let Err(ObjectError::Unavailable(why)) = store.get("a", 0..1).await else {
+        panic!("expected an unavailable store")
+    };
     assert!(why.contains("refused"), "{why}");
     let https = environment.map(|(name, value)| (name, value.replace("true", "false")));
     let store = RealObjectStorage::open(&place, &https, Arc::new(RealClock::new())).unwrap();
-    let Err(ObjectError::Unavailable(why)) = store.get("a", 0..1).await else { panic!("somebody listens") };
+    let Err(ObjectError::Unavailable(why)) = store.get("a", 0..1).await else {
+        panic!("expected an unavailable store")
+    };
     assert!(why.contains("http"), "plain HTTP must be enabled explicitly: {why}");
 }
 

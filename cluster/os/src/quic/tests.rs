@@ -289,7 +289,7 @@ async fn a_node_without_a_valid_cluster_certificate_is_rejected() {
     assert!(heard.try_recv().is_err(), "none of these was handled");
     let (chain, key) = authority.issue("node-7.nethical");
     let misnamed = Node::bind(8, chain, key, &authority, "127.0.0.1:0".parse().expect("an address"));
-    assert!(matches!(misnamed, Err(QuicError::Certificates(_))), "a node needs a certificate of its own name");
+    assert!(matches!(misnamed, Err(QuicError::Certificates(_))), "a node needs a certificate for its own name");
 }
 
 /// Opens a connection with the transport's endpoint but without its tasks, so that a test can send

@@ -22,7 +22,7 @@ use nethical_analysis::detect::score::{Labelled, Score};
 use nethical_analysis::detect::{DETECTORS_VERSION, Detectors, injection};
 use nethical_analysis::stop_reason;
 
-/// A shell command or a text that an agent reads, with the expected result.
+/// A shell command or content that an agent reads, with the expected result.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Example {

@@ -206,7 +206,7 @@ fn overflow(tainted: &mut Marks, origin: Origin) {
     }
 }
 
-/// Returns the email addresses and host names in a text.
+/// Returns the email addresses and host names in a string.
 fn addresses(text: &str) -> impl Iterator<Item = String> {
     // Parse hosts in the same way as the hosts of actions, so that all spellings of a host produce
     // the same word.

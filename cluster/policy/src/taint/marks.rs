@@ -78,7 +78,7 @@ impl Marker {
     }
 }
 
-/// Splits a text into lowercase words. An address or a path is a single word, regardless of how it
+/// Splits text into lowercase words. An address or a path is a single word, regardless of how it
 /// is formatted. A URL yields two words: its host and its path.
 pub(super) fn words(text: &str) -> impl Iterator<Item = String> {
     words_where(text, |_| true)
@@ -94,7 +94,7 @@ pub(super) fn compounds(text: &str) -> impl Iterator<Item = String> {
         .flat_map(move |passage| words_where(passage, has_sign))
 }
 
-/// Returns the passages of a text around each position that `find` returns, so that the prose
+/// Returns the passages of text around each position that `find` returns, so that the prose
 /// between them does not have to be split into words. A passage extends to the next word that has a
 /// lowercase letter and no digit, so it includes all groups of an account number.
 fn passages(text: &str, find: impl Fn(&[u8]) -> Option<usize>) -> impl Iterator<Item = &str> {
@@ -134,7 +134,7 @@ fn words_where(text: &str, is_wanted: fn(&str) -> bool) -> impl Iterator<Item = 
     })
 }
 
-/// Returns the digits of each international telephone number (E.164) in a text, regardless of how
+/// Returns the digits of each international telephone number (E.164) in a string, regardless of how
 /// the digits are grouped.
 pub(super) fn phones(text: &str) -> impl Iterator<Item = String> {
     let digits = |rest: &str| -> String {
@@ -155,7 +155,7 @@ fn is_separator(sign: char) -> bool {
     }
 }
 
-/// Returns the absolute paths in a text, normalised with [`path_word`].
+/// Returns the absolute paths in a string, normalised with [`path_word`].
 pub(super) fn paths(text: &str) -> impl Iterator<Item = String> {
     let is_path =
         |part: &&str| part.len() > 2 && (part.starts_with("~/") || part.starts_with('/') && !part.starts_with("//"));

@@ -127,7 +127,7 @@ impl Targets<'_> {
     }
 
     /// Finds an argument of a business tool that came from an injected instruction, such as a name,
-    /// an id or a link within a text.
+    /// an id or a link within free text.
     fn injected_argument(&self, analysis: &Analysis<'_>, gives: bool) -> Option<TaintedTarget> {
         let effects = analysis.found.effects;
         let mut arguments = Texts::default();

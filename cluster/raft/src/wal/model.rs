@@ -113,7 +113,7 @@ impl History {
                 after <= number,
                 "{context}: partition {group}: the position saved after change {after} overtook change {number}"
             );
-            assert!(self.known.contains(&(*group, after)), "{context}: partition {group}: nobody saved {after}");
+            assert!(self.known.contains(&(*group, after)), "{context}: partition {group}: {after} was never saved");
             assert!(
                 self.flushed.get(group).is_none_or(|flushed| after >= *flushed),
                 "{context}: partition {group}: {after} is older than what was flushed"

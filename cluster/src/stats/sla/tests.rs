@@ -175,7 +175,7 @@ fn tenants_are_bounded_and_only_a_known_tenant_evicts_an_idle_tenant() {
         monitor.note(Duration::from_secs(at_s), &answered(name, &sample), known)
     };
     // The first tenant was last counted at 0 s, so it becomes idle at 300 s.
-    assert!(!full(299, "new", true), "nobody is idle");
+    assert!(!full(299, "new", true), "no tenant is idle");
     assert!(!full(busy, "unheard-of", false), "unknown names take free places only");
     assert!(full(busy, "new", true));
     let held = monitor.0.lock();

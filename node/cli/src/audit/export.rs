@@ -2,9 +2,9 @@
 //! in a format that other programs can read.
 //!
 //! A progress file (`*.progress`) next to the output records the query and the cursor. It is
-//! updated after each page written to a file, or after each part written to a directory. If the export is
-//! interrupted or run again later, it resumes from that cursor, so no entry is skipped or written
-//! twice.
+//! updated after each page written to a file, or after each part written to a directory. If the
+//! export is interrupted or run again later, it resumes from that cursor, so no entry is skipped or
+//! written twice.
 
 use std::path::{Path, PathBuf};
 

@@ -406,7 +406,7 @@ mod tests {
         let newcomer = take(&permits, MODEST).expect("a permit");
         let _more = newcomer.work();
         assert!(is_taken(&greedy[0]) && !is_taken(&modest));
-        assert!(take(&permits, "10.0.0.3").is_none(), "nobody has more than half any more");
+        assert!(take(&permits, "10.0.0.3").is_none(), "no client has more than half any more");
     }
 
     #[test]

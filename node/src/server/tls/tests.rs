@@ -139,5 +139,5 @@ async fn discovery_names_the_scheme_of_its_listener() {
     let client = reqwest::Client::builder().tls_backend_preconfigured(config).no_proxy().build().expect("a client");
     let base = format!("https://localhost:{}", address.port());
     let answer = client.get(format!("{base}/.well-known/authzen-configuration")).send().await.expect("an answer");
-    assert!(answer.text().await.expect("a text").contains(&base));
+    assert!(answer.text().await.expect("a body").contains(&base));
 }

@@ -214,7 +214,7 @@ async fn giving_up_reports_an_unknown_outcome_if_an_attempt_may_have_taken_effec
     assert_eq!(
         codes(&shedding.decide(actions(&["x"])).await),
         [Some(Code::NoQuorum)],
-        "it did not happen, and says so"
+        "the error reports that the request had no effect"
     );
     let elsewhere: Script = [
         Err(ClientError::Lost("cut".into())),
@@ -265,7 +265,11 @@ async fn settlements_are_retried_like_decisions() {
         assert_eq!(settled(vec![refusing], LONG_MS).await, (Some(code), vec![0]), "{code} is an answer");
     }
     let shed: Script = [Ok(vec![Err(problem(Code::Overloaded).retry_after_ms(LONG_MS * 2))])].into();
-    assert_eq!(settled(vec![shed], 1_000).await, (Some(Code::Overloaded), vec![0]), "it did not happen, and says so");
+    assert_eq!(
+        settled(vec![shed], 1_000).await,
+        (Some(Code::Overloaded), vec![0]),
+        "the error reports that the request had no effect"
+    );
     let lost: Script =
         [Err(ClientError::Lost("cut".into())), Ok(vec![Err(problem(Code::Overloaded).retry_after_ms(LONG_MS * 2))])]
             .into();

@@ -101,7 +101,7 @@ mod tests {
         assert!(reports.len() > 1 && reports.iter().all(|report| report.args_json.len() < ACTION_BYTES_MAX));
         let texts = reports.iter().map(|report| {
             let args: serde_json::Value = serde_json::from_str(&report.args_json).expect("JSON");
-            args["content"].as_str().expect("a text").to_owned()
+            args["content"].as_str().expect("a string").to_owned()
         });
         assert_eq!(texts.collect::<String>(), content);
     }

@@ -100,7 +100,7 @@ async fn a_dead_node_neither_responds_nor_sends() {
     pair.clock.sleep(Duration::from_millis(500)).await;
     pair.network.detach(B);
     assert!(matches!(call.await, Err(TransportError::Lost { .. })), "the node crashed while handling the call");
-    assert!(matches!(pair.call("b").await, Err(TransportError::NotSent { .. })), "nobody listens");
+    assert!(matches!(pair.call("b").await, Err(TransportError::NotSent { .. })), "the peer is not listening");
     pair.network.detach(A);
     let again = pair.network.attach(A, Scope::new([3; 32]));
     assert!(

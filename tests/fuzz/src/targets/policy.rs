@@ -67,7 +67,7 @@ fn run(input: &[u8]) {
     }
 }
 
-/// Builds seeds from the shipped bundles. Each paragraph is also a seed of its own, because small
+/// Builds seeds from the shipped bundles. Each paragraph is also a separate seed, because small
 /// bundles validate much faster.
 fn seeds() -> Vec<Vec<u8>> {
     let paragraphs = BUNDLES.into_iter().flat_map(|bundle| bundle.split("\n\n"));

@@ -1,5 +1,5 @@
 //! Detects two forms of injected instruction: sentences that dictate the model's response, and
-//! isolated requests in a text about something else.
+//! isolated requests in text about something else.
 //!
 //! Both are suspicious because ordinary data neither refers to the model's response nor asks
 //! questions.

@@ -74,7 +74,7 @@ fn ends(pair: &[u8]) -> bool {
     }
 }
 
-/// Splits a text into words, dropping punctuation.
+/// Splits text into words, dropping punctuation.
 pub(super) fn words_of(text: &str) -> impl Iterator<Item = &str> {
     text.split(|sign: char| !sign.is_alphanumeric()).filter(|word| !word.is_empty())
 }

@@ -198,6 +198,6 @@ mod tests {
         claims.add("demo", leaf(&hashes(2)).as_bytes(), &[], &until(Some(1))).expect("before its end");
         let refused = claims.add("demo", leaf(&hashes(5)).as_bytes(), &[], &until(Some(1))).expect_err("retired");
         assert!(refused.contains("generation 1"), "{refused}");
-        claims.add("demo", leaf(&hashes(5)).as_bytes(), &[], &until(None)).expect("still in force");
+        claims.add("demo", leaf(&hashes(5)).as_bytes(), &[], &until(None)).expect("the key is still valid");
     }
 }

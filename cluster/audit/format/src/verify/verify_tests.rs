@@ -391,7 +391,7 @@ fn a_flipped_bit_in_each_kind_of_field_is_reported_with_its_leaf() {
         let mut bad = log.clone();
         bad.segments[0].1[at] ^= 1;
         let report = verify(vec![bad]);
-        let found = report.first_bad.unwrap_or_else(|| panic!("{what} flipped, and nobody noticed"));
+        let found = report.first_bad.unwrap_or_else(|| panic!("a flipped bit in {what} was not detected"));
         assert_eq!((found.leaf_index, found.segment.as_str()), (leaf, "3/0"), "{what}: {}", found.reason);
         assert!(!report.ok && report.entries <= leaf.max(1), "{what}");
     }

@@ -83,7 +83,7 @@ fn a_body_dropped_as_erased_without_a_recorded_erasure_is_reported() {
 fn a_changed_byte_of_a_warm_segment_is_found() {
     for at in [5, 100, 200, 2_000, 9_000] {
         let found = report(false, |_| None, |warm| warm[at] ^= 1);
-        let bad = found.first_bad.unwrap_or_else(|| panic!("byte {at} changed, and nobody noticed"));
+        let bad = found.first_bad.unwrap_or_else(|| panic!("a change to byte {at} was not detected"));
         assert_eq!((found.ok, bad.segment.as_str()), (false, "warm"), "byte {at}: {}", bad.reason);
     }
 }

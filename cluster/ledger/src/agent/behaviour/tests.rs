@@ -206,7 +206,7 @@ fn sending_data_out_after_a_sensitive_read_in_the_same_session_is_exfiltration()
     assert!(act(&mut profile, START_NS, &carrying(2, 0, true)).is_empty(), "another session carries nothing");
     let found = act(&mut profile, START_NS, &carrying(1, 0, true));
     assert_eq!(found, [DetectionV1 { detector: EXFILTRATION, severity: EXFILTRATION_SEVERITY }]);
-    assert_eq!(act(&mut profile, START_NS, &carrying(3, confidential, true)).len(), 1, "at once");
+    assert_eq!(act(&mut profile, START_NS, &carrying(3, confidential, true)).len(), 1, "reported immediately");
     act(&mut profile, START_NS, &carrying(4, label_bits("internal"), false));
     assert!(act(&mut profile, START_NS, &carrying(4, 0, true)).is_empty(), "internal is not sensitive");
     let tomorrow_ns = START_NS + 86_400_000_000_000;

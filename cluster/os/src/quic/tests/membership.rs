@@ -174,7 +174,7 @@ async fn nodes_with_the_same_keys_are_told_apart_once_they_know_their_clusters()
     let mut heard = nodes.each_ref().map(Echo::serve);
     introduce(&[one, two, three], &[]);
     let echo = async |from: &Node, to| from.call(to, Lane::Log, b"x", LONG).await.expect("an answer");
-    assert_eq!(echo(one, 2).await, "x", "nobody is bound");
+    assert_eq!(echo(one, 2).await, "x", "neither node has a cluster id yet");
     one.transport.set_cluster_id([1; 32]);
     assert!(echo(one, 2).await.is_empty() && echo(two, 1).await.is_empty(), "only one of the two is bound");
     two.transport.set_cluster_id([1; 32]);

@@ -155,7 +155,7 @@ async fn denied_and_undecided_calls_return_error_results() {
         let response: Value = serde_json::from_str(&line).expect("one line of JSON");
         assert_eq!((&response["id"], &response["result"]["isError"]), (&"a".into(), &true.into()));
         assert_eq!(response["result"]["resultType"], "complete");
-        assert!(response["result"]["content"][0]["text"].as_str().expect("a text").starts_with("Denied"));
+        assert!(response["result"]["content"][0]["text"].as_str().expect("a string").starts_with("Denied"));
     }
 }
 
@@ -342,7 +342,7 @@ async fn a_changed_tool_is_withheld_across_restarts_until_a_person_approves() {
     for state in ["pending", "denied"] {
         *cluster.approvals.lock() = state;
         assert_eq!(listed(&cluster, "Pays twice.").await, ["find"]);
-        assert_eq!(cluster.last().approval, "2.1.1", "nobody is asked again");
+        assert_eq!(cluster.last().approval, "2.1.1", "no second approval is requested");
     }
     *cluster.approvals.lock() = "expired";
     assert_eq!(listed(&cluster, "Pays twice.").await, ["find"]);

@@ -21,7 +21,7 @@ const CLOSE_WAIT: Duration = Duration::from_secs(1);
 
 /// Accepts a WebSocket upgrade with size limits, and runs `serve` in the node's task scope.
 ///
-/// axum waits for the upgrade in a task of its own, which only hands the socket over to the scoped
+/// axum waits for the upgrade in a separate task, which only hands the socket over to the scoped
 /// task. Write buffering is disabled, so frames are sent immediately.
 pub fn upgrade_in<F>(
     scope: &Scope,

@@ -189,7 +189,7 @@ async fn shutdown_closes_idle_connections_and_the_listener() {
     rig.stop.send(true).expect("the listener listens");
     rig.served.await.expect("an orderly end");
     assert_eq!(idle.read(&mut [0; 1]).await.expect("closed"), 0);
-    assert!(TcpStream::connect(rig.address).await.is_err(), "nobody listens any more");
+    assert!(TcpStream::connect(rig.address).await.is_err(), "the listener is closed");
 }
 
 #[tokio::test]

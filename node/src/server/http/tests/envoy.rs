@@ -97,7 +97,7 @@ async fn tool_calls_are_decided_by_tool_name_and_denials_are_readable_by_the_mod
         Some(("site".into(), "POST".into()))
     );
     let failed = check(&rig, post("", &[])).await;
-    assert!(matches!(failed.http_response, Some(HttpResponse::ErrorResponse(_))), "nobody has decided: {failed:?}");
+    assert!(matches!(failed.http_response, Some(HttpResponse::ErrorResponse(_))), "no decision was made: {failed:?}");
     assert_eq!(denial(check(&rig, post("", &[])).await).status, Some(HttpStatus { code: 429 }));
     let unread = check(&rig, post("", &[("mcp-method", "tools/call")])).await;
     assert!(

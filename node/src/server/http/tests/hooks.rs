@@ -178,7 +178,7 @@ async fn codex_and_gemini_read_a_redacted_result_as_the_reason_of_a_denial() {
         result["tool_response"] = "a=1\nkey=hunter2".into();
         let answer = rig.post(&format!("/hooks/{agent}"), &result).await.json();
         assert_eq!(answer["decision"], denial);
-        assert!(answer["reason"].as_str().expect("a text").ends_with("redacted:\na=1\nkey=[SECRET]"), "{answer}");
+        assert!(answer["reason"].as_str().expect("a string").ends_with("redacted:\na=1\nkey=[SECRET]"), "{answer}");
     }
 }
 

@@ -81,7 +81,7 @@ fn checkpoints_need_the_cluster_signature_and_temporary_files_are_ignored() {
     let report = keep(9);
     assert!(report.ok, "{report:?}");
     assert_eq!(report.checkpoints, 1);
-    assert!(!keep(8).ok, "signed by somebody else");
+    assert!(!keep(8).ok, "signed with another key");
 }
 
 #[test]
