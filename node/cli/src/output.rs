@@ -202,6 +202,11 @@ pub fn numbers(ids: &[impl Display]) -> String {
     if ids.is_empty() { "-".to_owned() } else { ids.iter().join(" ") }
 }
 
+/// Formats a count with a noun whose plural ends in `s`, such as `1 rule` or `2 rules`.
+pub fn counted(count: usize, noun: &str) -> String {
+    if count == 1 { format!("1 {noun}") } else { format!("{count} {noun}s") }
+}
+
 /// Formats an optional value as a table cell, using a dash for `None`.
 pub fn or_dash(value: Option<impl Display>) -> String {
     value.map_or("-".to_owned(), |value| value.to_string())
@@ -433,6 +438,11 @@ mod tests {
     #[test]
     fn thousandths_are_formatted_as_percentages() {
         assert_eq!([0, 5, 731, 1_000].map(percent), ["0.0 %", "0.5 %", "73.1 %", "100.0 %"]);
+    }
+
+    #[test]
+    fn only_a_count_of_one_has_a_singular_noun() {
+        assert_eq!([0, 1, 2].map(|count| counted(count, "rule")), ["0 rules", "1 rule", "2 rules"]);
     }
 
     #[test]

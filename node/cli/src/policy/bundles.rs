@@ -199,7 +199,8 @@ pub async fn show(args: ShowArgs, format: Format) -> anyhow::Result<()> {
     if format == Format::Json {
         return output::print_json(&view);
     }
-    output::remark(&format!("revision {}, {} rules, SHA-256 {}", view.revision, view.policies, view.digest));
+    let rules = output::counted(view.policies, "rule");
+    output::remark(&format!("revision {}, {rules}, SHA-256 {}", view.revision, view.digest));
     view.canary.as_ref().into_iter().for_each(print_canary);
     output::print_line(view.text.trim_end())
 }

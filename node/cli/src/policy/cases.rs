@@ -137,7 +137,7 @@ pub fn run(args: &TestArgs, format: Format) -> anyhow::Result<()> {
     let digest = hex::encode(bundle.digest());
     let report = Report { bundle: file, digest, cases: count, passed: count - failed, failed, failures };
     format.print(&report, || print(&report))?;
-    ensure!(failed == 0, "{failed} of {count} cases failed");
+    ensure!(failed == 0, "{failed} of {} failed", output::counted(count, "case"));
     Ok(())
 }
 
@@ -151,7 +151,8 @@ fn print(report: &Report) -> anyhow::Result<()> {
     if !table.is_empty() {
         output::print_table(&table, "")?;
     }
-    output::print_line(&format!("{} cases: {} passed, {} failed", report.cases, report.passed, report.failed))
+    let cases = output::counted(report.cases, "case");
+    output::print_line(&format!("{cases}: {} passed, {} failed", report.passed, report.failed))
 }
 
 /// Parses all test cases in a file. An error identifies the first invalid case.

@@ -36,7 +36,8 @@ struct Report {
 pub fn run(args: &ValidateArgs, format: Format) -> anyhow::Result<()> {
     let report = report_of(&args.file, &super::read(&args.file)?);
     format.print(&report, || print(&report))?;
-    ensure!(report.valid, "{}: {} errors; nothing was sent to a cluster", report.file, report.problems.len());
+    let errors = output::counted(report.problems.len(), "error");
+    ensure!(report.valid, "{}: {errors}; nothing was sent to a cluster", report.file);
     Ok(())
 }
 
@@ -57,7 +58,7 @@ fn print(report: &Report) -> anyhow::Result<()> {
         output::print_line(&line(&report.file, problem))?;
     }
     let (Some(rules), Some(digest)) = (report.rules, &report.digest) else { return Ok(()) };
-    output::print_line(&format!("{}: valid, {rules} rules, SHA-256 {digest}", report.file))
+    output::print_line(&format!("{}: valid, {}, SHA-256 {digest}", report.file, output::counted(rules, "rule")))
 }
 
 /// Formats a policy error as `file:line:column: [rule] message`, which editors can parse. Any hint
