@@ -7,7 +7,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use anyhow::{Context as _, anyhow, ensure};
+use anyhow::{Context as _, anyhow, bail};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose,
@@ -74,8 +74,9 @@ pub fn make_ca() -> anyhow::Result<CaFiles> {
 pub fn issue_node(ca: &CaFiles, node_id: u64, extra_names: &[String]) -> anyhow::Result<(String, String)> {
     let own = format!("node-{node_id}.nethical");
     let taken = |name: &&String| name.starts_with("node-") && name.ends_with(".nethical");
-    let clash = extra_names.iter().chain(&ca.aliases).filter(taken).find(|name| **name != own);
-    ensure!(clash.is_none(), "the name {clash:?} identifies another node; remove it from the hosts and aliases");
+    if let Some(clash) = extra_names.iter().chain(&ca.aliases).filter(taken).find(|name| **name != own) {
+        bail!("the name {clash:?} identifies another node; remove it from the hosts and aliases");
+    }
     let mut names = vec![own.clone(), "localhost".to_owned(), "127.0.0.1".to_owned()];
     for name in extra_names.iter().chain(&ca.aliases) {
         if !names.contains(name) {
