@@ -41,9 +41,9 @@ pub fn prepare(args: &JoinArgs) -> anyhow::Result<Option<PathBuf>> {
         stop(Exit::Usage, format!("{} is not an invitation ({error}); {hint}", args.file.display()))
     })?;
     let config = join::write(&args.data, &invitation)?;
-    let starts = if args.no_start { "is set up. S" } else { "is starting. Next time, s" };
+    let status = if args.no_start { "is set up. Start it" } else { "is starting. Next time, start it" };
     remark(&format!(
-        "node {} {starts}tart it with: nethical node --config {}\n\
+        "node {} {status} with: nethical node --config {}\n\
         Delete {}, because it contains secrets and is no longer needed.",
         invitation.id,
         config.display(),
