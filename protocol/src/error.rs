@@ -64,7 +64,7 @@ codes! {
         "Use one of tool_call, message, model_call, code_execution, data_access, delegation, lifecycle, observation.";
     /// A name, string or list exceeds its size limit.
     TooLarge = "too-large", Refused, 413,
-        "Shorten the part named in the error; for a large payload, send its digest instead.";
+        "Shorten the part named in the error, or split it across several requests.";
     /// The endpoint or resource does not exist.
     NotFound = "not-found", Refused, 404, "Check the path or the id.";
     /// The endpoint does not support this HTTP method.
