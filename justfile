@@ -75,7 +75,7 @@ dev *args:
 demo *args:
     cargo run -- demo {{args}}
 
-# `bench` reproduces the measurements in the README and prints their conditions. It takes about five
+# `bench` measures a local three-node cluster and prints the test conditions. It takes about five
 # minutes; use `bench 20` for a short run. `bench audit [RECORDS]` benchmarks the audit trail with a million
 # records by default, and `bench audit-10m` with ten million. Both print how much disk space they need.
 # `bench evaluation` benchmarks the detectors, policy evaluation and the ledger without a cluster.

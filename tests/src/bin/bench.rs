@@ -1,5 +1,5 @@
-//! The benchmark behind `just bench`. It measures the performance figures quoted in the README on
-//! the local host, and prints them together with the test conditions.
+//! The benchmark behind `just bench`. It measures the performance of a cluster on the local host,
+//! and prints the results together with the test conditions.
 //!
 //! It runs three nodes of the release binary and a load generator, with every decision synced to
 //! disk and audited. After each load, it compares the client's journal with the audit trail. It
