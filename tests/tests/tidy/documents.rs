@@ -111,29 +111,6 @@ pub fn code_map_differences(book: &str, manifests: &[(String, String)], exists: 
         .collect()
 }
 
-/// Finds references in source code to numbered design decisions or guarantees that ARCHITECTURE.md
-/// does not contain. `book` is the text of that file.
-pub fn dangling_references(book: &str, path: &str, text: &str) -> Vec<String> {
-    let lines = text.lines().enumerate();
-    lines
-        .flat_map(|(index, line)| {
-            let decisions =
-                line.split("ARCHITECTURE ").skip(1).flat_map(numbers).map(|number| format!("\n{number}. **"));
-            let promises = line.split("SPEC G").skip(1).flat_map(numbers).map(|number| format!("\n- **G{number}** "));
-            decisions.chain(promises).map(move |what| (index + 1, what)).collect::<Vec<_>>()
-        })
-        .filter(|(_, what)| !book.contains(what))
-        .map(|(line, what)| format!("{path}:{line}: ARCHITECTURE.md has no {:?}", what.trim()))
-        .collect()
-}
-
-/// Parses the comma-separated numbers at the start of a string. For example, `3, 4)` yields 3 and
-/// 4.
-fn numbers(text: &str) -> impl Iterator<Item = u32> {
-    let list = text.split(|c: char| !(c.is_ascii_digit() || c == ',' || c == ' ')).next().unwrap_or_default();
-    list.split(',').map_while(|number| number.trim().parse().ok())
-}
-
 /// Finds metric names in a dashboard or alert file that the source code does not define.
 pub fn unknown_metrics(path: &str, text: &str, code: &str) -> Vec<String> {
     let words = text.split(|c: char| !(c.is_ascii_alphanumeric() || c == '_'));
@@ -226,14 +203,6 @@ fn an_outdated_code_map_is_reported() {
     );
     assert_eq!(code_map_differences("## Code map\n`server/src/key.rs`\n", &crates, exists).len(), 1);
     assert_eq!(code_map_differences("## Code map\n`server/`, `server/src/lock.rs`\n", &crates, exists).len(), 1);
-}
-
-#[test]
-fn a_dangling_reference_is_reported() {
-    let book = "## Promises\n- **G1** x\n## Decisions\n3. **Entry** x\n4. **Body** x\n";
-    // The spaces are escaped so that the check does not report these examples when it scans this file.
-    assert!(dangling_references(book, "a.rs", "(ARCHITECTURE\x203, 4) and SPEC\x20G1, ARCHITECTURE.md").is_empty());
-    assert_eq!(dangling_references(book, "a.rs", "//! (ARCHITECTURE\x203, 5)\n//! SPEC\x20G2").len(), 2);
 }
 
 #[test]

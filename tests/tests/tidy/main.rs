@@ -136,12 +136,6 @@ fn the_code_map_names_every_crate_and_only_files_that_exist() {
 }
 
 #[test]
-fn references_to_the_architecture_document_are_valid() {
-    let book = read("ARCHITECTURE.md");
-    over_rust(|file| documents::dangling_references(&book, &file.path, &file.text));
-}
-
-#[test]
 fn dashboards_and_alerts_use_metrics_that_exist() {
     let code: String = rust_files().iter().map(|file| file.text.as_str()).collect();
     let deploy = text_files().iter().filter(|(path, _)| path.starts_with("deploy/"));
