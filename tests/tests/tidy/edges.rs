@@ -7,9 +7,9 @@ use std::path::Path;
 use crate::tree::ROOT;
 
 /// Heading of the list of dependencies in ARCHITECTURE.md.
-const HEADING: &str = "## Who may use whom";
+const HEADING: &str = "## Crate dependencies";
 /// The word that the list uses for a crate that depends on no other workspace crate.
-const NOBODY: &str = "nobody";
+const NONE: &str = "none";
 
 /// Maps each crate to the workspace crates that it depends on.
 pub type Edges = BTreeMap<String, BTreeSet<String>>;
@@ -55,7 +55,7 @@ fn written_edges(architecture: &str) -> Edges {
     let names = |list: &str| list.split(',').map(|name| name.trim().to_owned()).collect::<BTreeSet<_>>();
     let mut edges = Edges::new();
     for (users, used) in section.lines().filter_map(|line| line.split_once('→')) {
-        let used = names(used).into_iter().filter(|name| name != NOBODY);
+        let used = names(used).into_iter().filter(|name| name != NONE);
         let used: BTreeSet<String> = used.collect();
         names(users).into_iter().for_each(|user| edges.entry(user).or_default().extend(used.clone()));
     }
@@ -110,7 +110,7 @@ fn a_dependency_in_only_the_manifests_or_only_the_list_is_reported() {
         let lines: String = uses.iter().map(|name| format!("{name}.workspace = true\n")).collect();
         format!("[package]\nname = \"{package}\"\n[dependencies]\n{lines}")
     };
-    let book = "# A\n\n## Who may use whom\n```\nprotocol → nobody\naudit, node → protocol\nnode → audit\n```\n## Next\nx → y\n";
+    let book = "# A\n\n## Crate dependencies\n```\nprotocol → none\naudit, node → protocol\nnode → audit\n```\n## Next\nx → y\n";
     let good = [
         ("protocol".to_owned(), manifest("nethical-protocol", &["serde"])),
         ("any/directory".to_owned(), manifest("nethical-audit", &["nethical-protocol"])),
