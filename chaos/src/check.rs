@@ -56,7 +56,11 @@ impl Checked {
     fn counting(self, allowed: &Value) -> Self {
         match &self.report[0]["used"] {
             used if !self.is_good || (used.is_u64() && used == allowed) => self,
-            used => Self { is_good: false, why: format!("{used} actions charged, {allowed} allowed"), ..self },
+            used => Self {
+                is_good: false,
+                why: format!("the limit's usage is {used} actions, but the audit trail has {allowed} allowed actions"),
+                ..self
+            },
         }
     }
 }
@@ -207,7 +211,11 @@ fn require_times(journal: impl BufRead) -> anyhow::Result<()> {
         let digits = record["request_id"].as_str().and_then(|id| id.get(..13)).context("request id is not a UUID")?;
         let distance_ms = u64::from_str_radix(&digits.replace('-', ""), 16)?.abs_diff(decided_ns / 1_000_000);
         let id = &record["decision_id"];
-        anyhow::ensure!(distance_ms <= DISTANCE_MAX_MS, "time of decision {id} is off by {} s", distance_ms / 1_000);
+        anyhow::ensure!(
+            distance_ms <= DISTANCE_MAX_MS,
+            "the timestamp of decision {id} is {} s away from the time in its request id",
+            distance_ms / 1_000
+        );
     }
     Ok(())
 }

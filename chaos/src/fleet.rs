@@ -304,7 +304,7 @@ impl Fleet {
 
     /// Returns the wall clocks of the nodes, or an error if the plan does not skew clocks.
     pub fn clocks(&self) -> anyhow::Result<&Clocks> {
-        self.clocks.as_ref().context("the plan does not skew clocks")
+        self.clocks.as_ref().context("cannot change a node's clock, because the plan has no step that skews clocks")
     }
 
     /// Returns the `ip:port` on which a node listens for HTTP.

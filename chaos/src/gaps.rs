@@ -123,9 +123,15 @@ impl Losses {
     /// decision is older than its gap. `recorded` is the number of requests in the gaps that the
     /// audit trail contains.
     pub fn require_lost(&self, recorded: u64) -> anyhow::Result<()> {
-        ensure!(recorded == 0, "{recorded} of the {} decisions in the gaps are in the audit trail", self.decisions);
+        ensure!(
+            recorded == 0,
+            "{recorded} of the {} decisions that a restore reported as lost are in the audit trail",
+            self.decisions
+        );
         let early = self.too_early.as_deref();
-        early.map_or(Ok(()), |id| anyhow::bail!("decision {id} was lost, but it is older than the reported gap"))
+        early.map_or(Ok(()), |id| {
+            anyhow::bail!("decision {id} was lost, but it is older than the period that the restore reported as lost")
+        })
     }
 
     /// Checks the usage `used` of a tenant's limit after a restore.
@@ -135,11 +141,17 @@ impl Losses {
     /// actions that it omits must be within the bounds that the restore reports state.
     pub fn require_counted(&self, restores: &[Restore], tenant: &str, used: u64, recorded: u64) -> anyhow::Result<()> {
         let most = recorded + self.allowed + self.unanswered;
-        ensure!((recorded..=most).contains(&used), "{used} actions charged, {recorded} to {most} allowed");
+        ensure!(
+            (recorded..=most).contains(&used),
+            "the limit's usage is {used} actions, but between {recorded} and {most} actions were allowed"
+        );
         let limits = restores.iter().flat_map(|restore| &restore.report.limits).filter(|limit| limit.tenant == tenant);
         let bound: u64 = limits.filter_map(|limit| limit.excess_max.split(' ').next()?.parse::<u64>().ok()).sum();
         let lacking = (recorded + self.allowed).saturating_sub(used);
-        ensure!(lacking <= bound, "the limit did not count {lacking} actions; the reported maximum is {bound}");
+        ensure!(
+            lacking <= bound,
+            "the limit did not count {lacking} allowed actions, but the restores reported at most {bound}"
+        );
         Ok(())
     }
 }

@@ -166,7 +166,7 @@ fn promises(plan: &Plan, findings: &Findings, has_all_steps: bool) -> Vec<Outcom
     };
     let recovered = recovery.seconds.map_or_else(|| recovery.why.clone(), |seconds| format!("{seconds:.1} s"));
     let recovers = format!("the cluster recovers within {} s after the last step", RECOVERY_WAIT.as_secs());
-    let but = if restored.is_some() { ", except for the restore gaps" } else { "" };
+    let but = if restored.is_some() { ", except for the records lost in a restore" } else { "" };
     let mut outcomes = vec![
         checked(&format!("the clients' journals and the audit trail agree{but}"), journal),
         checked(&format!("the usage of the shared quota is exact{but}"), quota),
@@ -195,7 +195,8 @@ fn objectives(Restored { restores, losses, gaps }: &Restored) -> [Outcome; 3] {
     let lost = if gaps.is_good { format!("{} decisions", losses.decisions) } else { gaps.why.clone() };
     let slowest_s = restores.iter().filter_map(|restore| restore.first_verdict_s).max_by(f64::total_cmp);
     [
-        Outcome::new("the reported restore gaps are accurate", lost, gaps.is_good).tested_if(losses.decisions > 0),
+        Outcome::new("each restore accurately reports which records were lost", lost, gaps.is_good)
+            .tested_if(losses.decisions > 0),
         Outcome::new(
             format!("a restore loses at most {LOST_S_MAX} s of decisions"),
             format!("{:.1} s", losses.longest_s),
@@ -216,7 +217,8 @@ fn obeyed(kind: Kind, orders: &[AdminOp]) -> Outcome {
         return Outcome::new(kind.promise(), format!("{agent} got through: {}", passed.join(", ")), false);
     }
     let refused: u64 = of_kind().map(|order| order.refused).sum();
-    let result = format!("{} operations, {refused} attempts rejected", of_kind().count());
+    let result =
+        format!("{} administrative operations, {refused} requests that tested them were rejected", of_kind().count());
     Outcome::new(kind.promise(), result, true).tested_if(of_kind().any(AdminOp::is_tested))
 }
 

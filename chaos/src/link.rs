@@ -142,7 +142,11 @@ mod tests {
         assert_ne!(first, lost(&other, Direction::ToTarget, 0));
         assert_ne!(first, lost(&plan, Direction::FromTarget, 0), "directions use independent random numbers");
         assert_ne!(first, lost(&plan, Direction::ToTarget, 1), "sessions use independent random numbers");
-        assert!((900..1_100).contains(&first.len()), "{} of 10,000 at ten percent", first.len());
+        assert!(
+            (900..1_100).contains(&first.len()),
+            "{} of 10,000 datagrams were lost at a loss rate of ten percent",
+            first.len()
+        );
     }
 
     #[test]

@@ -244,7 +244,11 @@ impl AdminOps {
         let listener = self.next_listener();
         let before = self.submit(&order, &listener, ATTEMPT_WAIT).await?.into_json()?;
         let receipt = &before["receipts"][0];
-        ensure!(receipt["verdict"] == verdict, "unexpected initial verdict for {agent}: {}", receipt["verdict"]);
+        ensure!(
+            receipt["verdict"] == verdict,
+            "unexpected verdict for {agent} before the administrative operation: {}",
+            receipt["verdict"]
+        );
         match kind {
             Kind::Hold => self.command(&["agent", "quarantine", TENANT, &agent]).await?,
             Kind::Revocation => self.command(&["key", "revoke", text(&created["credential"]["id"])?]).await?,

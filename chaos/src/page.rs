@@ -77,7 +77,7 @@ fn facts(report: &Report) -> Markup {
     let facts = [
         ("Start time", begun),
         ("Load", format!("{} s, {} actions/s, {} agents", findings.length_s, plan.load.rps, plan.load.agents)),
-        ("Achieved rate", format!("{achieved_rps:.1} actions/s, {sent_late} sent late")),
+        ("Achieved rate", format!("{achieved_rps:.1} actions/s, {sent_late} requests sent behind schedule")),
         ("Initial cluster", format!("{} nodes, {} partitions", plan.nodes, plan.partitions)),
         ("Steps that took effect", format!("{} of {}", report.effects(), findings.steps.len())),
         ("Recovery time after the last step", recovery),

@@ -157,7 +157,10 @@ impl Plan {
             }
             free_from_s = step.end_s();
             if free_from_s > self.round_s {
-                return Err(format!("{place} ends after the round, which lasts {} s", self.round_s));
+                return Err(format!(
+                    "{place} ends after the round (one pass through the plan's steps), which lasts {} s",
+                    self.round_s
+                ));
             }
             step.check().map_err(|why| format!("{place}: {why}"))?;
         }
@@ -170,7 +173,10 @@ impl Plan {
         }
         let has = |is: fn(StepKind) -> bool| self.steps.iter().any(|step| is(step.deed));
         if has(StepKind::restores) && (has(StepKind::moves_groups) || self.needs_names()) {
-            return Err("a restore requires the initial nodes at their original addresses".to_owned());
+            return Err(
+                "a restore requires the initial nodes at their original addresses; remove the steps that change either"
+                    .to_owned(),
+            );
         }
         if !self.regions.are_several() && self.steps.iter().any(|step| step.deed == StepKind::KillRegion) {
             return Err("kill-region requires several regions".to_owned());

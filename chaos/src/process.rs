@@ -51,7 +51,10 @@ mod tests {
         assert!(process.is_running());
         process.signal(Signal::KILL).expect("it runs");
         assert_eq!(process.wait_timeout(Duration::from_secs(10)).await.and_then(|status| status.signal()), Some(9));
-        assert!(process.signal(Signal::TERM).is_err(), "its id may belong to another process");
+        assert!(
+            process.signal(Signal::TERM).is_err(),
+            "an exited process was signalled, although its id may now belong to another process"
+        );
     }
 
     #[tokio::test]

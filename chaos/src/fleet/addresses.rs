@@ -24,7 +24,9 @@ pub fn with_addresses(config: &str, own: u64, places: &BTreeMap<u64, NodeAddress
     let peers = config.get_mut("peers").and_then(toml::Value::as_array_mut).context("no `peers` in the config")?;
     for peer in peers.iter_mut().filter_map(toml::Value::as_table_mut) {
         let id = peer.get("id").and_then(toml::Value::as_integer).and_then(|id| u64::try_from(id).ok());
-        let place = id.and_then(|id| places.get(&id)).context("a configured peer is not an initial node")?;
+        let place = id
+            .and_then(|id| places.get(&id))
+            .context("a peer in the node's configuration is not one of the cluster's initial nodes")?;
         peer.extend(table(&place.known_as));
     }
     Ok(toml::to_string(&config)?)

@@ -100,14 +100,19 @@ impl Regions {
                 return Err(format!("region name {name:?} must consist of letters, digits and hyphens"));
             }
             if round_trips_ms.len() != columns || round_trips_ms.iter().any(|ms| *ms > ROUND_TRIP_MS_MAX) {
-                return Err(format!("{name} needs {columns} round-trip times of at most {ROUND_TRIP_MS_MAX} ms"));
+                return Err(format!(
+                    "region {name} needs {columns} round-trip times of at most {ROUND_TRIP_MS_MAX} ms"
+                ));
             }
             for (earlier, other) in self.0[..index].iter().enumerate() {
                 if other.name == *name {
                     return Err(format!("region {name} is listed twice"));
                 }
                 if round_trips_ms.get(earlier) != other.round_trips_ms.get(index) {
-                    return Err(format!("{name} and {} disagree on the round-trip time between them", other.name));
+                    return Err(format!(
+                        "regions {name} and {} disagree on the round-trip time between them",
+                        other.name
+                    ));
                 }
             }
         }

@@ -34,7 +34,8 @@ pub async fn store_away(fleet: &mut Fleet, lasts: Duration) -> anyhow::Result<Ef
     let begun = Instant::now();
     let seen = fleet.wait_for_backup().await.map_or_else(|why| format!("{why:#}"), |()| "caught up".to_owned());
     let back_s = begun.elapsed().as_secs_f64();
-    let told = format!("the backup failed while the store was unreachable; {seen} {back_s:.1} s after it returned");
+    let told =
+        format!("the backup failed while its store was unreachable; {seen} {back_s:.1} s after the store returned");
     Ok(Effect { told, back_s: Some(back_s) })
 }
 
@@ -59,7 +60,7 @@ pub async fn kill_writer(fleet: &mut Fleet, lasts: Duration) -> anyhow::Result<E
             return Ok(effect);
         }
     }
-    bail!("all {KILLS_MAX} kills came too late: the backup's head object was already written")
+    bail!("all {KILLS_MAX} kills came too late: the backup had already written its final (head) object")
 }
 
 /// Returns the latest modification time of the files in a directory of the backup store.

@@ -44,8 +44,11 @@ pub async fn start_ahead(fleet: &mut Fleet, ahead_s: u64, lasts: Duration) -> an
     for id in &ids {
         fleet.clocks()?.set(*id, 0)?;
     }
-    refused.ok().with_context(|| format!("the cluster status never suggested `{WAY_OUT}`"))?;
-    let description = format!("all nodes started {ahead_s} s ahead and suggested `{WAY_OUT}`; clocks corrected");
+    refused.ok().with_context(|| format!("the cluster status never suggested the command `{WAY_OUT}`"))?;
+    let description = format!(
+        "all nodes started with clocks {ahead_s} s ahead, and the cluster status suggested `{WAY_OUT}`; the clocks \
+         were then corrected"
+    );
     Ok(faults::wait_for_restart(fleet, &ids, description).await)
 }
 

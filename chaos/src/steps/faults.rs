@@ -82,7 +82,7 @@ pub async fn new_addresses(fleet: &mut Fleet) -> anyhow::Result<Effect> {
         ensure!(end.is_some_and(|status| status.success()), "node {id} did not shut down cleanly: {end:?}");
     }
     fleet.move_all()?;
-    let description = format!("all nodes moved from {former} to {}", fleet.address());
+    let description = format!("all nodes changed their address from {former} to {}", fleet.address());
     start(fleet, &ids, description).await
 }
 
@@ -114,7 +114,9 @@ pub async fn fill_disk(fleet: &mut Fleet, id: u64, lasts: Duration) -> anyhow::R
 
 /// Returns the relay in front of a node.
 pub fn relay(fleet: &mut Fleet, id: u64) -> anyhow::Result<&Relay> {
-    fleet.member(id)?.relay.as_ref().with_context(|| format!("node {id} has no relay, because it joined later"))
+    fleet.member(id)?.relay.as_ref().with_context(|| {
+        format!("node {id} has no relay to inject network faults, because it joined after the run started")
+    })
 }
 
 /// Drops all datagrams that pass through the relay in one direction, for the duration `lasts`.

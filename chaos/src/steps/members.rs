@@ -74,7 +74,7 @@ async fn follow(
 /// one.
 fn with_kill(timed_kill: Option<TimedKill>, description: String) -> anyhow::Result<Effect> {
     let Some(timed_kill) = timed_kill else { return Ok(Effect::of(description)) };
-    let (seen, back_s) = timed_kill.outcome().context("the move finished before a node could be killed")?;
+    let (seen, back_s) = timed_kill.outcome().context("the partition move finished before a node could be killed")?;
     Ok(Effect { told: format!("{description}; {seen}"), back_s: Some(back_s) })
 }
 

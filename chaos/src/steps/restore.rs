@@ -67,7 +67,8 @@ pub async fn restore(fleet: &mut Fleet, orders: &mut AdminOps, lasts: Duration, 
     }
     let mut description = "all data was deleted and the cluster was restored".to_owned();
     if kills {
-        description += &format!("; {killed} restore attempts were killed, and each node was killed while loading");
+        description +=
+            &format!("; {killed} restore attempts were killed, and each node was killed while loading the backup");
     }
     let effect = faults::start(fleet, &ids, description).await?;
     fleet.change_rules(ids[0], &["hold", "lift", "--all"]).await.context("lifting the hold")?;
@@ -111,7 +112,10 @@ async fn kill_while_loading(fleet: &mut Fleet, ids: &[u64]) -> anyhow::Result<()
         }
         let has_begun = |fleet: &Fleet, id: &u64| !files_in(&fleet.data(*id).join("audit")).is_empty();
         let any = until(|| empty.iter().any(|id| has_begun(fleet, id)));
-        tokio::time::timeout(READY_WAIT, any).await.ok().with_context(|| format!("nodes {empty:?} loaded no data"))?;
+        tokio::time::timeout(READY_WAIT, any)
+            .await
+            .ok()
+            .with_context(|| format!("nodes {empty:?} loaded no data from the backup"))?;
         faults::kill_at_once(fleet, ids).await?;
         empty.retain(|id| !has_begun(fleet, id));
     }

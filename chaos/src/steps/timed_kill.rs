@@ -98,7 +98,10 @@ impl TimedKill {
     pub fn outcome(&self) -> Option<(String, f64)> {
         let State::Back(id, at) = self.state else { return None };
         let back_s = at.elapsed().as_secs_f64();
-        Some((format!("node {id} was killed mid-move; moves finished {back_s:.1} s after its restart"), back_s))
+        Some((
+            format!("node {id} was killed during a partition move; the moves finished {back_s:.1} s after its restart"),
+            back_s,
+        ))
     }
 }
 
