@@ -177,7 +177,7 @@ pub fn runs(word: &Word, found: &mut Footprint) {
         let what = match danger {
             Danger::TaintedTarget => "which sends data to a host that came from untrusted content".to_owned(),
             Danger::AnalysisIncomplete => "which this session wrote and which could not be fully analysed".to_owned(),
-            _ => format!("which this session wrote, and which has the danger {}", danger.name()),
+            _ => format!("which this session wrote, and whose content was flagged as {}", danger.name()),
         };
         found.does(match danger {
             Danger::TaintedTarget => Effects::TAINTED_TARGET,

@@ -125,7 +125,7 @@ impl Walker<'_> {
         }
         self.subscripts(&words);
         if RUN_LATER.contains(&name) {
-            self.found.incomplete(format_args!("sets {name}, whose value the shell runs"));
+            self.found.incomplete(format_args!("sets {name}, whose value the shell later runs as code"));
         }
         self.define(Kind::Variable, name, words, &from, true);
     }
