@@ -46,7 +46,7 @@ impl Submission {
         let (head, checkpoint) = text.split_once("\n\n").ok_or(refuse("there is no empty line"))?;
         let mut lines = head.split('\n');
         let old = lines.next().and_then(|line| line.strip_prefix("old ")).and_then(parse_decimal);
-        let old = old.ok_or(refuse("the first line is not `old` and a decimal number"))?;
+        let old = old.ok_or(refuse("the first line does not have the form `old <size>`"))?;
         let proof = parse_hashes(lines).map_err(refuse)?;
         Ok(Self { old, proof, checkpoint: checkpoint.to_owned() })
     }

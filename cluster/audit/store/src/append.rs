@@ -83,7 +83,10 @@ impl LogAppender {
         match self.stored.take_if(|(size, _)| *size == self.frontier.size()) {
             Some((size, root)) if root != self.frontier.root() => {
                 let group = self.store.log().group;
-                Err(Fault(format!("segments of partition {group} differ from the log at {size} leaves")))
+                Err(Fault(format!(
+                    "the stored audit segments of partition {group} do not match the root hash that this replica \
+                     computed for the first {size} leaves"
+                )))
             }
             _ => Ok(()),
         }

@@ -257,7 +257,7 @@ impl AuditStore {
             });
             task.await.map_err(io::Error::other)?
         };
-        let late = || Err(io::Error::new(AWAY, "timed out fetching them from the object store"));
+        let late = || Err(io::Error::new(AWAY, "timed out fetching the entries from the object store"));
         timeout(source.clock(), FETCH_TIMEOUT, fetch).await.unwrap_or_else(late).map_err(explained)
     }
 

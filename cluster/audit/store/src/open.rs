@@ -358,7 +358,11 @@ impl Start<'_> {
     /// footer and its seal, later files cannot be placed reliably in the Merkle tree. Their records
     /// are available from other replicas.
     async fn quarantine_file(&self, name: &str) -> io::Result<()> {
-        tracing::error!(name, partition = %self.log.group, "segment's log position is unknown; renaming it to *.aside");
+        tracing::error!(
+            name,
+            partition = %self.log.group,
+            "cannot determine the segment's position in the audit log; renaming the file to *.aside"
+        );
         let path = format!("{}/{name}", self.dir);
         self.disk.rename(&path, &format!("{path}.aside")).await?;
         self.disk.sync_dir(&self.dir).await

@@ -185,7 +185,7 @@ impl AuditStore {
         let seal = &target.seal;
         let from = seal.meta.first_index + tile as u64 * TILE_LEAVES;
         let (Some(root), Some(bodies)) = (seal.tile_hashes.get(tile), seal.body_hashes.get(tile)) else {
-            return Err(io::Error::other("the segment has no such tile"));
+            return Err(io::Error::other("the requested tile (a block of 256 records) is not in this segment"));
         };
         let here = match &target.segment.layout {
             Some(layout) => self.own_records(target, layout, from).await,

@@ -63,7 +63,10 @@ impl Claims {
         let claims = self.by_log.entry(log).or_default();
         if let Some(last) = claims.last().filter(|last| last.size >= checkpoint.size) {
             let origin = checkpoint.origin;
-            return Err(format!("leaf {} already has a checkpoint of {origin} at least as large", last.index));
+            return Err(format!(
+                "leaf {} of the cluster log already has a checkpoint of {origin} that is at least as large as this \
+                 one"
+            , last.index));
         }
         claims.push(Claim { index: self.leaves, size: checkpoint.size, root: checkpoint.root });
         self.leaves += 1;

@@ -292,7 +292,7 @@ fn checkpoints_from_unknown_keys_and_two_roots_for_one_size_are_rejected() {
     edit(&mut forked[4], |leaf| leaf.term = 9);
     let mut log = group_log(3, &honest);
     log.checkpoints.push(checkpoint(3, &forked));
-    assert!(verify(vec![log]).first_bad.expect("something is bad").reason.contains("two roots"));
+    assert!(verify(vec![log]).first_bad.expect("something is bad").reason.contains("different root"));
 }
 
 proptest! {

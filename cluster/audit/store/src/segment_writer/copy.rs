@@ -173,7 +173,12 @@ impl AuditStore {
         let closed = self.check_copy(&*file, &path, seal, &Rule::default(), host.clock()).await?;
         if closed.is_none() {
             sometimes!(true, "a copied audit segment was refused");
-            tracing::warn!(partition = %self.log.group, %node, first, "copied segment does not match the offer");
+            tracing::warn!(
+                partition = %self.log.group,
+                %node,
+                first,
+                "the copied segment failed verification against the hashes that the other replica announced"
+            );
             self.disk.remove(&path).await?;
         }
         Ok(closed.map(|closed| (path, closed)))
