@@ -125,7 +125,7 @@ pub enum ExpiredKindV1 {
 /// Error for an entry whose apply version this release does not support. The replica must stop
 /// instead of skipping the entry, because other replicas may be able to apply it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the Raft entry requires apply version {0}, but this release supports only version {APPLY_VERSION}")]
+#[error("the Raft entry requires state machine version {0}, but this release supports only version {APPLY_VERSION}")]
 pub struct UnknownApplyVersion(pub u16);
 
 /// The replicated state of one partition.

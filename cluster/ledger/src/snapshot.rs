@@ -226,7 +226,7 @@ impl Ledger {
         ledger.agents = record.agents.into_iter().collect();
         ledger.swept_to = record.agents_swept_to;
         if record.buckets.iter().any(|(_, bucket)| matches!(bucket, Bucket::Rolling(cells) if !cells.is_valid())) {
-            return Err(contents("the cells of a rolling window are out of order"));
+            return Err(contents("the time buckets of a rolling-window limit are out of order"));
         }
         ledger.quota.buckets = record.buckets.into_iter().collect();
         ledger.quota.swept_to = record.buckets_swept_to;
