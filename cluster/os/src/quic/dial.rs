@@ -164,7 +164,12 @@ impl Dialer {
     fn log(&self, name: &str, DialError { kind, why }: &DialError, failed_in_a_row: u32) {
         tracing::debug!(peer = %self.to, name, why, failed_in_a_row, "no connection to the peer");
         if *kind == DialErrorKind::Hopeless && self.warnings.is_due(self.to, self.local.clock.now()) {
-            tracing::warn!(peer = %self.to, name, why, "peer cannot be resolved or rejected this node");
+            tracing::warn!(
+                peer = %self.to,
+                name,
+                why,
+                "cannot resolve the peer's hostname, or the peer rejected this node"
+            );
         }
     }
 }
