@@ -112,7 +112,7 @@ impl PolicySize {
     /// Returns an error message and a hint if a limit is exceeded. `bundle_tokens` is the number of
     /// tokens in the preceding policies.
     fn exceeded(&self, bundle_tokens: usize) -> Option<(String, &'static str)> {
-        const SPLIT: &str = "compare with a set, [\"a\", \"b\"].contains(…), or write several policies";
+        const SPLIT: &str = "compare with a set, as in [\"a\", \"b\"].contains(…), or write several policies";
         const TOKENS: &str =
             "each byte of a `like` pattern counts as a token; operators and the left side of `is … in` count twice";
         if self.outer.len() > NESTING_MAX {

@@ -137,7 +137,7 @@ impl Reader<'_> {
         let resolved = resolved(self.file, schema);
         if resolved.is_null() {
             let to = schema["$ref"].as_str().unwrap_or("its schema");
-            return self.untyped(path, &format!("{to} is not in this file"));
+            return self.untyped(path, &format!("{to} is not defined in this file"));
         }
         if depth > DEPTH_MAX || self.count >= ARGS_MAX {
             return self.untyped(path, "the schema is too large or too deeply nested");
@@ -205,7 +205,7 @@ impl Reader<'_> {
             // Callers can write a number as a string, and a single-element list as a plain string.
             Some(_) if are(&[ArgType::Text, ArgType::Number]) => Arg::new(ArgType::Text),
             Some(_) if are(&[ArgType::Text, ArgType::Texts]) => Arg::new(ArgType::Texts),
-            Some(_) => self.untyped(path, "it may be of several types"),
+            Some(_) => self.untyped(path, "its schema allows several types"),
         })
     }
 

@@ -132,8 +132,8 @@ fn every_tool_list_format_is_imported_and_untyped_entries_are_reported() {
     assert_eq!(
         messages,
         [
-            "b: argument x: it may be of several types",
-            "b: argument y: #/$defs/none is not in this file",
+            "b: argument x: its schema allows several types",
+            "b: argument y: #/$defs/none is not defined in this file",
             "c: it has no inputSchema",
             "tool 3: it has no name",
             "d: its input schema is not an object",
