@@ -34,7 +34,11 @@ pub(super) async fn open(disk: Arc<dyn Disk>, scope: Scope, options: WalOptions)
     sometimes!(recovered.rot.is_some(), "a start found rot in the log");
     sometimes!(recovered.lost_tail, "a start missed the log's end");
     if recovered.has_lost() {
-        tracing::error!(?recovered.rot, recovered.lost_tail, "the log lost acknowledged changes; rejecting writes");
+        tracing::error!(
+            ?recovered.rot,
+            recovered.lost_tail,
+            "the write-ahead log lost acknowledged changes; rejecting writes"
+        );
         let message = "the write-ahead log has lost acknowledged changes and must be reset";
         shared.state.lock().closed = Some(Closed::Failed(io::ErrorKind::InvalidData, message.to_owned()));
         shared.headroom.close();

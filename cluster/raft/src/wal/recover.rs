@@ -254,7 +254,10 @@ impl RecoveredLog {
             if let (Some(bounds), Some(purged)) = (bounds, purged)
                 && bounds.first > purged + 1
             {
-                let why = format!("partition {group} is purged up to {purged} but begins at entry {}", bounds.first);
+                let why = format!(
+                    "partition {group} has a gap in its log: entries up to {purged} were purged, but the first \
+                     stored entry is {}"
+                , bounds.first);
                 self.rot.get_or_insert(why);
             }
         }
@@ -262,7 +265,10 @@ impl RecoveredLog {
         match self.mark {
             MarkState::At { sequence, .. } => self.lost_tail = sequence > last,
             MarkState::Absent | MarkState::Unreadable if last > 0 => {
-                self.rot.get_or_insert("the log contains batches but no valid high-water mark".to_owned());
+                self.rot.get_or_insert(
+                    "the write-ahead log contains batches, but its high-water mark (the record of how far it was \
+                     written) is missing or unreadable"
+                .to_owned());
             }
             MarkState::Absent | MarkState::Unreadable => {}
         }
