@@ -90,7 +90,7 @@ fn period_of(asked: &ReportRequest, now_ns: u64) -> Result<(u64, u64), Problem> 
     let from = from_ns / HOUR_NS;
     let to = to_ns.div_ceil(HOUR_NS);
     if from_ns >= to_ns || to - from > HOURS_MAX {
-        return Err(malformed(format!("from must be before to, by at most {} days", HOURS_MAX / 24)));
+        return Err(malformed(format!("`to` must be after `from`, and at most {} days later", HOURS_MAX / 24)));
     }
     Ok((from * HOUR_NS, to.saturating_mul(HOUR_NS)))
 }
@@ -101,7 +101,8 @@ fn partitions_of(stats: &Stats, asked: &ReportRequest) -> Result<Vec<GroupId>, P
     let reach = stats.replicas.reach(Some(asked.tenant.as_str()), asked.home.as_deref())?;
     if let Some(remote) = reach.elsewhere.first() {
         return Err(malformed(format!(
-            "this node is outside the residency of the tenant's home {}; use `home` to request one report per home",
+            "this node is outside the regions that may store data of the tenant's home {}; use `home` to request one \
+             report per home",
             remote.home
         )));
     }

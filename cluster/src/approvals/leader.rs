@@ -81,10 +81,10 @@ async fn reach_of(
     if !request.scope.is_wide() {
         return Ok(exact);
     }
-    let refuse = |why: &str| Problem::new(Code::InvalidChange, format!("this approval cannot be widened: {why}"));
+    let refuse = |why: &str| Problem::new(Code::InvalidChange, format!("this approval cannot be widened to cover other actions: {why}"));
     check_rules_complete(escalated)?;
     let (_, body) = recorded(&approvals.reader, request.approval).await?;
-    let Some(BodyV1::Decision { action, .. }) = body else { return Err(refuse("its action is no longer readable")) };
+    let Some(BodyV1::Decision { action, .. }) = body else { return Err(refuse("the original action is no longer readable")) };
     if *for_session && action.session.is_empty() {
         return Err(refuse("the action has no session"));
     }
@@ -113,7 +113,8 @@ fn check_rules_complete(escalated: &DecisionLeaf) -> Result<(), Problem> {
         return Ok(());
     }
     let detail = format!(
-        "this approval cannot be widened: {REASONS_MAX} or more rules apply to the action; approve the exact action"
+        "this approval cannot be widened to cover other actions: {REASONS_MAX} or more rules apply to the action; \
+         approve the exact action"
     );
     Err(Problem::new(Code::InvalidChange, detail))
 }

@@ -211,7 +211,10 @@ impl AuditReader {
                 Ok(Some(Some(found))) if is_enough(&found) => return Ok(found),
                 Ok(Some(Some(found))) if from >= found.size && last.is_err() => last = Ok(found),
                 Ok(Some(None)) if !has_replica && last.is_err() => {
-                    let why = format!("node {node} cannot read leaf {from} of partition {group}; query it for details");
+                    let why = format!(
+                        "node {node} cannot read leaf {from} of partition {group}; send the request to that node for \
+                         details"
+                    );
                     last = Err(Problem::new(Code::NotReady, why).retry_after_ms(1_000));
                 }
                 // Keep the local error, which is more informative than the RPC error.

@@ -114,7 +114,11 @@ async fn compare_heads(term: &Term<'_>, backup: &GroupBackup) -> BackupResult<Op
 
 fn refuse(term: &Term<'_>, why: String) -> BackupError {
     if term.backups.replicas.backup.set_backup_check(term.group.id(), BackupCheck::Refused(why.clone())) {
-        tracing::error!(partition = %term.group.id(), why, "backup check failed; stopped making decisions and signing");
+        tracing::error!(
+            partition = %term.group.id(),
+            why,
+            "backup check failed; stopped making decisions and signing checkpoints"
+        );
     }
     BackupError::Other(why)
 }
@@ -136,7 +140,7 @@ async fn read_catalog(term: &Term<'_>) -> BackupResult<Option<CatalogV1>> {
     }
     if catalog.record.topology.restores.iter().any(|restore| restore.former_cluster_id == own) {
         let era = catalog.record.topology.era();
-        let why = format!("this cluster was restored elsewhere and continues there in era {era}; stop these nodes");
+        let why = format!("this cluster was restored elsewhere and now runs there (as era {era}); stop these old nodes");
         return Err(refuse(term, why));
     }
     let found = short(&found);

@@ -283,8 +283,8 @@ impl Offline {
 /// control group's backup.
 pub(super) fn rules_mismatch_error(group: GroupId, revision: ControlRevision) -> BackupError {
     refused(format!(
-        "partition {group} is at control revision {revision}, which the control group's backup does not \
-         cover; run `nethical backup save` on the other surviving nodes"
+        "partition {group} has applied configuration changes up to revision {revision}, which the control group's \
+         backup does not cover; run `nethical backup save` on the other surviving nodes"
     ))
 }
 
@@ -370,8 +370,8 @@ impl StoppedNode<'_> {
         };
         for (term, index, payload) in commands {
             if group.is_partition() && revision_in(&payload) > revision_max {
-                let why = "it has newer control state than the control group's backup. Save the other nodes, and then \
-                           save this node again";
+                let why = "it depends on configuration changes that are not in the control group's backup. Run \
+                    `nethical backup save` on the other nodes, and then on this node again";
                 return Ok((source, Some(why.to_owned())));
             }
             source.with(|machine| machine.apply(term, index, &payload, false))?;

@@ -177,7 +177,11 @@ async fn propagate(client: &ControlClient, replica: &Arc<PartitionReplica>) -> b
     let Some(CommandV1 { header, body }) = facts_after(&view, from) else {
         // Compaction waits for every partition, so a newer leader of this partition must already
         // have applied the missing updates.
-        tracing::warn!(partition = %leader_state.group(), %from, "required control updates were compacted");
+        tracing::warn!(
+            partition = %leader_state.group(),
+            %from,
+            "the configuration changes that this partition needs were already removed by compaction"
+        );
         return false;
     };
     if let Err(problem) = replica.propose(&leader_state, header, body, CALL_TIMEOUT).await {

@@ -113,7 +113,7 @@ impl AgentState {
         if self.leader_state.now() >= request.deadline {
             return Err(Problem::new(
                 Code::DeadlineBeforeProposal,
-                "the deadline expired before the action was proposed, so nothing was decided",
+                "the deadline expired before the action was submitted to the Raft log, so nothing was decided",
             ));
         }
         if let Some(problem) = self.repeated(request) {
@@ -168,7 +168,7 @@ impl AgentState {
         };
         let proposal = Proposal { command, done: Box::new(done) };
         if let Err(refused) = self.leader_state.proposer().propose(proposal) {
-            let full = "the partition's proposal queue is full";
+            let full = "the partition's queue of pending writes is full";
             (refused.done)(Err(ProposeError::Refused(Problem::new(Code::Overloaded, full).retry_after_ms(200))));
         }
     }

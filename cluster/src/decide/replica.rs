@@ -147,7 +147,10 @@ impl PartitionReplica {
         let may_lead = |node: &NodeId| present.contains(node) && self.context.clock_monitor.trusts(*node, clock, nodes);
         let fit = progress.voting.iter().filter(|(_, node)| **node != self.context.options.node && may_lead(node));
         let Some((successor, node)) = fit.max_by_key(|(replica, _)| progress.matched.get(replica)) else {
-            tracing::error!(partition = %self.group.id(), "this node's clock is skewed, but no replica can take over");
+            tracing::error!(
+                partition = %self.group.id(),
+                "this node's clock is skewed, but no other replica can take over as leader"
+            );
             return false;
         };
         sometimes!(true, "a leader whose clock was off gave its partition up");
@@ -233,7 +236,7 @@ impl PartitionReplica {
                 let _ = tx.send(result);
             }),
         };
-        let full = |_| Problem::new(Code::Overloaded, "the partition's proposal queue is full").retry_after_ms(200);
+        let full = |_| Problem::new(Code::Overloaded, "the partition's queue of pending writes is full").retry_after_ms(200);
         leader_state.proposer().propose(proposal).map_err(full)?;
         let unknown = || Problem::new(Code::OutcomeUnknown, "timed out waiting for the partition to commit");
         match timeout(&*self.context.env.clock, wait, rx).await {

@@ -309,7 +309,7 @@ fn reason_text(view: &ControlView, recorded: &DecisionLeaf, kind: u8, number: u6
             ("cost-above-cap", format!("the action costs more than limit `{}` allows; waiting will not help", limit()))
         }
         reason::COUNTERS_FULL => {
-            let detail = format!("limit `{}` needs a new usage counter, but the tenant has too many", limit());
+            let detail = format!("limit `{}` needs a new usage counter, but the tenant has too many counters", limit());
             ("counters-full", detail)
         }
         reason::UNPRICED => {

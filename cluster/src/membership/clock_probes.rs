@@ -66,7 +66,7 @@ impl ConfirmClockRequestV1 {
         if membership.clock_monitor.check_gap(&*membership.env.clock, membership.topology.size()).is_ok() {
             return ConfirmClockResponseV1 { partitions: Vec::new() };
         }
-        tracing::warn!(time = rfc3339(self.wall_ns), "an operator has confirmed the clock");
+        tracing::warn!(time = rfc3339(self.wall_ns), "an operator has confirmed that the clock is correct");
         membership.clock_monitor.record_past_time(self.wall_ns);
         let partitions = membership.replicas.partitions();
         ConfirmClockResponseV1 { partitions: partitions.iter().map(|replica| replica.group.id()).collect() }

@@ -136,7 +136,7 @@ impl Reports {
         let (step, waiting_for) = match placement.is_settled {
             true if placement.is_open => (MoveStep::Delete, deletion(placement, present)),
             false if placement.is_open => self.reached(placement, present),
-            true => (MoveStep::Open, "the new partition is loading the control state".to_owned()),
+            true => (MoveStep::Open, "the new partition is loading the cluster's configuration".to_owned()),
             false => (MoveStep::Open, self.reached(placement, present).1),
         };
         let from = placement.former.clone();
@@ -276,7 +276,7 @@ pub(super) async fn moves(membership: &Arc<Membership>) -> Vec<MoveView> {
 
 fn open_handoff(membership: &Membership, Handoff { from, to, slots, .. }: &Handoff) -> MoveView {
     let waiting_for = format!(
-        "partition {from} is handing off up to {} slots; slots with open reservations or approvals are not moved",
+        "partition {from} is handing off up to {} hash slots; slots with open reservations or approvals are not moved",
         slots.len()
     );
     MoveView { group: *to, from: Vec::new(), to: membership.topology.placed(*to), step: MoveStep::Handoff, waiting_for }
@@ -346,7 +346,10 @@ fn back(placement: &Placement, leader: Option<(NodeId, &ReplicaV1)>) -> Result<V
     let (_, leader) = leader.ok_or_else(|| format!("partition {group} has no leader with a quorum"))?;
     let voters = &leader.voters;
     if leader.is_joint || placement.wanted.iter().all(|node| voters.contains(node)) {
-        return Err(format!("partition {group} has already changed its voters; wait for the move, then move it back"));
+        return Err(format!(
+            "it is too late to cancel: partition {group} has already changed its voters; wait for the move to \
+             finish, then move the partition back"
+        ));
     }
     let mut wanted: Vec<NodeId> = placement.wanted.iter().copied().filter(|node| voters.contains(node)).collect();
     wanted.extend(voters.iter().filter(|node| !placement.wanted.contains(node)));

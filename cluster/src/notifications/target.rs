@@ -44,7 +44,7 @@ pub struct Target {
 pub fn key_of(secret: &str) -> Result<Vec<u8>, Problem> {
     let key = secret.strip_prefix(SECRET_PREFIX).and_then(|text| STANDARD.decode(text).ok());
     let refuse =
-        || Problem::new(Code::MalformedRequest, format!("secret must be {SECRET_PREFIX} + 24 to 64 bytes in base64"));
+        || Problem::new(Code::MalformedRequest, format!("secret must be {SECRET_PREFIX} followed by 24 to 64 bytes in base64"));
     key.filter(|key| (24..=64).contains(&key.len())).ok_or_else(refuse)
 }
 

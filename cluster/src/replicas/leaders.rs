@@ -57,7 +57,7 @@ pub fn unknown_home() -> Problem {
 /// Returns the error for a request that was sent to a partition that does not currently own the
 /// agent's slot.
 pub fn wrong_partition_error() -> Problem {
-    Problem::new(Code::NotReady, "the agent's slot is being moved to another partition").retry_after_ms(100)
+    Problem::new(Code::NotReady, "the agent's hash slot is being moved to another partition").retry_after_ms(100)
 }
 
 /// Fails if the ledger has released agents in a handoff that the requesting node does not know to

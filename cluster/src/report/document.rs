@@ -320,7 +320,7 @@ impl Document {
         let incomplete = format!("This list may be incomplete: the affected tenant is unknown for {count} changes.");
         html! {
             @if count > 0 { (warning(&incomplete)) }
-            (listed("Tenant changes, and cluster changes that apply to it", &columns, &self.lists.changes))
+            (listed("Changes to the tenant, and cluster-wide changes that apply to it", &columns, &self.lists.changes))
         }
     }
 

@@ -159,7 +159,7 @@ async fn answer(
             Some(Ok(ActorReply::Unknown)) => {
                 Err(Problem::new(Code::OutcomeUnknown, "it is unknown whether the decision was committed"))
             }
-            Some(Err(_)) => Err(Problem::new(Code::OutcomeUnknown, "the agent's actor stopped before it responded")),
+            Some(Err(_)) => Err(Problem::new(Code::OutcomeUnknown, "the task that evaluates this agent's actions stopped before it responded")),
             None => Err(Problem::new(Code::OutcomeUnknown, "the deadline expired while the decision was in progress")),
         },
     };
@@ -239,7 +239,10 @@ async fn applied(
             Err(Problem::new(Code::RequestConflict, detail))
         }
         OutcomeV1::TooOld { low_water_ms } => {
-            let detail = format!("requests issued before Unix time {low_water_ms} ms can no longer be deduplicated");
+            let detail = format!(
+                "the request id is too old: requests issued before {low_water_ms} (Unix time in ms) can no longer be \
+                 checked for duplicates"
+            );
             Err(Problem::new(Code::RequestTooOld, detail))
         }
         OutcomeV1::SlotElsewhere => Err(wrong_partition_error()),
@@ -300,8 +303,8 @@ fn decision(
 
 /// Returns the error for an action of a new agent whose tenant has no capacity for more agents.
 pub(super) fn agent_capacity_error() -> Problem {
-    let detail = "the partition cannot add another agent for this tenant, because too many of its agents are under a \
-                  hold, are terminated, or were denied in the last hour; release some of them";
+    let detail = "the partition cannot add another agent for this tenant, because too many of the tenant's agents \
+        are under a hold, are terminated, or were denied in the last hour; release some of them";
     Problem::new(Code::TooManyAgents, detail)
 }
 

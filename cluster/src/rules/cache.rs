@@ -135,7 +135,7 @@ impl Rules {
         match self.view().tenants().count() < TENANTS_OPEN_MAX {
             true => Ok(()),
             false => {
-                let why = format!("automatic creation stops at {TENANTS_OPEN_MAX} tenants");
+                let why = format!("tenants are no longer created automatically once there are {TENANTS_OPEN_MAX}");
                 let detail = format!("there is no tenant {name:?}: {why}; run `nethical tenant put {name}`");
                 Err(Problem::new(Code::UnknownTenant, detail))
             }

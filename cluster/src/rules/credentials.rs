@@ -249,7 +249,10 @@ fn check_expired(held: &Credentials, new: &Credential, now_ns: u64) -> Result<()
     }
     let first = own.iter().filter(|other| !other.is_valid(now_ns)).min_by_key(|other| other.until_ns);
     let id = first.map_or("", |first| first.id.as_str());
-    let next = format!("use an unrelated credential to revoke an expired one, such as {id}, keeping its children");
+    let next = format!(
+        "revoke an expired credential, such as {id}, while keeping its children; authenticate with an unrelated \
+         credential to do so"
+    );
     Err(invalid(format!("too many credentials ({CREDENTIALS_KEPT_MAX}) are active or have descendants; {next}")))
 }
 
@@ -258,7 +261,7 @@ fn check_expired(held: &Credentials, new: &Credential, now_ns: u64) -> Result<()
 fn ends(held: &Credentials, old: &str, overlap_s: u64, now_ns: u64) -> Result<(String, u64), Problem> {
     let found = held.get(old).ok_or_else(|| none(old))?;
     if overlap_s > KEY_OVERLAP_S_MAX {
-        return Err(invalid(format!("the key overlap can be at most {KEY_OVERLAP_S_MAX} s, but is {overlap_s} s")));
+        return Err(invalid(format!("the overlap in which the old key stays valid can be at most {KEY_OVERLAP_S_MAX} s, but is {overlap_s} s")));
     }
     let until_ns = now_ns.saturating_add(overlap_s.saturating_mul(SECOND_NS)).max(1);
     let sooner = if found.until_ns == 0 { until_ns } else { found.until_ns.min(until_ns) };
@@ -272,7 +275,7 @@ pub(crate) fn check(known: Option<&BTreeMap<&str, Placement>>, asked: &Credentia
     // Every name that contains `:` is reserved, because an issuer with that prefix could be
     // registered later.
     if asked.name == "admin-token" || asked.name.contains(':') {
-        return Err(invalid(format!("{:?}: admin-token and names with `:` are reserved for tokens", asked.name)));
+        return Err(invalid(format!("a credential cannot be named {:?}: admin-token and names with `:` are reserved for tokens", asked.name)));
     }
     check_rights(known, asked.role, &asked.tenant, &asked.agents)?;
     if asked.agents.len() > CREDENTIAL_AGENTS_MAX {

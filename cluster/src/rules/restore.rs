@@ -31,7 +31,7 @@ impl ControlState {
         let change = Change::Restored(Box::new(topology.clone()));
         self.push(EventV1::Topology(TopologyChangeV1 { bootstrapped: None, change }), "");
         self.push(EventV1::Signing(SigningEventV1::Restored { leaf: leaves, at_ns: self.now_ns }), "");
-        let reason = format!("restored from the backup in era {}: review the restore report", topology.era());
+        let reason = format!("restored from the backup (starting era {}): review the restore report", topology.era());
         let mut hold = HoldSpec { reason, ..HoldSpec::new(HoldScope::All) };
         hold.authority.is_cluster_wide = true;
         let change = ChangeV1 { now_ns, by: String::new(), change: ControlCommandV1::PlaceHold(hold) };

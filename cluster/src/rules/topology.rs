@@ -49,9 +49,9 @@ impl TopologyChangeV1 {
                 format!("partition {group} added to home {home} on nodes {}", list(wanted))
             }
             Change::PartitionOpened { group } => format!("partition {group} opened"),
-            Change::PartitionDropped { group } => format!("partition {group} abandoned before it opened"),
+            Change::PartitionDropped { group } => format!("new partition {group} abandoned before it started serving"),
             Change::HandoffBegun(Handoff { id, from, to, slots }) => {
-                format!("handoff {id} of {} slots from partition {from} to partition {to} started", slots.len())
+                format!("handoff {id} of {} hash slots from partition {from} to partition {to} started", slots.len())
             }
             Change::HandoffEnded { id, moved } => format!("handoff {id} completed, {} slots moved", moved.len()),
             Change::Restored(topology) => {

@@ -101,8 +101,8 @@ impl ClockMonitor {
         }
         let [now, last] = [wall_ns, latest_ns].map(|at_ns| rfc3339(at_ns - at_ns % 3_600_000_000_000));
         let detail = format!(
-            "this node's clock reads about {now}, far ahead of the last log time (about {last}). Correct the clocks \
-             or, if they are right, run `nethical cluster confirm clock`"
+            "this node's clock reads about {now}, far ahead of the last log time (the newest timestamp in the Raft \
+             log, about {last}). Correct the clocks or, if they are right, run `nethical cluster confirm clock`"
         );
         Err(Problem::new(Code::ClockUncertain, detail).retry_after_ms(OFF_RETRY_MS))
     }
@@ -268,9 +268,9 @@ impl LogTimeStamper {
         if ahead_ms > CLOCK_ERROR_MS_MAX {
             sometimes!(true, "log time was ahead of a new leader's clock");
             let detail = format!(
-                "log time is {ahead_ms} ms ahead of this node's clock; the partition is waiting for the clock to \
-                 catch up. If log time is wrong, restore from a backup to reset it \
-                 (docs/operations/disaster-recovery.md)"
+                "log time (the newest timestamp in the Raft log) is {ahead_ms} ms ahead of this node's clock; the \
+                 partition is waiting for the clock to catch up. If log time is wrong, restore from a backup to \
+                 reset it (docs/operations/disaster-recovery.md)"
             );
             return Err(Problem::new(Code::ClockUncertain, detail).retry_after_ms(ahead_ms));
         }

@@ -84,7 +84,7 @@ pub(super) async fn apply(
     let (entry, at) = replica.propose(leader_state, HeaderV1::Transfer(step), Vec::new(), TIMEOUT).await?;
     match entry.results[at].outcome {
         OutcomeV1::Transferred => Ok(()),
-        _ => Err(retry_later_error("the ledger rejected a transfer step")),
+        _ => Err(retry_later_error("the partition rejected a step of the state transfer")),
     }
 }
 

@@ -98,7 +98,7 @@ async fn receive(
         if expected_since(replica, id).is_none() {
             copy::apply(replica, leader_state, TransferV1::Expect(id)).await?;
         }
-        let since = expected_since(replica, id).ok_or_else(|| retry_later_error("the handoff is not expected"))?;
+        let since = expected_since(replica, id).ok_or_else(|| retry_later_error("the receiving partition has not registered this handoff"))?;
         let ReleasedV1 { at_ns, control_rev, first } = released(splits, leader_state, handoff, since).await?;
         let request = |offset| ReleasedPageRequestV1 { group: handoff.from, id, offset };
         let state = copy::fetch(splits, handoff.from, first, request).await?;
@@ -108,7 +108,7 @@ async fn receive(
         await_time(splits, replica, leader_state, at_ns).await?;
         copy::apply(replica, leader_state, TransferV1::Adopt).await?;
     }
-    let moved = adopted(replica, id).ok_or_else(|| retry_later_error("the slots have not been adopted yet"))?;
+    let moved = adopted(replica, id).ok_or_else(|| retry_later_error("the receiving partition has not taken over the hash slots yet"))?;
     splits.observers.agent_names.lack(handoff.to);
     nethical_env::pass(&*splits.env.clock, "handoff.adopted").await;
     copy::report(splits, Change::HandoffEnded { id, moved }).await
@@ -147,7 +147,7 @@ async fn await_revision(splits: &Splits, replica: &PartitionReplica, revision: C
     let mut position = replica.machine.lock().position();
     let is_behind = || replica.machine.lock().ledger.control_revision() < revision;
     timeout(&*splits.env.clock, TIMEOUT, async { while is_behind() && position.changed().await.is_ok() {} }).await;
-    if is_behind() { Err(retry_later_error("the partition's control revision is behind")) } else { Ok(()) }
+    if is_behind() { Err(retry_later_error("the receiving partition has not applied the required configuration changes yet")) } else { Ok(()) }
 }
 
 /// Waits until the partition's log time is later than `at_ns`. This is necessary because the clocks
@@ -161,7 +161,10 @@ async fn await_time(
     let until = splits.env.clock.now() + TIMEOUT;
     while replica.machine.lock().ledger.now_ns() <= at_ns {
         if splits.env.clock.now() >= until {
-            return Err(retry_later_error("the receiver's log time is behind the source's log time"));
+            return Err(retry_later_error(
+                "the receiving partition's log time (its newest timestamp) is still behind the source partition's \
+                 log time"
+            ));
         }
         splits.env.clock.sleep(TICK_INTERVAL).await;
         replica.propose(leader_state, HeaderV1::Tick, Vec::new(), TIMEOUT).await?;
@@ -202,6 +205,6 @@ impl ReleasedPageRequestV1 {
     pub(crate) async fn handle(self, splits: Arc<Splits>, _: NodeId) -> PageResponseV1 {
         let (replica, _) = local_leader(&splits.replicas, self.group)?;
         let released = release_of(&replica.machine.lock().ledger, self.id, self.offset);
-        Ok(released.ok_or_else(|| retry_later_error("this node does not have the released state"))?.first)
+        Ok(released.ok_or_else(|| retry_later_error("this node does not have the state of the hash slots that are being handed off"))?.first)
     }
 }

@@ -62,7 +62,7 @@ async fn rules_of_any(splits: &Splits, topology: &Topology, reader: GroupId) -> 
             return Ok(rules);
         }
     }
-    Err(retry_later_error("no serving partition provided the control state"))
+    Err(retry_later_error("no running partition provided a copy of the cluster's configuration"))
 }
 
 impl RulesCopyRequestV1 {
@@ -71,7 +71,7 @@ impl RulesCopyRequestV1 {
         let rules = match self.offset {
             0 => copy_rules(&splits, self.group).await?,
             _ => {
-                splits.copies.lock().remove(&self.reader).ok_or_else(|| retry_later_error("the copy is not cached"))?
+                splits.copies.lock().remove(&self.reader).ok_or_else(|| retry_later_error("the copy of the configuration that was being transferred is no longer cached"))?
             }
         };
         let page = copy::page_of(&rules, self.offset);
@@ -91,8 +91,8 @@ async fn copy_rules(splits: &Splits, group: GroupId) -> LeaderResponse<Bytes> {
     let (replica, _) = confirmed_local_leader(&splits.replicas, group, TIMEOUT).await?;
     let rules = replica.machine.lock().ledger.rules();
     if !rules.has_rules() {
-        return Err(retry_later_error("the partition has no control state yet").into());
+        return Err(retry_later_error("the partition has not received the cluster's configuration yet").into());
     }
     let encoded = run_blocking(&*splits.env.blocking_pool, move || rules.to_bytes().ok()).await;
-    Ok(encoded.flatten().ok_or_else(|| retry_later_error("failed to encode the control state"))?.into())
+    Ok(encoded.flatten().ok_or_else(|| retry_later_error("failed to encode the cluster's configuration"))?.into())
 }

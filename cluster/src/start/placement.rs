@@ -39,7 +39,10 @@ fn changed_place(options: &Options, topology: &Topology) -> Option<String> {
     (known != *configured).then(|| {
         let configured = configured.place();
         let known = known.place();
-        format!("this node is configured for {configured}, but joined in {known}; invite a new node there instead")
+        format!(
+            "this node is configured for {configured}, but joined in {known}; a node cannot change its location, so \
+             invite a new node instead"
+        )
     })
 }
 

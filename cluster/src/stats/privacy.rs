@@ -135,7 +135,7 @@ fn check_final(end_hour: u64, now_ns: u64) -> Result<(), Problem> {
     let final_hour = now_ns.saturating_sub(STATS_FINAL_AFTER_MS * 1_000_000) / HOUR_NS;
     if end_hour > final_hour {
         let latest = rfc3339(final_hour * HOUR_NS);
-        return Err(malformed(format!("request_id requires a period that has ended: end it at {latest} or earlier")));
+        return Err(malformed(format!("request_id requires a period that has ended: choose a period that ends at {latest} or earlier")));
     }
     Ok(())
 }
@@ -172,7 +172,7 @@ impl Groups {
                 let grounds = names.iter().map(|name| VerdictCause::Rule(nethical_policy::rule_hash(name)));
                 grounds.map(|ground| GroupKey { ground: Some(ground), ..total }).collect()
             }
-            _ => return Err(malformed("with differential privacy, by must be verdict, tool, model, rule or region")),
+            _ => return Err(malformed("with differential privacy, `by` must be verdict, tool, model, rule or region")),
         };
         if keys.is_empty() {
             return Err(malformed("name the groups to count; deriving them from the data would leak information"));

@@ -261,7 +261,7 @@ pub(super) fn query_of(
     let from_ns = asked.from_ns.unwrap_or(0);
     let to_ns = asked.to_ns.unwrap_or(now_ns.saturating_add(1_000_000_000));
     if from_ns >= to_ns {
-        return Err(malformed("from must be before to"));
+        return Err(malformed("`from` must be before `to`"));
     }
     let currencies: Vec<&str> =
         view.prices().table.values().map(|price| &*price.unit).chain(["usd_micros"]).unique().collect();

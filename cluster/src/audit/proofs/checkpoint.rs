@@ -137,7 +137,7 @@ impl CosignRequestV1 {
 async fn handle_cosign(proofs: &Proofs, request: &CosignRequestV1) -> Result<String, Failure> {
     let store = proofs.replicas.audit(GroupId(request.group)).ok_or("this node has no replica of the log")?;
     if store.log().era != request.era {
-        return Err("the checkpoint belongs to a different era".into());
+        return Err("the checkpoint belongs to a different era (period between restores)".into());
     }
     // Wait until the leaves are applied before asking the segment writer to flush them. Otherwise
     // the segment writer would keep flushing early for a size that the log may never reach.
@@ -158,7 +158,10 @@ async fn handle_cosign(proofs: &Proofs, request: &CosignRequestV1) -> Result<Str
         );
         return Err("the root hash differs from the local audit log".into());
     }
-    Ok(cosign(proofs, &store, request.size, request.root).ok_or("corrupt leaves, or a larger tree was cosigned")?)
+    Ok(cosign(proofs, &store, request.size, request.root).ok_or(
+        "this node cannot cosign: it has no cosigning key, its audit leaves are corrupt, or it has already cosigned \
+         a larger tree"
+    )?)
 }
 
 /// Returns this replica's cosignature, which states that it stores these leaves durably and has

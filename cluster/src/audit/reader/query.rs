@@ -98,7 +98,7 @@ async fn page_of(reader: Arc<AuditReader>, query: EntryQuery, groups: Vec<GroupI
     }
     if cursor.since_ns > 0 {
         filter.from_ns = Some(filter.from_ns.map_or(cursor.since_ns, |from_ns| from_ns.max(cursor.since_ns)));
-        filter.times().ok_or_else(|| malformed("the time range ended before this from_end query started"))?;
+        filter.times().ok_or_else(|| malformed("`from_end` returns only new records, but the requested time range has already ended"))?;
     }
     let request = SearchRequestV1 { filter, bytes_max: bytes_of_each(&groups), ..request };
     let with_cursors = query.cursors && ascending;
@@ -275,7 +275,7 @@ fn filter_of(reader: &AuditReader, view: &ControlView, query: &EntryQuery) -> Re
         return Err(malformed("risk_min must not be greater than risk_max"));
     }
     if filter.times().is_none() {
-        return Err(malformed("from must be before to"));
+        return Err(malformed("`from` must be before `to`"));
     }
     Ok(filter)
 }

@@ -163,13 +163,13 @@ impl SigningSeeds {
         let public = public_of(&seed.seed);
         self.change(|held| {
             if seed.generation < held.least {
-                return Err(io::Error::other("this node no longer accepts seeds of this retired generation"));
+                return Err(io::Error::other("the signing seed belongs to a retired key generation, which this node no longer accepts"));
             }
             if held.cluster().any(|(known, _)| *known == public) {
                 return Ok(false);
             }
             if held.cluster.iter().any(|(_, other)| other.generation == seed.generation && other.term > seed.term) {
-                return Err(io::Error::other("a later leader already created a seed for this generation"));
+                return Err(io::Error::other("a later leader already created a signing seed for this key generation"));
             }
             held.cluster.retain(|(_, other)| other.generation != seed.generation);
             if held.cluster.len() >= SEEDS_MAX {

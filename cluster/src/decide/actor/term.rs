@@ -164,7 +164,7 @@ impl LeaderState {
         self.check_contact()?;
         self.check_space()?;
         match self.machine.lock().trail().is_lagging() {
-            true => Err(Problem::new(Code::Overloaded, "writing the audit log to disk is lagging").retry_after_ms(500)),
+            true => Err(Problem::new(Code::Overloaded, "the partition's leader has fallen behind in writing the audit log to disk").retry_after_ms(500)),
             false => Ok(()),
         }
     }
@@ -234,7 +234,7 @@ impl LeaderState {
         }
         let (actor, _starting) =
             ActorRuntime::spawn_linked_instant(None, AgentActor, self.clone(), self.supervisor.clone())
-                .map_err(|error| Problem::new(Code::Internal, format!("cannot start the agent's actor: {error}")))?;
+                .map_err(|error| Problem::new(Code::Internal, format!("cannot start the task that evaluates this agent's actions: {error}")))?;
         Ok(Active { actor, pending: Pending::default(), used: now })
     }
 

@@ -51,7 +51,8 @@ pub async fn explain(policy: Arc<Policies>, id: DecisionId) -> Result<Explanatio
 async fn source(policy: &Arc<Policies>, id: DecisionId) -> Reason {
     if id.leaf_index == SOURCE_ELSEWHERE {
         let detail =
-            "the target came from untrusted content read long ago or before the agent changed partition".to_owned();
+            "the target came from untrusted content that the agent read long ago, or before the agent moved to \
+             another partition".to_owned();
         return Reason { code: "tainted-target".to_owned(), detail };
     }
     let name = match recorded(&policy.reader, id).await {

@@ -45,13 +45,16 @@ pub(in crate::rules) fn events(state: &ControlState, entry: &ChangeV1) -> Result
     roots.extend(credentials.all().map(|held| held.lineage.parent.as_str()).filter(|parent| is_bearer(parent)));
     let subtree = with_descendants(&credentials, &roots);
     if keep_children && (subtree.contains(by) || is_bearer(by)) {
-        let detail = "the caller cannot keep child credentials in a revocation that covers its own credential; \
-                      use an unrelated credential or the admin token";
+        let detail = "you cannot keep child credentials when the revocation includes your own credential; use an \
+            unrelated credential or the admin token";
         return Err(forbidden(detail));
     }
     let is_successor = credentials.get(by).is_some_and(|own| own.lineage.replaces.as_ref() == Some(&cause));
     if is_successor && subtree.contains(by) {
-        return Err(invalid(format!("this would revoke your own key too; {cause} will expire after the overlap")));
+        return Err(invalid(format!(
+            "this would revoke your own key too, because it replaced {cause}; that key will expire when the \
+             rotation's overlap ends"
+        )));
     }
     let taken = if keep_children { roots } else { subtree };
     let taken = taken.into_iter().filter(|id| *id != cause.as_str() && credentials.get(id).is_some());

@@ -105,8 +105,8 @@ fn check_no_arrival(arrivals_ns: &[u64], hours: (u64, u64)) -> Result<(), Proble
     let Some(at_ns) = arrivals_ns.iter().find(|at_ns| checked.contains(&(**at_ns / HOUR_NS))) else { return Ok(()) };
     let hour = *at_ns / HOUR_NS;
     Err(malformed(format!(
-        "agents moved between partitions at {}, so their contributions cannot be bounded; \
-         choose a period that ends by {} or starts at {} or later",
+        "agents moved between partitions at {}, so each agent's contribution to the counts cannot be capped; choose \
+         a period that ends by {} or starts at {} or later",
         rfc3339(*at_ns),
         rfc3339(hour * HOUR_NS),
         rfc3339((hour + 2).saturating_mul(HOUR_NS)),
