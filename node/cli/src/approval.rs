@@ -38,7 +38,7 @@ pub enum ApprovalCommand {
         With --variable-arg or --for-session, the approval also covers similar actions, which the agent can submit \
         without the approval id. The approval applies only while the same rules of the same policy require \
         approval.\n\n\
-        The first approval or denial is final. Repeating it returns the existing record.\n\n\
+        The first approval or denial is final. Repeating the command returns the existing record.\n\n\
         Examples:\n  nethical approval approve 3.1.42 --approver ann --reason 'agreed with the customer'\n  \
         nethical approval approve 3.1.42 --approver ann --variable-arg message --uses 10\n  \
         nethical approval approve 3.1.42 --approver ann --for-session --uses 10 --ttl 1h")]

@@ -75,7 +75,7 @@ pub enum AuditCommand {
     /// Permanently erase the records of an agent or a person.
     #[command(after_help = "The records are unreadable as soon as the cluster acknowledges the erasure. Every node \
         then destroys the keys that could decrypt copies in old logs and snapshots. If a node is down, the output \
-        lists it, and the node destroys its keys when it comes back.\n\n\
+        lists it, and the node destroys its copies of those keys when it comes back.\n\n\
         All proofs remain valid. If the agent acts again, it gets a new encryption key, and its new records are \
         retained.\n\n\
         Examples:\n  nethical audit erase --tenant bank --agent assistant-7 --reason 'ticket 4711'\n  \
@@ -307,7 +307,7 @@ fn print(report: &VerifyReport) -> anyhow::Result<()> {
     let BodyCounts { erased, dropped, expired } = bodies;
     let unless_zero = |count: u64, text: String| if count > 0 { text } else { String::new() };
     if matched + unchecked > 0 {
-        let unchecked = unless_zero(unchecked, format!("; {unchecked} extend beyond the only local copy"));
+        let unchecked = unless_zero(unchecked, format!("; {unchecked} could not be checked because the only local copy of their log is too short"));
         output::print_line(&format!("{matched} checkpoints in the cluster log match their logs{unchecked}"))?;
     }
     if report.checkpoints_lost > 0 {

@@ -35,8 +35,9 @@ pub enum ClusterCommand {
 #[derive(Debug, Subcommand)]
 pub enum ConfirmCommand {
     /// Confirm that no data directory was rolled back to an older copy.
-    #[command(after_help = "Use this when a restarted cluster cannot reach its backup to check the data directories \
-        itself. If a data directory was in fact restored from an older copy, the audit trail forks.\n\n\
+    #[command(after_help = "Use this when a restarted cluster cannot reach its backup, which it needs to check that \
+        its data directories are up to date. If a data directory was in fact restored from an older copy, the audit \
+        trail splits into two conflicting histories.\n\n\
         Example:\n  nethical cluster confirm disks")]
     Disks(EndpointArgs),
     /// Confirm that the nodes' clocks are correct after a large time jump.

@@ -45,8 +45,8 @@ pub enum LimitCommand {
     #[command(
         after_help = "If you specify an agent, the command shows the counters that apply to it. For limits keyed by \
         cohort, session, tool or region, it uses the values of the agent's last action.\n\n\
-        Exits with 10 if a partition did not respond. The units allocated to that partition are counted as neither \
-        used nor remaining.\n\n\
+        Exits with 10 if a partition did not respond. The part of a shared limit that is allocated to that \
+        partition is counted as neither used nor remaining.\n\n\
         Examples:\n  nethical limit usage airline\n  nethical limit usage airline --id per-agent --limit 100\n  \
         nethical limit usage airline gpt-4o-airline-00"
     )]
@@ -190,7 +190,7 @@ impl WindowArg {
     fn parse(text: &str) -> Result<Self, String> {
         match CalendarWindow::from_word(text) {
             Some(window) => Ok(Self::Calendar(window)),
-            None => when::seconds(text).map(Self::Seconds).map_err(|why| format!("{why}; or day, week or month")),
+            None => when::seconds(text).map(Self::Seconds).map_err(|why| format!("{why}; day, week and month are also accepted")),
         }
     }
 }
@@ -268,7 +268,8 @@ pub async fn run(command: LimitCommand, format: Format) -> anyhow::Result<()> {
             let ack = args.endpoint.call(PutLimit { body: LimitRequest::from(&args.spec()?) }).await?;
             if args.kind.concurrency.is_some() {
                 remark(
-                    "this limit counts only actions with a reservation (as in the SDK adapters), not hooks or proxies",
+                    "this limit counts only actions with a reservation, such as those from the SDK adapters; it \
+                        does not count actions from hooks or proxies",
                 );
             }
             report(&ack, &format!("limit {}/{}", args.tenant, args.id), format)

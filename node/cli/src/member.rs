@@ -62,9 +62,9 @@ pub enum MemberCommand {
     Leave(OrderArgs),
     /// Decommission a node and move its replicas to a specific node.
     #[command(
-        after_help = "The replacement node must already have joined (see `nethical node invite`). It receives the \
-        replicas that it does not have yet. If the old node is dead, it remains in the state `leaving` until you \
-        run `nethical node forget`.\n\n\
+        after_help = "The replacement node must already have joined (see `nethical node invite`). It receives those \
+        of the old node's replicas that it does not have yet. If the old node is dead, it remains in the state \
+        `leaving` until you run `nethical node forget`.\n\n\
         Exits with 3 if a partition would span fewer regions afterwards, or if the nodes cannot hold all \
         replicas.\n\n\
         Examples:\n  nethical node replace 2 --with 5 --dry-run\n  nethical node replace 2 --with 5 --wait"
@@ -232,8 +232,8 @@ fn emptied_region(found: &MemberList, node: NodeId) -> Option<&str> {
 fn describe_change(found: &MemberList, node: NodeId, verb: &str, dry_run: bool, waited: bool) -> String {
     let state = found.members.iter().find(|view| view.member.node == node).map(|view| view.member.state);
     match (dry_run, state) {
-        (true, _) if found.moves.is_empty() => format!("node {node}: {verb} would be accepted; nothing has changed"),
-        (true, _) => format!("node {node}: {verb} would be accepted and would move {} partitions:", found.moves.len()),
+        (true, _) if found.moves.is_empty() => format!("node {node}: `{verb}` would be accepted; nothing has changed"),
+        (true, _) => format!("node {node}: `{verb}` would be accepted and would move {} partitions:", found.moves.len()),
         (_, Some(MemberState::Draining)) if waited => format!("node {node} is drained and can be stopped"),
         (_, Some(MemberState::Leaving)) if waited => format!(
             "all replicas of node {node} were moved, but the node is unreachable and still has its data.\n\
@@ -241,7 +241,7 @@ fn describe_change(found: &MemberList, node: NodeId, verb: &str, dry_run: bool, 
         ),
         (_, Some(MemberState::Left)) => format!("node {node} has left"),
         (_, Some(state)) => format!("node {node} is {}", state.as_str()),
-        (_, None) => format!("node {node}: {verb} was accepted"),
+        (_, None) => format!("node {node}: `{verb}` was accepted"),
     }
 }
 

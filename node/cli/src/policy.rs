@@ -45,9 +45,9 @@ pub enum PolicyCommand {
     )]
     Put(bundles::PutArgs),
     /// Activate a stored bundle for all agents, or as a canary.
-    #[command(after_help = "With --canary N, the bundle applies to a fixed N percent of agents. Raising the \
-        percentage only adds agents. Use `nethical policy show` to compare the verdicts of the canary and the \
-        active bundle.\n\n\
+    #[command(after_help = "With --canary N, the bundle applies to a fixed N percent of agents. If you raise the \
+        percentage, the agents that already use the canary keep using it. Use `nethical policy show` to compare the \
+        verdicts of the canary and the active bundle.\n\n\
         To promote the canary, activate the bundle again without --canary. To cancel the canary, run `nethical \
         policy rollback`.\n\n\
         Examples:\n  nethical policy activate 3fa9c1d2 --canary 10\n  nethical policy activate 3fa9c1d2")]

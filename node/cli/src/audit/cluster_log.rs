@@ -82,5 +82,5 @@ async fn read(
         }
     }
     let differs = reading.tree.root() != checkpoint.root;
-    Ok(differs.then(|| "the root hash of the preceding leaves differs from the signed root".to_owned()))
+    Ok(differs.then(|| "the Merkle root of the leaves up to this point differs from the signed root".to_owned()))
 }

@@ -49,8 +49,9 @@ pub async fn run(journal: &Path, endpoint: &EndpointArgs, format: Format) -> any
     let recorded = own.len();
     let report = Report { ok, sent, acknowledged, recorded, allowed, unacknowledged, violations };
     let text = format!(
-        "{sent} sent, {acknowledged} acknowledged, {recorded} recorded \
-         ({unacknowledged} of them without an acknowledgement)"
+        "{sent} requests sent, {acknowledged} acknowledged, {recorded} recorded \
+         ({unacknowledged} of them without an \
+            acknowledgement)"
     );
     format.line(&report, &text)?;
     ensure!(ok, "{}", report.violations.join("; "));

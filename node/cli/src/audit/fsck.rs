@@ -22,8 +22,8 @@ pub mod files;
 /// Interval for polling the progress of a scan.
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 /// The description and examples at the end of `nethical audit fsck --help`.
-pub const EXAMPLES: &str = "Starts a scan of the sealed segments on all nodes, and waits for it to finish. Nodes also \
-    scan automatically every six hours. They repair corrupt segments from other replicas.\n\n\
+pub const EXAMPLES: &str = "Starts a scan of the sealed (completed) audit segment files on all nodes, and waits for \
+    it to finish. Nodes also scan automatically every six hours. They repair corrupt segments from other replicas.\n\n\
     With --data, checks the files of stopped nodes without changing them. A node can start with corrupt segments, and \
     repairs them once it is running.\n\n\
     Exits with 10 if a running cluster has unrepaired segments or a node does not respond. With --data, exits with 1 \

@@ -207,7 +207,7 @@ fn pending(view: &ClusterKeyView) -> Option<String> {
         "retiring" => format!("no longer signs and is being destroyed{waits}"),
         _ => return None,
     };
-    Some(format!("generation {generation} of the cluster's key {step}"))
+    Some(format!("generation {generation} of the cluster's signing key {step}"))
 }
 
 #[cfg(test)]
@@ -248,7 +248,7 @@ mod tests {
         let waits: Vec<String> = keys.signing.iter().filter_map(pending).collect();
         assert_eq!(
             waits,
-            ["generation 1 of the cluster's key no longer signs and is being destroyed; waiting for nodes 3"]
+            ["generation 1 of the cluster's signing key no longer signs and is being destroyed; waiting for nodes 3"]
         );
         let bare = VerifierKeys { signing: Vec::new(), ..keys };
         assert_eq!(rows(&bare).expect("they read").len(), 2);

@@ -16,8 +16,8 @@ use crate::when::TimeArg;
 #[derive(Debug, Subcommand)]
 pub enum LegalHoldCommand {
     /// Protect records from expiry and erasure until the hold is lifted.
-    #[command(after_help = "Without --agent or --person, the hold covers the whole tenant. It cannot recover records \
-        that were erased, or that expired more than an hour ago.\n\n\
+    #[command(after_help = "Without --agent or --person, the hold covers the whole tenant. A legal hold cannot \
+        recover records that were erased, or that expired more than an hour ago.\n\n\
         Exits with 10 if a partition has not applied the hold yet.\n\n\
         Examples:\n  nethical audit legal-hold set --tenant bank --reason 'file 12-345' --by counsel\n  \
         nethical audit legal-hold set --tenant bank --agent assistant-7 --since 2026-01-01 --until 2026-02-01")]
@@ -106,7 +106,7 @@ fn report(view: &LegalHoldView, format: Format) -> anyhow::Result<()> {
     }
     let look = format!("nethical audit legal-hold list {}", view.id);
     let detail =
-        format!("partitions {:?} have not applied the change yet but will; check progress: {look}", view.awaiting);
+        format!("partitions {:?} have not applied the change yet but will apply it; check progress: {look}", view.awaiting);
     Err(stop(Exit::Unhealthy, detail))
 }
 

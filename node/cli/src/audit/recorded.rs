@@ -42,18 +42,18 @@ pub fn told_decisions_are_recorded_once(answered: &[DecisionRecord], recorded: &
         let id = &answered.request_id;
         match by_request.get(id.as_str()).and_then(|records| records.first()) {
             None => {
-                broken.push(format!("request {id} was acknowledged as {} and is not recorded", answered.decision_id))
+                broken.push(format!("request {id} was acknowledged as decision {}, but is not recorded in the audit trail", answered.decision_id))
             }
             Some(record) if record.decision_id != answered.decision_id || record.leaf_hash != answered.leaf_hash => {
                 broken.push(format!(
-                    "request {id} was acknowledged as {}, recorded as {}",
+                    "request {id} was acknowledged as decision {}, which differs from the recorded decision {}",
                     answered.decision_id, record.decision_id
                 ));
             }
             Some(record) if record.verdict != answered.verdict => {
                 let answered = answered.verdict.as_str();
                 let recorded = record.verdict.as_str();
-                broken.push(format!("request {id} was answered {answered}, recorded {recorded}"));
+                broken.push(format!("request {id} received the verdict {answered}, but the recorded verdict is {recorded}"));
             }
             Some(_) => {}
         }
@@ -69,7 +69,7 @@ pub fn none_is_allowed_after(acknowledged_ns: u64, attempts: &[Attempt]) -> Vec<
     let broken = allowed.map(|attempt| {
         let late_ms = (attempt.submitted_ns - acknowledged_ns) / 1_000_000;
         format!(
-            "request {} was allowed, submitted {late_ms} ms after the quarantine was acknowledged",
+            "request {} was allowed although it was submitted {late_ms} ms after the quarantine was acknowledged",
             attempt.request_id
         )
     });
@@ -83,7 +83,7 @@ pub fn admissions_stay_within(limit: u64, spender: &BTreeSet<String>, recorded: 
     if admitted <= limit {
         Vec::new()
     } else {
-        vec![format!("{admitted} actions were admitted under a limit of {limit}")]
+        vec![format!("{admitted} actions were admitted, which exceeds the limit of {limit}")]
     }
 }
 
@@ -140,8 +140,8 @@ mod tests {
             change(&mut recorded[3]);
             told_decisions_are_recorded_once(&answered, &recorded)
         };
-        assert!(doctored(|record| record.verdict = Verdict::Block)[0].contains("answered allow, recorded block"));
-        assert!(doctored(|record| record.decision_id = "2.1.99".into())[0].contains("recorded as 2.1.99"));
+        assert!(doctored(|record| record.verdict = Verdict::Block)[0].contains("allow, but the recorded verdict is block"));
+        assert!(doctored(|record| record.decision_id = "2.1.99".into())[0].contains("recorded decision 2.1.99"));
         assert_eq!(doctored(|record| record.leaf_hash = "other".into()).len(), 1);
     }
 
@@ -166,7 +166,7 @@ mod tests {
             let mut attempts = attempts();
             attempts[3].verdict = Some(verdict);
             let broken = none_is_allowed_after(5_000_000, &attempts);
-            assert_eq!(broken, ["request r8 was allowed, submitted 3 ms after the quarantine was acknowledged"]);
+            assert_eq!(broken, ["request r8 was allowed although it was submitted 3 ms after the quarantine was acknowledged"]);
         }
     }
 
@@ -183,7 +183,7 @@ mod tests {
         let (_, recorded) = history();
         let spender: BTreeSet<String> = ["r1", "r2", "r3"].map(str::to_owned).into();
         assert!(admissions_stay_within(3, &spender, &recorded).is_empty());
-        assert_eq!(admissions_stay_within(2, &spender, &recorded), ["3 actions were admitted under a limit of 2"]);
+        assert_eq!(admissions_stay_within(2, &spender, &recorded), ["3 actions were admitted, which exceeds the limit of 2"]);
     }
 
     #[test]

@@ -11,8 +11,9 @@ use crate::connect::endpoint::EndpointArgs;
 use crate::output::{self, Exit, Format, stop};
 
 /// The description and examples at the end of `nethical audit storage --help`.
-pub const EXAMPLES: &str = "Segments older than audit.warm_after_s move to the warm tier, where their leaves are \
-    compressed together and erased or expired bodies are removed. If a backup is configured (backup.url), segments \
+pub const EXAMPLES: &str = "Audit records are stored in segment files. Each record has a permanent leaf and an \
+    erasable body. Segments older than audit.warm_after_s move to the warm tier, where their leaves are compressed \
+    together and erased or expired bodies are removed. If a backup is configured (backup.url), segments \
     older than audit.cold_after_s are removed from the nodes' disks and read from the object store instead. Segments \
     older than audit.archive_after_s move to the archive tier, which has no text index.\n\n\
     RATIO is the uncompressed size of the leaves and encrypted bodies divided by the size of their files. PACKED is \
@@ -59,7 +60,7 @@ async fn show_tiers(endpoint: EndpointArgs, format: Format) -> anyhow::Result<()
     format.print(&found, || print(&found))?;
     output::require_answers("nodes", &found.missing_nodes, "")?;
     if !found.failed.is_empty() {
-        let message = format!("{} segment moves failed; the nodes retry them automatically", found.failed.len());
+        let message = format!("{} segment moves between storage tiers failed; the nodes retry them automatically", found.failed.len());
         return Err(stop(Exit::Unhealthy, message));
     }
     Ok(())
@@ -73,7 +74,7 @@ fn print(found: &TierList) -> anyhow::Result<()> {
         output::print_line(&format!("{} segments are being moved", found.moves_in_progress))?;
     }
     if !found.kept_on_nodes.is_empty() {
-        let why = "no backup store meets the data residency of their home";
+        let why = "no backup store is in a region that their home's data residency allows";
         output::print_line(&format!("segments of partitions {:?} stay on the nodes: {why}", found.kept_on_nodes))?;
     }
     let header = ["NODE", "PARTITION", "FROM ENTRY", "MOVE ERROR"];

@@ -119,11 +119,11 @@ async fn verify_log(admin: &Admin, log: &mut Log, keys: &LogKeys) -> anyhow::Res
     }
     if let Some((_, claim)) = log.claims.front() {
         let reason =
-            format!("leaf {} of the cluster log covers {} leaves, but this log is shorter", claim.index, claim.size);
+            format!("leaf {} of the cluster log is a checkpoint for {} leaves, but this log is shorter", claim.index, claim.size);
         return Ok(Some(reason));
     }
     let differs = log.tree.root() != checkpoint.root;
-    Ok(differs.then(|| "the root hash of the preceding leaves differs from the signed root".to_owned()))
+    Ok(differs.then(|| "the Merkle root of the leaves up to this point differs from the signed root".to_owned()))
 }
 
 /// The state of a log during verification.
@@ -161,7 +161,7 @@ impl Log {
             self.claims.pop_front();
             self.lost += 1;
         }
-        let stored = stored.map(|stored| STANDARD.decode(stored)).transpose().map_err(|_| "its body is not base64")?;
+        let stored = stored.map(|stored| STANDARD.decode(stored)).transpose().map_err(|_| "the record's body is not base64")?;
         let stored = stored.unwrap_or_default();
         self.erased.take(&decoded, &stored);
         match body::dropped(&stored).map(|dropped| dropped.reason) {

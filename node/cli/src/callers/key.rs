@@ -133,7 +133,7 @@ pub(super) fn report_revocation(answer: &Revocation, what: &str, format: Format)
     }
     for key in &answer.revoked {
         let of = key.tenant.as_deref().unwrap_or("all tenants");
-        print_line(&format!("also revoked: credential {} of {}, {} of {of}", key.id, key.name, key.role.as_str()))?;
+        print_line(&format!("also revoked: credential {} named {}, {} of {of}", key.id, key.name, key.role.as_str()))?;
     }
     report(&answer.ack, what, format)
 }
@@ -157,7 +157,7 @@ fn show(made: &NewKey, format: Format) -> anyhow::Result<()> {
     let of = credential.tenant.as_ref().map_or("all tenants".to_owned(), |tenant| format!("tenant {tenant}"));
     let id = &credential.id;
     let role = credential.role.as_str();
-    output::remark(&format!("credential {id} of {}: {role} of {of}", credential.name));
+    output::remark(&format!("credential {id} named {}: {role} of {of}", credential.name));
     if let Some(key) = key {
         output::remark("store this API key now; it will not be shown again");
         print_line(key)?;

@@ -32,9 +32,9 @@ pub enum PartitionCommand {
         endpoint: EndpointArgs,
     },
     /// Move a replica of a partition to another node.
-    #[command(after_help = "The new node copies all data before it becomes a voter, so requests are not delayed. The \
-        partition is then pinned: automatic balancing does not move it until one of its nodes leaves or you run \
-        `nethical cluster partition release`.\n\n\
+    #[command(after_help = "The new node copies all data before its replica gets a Raft vote, so requests are not \
+        delayed. The partition is then pinned: automatic balancing does not move it until one of its nodes leaves \
+        or you run `nethical cluster partition release`.\n\n\
         Exits with 3 if the partition could not make decisions during the move, would span fewer regions \
         afterwards, or is already moving.\n\n\
         Examples:\n  nethical cluster partition move 7 --to 4 --dry-run\n  \
@@ -57,7 +57,8 @@ pub enum PartitionCommand {
     /// Cancel an unfinished move. The partition keeps its current voters.
     #[command(after_help = "The partition is then pinned until you run `nethical cluster partition release`, \
         because automatic balancing could otherwise start the same move again.\n\n\
-        Exits with 3 if the partition is not moving, or if its voters have already changed.\n\n\
+        Exits with 3 if the partition is not moving, or if the move has already changed the partition's voting \
+        replicas.\n\n\
         Example:\n  nethical cluster partition cancel 7")]
     Cancel(PartitionArgs),
     /// Unpin a partition so that automatic balancing can move it again.

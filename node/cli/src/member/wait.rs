@@ -54,7 +54,7 @@ pub async fn until_left(servers: ServerPool, node: NodeId, ordered: u64, end: In
     };
     let found = until(servers, ListMembers {}, end, |found| held(found, node).filter(|_| !stays(found))).await?;
     if stays(&found) {
-        Err(stop(Exit::Refused, format!("node {node} stays: its leave was cancelled")))
+        Err(stop(Exit::Refused, format!("node {node} stays in the cluster: its request to leave was cancelled")))
     } else {
         Ok(found)
     }
@@ -89,6 +89,6 @@ pub fn held(found: &MemberList, node: NodeId) -> Option<String> {
     }
     let own = found.moves.iter().find(|one| one.from.contains(&node));
     let why = own
-        .map_or("its next move begins soon".to_owned(), |one| format!("partition {}: {}", one.group, one.waiting_for));
+        .map_or("the next partition will start moving soon".to_owned(), |one| format!("partition {}: {}", one.group, one.waiting_for));
     Some(format!("node {node} still hosts {left} partitions; {why}"))
 }

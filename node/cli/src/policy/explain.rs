@@ -57,7 +57,7 @@ fn rule_lines(rule: &ExplainedRule) -> Vec<String> {
     for fact in &rule.facts {
         lines.push(match &fact.value {
             Some(value) => format!("  {} was {value}", fact.name),
-            None => format!("  {} was missing or had a different type", fact.name),
+            None => format!("  {} was missing or had a different type than the rule expects", fact.name),
         });
     }
     lines

@@ -71,7 +71,7 @@ fn print(view: &NoisyStats, heading: &str) -> anyhow::Result<()> {
     output::print_rows(&[heading, "DECISIONS", "95 % INTERVAL"], rows, "")?;
 
     remark(&format!(
-        "from {} to {}; ε {}, at most {} per agent; recorded as {}",
+        "from {} to {}; ε {}, at most {} decisions counted per agent; recorded as decision {}",
         view.from,
         view.to,
         epsilon(view.noise.epsilon_micros),

@@ -131,7 +131,7 @@ impl<'a> Subject<'a> {
         let verdict = decision.verdict.as_str();
         let (Some(agent), Some(name)) = (self.actor, self.name) else {
             let state = entry.body_state.as_deref().unwrap_or("absent");
-            return format!("{verdict}: an action that is not shown ({state})");
+            return format!("{verdict}: the action's details are unavailable (record body: {state})");
         };
         let tenant = self.tenant.map(|tenant| format!(" of {tenant}")).unwrap_or_default();
         format!("{verdict}: {} {name} by {agent}{tenant}", self.activity)

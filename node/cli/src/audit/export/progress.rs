@@ -56,7 +56,8 @@ impl ExportProgress {
         let file = file.display();
         let of = of.display();
         let Ok(progress) = serde_json::from_slice::<Self>(&bytes) else {
-            let hint = "choose another path for a new export, or remove both and start again";
+            let hint = "choose another path for a new export, or remove both the export and its progress file, and \
+                start again";
             return Err(stop(
                 Exit::Refused,
                 format!("cannot resume {of}: its progress file {file} is corrupt; {hint}"),

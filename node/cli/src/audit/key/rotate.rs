@@ -20,9 +20,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The description and examples at the end of `nethical audit key rotate --help`.
 pub const EXAMPLES: &str = "Without --node, rotates the cluster's signing key and distributes the new key to every \
     node. Both keys then sign each checkpoint for a week, or for the duration of --overlap, so verifiers that only \
-    have the old key continue to work. During that time, give them the new key from `nethical audit key vkey`. After \
-    the overlap, every node destroys the old key. If a node is down, the output lists it, and the node destroys the \
-    key when it comes back.\n\n\
+    have the old key continue to work. During that time, give the verifiers the new key from `nethical audit key \
+    vkey`. After the overlap, every node destroys the old key. If a node is down, the output lists it, and the node \
+    destroys the old key when it comes back.\n\n\
     With --node, immediately replaces that node's cosigning key. The private key never leaves the node.\n\n\
     Old checkpoints and receipts can still be verified, because the public keys of all generations are retained.\n\n\
     Examples:\n  nethical audit key rotate --reason yearly\n  \

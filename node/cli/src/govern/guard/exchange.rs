@@ -87,7 +87,7 @@ impl Exchange {
         let (method, id) = match (message.method.as_deref(), message.id) {
             (Some(method), Some(id)) => (method, id.get()),
             (Some(method), None) if !method.starts_with(NOTIFICATION) => {
-                return Step::Answer(refusal("a request needs an id"));
+                return Step::Answer(refusal("the JSON-RPC request has no id"));
             }
             _ => return Step::Pass(line.to_owned()),
         };
@@ -113,7 +113,7 @@ impl Exchange {
         let action = if method == CALL {
             let (tool, arguments) = message.call().map_err(unreadable)?;
             if let Some(why) = self.judge.withheld(&tool) {
-                return Err(format!("Denied: the tool is withheld until it is listed again. {why}"));
+                return Err(format!("Denied: the tool is withheld until the client lists the tools again. {why}"));
             }
             self.judge.tool(&tool, arguments)
         } else {

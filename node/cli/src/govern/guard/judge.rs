@@ -42,8 +42,8 @@ const AGENT_DEFAULT: &str = "mcp-client";
 /// The denial message for an action that the cluster did not respond to.
 const UNANSWERED: &str = "Denied: the cluster did not answer.";
 /// The denial message for a tool change that policy allowed without a person's approval.
-const UNAPPROVED: &str = "Denied: the change requires a person's approval, but policy does not escalate \
-                          `change_mcp_tools`.";
+const UNAPPROVED: &str = "Denied: a change to tool definitions requires a person's approval, but the policy does \
+    not escalate `change_mcp_tools` for approval.";
 
 /// The tenant and agents that an API key is restricted to.
 #[derive(Default, Deserialize)]

@@ -27,7 +27,7 @@ impl Schemas {
         let Some(file) = &self.file else { return };
         let mut tools = self.tools.lock();
         if tools.values().map(String::len).sum::<usize>() > MESSAGE_BYTES_MAX {
-            return remark(&format!("nethical guard: {} is too large to save more tools", file.display()));
+            return remark(&format!("nethical guard: {} is too large to save more tool definitions", file.display()));
         }
         tools.extend(page.iter().map(|(name, tool)| (name.clone(), tool.get().to_owned())));
         if let Err(error) = std::fs::write(file, format!("{{\"tools\":[\n{}\n]}}\n", tools.values().join(",\n"))) {

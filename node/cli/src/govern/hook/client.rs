@@ -132,7 +132,7 @@ impl Hook {
             Some(cluster) => format!("nethical dev --data {}", quoted(&cluster.data.to_string_lossy())),
             None => "nethical node --config FILE".to_owned(),
         };
-        format!("Start the node in a terminal with `{command}`; `nethical doctor` checks everything.")
+        format!("Start the node in a terminal with `{command}`; run `nethical doctor` to check the setup.")
     }
 
     /// Returns a client for one node. It authenticates with the hook's own API key, and never with

@@ -101,7 +101,7 @@ impl CodingAgent {
         let command = match self {
             _ if !guards => format!("{command} || true"),
             Self::Copilot => {
-                format!("{command} || echo '{}'", self.denial("Denied, because the hook of Nethical failed."))
+                format!("{command} || echo '{}'", self.denial("Denied, because the Nethical hook failed."))
             }
             Self::ClaudeCode | Self::Codex | Self::Gemini => format!("{command} || exit 2"),
         };

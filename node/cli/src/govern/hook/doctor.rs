@@ -63,7 +63,7 @@ pub async fn run(format: Format) -> anyhow::Result<()> {
         }
     }
     if all.is_empty() {
-        let detail = "none is installed. Run `nethical hook install`.".to_owned();
+        let detail = "no hook is installed. Run `nethical hook install`.".to_owned();
         checks.push(Check { subject: "hooks", state: State::Failed, detail });
     }
     if let Some(one) = all.iter().find(|one| one.hook.asks_laptop_node()) {
@@ -142,7 +142,7 @@ async fn check_nodes(hook: &Hook) -> Vec<(State, String)> {
     found.extend(permissions.map(|permissions| {
         match permissions.iter().all(|permission| matches!(permission, Permission::Decide | Permission::Assert)) {
             true => (State::Ok, "the hook's API key can only request decisions".to_owned()),
-            false => (State::Failed, "the hook's API key has too many permissions. Use the role agent.".to_owned()),
+            false => (State::Failed, "the hook's API key has too many permissions. Use an API key with the role `agent`.".to_owned()),
         }
     }));
     found

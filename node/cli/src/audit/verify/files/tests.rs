@@ -176,7 +176,7 @@ fn checkpoints_in_the_cluster_log_are_checked_against_each_log() {
     let bad = report.first_bad.expect("another history");
     assert!((bad.group, bad.leaf_index) == (3, 4) && bad.reason.contains("leaf 1 of the cluster log"), "{bad:?}");
     let bad = verified(&[two, (6, [1; 32])]).first_bad.expect("every copy is cut");
-    assert!(bad.reason.contains("covers 6 leaves, only 5 were found"), "{bad:?}");
+    assert!(bad.reason.contains("for 6 leaves, but only 5 were found"), "{bad:?}");
     let bad = verified(&[five, two]).first_bad.expect("a log that shrinks");
     assert_eq!((bad.group, bad.leaf_index), (1, 1));
 }
