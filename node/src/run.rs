@@ -216,8 +216,8 @@ async fn refused_as_foreign(handles: &NodeHandles, transport: &QuicPeerTransport
     let peers = peers.iter().map(|peer| format!("node {peer}")).collect::<Vec<_>>().join(", ");
     let own = handles.membership.cluster_id.get().map(|id| format!(" (cluster {})", short(id))).unwrap_or_default();
     Some(Refusal::Differs(format!(
-        "most of its peers ({peers}) belong to another cluster than this node{own}. The data directory, keyring \
-         or invitation of either this node or those peers comes from a different cluster, such as a test cluster. No \
+        "most of its peers ({peers}) belong to another cluster than this node{own}. Either this node or those peers \
+         use a data directory, keyring or invitation from a different cluster, such as a test cluster. No \
          data was exchanged or deleted"
     )))
 }
@@ -277,7 +277,7 @@ fn env(
     };
     let transport = QuicPeerTransport::bind(scope.clone(), clock.clone(), quic)?;
     let kv = SledKv::open(&config.data_dir.join("sled"), "directory")
-        .context("opening the local index (it may be deleted)")?;
+        .context("opening the local index (it is safe to delete)")?;
     let directory = Arc::new(PresenceTable::new(config.node, clock.clone()));
     let disk = Arc::new(disk);
     let kv = Arc::new(kv);
@@ -354,7 +354,7 @@ fn addresses(member: &PeerConfig) -> (NodeId, Addresses) {
 fn keyring(config: &NodeConfig) -> anyhow::Result<(Keyring, EncryptedKeyringFile)> {
     let file = EncryptedKeyringFile::of(config)?;
     let keyring = file.open()?;
-    anyhow::ensure!(keyring.cluster == config.cluster, "the keyring belongs to cluster {:?}", keyring.cluster);
+    anyhow::ensure!(keyring.cluster == config.cluster, "the keyring belongs to cluster {:?}, not to the configured cluster", keyring.cluster);
     Ok((keyring, file))
 }
 

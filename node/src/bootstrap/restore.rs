@@ -134,8 +134,8 @@ fn check_confirmed(report: &RestoreReport, args: &RestoreArgs, now_ns: u64) -> a
     if let Some(wrong_ns) = report.rewound_from_ns.filter(|_| !args.confirm_clock) {
         let [now, wrong] = [now_ns, wrong_ns].map(second);
         let why = format!(
-            "this machine's clock reads {now}, but the backup's log time is {wrong}. If the clock is correct, \
-             add --confirm-clock to set log time back"
+            "this machine's clock reads {now}, but the backup's log time (its last timestamp) is later: {wrong}. If \
+             the clock is correct, add --confirm-clock to set log time back"
         );
         return Err(stop(Exit::Refused, why));
     }

@@ -77,7 +77,7 @@ pub async fn run(command: BackupCommand, format: Format) -> anyhow::Result<()> {
         BackupCommand::Verify(node) => (verify(&node.load()?).await?, "The backup can be restored."),
         BackupCommand::Save { node, to } => (
             Box::pin(save(&node.load()?, to)).await?,
-            "Save the other surviving nodes, then run `nethical init NEW --restore URL --cluster DIR`.",
+            "Run this command on the other surviving nodes, then run `nethical init NEW --restore URL --cluster DIR`.",
         ),
     };
     let report = Report { ok: partitions.iter().all(|report| report.ok), partitions };

@@ -108,8 +108,8 @@ fn report_of(dir: PathBuf, plan: &Plan, members: Vec<PeerConfig>, topology: &Top
 
 fn print_gaps(report: &RestoreReport, file: &Path) -> anyhow::Result<()> {
     output::print_line(&format!(
-        "\nThe audit logs continue in era {}. Everything after the times below is lost, so repeat any \
-        administrative operations from that period.\n\
+        "\nThe audit logs continue in era {} (each restore starts a new era). Everything after the times below is \
+        lost, so repeat any administrative operations from that period.\n\
         Configuration, keys, erasures and holds on multiple agents are complete until {}.\n",
         report.era,
         second(report.control_until_ns)
@@ -131,7 +131,7 @@ fn print_gaps(report: &RestoreReport, file: &Path) -> anyhow::Result<()> {
         ["PARTITION", "COMPLETE UNTIL", "LOST FROM", "KNOWN LOST", "APPROVALS EXPIRED", "RESERVATIONS CHARGED"];
     output::print_rows(&header, rows, "")?;
     if !report.limits.is_empty() {
-        output::print_line("\nUsage charged during the lost periods can be spent again:\n")?;
+        output::print_line("\nUsage that was charged in the lost records no longer counts, so these limits may be exceeded:\n")?;
         let rows =
             report.limits.iter().map(|limit| [output::text_or_dash(&limit.tenant), &limit.id, &limit.excess_max]);
         output::print_rows(&["TENANT", "LIMIT", "MAY BE EXCEEDED BY AT MOST"], rows, "")?;
@@ -139,7 +139,8 @@ fn print_gaps(report: &RestoreReport, file: &Path) -> anyhow::Result<()> {
     if report.slots_interrupted > 0 {
         let slots = report.slots_interrupted;
         output::print_line(&format!(
-            "\n{slots} slots were migrating between partitions. Their agents may be missing counters and holds."
+            "\n{slots} hash slots were migrating between partitions. The agents in those slots may be missing \
+                counters and holds."
         ))?;
     }
     for gap in report.partitions.iter().filter(|gap| gap.records_missing > 0) {
@@ -154,7 +155,8 @@ fn print_gaps(report: &RestoreReport, file: &Path) -> anyhow::Result<()> {
     }
     for reason in &report.earlier_holds {
         output::print_line(&format!(
-            "\nA hold on all agents was already active before the restore. The command below also lifts it: {reason}"
+            "\nA hold on all agents was already active before the restore. The command below also lifts that hold, \
+                whose reason was: {reason}"
         ))?;
     }
     output::print_line(&format!(

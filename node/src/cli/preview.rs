@@ -97,7 +97,7 @@ pub fn run(args: &PreviewArgs, format: Format) -> anyhow::Result<()> {
         return Err(stop(
             Exit::Failed,
             format!(
-                "found no transcript of Claude Code or Codex with a tool call among {} files; specify a path",
+                "none of the {} files is a Claude Code or Codex transcript with a tool call; specify a path",
                 files.len()
             ),
         ));

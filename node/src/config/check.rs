@@ -126,7 +126,8 @@ fn contradictions(config: &NodeConfig, effective: &[Setting], problems: &mut Vec
     // Failover takes the old leader's lease plus one election timeout, followed by a heartbeat and
     // a fetch of the control state.
     if u128::from(2 * config.election_max_ms + config.heartbeat_ms + 1_500) > admission_bound().as_millis() {
-        let message = "election_max_ms is so high that all nodes may refuse API keys and tokens after a leader fails";
+        let message = "election_max_ms is so high that all nodes may refuse API keys and tokens while a failed \
+            leader is being replaced";
         add_problem(Severity::Warning, "raft.election_max_ms", message);
     }
     if config.heartbeat_ms * 2 > config.election_min_ms {
@@ -135,12 +136,13 @@ fn contradictions(config: &NodeConfig, effective: &[Setting], problems: &mut Vec
     }
     let offloads = config.cold_after_s > 0 || config.archive_after_s > 0;
     if config.backup.is_some() && offloads && config.warm_after_s == 0 {
-        let message = "warm_after_s = 0 also disables the cold and archive tiers, which take only warm segments";
+        let message = "warm_after_s = 0 also disables the cold and archive tiers, because audit segments reach them \
+            only through the warm tier";
         add_problem(Severity::Warning, "audit.warm_after_s", message);
     }
     if config.backup.is_none() && (config.backup_keys.is_some() || !config.backup_homes.is_empty()) {
         let path = if config.backup_keys.is_some() { "backup.keys_url" } else { "backup.home_urls" };
-        add_problem(Severity::Error, path, "this store requires backup.url; without it, nothing is backed up");
+        add_problem(Severity::Error, path, "this setting requires backup.url; without it, nothing is backed up");
     }
     if config.backup.is_none() && config.restored.is_some() {
         add_problem(Severity::Warning, "cluster.restored", "a restored cluster needs backup.url for its first start");
@@ -149,8 +151,9 @@ fn contradictions(config: &NodeConfig, effective: &[Setting], problems: &mut Vec
         add_problem(Severity::Error, "backup.url", "the backup must be outside the data directory");
     }
     if (1..=86_400).contains(&config.clock_jump_max_s) {
-        let message = "clock_jump_max_s must be 0 or above 86400: an idle partition advances log time only once a day, \
-            so its next leader would wait for an operator to confirm the clock";
+        let message = "clock_jump_max_s must be 0 or above 86400: an idle partition writes a timestamp only once a \
+            day, so with a lower value its next leader would detect a clock jump and wait for an operator to \
+            confirm it";
         add_problem(Severity::Error, "cluster.clock_jump_max_s", message);
     }
     if config.quic_listen == config.peer_listen {

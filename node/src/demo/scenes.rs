@@ -136,7 +136,7 @@ impl Demo<'_> {
     }
 
     fn client(&self, node: u64) -> anyhow::Result<Arc<Client>> {
-        self.clients.get(&node).cloned().context("each node has a client")
+        self.clients.get(&node).cloned().context("the demo has no client for this node")
     }
 
     /// Sends an action to `node` with a new request id, and records the action and its decision in
@@ -145,7 +145,7 @@ impl Demo<'_> {
         let mut action = action.clone();
         stamp(&mut action);
         let decider = RecordingDecider { ledger: self.ledger.clone(), inner: self.client(node)? };
-        let answer = decider.decide(vec![action]).await.pop().context("each action has an answer")?;
+        let answer = decider.decide(vec![action]).await.pop().context("the client returned no response for the action")?;
         answer.result.with_context(|| format!("node {node} did not decide an action"))
     }
 
@@ -226,7 +226,7 @@ impl Demo<'_> {
         require_acknowledged(&hold.ack)?;
         let acknowledged_ns = self.ledger.now_ns();
         let took_ms = started.elapsed().as_millis();
-        let id = hold.decision_id.context("a quarantine has a record")?;
+        let id = hold.decision_id.context("the response to the quarantine has no decision id")?;
         self.story.show("HELD", &format!("quarantine acknowledged after {took_ms} ms, recorded as {id}"))?;
 
         self.story.say("The quarantine applies on every node. Even a harmless action sent to node 3 is blocked.")?;

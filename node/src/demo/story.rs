@@ -101,7 +101,7 @@ impl Story {
     }
 
     fn step(&mut self) -> anyhow::Result<&mut Step> {
-        self.steps.last_mut().context("a story has its introduction")
+        self.steps.last_mut().context("the demo has not started its first step")
     }
 
     fn line(&mut self, head: &str, text: &str) -> anyhow::Result<()> {

@@ -124,7 +124,7 @@ pub fn check_permission(
 ) -> Result<(), Problem> {
     let Some(permission) = permission else { return Ok(()) };
     if caller.role == Role::Public && server.admission.settings.admin_token.is_none() && !names_this_machine(request) {
-        return Err(forbidden("without a credential, `Host` must be localhost or a loopback address"));
+        return Err(forbidden("without a credential, the `Host` header must be localhost or a loopback address"));
     }
     caller.check(permission)
 }
