@@ -80,7 +80,8 @@ codes! {
     RequestTooOld = "request-too-old", Unknown, 409,
         "The action may already have been decided: check the audit trail before you resend it with a new request id.";
     /// The tenant has used up its share of the partition's capacity for agents.
-    TooManyAgents = "too-many-agents", Refused, 409, "Retrying will not help: free the capacity named in the error.";
+    TooManyAgents = "too-many-agents", Refused, 409,
+        "Retrying will not help: make room for more agents as described in the error.";
     /// A rate limit would be shared by several partitions, but its burst is too small to divide
     /// between them.
     BurstTooSmall = "burst-too-small", Refused, 422,
@@ -165,7 +166,7 @@ codes! {
         "Stop repeating the denied action; wait for Retry-After, or ask an administrator to raise the limit.";
     /// The request tries to deny an approved action, or to approve a denied action.
     ApprovalConflict = "approval-conflict", Refused, 409,
-        "The first answer is final; look up its record in the audit trail.";
+        "The first approval or denial is final; look up its record in the audit trail.";
     /// The approval expired before anyone approved or denied it.
     ApprovalExpired = "approval-expired", Refused, 409,
         "Have the agent resubmit the action; to give approvers more time, set @approval_ttl on the rule.";

@@ -323,7 +323,8 @@ impl Topology {
             if is_domain && !has_clock_quorum(all - lost, all) {
                 let zone = if goal == SurvivalGoal::Zone { format!("zone {zone} of ") } else { String::new() };
                 return refusal(format!(
-                    "{zone}{region} has {lost} of {all} nodes, and a new leader must reach a majority to compare clocks"
+                    "{zone}{region} has {lost} of {all} nodes; without them, a new leader could not reach the \
+                     majority of nodes that it needs to check its clock"
                 ));
             }
         }
@@ -342,7 +343,7 @@ impl Topology {
             && slots.iter().all(|slot| home.partition_of(*slot) == Some(*from));
         match *id == self.epoch && home.handoff.is_none() && is_sibling && is_offered {
             true => Ok(true),
-            false => Err(format!("partition {from} cannot hand off these slots to partition {to} now")),
+            false => Err(format!("partition {from} cannot hand off these hash slots to partition {to} now")),
         }
     }
 
@@ -350,7 +351,7 @@ impl Topology {
     pub(super) fn check_handoff_ended(&self, id: u64, moved: &[Slot]) -> Result<bool, String> {
         match self.handoffs().find(|handoff| handoff.id == id) {
             Some(handoff) if moved.iter().all(|slot| handoff.slots.binary_search(slot).is_ok()) => Ok(true),
-            Some(_) => Err(format!("handoff {id} did not offer all of these slots")),
+            Some(_) => Err(format!("some of the moved hash slots are not part of handoff {id}")),
             None => Ok(false),
         }
     }

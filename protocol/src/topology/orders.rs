@@ -144,7 +144,7 @@ impl Topology {
                 ));
             }
             if let Some(harm) = self.harm(placement, wanted) {
-                return Err(format!("on nodes {}, partition {group} would {harm}", listed(wanted)));
+                return Err(format!("if it moved to nodes {}, partition {group} would {harm}", listed(wanted)));
             }
         }
         if wanted.len() < placement.wanted.len() {
