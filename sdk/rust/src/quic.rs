@@ -145,7 +145,7 @@ impl QuicTransport {
     /// forwarded the actions.
     pub(crate) async fn decided(&self, actions: Vec<Action>, deadline: Duration) -> Result<DecidedV1, ClientError> {
         if actions.is_empty() || actions.len() > BATCH_ACTIONS_MAX {
-            let detail = format!("{} actions; 1 to {BATCH_ACTIONS_MAX} are accepted", actions.len());
+            let detail = format!("the batch has {} actions; 1 to {BATCH_ACTIONS_MAX} are accepted", actions.len());
             return Err(ClientError::Refused(Problem::new(Code::TooLarge, detail)));
         }
         let until = Instant::now() + deadline;
@@ -207,7 +207,7 @@ impl Drop for QuicTransport {
     }
 }
 
-const NO_CONNECTION: &str = "no connection to the node before the deadline";
+const NO_CONNECTION: &str = "could not connect to the node before the deadline";
 
 /// Returns the key that selects a call's stream. It is a hash of the first action's tenant and
 /// agent.

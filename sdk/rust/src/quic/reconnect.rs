@@ -118,7 +118,7 @@ async fn identify(stream: &Stream, key: &str) -> Result<(), ConnectFailure> {
     match (reply.kind, ProblemV1::from_bytes(&reply.body)) {
         (KIND_IDENTIFIED, _) => Ok(()),
         (KIND_PROBLEM, Ok(response)) => Err(transient(response.problem)),
-        _ => Err(transient("unexpected response to the API key")),
+        _ => Err(transient("unexpected response while authenticating with the API key")),
     }
 }
 

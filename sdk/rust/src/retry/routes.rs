@@ -173,7 +173,7 @@ impl Routes {
         let (first, is_admitted) = self.first(&route, leader);
         let outage = outage(&route);
         if !is_admitted && let Some(why) = outage {
-            let detail = format!("not sent: the circuit breakers of all endpoints are open, after: {why}");
+            let detail = format!("not sent: the circuit breakers of all endpoints are open; last error: {why}");
             return Err(Problem::new(Code::NotReady, detail).retry_after_ms(self.rest.as_millis() as u64));
         }
         Ok(Walk {
