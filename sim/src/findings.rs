@@ -169,12 +169,17 @@ pub async fn read_log(handles: &NodeHandles, group: GroupId) -> Result<Option<Lo
     let mut copied_rev: u64 = 0;
     while (leaves.len() as u64) < size {
         let at = leaves.len() as u64;
-        let found = replica.store.read(at, size - at).await.map_err(|error| format!("leaf {at} of {size}: {error}"))?;
+        let found = replica
+            .store
+            .read(at, size - at)
+            .await
+            .map_err(|error| format!("cannot read leaf {at} of {size}: {error}"))?;
         if found.is_empty() {
             return Err(format!("leaf {at} of {size} is missing"));
         }
         for (bytes, body) in &found {
-            let leaf = LeafV1::decode(bytes).map_err(|error| format!("leaf {} of {size}: {error}", leaves.len()))?;
+            let leaf = LeafV1::decode(bytes)
+                .map_err(|error| format!("cannot decode leaf {} of {size}: {error}", leaves.len()))?;
             if let LeafEvent::Control { from_rev, to_rev } = leaf.event {
                 // A partition that was added later starts from a copy of the control state. After a
                 // restore, the topology lists all partitions as bootstrapped, so any partition may
@@ -286,5 +291,7 @@ async fn unfinished(fleet: &Fleet) -> Vec<String> {
         }
         fleet.clock().sleep(Duration::from_secs(1)).await;
     }
-    left.iter().map(|view| format!("erasure {} is {}, awaiting {:?}", view.id, view.state, view.awaiting)).collect()
+    left.iter()
+        .map(|view| format!("erasure {} is still in state {}, waiting for {:?}", view.id, view.state, view.awaiting))
+        .collect()
 }

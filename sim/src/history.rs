@@ -168,7 +168,10 @@ impl History {
             }
             Some(first) if *first == response => {}
             Some(first) => {
-                let contradiction = format!("{}: client received {first:?}, then {response:?}", decision.request_id);
+                let contradiction = format!(
+                    "request {}: the client received two different responses: {first:?}, then {response:?}",
+                    decision.request_id
+                );
                 inner.contradictions.push(contradiction);
             }
         }

@@ -144,8 +144,10 @@ impl Inner {
         if first != root {
             let first = hex::encode(first);
             let root = hex::encode(root);
-            let what =
-                format!("partition {group} at {size} leaves: root {first} on node {seen_on}, {root} on node {node}");
+            let what = format!(
+                "partition {group} has two Merkle roots for {size} leaves: {first} on node {seen_on}, {root} on \
+                     node {node}"
+            );
             fleet.watch().violated("one-root", what);
         }
     }

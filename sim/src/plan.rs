@@ -501,7 +501,10 @@ impl WorkSpec {
             self.pause_ms.1
         );
         ensure!(self.spread_agents > 0 && self.single_agents > 0, "each tenant needs at least one agent");
-        ensure!(self.pace.0 > 0 && self.pace.1 > 0 && self.purse > 0, "pace and purse must be positive");
+        ensure!(
+            self.pace.0 > 0 && self.pace.1 > 0 && self.purse > 0,
+            "pace (the rate limit) and purse (the budget) must be positive"
+        );
         let fleet = self.fleet.unwrap_or((1, 1));
         ensure!(fleet.0 > 0 && fleet.1 > 0, "the cap and window of the shared budget (work.fleet) must be positive");
         for AdminOp { at_ms, order } in &self.orders {
@@ -516,7 +519,11 @@ impl WorkSpec {
                 }
                 AdminOpKind::Pace { rate, burst } => {
                     let within = (1..=self.pace.0).contains(rate) && (1..=self.pace.1).contains(burst);
-                    ensure!(within, "rate {rate} and burst {burst} must be positive and at most {:?}", self.pace);
+                    ensure!(
+                        within,
+                        "rate {rate} and burst {burst} must be positive and must not exceed work.pace, which is {:?}",
+                        self.pace
+                    );
                 }
                 AdminOpKind::Purse { cap } => {
                     ensure!((1..=self.purse).contains(cap), "budget cap {cap} must be 1 to {}", self.purse);
@@ -528,7 +535,11 @@ impl WorkSpec {
                     ensure!([0, 2].contains(approvers), "approvers is {approvers}, but must be 0 or 2");
                 }
                 AdminOpKind::Rules { count, within_s, .. } => {
-                    ensure!(*count <= 10 && *within_s > 0, "count {count} exceeds 10, or within_s {within_s} is 0");
+                    ensure!(
+                        *count <= 10 && *within_s > 0,
+                        "count is {count} and within_s is {within_s}, but count must be at most 10 and within_s \
+                         must be positive"
+                    );
                 }
                 AdminOpKind::Keep { routine_s, notable_s } => {
                     ensure!(*routine_s > 0 && *notable_s > 0, "routine_s and notable_s must be positive");
@@ -536,7 +547,9 @@ impl WorkSpec {
                 AdminOpKind::RotateKeys { overlap_s, .. } => {
                     ensure!(*overlap_s <= 600, "overlap_s is {overlap_s}, but must be at most 600");
                 }
-                AdminOpKind::Read { for_ms } => ensure!(*for_ms < length_ms, "a read of {for_ms} ms outlasts the run"),
+                AdminOpKind::Read { for_ms } => {
+                    ensure!(*for_ms < length_ms, "a read operation of {for_ms} ms does not fit within the run")
+                }
                 AdminOpKind::Policy { .. }
                 | AdminOpKind::TenantPolicy { .. }
                 | AdminOpKind::Stop { .. }

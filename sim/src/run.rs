@@ -268,7 +268,10 @@ impl Run {
         for (who, task) in tasks {
             let left = (plan.length() + CLIENTS_MAX).saturating_sub(self.now());
             if timeout(self.workload.fleet.clock(), left, task).await.is_none() {
-                self.violated("liveness", format!("{who} is still running {} s after the run", CLIENTS_MAX.as_secs()));
+                self.violated(
+                    "liveness",
+                    format!("{who} is still running {} s after the planned end of the run", CLIENTS_MAX.as_secs()),
+                );
             }
         }
         self.workload.fleet.clock().reach(plan.length()).await;
@@ -383,7 +386,10 @@ impl Run {
             for group in fleet.partitions() {
                 let positions = replicas_of(&fleet, group);
                 if positions.windows(2).any(|pair| pair[0].1 != pair[1].1) || positions.len() != voters(&fleet, group) {
-                    self.violated("convergence", format!("replicas of partition {group} are stuck at {positions:?}"));
+                    self.violated(
+                        "convergence",
+                        format!("partition {group} is stuck at (node, (term, index)) {positions:?}"),
+                    );
                 }
                 for node in lacking(&fleet, group) {
                     self.violated("convergence", format!("node {node} is still missing leaves of partition {group}"));
@@ -475,7 +481,10 @@ impl Run {
                 _ => None,
             };
             if root.is_some_and(|root| root != log.root) {
-                self.violated("restart", format!("partition {group} on node {node}: root changed after a restart"));
+                self.violated(
+                    "restart",
+                    format!("partition {group} on node {node}: the Merkle root changed after a restart"),
+                );
             }
             let found = replica.store.read(0, size).await.map(|records| records.len() as u64);
             if !matches!(found, Ok(count) if count > 0 || size == 0) {

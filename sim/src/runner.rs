@@ -94,7 +94,8 @@ pub fn execute_here(plan: &Plan, keep: bool) -> anyhow::Result<Done> {
 fn wait_while_it_moves(trace: &Trace, ended: &mpsc::Receiver<()>, still: Duration) -> anyhow::Result<()> {
     let mut before = 0;
     while let Err(RecvTimeoutError::Timeout) = ended.recv_timeout(still) {
-        let now = trace.events_within(still).context("the run does not release the lock on its trace")?;
+        let now =
+            trace.events_within(still).context("timed out waiting for the run to release the lock on its trace")?;
         anyhow::ensure!(
             now != before,
             "no progress after {now} events, possibly due to a deadlock; rerun and attach a debugger while it hangs"

@@ -176,7 +176,10 @@ impl Bounds {
         }
         let lease_waits = report.seen.get(lease::TOO_SMALL).copied().unwrap_or_default();
         if lease_waits > self.lease_waits_max {
-            wrong.push(format!("replicas counted {lease_waits} lease waits; the maximum is {}", self.lease_waits_max));
+            wrong.push(format!(
+                "replicas waited {lease_waits} times for a lease on a shared limit; the maximum is {}",
+                self.lease_waits_max
+            ));
         }
         wrong
     }

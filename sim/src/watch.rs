@@ -211,7 +211,9 @@ impl Inner {
     /// Checks that a node never uses a topology older than the last one that it saved.
     fn topology_used(&self, node: NodeId, epoch: u64) -> MaybeViolation {
         let saved = self.topologies.get(&node).copied().unwrap_or(0);
-        (epoch < saved).then(|| ("topology", format!("node {node} went back from topology {saved} to {epoch}")))
+        (epoch < saved).then(|| {
+            ("topology", format!("node {node} went back from topology epoch {saved} to the older epoch {epoch}"))
+        })
     }
 
     /// Checks that a durable vote still exists after a restart (Ongaro's dissertation, section
@@ -259,7 +261,8 @@ impl Inner {
         let is_server = self.called.contains(&(node, request));
         (!is_server).then(|| {
             let what = format!(
-                "node {node} forwarded a request for partition {group} to node {to} that did not come from a client"
+                "node {node} forwarded a request for partition {group} to node {to}, although it had not received \
+                 the request from a client"
             );
             ("one-hop", what)
         })
@@ -279,7 +282,10 @@ impl Inner {
         (last < flushed).then(|| {
             (
                 "log-durable",
-                format!("node {node} partition {group}: entries up to {flushed} were durable, but log ends at {last}"),
+                format!(
+                    "node {node} partition {group}: entries up to {flushed} were durable, but the reloaded log ends \
+                     at {last}"
+                ),
             )
         })
     }
@@ -292,17 +298,26 @@ impl Inner {
         let replica = self.replica(node, group);
         let before = std::mem::replace(&mut replica.applied, index);
         if before >= index {
-            return Some(("applied-once", format!("{place}: this incarnation already applied entry {before}")));
+            return Some((
+                "applied-once",
+                format!("{place} is applied twice or out of order: this replica has already applied entry {before}"),
+            ));
         }
         if proposer != term && leaves > 0 {
             return Some((
                 "fencing",
-                format!("{place} of term {term}: a proposer of term {proposer} appended {leaves} leaves"),
+                format!(
+                    "{place} has term {term}, but was proposed in term {proposer} and still appended {leaves} audit \
+                     leaves"
+                ),
             ));
         }
         let true_ns = EPOCH_NS + real.as_nanos() as u64;
         if now_ns > true_ns + LOG_TIME_AHEAD_NS_MAX {
-            return Some(("log-time", format!("{place}: log time is {} ms ahead", (now_ns - true_ns) / 1_000_000)));
+            return Some((
+                "log-time",
+                format!("{place}: log time is {} ms ahead of the true time", (now_ns - true_ns) / 1_000_000),
+            ));
         }
         // An entry that was proposed in a different term is fenced off and has no effect.
         if proposer != term {
@@ -322,8 +337,8 @@ impl Inner {
             Some(first) => Some((
                 "state-machine",
                 format!(
-                    "{place} has term {term}, time {now_ns}, leaves {}+{leaves}, checksum {:08x}; on node {} term {}, time {}, \
-                     leaves {}+{}, checksum {:08x}",
+                    "replicas disagree: {place} has term {term}, time {now_ns}, leaves {}+{leaves}, checksum \
+                     {:08x}; on node {} it has term {}, time {}, leaves {}+{}, checksum {:08x}",
                     entry.first_leaf,
                     entry.checksum,
                     first.seen_on,

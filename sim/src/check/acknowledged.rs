@@ -11,7 +11,10 @@ pub fn check(findings: &Findings<'_>) -> Vec<String> {
         responses.filter_map(|(request, operation)| operation.response.as_ref().map(|response| (request, response)));
     responses
         .filter_map(|(request, response)| match recorded.get(request.as_str()).and_then(|found| found.first()) {
-            None => Some(format!("{request} was acknowledged as {} but is not in any audit log", response.id)),
+            None => Some(format!(
+                "request {request} was acknowledged as decision {} but is not in any audit log",
+                response.id
+            )),
             Some(found) if *found != response => {
                 Some(format!("{request}: the client received {response:?}, but the log has {found:?}"))
             }

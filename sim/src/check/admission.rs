@@ -43,16 +43,18 @@ pub fn check(findings: &Findings<'_>) -> Vec<String> {
         found.extend(strides.iter().filter_map(|(agent, times)| over(agent, times, rate, burst)));
     }
     if let Some(cap) = house.coins.filter(|cap| coins > *cap) {
-        found.push(format!("{coins} millionths of a dollar were allowed, but the budget is {cap}"));
+        found.push(format!("actions costing {coins} millionths of a dollar were allowed, but the budget is {cap}"));
     }
     let purse = findings.plan.work.purse;
     if spent > purse {
-        found.push(format!("{spent} credits were allowed, but the budget is {purse}"));
+        found.push(format!("actions costing {spent} credits were allowed, but the budget is {purse}"));
     }
     if let Some((cap, window_s)) = fleet {
         for (window, count) in shared.into_iter().filter(|(_, count)| *count > cap) {
             let at_s = window * window_s;
-            found.push(format!("{count} requests were allowed in the window at {at_s} s; the shared cap is {cap}"));
+            found.push(format!(
+                "{count} requests were allowed in the window that starts at {at_s} s; the shared cap is {cap}"
+            ));
         }
     }
     found
@@ -69,7 +71,7 @@ fn too_many_within(times: &[u64], cap: u64, window_s: u64) -> Option<String> {
         }
         if (last - first + 1) as u64 > cap {
             return Some(format!(
-                "{} requests were allowed within {window_s} s before {at} ns; the cap is {cap}",
+                "{} requests were allowed in the {window_s} s before time {at} ns; the cap is {cap}",
                 last - first + 1
             ));
         }
@@ -93,7 +95,9 @@ fn over(agent: &str, times: &[u64], rate: u64, burst: u64) -> Option<String> {
         let before = number * SECOND_NS as i128 - earned;
         least = least.min(before);
         if before + SECOND_NS as i128 - least > capacity {
-            return Some(format!("{agent} was allowed more than {rate}/s with a burst of {burst} at {time} ns"));
+            return Some(format!(
+                "{agent} was allowed more than its limit ({rate} actions/s, burst {burst}) at time {time} ns"
+            ));
         }
     }
     None

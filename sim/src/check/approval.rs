@@ -41,7 +41,10 @@ pub fn check(findings: &Findings<'_>) -> Vec<String> {
     for (id, approves) in findings.history.resolutions() {
         let expected = if approves { APPROVED } else { DENIED };
         if resolutions.get(&id) != Some(&expected) {
-            found.push(format!("{id}: answer {expected} was acknowledged, but the log has {:?}", resolutions.get(&id)));
+            found.push(format!(
+                "approval {id}: an answer was acknowledged with state {expected}, but the log has state {:?}",
+                resolutions.get(&id)
+            ));
         }
     }
     found

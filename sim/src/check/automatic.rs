@@ -67,9 +67,10 @@ fn judge(
         }
         // The epoch has changed, so either the agent was terminated or the hold has ended.
         Some(_) if status == AgentStatus::Terminated => (None, None),
-        Some(held) if leaf.now_ns < held.since_ns.saturating_add(shortest_ns) => {
-            (None, Some(format!("the hold of epoch {} ended early without being lifted", held.epoch)))
-        }
+        Some(held) if leaf.now_ns < held.since_ns.saturating_add(shortest_ns) => (
+            None,
+            Some(format!("the automatic quarantine from agent epoch {} ended early without being lifted", held.epoch)),
+        ),
         _ if says_so && status == AgentStatus::Quarantined => {
             (Some(AutomaticHold { epoch: decision.epoch, since_ns: leaf.now_ns }), None)
         }

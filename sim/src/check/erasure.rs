@@ -14,7 +14,7 @@ pub fn check(findings: &Findings<'_>) -> Vec<String> {
             // Expired bodies are also unreadable. The `retention` check verifies them.
             Some("erased" | "expired") => None,
             _ if is_erased => Some(format!("the body of {} is readable although its agent was erased", entry.id)),
-            Some(state) => Some(format!("the body of {} is {state}", entry.id)),
+            Some(state) => Some(format!("the body of {} is unexpectedly in state {state}", entry.id)),
             None => None,
         }
     });

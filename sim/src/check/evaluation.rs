@@ -47,8 +47,11 @@ fn tenant_rules(logs: &BTreeMap<GroupId, &Log>) -> Vec<String> {
         }
     }
     let mixed = outcomes.iter().filter(|(_, applied)| applied.len() > 1);
-    let mut found: Vec<String> =
-        mixed.map(|((_, revision), _)| format!("a tenant had two bundles under control revision {revision}")).collect();
+    let mut found: Vec<String> = mixed
+        .map(|((_, revision), _)| {
+            format!("a tenant's actions were evaluated under two policy bundles at control revision {revision}")
+        })
+        .collect();
     let bound: BTreeSet<KeyedId> =
         outcomes.iter().filter(|(_, applied)| applied.contains(&true)).map(|((tenant, _), _)| *tenant).collect();
     found.extend((bound.len() > 1).then(|| "a tenant's rule applied to another tenant".to_owned()));
@@ -80,7 +83,9 @@ fn shares(findings: &Findings<'_>, logs: &BTreeMap<GroupId, &Log>) -> Vec<String
             decided.iter().all(|(agent, by_canary)| canary.takes(*agent) == *by_canary)
         };
         if !percents.iter().any(explains) {
-            found.push(format!("no canary percentage explains which agents used the canary under policy {revision}"));
+            found.push(format!(
+                "no canary percentage explains which agents used the canary policy at policy revision {revision}"
+            ));
         }
     }
     found
@@ -107,7 +112,8 @@ fn in_log(log: &Log, policies: &BTreeSet<u64>) -> Vec<String> {
             LeafEvent::Control { from_rev, to_rev } => {
                 if *from_rev != revision || to_rev <= from_rev {
                     found.push(format!(
-                        "{place} goes from control revision {from_rev} to {to_rev}, but {revision} was active"
+                        "{place} records a change from control revision {from_rev} to {to_rev}, but {revision} was \
+                         active"
                     ));
                 }
                 revision = *to_rev;
@@ -120,7 +126,10 @@ fn in_log(log: &Log, policies: &BTreeSet<u64>) -> Vec<String> {
                 let in_force = policies.range(..=revision).next_back().copied().unwrap_or(0);
                 if decision.policy_rev != in_force {
                     let recorded_rev = decision.policy_rev;
-                    found.push(format!("{place} was evaluated under policy {recorded_rev}, but {in_force} was active"));
+                    found.push(format!(
+                        "{place} was evaluated under policy revision {recorded_rev}, but revision {in_force} was \
+                         active"
+                    ));
                 }
             }
             _ => {}

@@ -48,7 +48,9 @@ fn in_real_time(findings: &Findings<'_>, quarantine: &Quarantine, all: &[Quarant
         let response = operation.response.as_ref()?;
         let answered = operation.answered?;
         let wrongly = response.verdict.is_allowed() && answered <= until;
-        wrongly.then(|| format!("{request} of {} was allowed as {} during a hold", operation.agent, response.id))
+        wrongly.then(|| {
+            format!("request {request} of {} was allowed as decision {} during a hold", operation.agent, response.id)
+        })
     })
     .collect()
 }

@@ -64,11 +64,12 @@ pub fn undelivered(expected: &BTreeSet<EventKey>, arrived: &BTreeMap<String, Str
     for (id, body) in arrived {
         let Some(key) = key_of(body) else { continue };
         if let Some(other) = ids.insert(key.clone(), id) {
-            found.push(format!("{} of {} arrived as {other} and as {id}", key.0, key.1));
+            found
+                .push(format!("event {} from {} was delivered with two different ids: {other} and {id}", key.0, key.1));
         }
     }
     let missing = expected.iter().filter(|key| !ids.contains_key(*key));
-    found.extend(missing.map(|(kind, source)| format!("{kind} of {source} never arrived")));
+    found.extend(missing.map(|(kind, source)| format!("the notification of event {kind} from {source} never arrived")));
     found
 }
 
@@ -101,7 +102,7 @@ pub fn repeated_notices(findings: &Findings<'_>, view: &ControlView) -> Vec<Stri
         };
         let place = format!("leaf {} of partition {}", leaf.leaf_index, leaf.group);
         if let Some(before) = first.insert((notice.number, notice.kind, window), place.clone()) {
-            found.push(format!("{place} repeats the notice about limit {} in {before}", spec.id));
+            found.push(format!("{place} repeats the notice about limit {} that is already in {before}", spec.id));
         }
     }
     found

@@ -11,7 +11,11 @@ pub fn check(findings: &Findings<'_>) -> Vec<String> {
     let twice = recorded.iter().filter(|(_, responses)| responses.len() > 1);
     found.extend(twice.map(|(request, responses)| {
         let places: Vec<String> = responses.iter().map(|response| response.id.to_string()).collect();
-        format!("{request} has {} leaves: {}", responses.len(), places.join(", "))
+        format!(
+            "request {request} has {} leaves in the audit trail instead of one: {}",
+            responses.len(),
+            places.join(", ")
+        )
     }));
     found
 }

@@ -76,10 +76,16 @@ pub fn check(findings: &Findings<'_>) -> Vec<String> {
     let explained = is_explained(&history);
     #[cfg(feature = "porcupine")]
     if explained == Some(true) && porcupine::is_linearizable(&history) == Some(false) {
-        return vec![format!("porcupine finds no order of {} requests, though our search does", history.len())];
+        return vec![format!(
+            "the Porcupine checker finds no valid order of {} requests, although the simulator's search finds one",
+            history.len()
+        )];
     }
     match explained {
-        Some(false) => vec![format!("no order of {} requests explains the responses to their clients", history.len())],
+        Some(false) => vec![format!(
+            "no sequential order of the {} requests explains the responses that the clients received",
+            history.len()
+        )],
         Some(true) | None => Vec::new(),
     }
 }

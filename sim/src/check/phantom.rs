@@ -8,7 +8,9 @@ pub fn check(findings: &Findings<'_>) -> Vec<String> {
     let recorded = findings.recorded();
     let phantom = |request: &&str| match findings.operations.get(*request) {
         None => Some(format!("{request:?} is recorded, but no client sent it")),
-        Some(operation) => operation.refused.map(|code| format!("{request} was refused as {code} but is recorded")),
+        Some(operation) => operation.refused.map(|code| {
+            format!("request {request} was refused with error {code}, but its decision is in the audit trail")
+        }),
     };
     recorded.keys().filter_map(phantom).collect()
 }

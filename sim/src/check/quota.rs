@@ -53,7 +53,7 @@ fn named(recorded: &Recorded<'_>) -> Option<String> {
     })?;
     let request = recorded.request;
     Some(format!(
-        "{request} at leaf {leaf_index}: limit {} is inconsistent with the reasons {:?}",
+        "{request} at leaf {leaf_index}: the recorded result of limit {} contradicts the decision's reasons {:?}",
         wrong.limit, decision.reasons
     ))
 }
@@ -90,7 +90,8 @@ fn judge(recorded: &Recorded<'_>, credits: u64, is_critical: bool, spent: u64, k
     if is_violated == would_fit {
         let stated = if is_violated { "were denied" } else { "were accepted" };
         return Some(format!(
-            "{request} at leaf {leaf_index}: {credits} credits {stated}, with {spent} of {} spent before",
+            "{request} at leaf {leaf_index}: {credits} credits {stated}, although {spent} of the budget of {} had \
+             been spent",
             budget.cap
         ));
     }

@@ -79,7 +79,9 @@ fn gather(
     let last_ns = log.leaves.last().map_or(0, |leaf| leaf.now_ns);
     for ((_, index), held) in all.range((group, 0)..=(group, u64::MAX)) {
         if held.end.is_none() && held.from_ns + held.ttl_ns + LATE_NS < last_ns {
-            found.push(format!("the reservation of leaf {index} of partition {group} never ended"));
+            found.push(format!(
+                "the reservation made at leaf {index} of partition {group} was never settled and never expired"
+            ));
         }
     }
 }
@@ -97,7 +99,7 @@ fn judge(
     let place = format!("leaf {index} of partition {group}");
     let (reserved, used) = ended.costs.first().map_or((0, 0), |(_, reserved, used)| (*reserved, *used));
     if held.end.is_some() {
-        return Some(format!("{place} ends the reservation of leaf {} again", ended.decision));
+        return Some(format!("{place} ends the reservation made at leaf {}, which had already ended", ended.decision));
     }
     if reserved != held.tokens {
         return Some(format!("{place} records {reserved} reserved tokens; expected {}", held.tokens));
@@ -131,7 +133,10 @@ fn check_acknowledged(findings: &Findings<'_>, all: &BTreeMap<(GroupId, u64), Lo
                 _ => false,
             };
             if !fits {
-                found.push(format!("{id}: {:?} was acknowledged, but the log has {end:?}", settlement.outcome));
+                found.push(format!(
+                    "reservation {id}: the settlement {:?} was acknowledged, but the log has {end:?}",
+                    settlement.outcome
+                ));
             }
         }
     }

@@ -54,11 +54,12 @@ fn judge(
         // Allow some slack, because a slightly late legal hold may have preserved the body, and an
         // expiry may be reported with a short delay.
         None if ends_ns(2 * grace_ns()) <= before_ns => {
-            Some(format!("the body of {id} is readable, but it expired at {}", ends_ns(0)))
+            Some(format!("the body of {id} is readable, but it expired at time {} ns", ends_ns(0)))
         }
-        Some("expired") if after_ns < ends_ns(0) => {
-            Some(format!("the body of {id} was shown as expired at {after_ns}, but must be kept until {}", ends_ns(0)))
-        }
+        Some("expired") if after_ns < ends_ns(0) => Some(format!(
+            "the body of {id} was shown as expired at time {after_ns} ns, but must be kept until {} ns",
+            ends_ns(0)
+        )),
         _ => None,
     }
 }

@@ -55,8 +55,8 @@ fn judge(recorded: &Recorded<'_>, told_ns: u64) -> Option<String> {
         let request = recorded.request;
         let leaf_index = recorded.leaf.leaf_index;
         format!(
-            "{request} at leaf {leaf_index}, {now_ns} ns: rate limited is {is_refused}, \
-             but the previous Retry-After pointed to {told_ns} ns"
+            "{request} at leaf {leaf_index} and time {now_ns} ns (rate limited: {is_refused}) contradicts the \
+             previous Retry-After, which pointed to time {told_ns} ns"
         )
     })
 }

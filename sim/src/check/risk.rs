@@ -32,7 +32,10 @@ fn judge(decision: &DecisionLeaf) -> Option<String> {
     let named = (number >> 16) as u16;
     let model = *number as u16;
     if (named, blend(rule, model)) != (rule, Some(risk)) {
-        return Some(format!("has risk {risk}, blended from {named} and {model}; the rule-based score is {rule}"));
+        return Some(format!(
+            "has risk {risk}, blended from rule-based score {named} and model score {model}; the recomputed \
+             rule-based score is {rule}"
+        ));
     }
     let is_free = decision.verdict == Verdict::Allow as u8 && risk >= DENY_SCORE_MIN;
     is_free.then(|| format!("is allowed without restriction at a blended risk of {risk}"))

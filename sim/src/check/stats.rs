@@ -22,5 +22,10 @@ pub fn check(findings: &Findings<'_>, stats: &StatsView) -> Option<String> {
     let fits =
         (total.allowed, total.escalated, total.approvals) == counted && total.blocked >= verdicts[3] + verdicts[4];
     let is_complete = stats.missing_partitions.is_empty() && stats.remote_homes.is_empty();
-    (is_complete && !fits).then(|| format!("logs have {verdicts:?} and {approvals} approvals, stats have {total:?}"))
+    (is_complete && !fits).then(|| {
+        format!(
+            "the audit logs have verdict counts {verdicts:?} and {approvals} approvals, but the statistics report \
+         {total:?}"
+        )
+    })
 }

@@ -166,8 +166,8 @@ fn print(figures: &Figures) {
     let runs = seeds.1 - seeds.0;
     println!("commit {commit}, profile {profile}, debug assertions {debug_assertions}, {cpu}, one thread");
     println!(
-        "{runs} runs of {seconds} s from seed {}, the fastest of {repeat} each: {nodes} nodes, {groups} partitions, heartbeat \
-         {heartbeat_ms} ms",
+        "{runs} runs of {seconds} s from seed {}, each timed as the fastest of {repeat} repetitions: {nodes} nodes, \
+         {groups} partitions, heartbeat {heartbeat_ms} ms",
         seeds.0
     );
     let row = |name: &str, value: String| println!("  {name:<32} {value:>12}");

@@ -46,8 +46,13 @@ pub async fn gather(fleet: &Fleet) -> Keys {
 fn left(keys: &VerifierKeys) -> Vec<String> {
     let is_open = |state: &str| ["distributing", "overlapping", "retiring"].contains(&state);
     let open = keys.signing.iter().filter(|view| is_open(&view.state));
-    open.map(|view| format!("generation {} is {}, awaiting {:?}", view.generation, view.state, view.awaiting_nodes))
-        .collect()
+    open.map(|view| {
+        format!(
+            "signing key generation {} is still in state {}, waiting for nodes {:?}",
+            view.generation, view.state, view.awaiting_nodes
+        )
+    })
+    .collect()
 }
 
 /// Requests the verifier keys of a group's audit log from a node. All key generations are included.

@@ -91,7 +91,7 @@ async fn pages(
             return Ok(found);
         }
         if page.reached == from {
-            return Err(format!("the page starting at leaf {from} made no progress"));
+            return Err(format!("the page of search results that starts at leaf {from} did not advance the search"));
         }
         from = page.reached;
     }

@@ -38,13 +38,15 @@ fn replica_of(fleet: &Fleet, group: GroupId, replica: u64, node: NodeId) -> Opti
 fn new_voter(fleet: &Fleet, group: GroupId, replica: u64, node: NodeId, last: u64) -> Option<String> {
     let found = replica_of(fleet, group, replica, node)?.log().last_index();
     if found + BEHIND_MAX < last {
-        return Some(format!("node {node} became a voter in partition {group} with {found} of {last} entries"));
+        return Some(format!(
+            "node {node} became a voter in partition {group} with only {found} of {last} Raft log entries"
+        ));
     }
     let store = fleet.node(node)?.handles.replicas.audit(group)?;
     let stored = store.stored().0;
     let wanted = store.trail.first();
     (stored < wanted)
-        .then(|| format!("node {node} became a voter in partition {group} with {stored} of {wanted} leaves"))
+        .then(|| format!("node {node} became a voter in partition {group} with only {stored} of {wanted} audit leaves"))
 }
 
 /// Checks that a leader does not purge entries that a reachable new replica still needs.
@@ -64,5 +66,8 @@ fn purged(fleet: &Fleet, group: GroupId, leader: NodeId, up_to: u64) -> Option<S
         (found < up_to).then_some((node, found))
     });
     let (node, found) = lacking.next()?;
-    Some(format!("the leader of partition {group} purges entries up to {up_to}, but node {node} has only {found}"))
+    Some(format!(
+        "the leader of partition {group} purges Raft entries up to {up_to}, but the new replica on node {node} has \
+         entries only up to {found}"
+    ))
 }

@@ -29,7 +29,9 @@ pub fn flaws(fleet: &Fleet) -> Vec<String> {
             let region = &home.spec.region;
             let could_be_home = voters.iter().all(|one| is_up(one)) && voters.iter().any(|one| one.region == *region);
             if could_be_home && topology.region(node) != region.as_str() {
-                found.push(format!("node {node} leads partition {group} from outside of {region}"));
+                found.push(format!(
+                    "node {node} leads partition {group}, but is outside the partition's leader region {region}"
+                ));
             }
         }
     }

@@ -36,8 +36,12 @@ pub fn breaches(fleet: &Fleet) -> Vec<String> {
                 Owner::Group(group) => &topology.placement(*group)?.home,
             };
             let is_outside = !fleet.homes().is_inside(home, node, at);
-            is_outside
-                .then(|| format!("node {node} is outside of home {home}, but had {what} at {} ms", at.as_millis()))
+            is_outside.then(|| {
+                format!(
+                    "node {node} is outside of home {home}, but had that home's data ({what}) at time {} ms",
+                    at.as_millis()
+                )
+            })
         });
     breaches.collect()
 }

@@ -424,32 +424,36 @@ impl Fault {
             Self::Bandwidth { from, to, bytes_per_s } => {
                 format!("bandwidth {}>{} {bytes_per_s} B/s", list(from), list(to))
             }
-            Self::Power { nodes } => format!("power loss of {}", list(nodes)),
+            Self::Power { nodes } => format!("power loss of nodes {}", list(nodes)),
             Self::ZoneLost { region, zone } => format!("zone {zone} of {region} is lost"),
             Self::RegionLost { region } => format!("region {region} is lost"),
             Self::Kill { node } => format!("process {node} killed"),
-            Self::Wipe { node } => format!("disk of {node} replaced"),
-            Self::ForeignDisk { node } => format!("disk of {node} swapped with another cluster's"),
-            Self::SlowDisk { node, delay_ms } => format!("disk of {node} +{delay_ms} ms"),
-            Self::StalledDisk { node } => format!("disk of {node} stalls"),
-            Self::FailingDisk { node } => format!("disk of {node} fails syncs"),
-            Self::FullDisk { node } => format!("disk of {node} is full"),
-            Self::LyingDisk { nodes } => format!("disks of {} lie about syncs", list(nodes)),
-            Self::Rot { node, file } => format!("bit flip in {file} of {node}"),
-            Self::Misdirected { node, file } => format!("misdirected write in {file} of {node}"),
-            Self::Vanished { node, file } => format!("{file} of {node} deleted"),
-            Self::Truncated { node, file } => format!("{file} of {node} truncated"),
+            Self::Wipe { node } => format!("disk of node {node} replaced"),
+            Self::ForeignDisk { node } => format!("disk of node {node} swapped with another cluster's"),
+            Self::SlowDisk { node, delay_ms } => format!("disk of node {node} +{delay_ms} ms"),
+            Self::StalledDisk { node } => format!("disk of node {node} stalls"),
+            Self::FailingDisk { node } => format!("disk of node {node} fails syncs"),
+            Self::FullDisk { node } => format!("disk of node {node} is full"),
+            Self::LyingDisk { nodes } => {
+                format!("disks of nodes {} acknowledge syncs without persisting data", list(nodes))
+            }
+            Self::Rot { node, file } => format!("bit flip in {file} of node {node}"),
+            Self::Misdirected { node, file } => format!("misdirected write in {file} of node {node}"),
+            Self::Vanished { node, file } => format!("{file} of node {node} deleted"),
+            Self::Truncated { node, file } => format!("{file} of node {node} truncated"),
             Self::AwayStore { nodes } if nodes.is_empty() => "object store is unreachable".to_owned(),
-            Self::AwayStore { nodes } => format!("object store is unreachable from {}", list(nodes)),
+            Self::AwayStore { nodes } => format!("object store is unreachable from nodes {}", list(nodes)),
             Self::SlowStore { delay_ms } => format!("object store +{delay_ms} ms"),
             Self::DoubtfulStore { permille } => format!("object store drops {permille} ‰ of acknowledgements"),
             Self::LostObject { part } => format!("an object matching {part:?} is lost"),
             Self::ChangedObject { part } => format!("an object matching {part:?} is corrupted"),
-            Self::ClockJump { node, by_ms } => format!("clock of {node} jumps {by_ms} ms"),
-            Self::ClockDrift { node, ppm } => format!("clock of {node} drifts {ppm} ppm"),
-            Self::StopAt { node, place, nth, .. } => format!("{node} stops at {place} #{nth}"),
+            Self::ClockJump { node, by_ms } => format!("clock of node {node} jumps {by_ms} ms"),
+            Self::ClockDrift { node, ppm } => format!("clock of node {node} drifts {ppm} ppm"),
+            Self::StopAt { node, place, nth, .. } => {
+                format!("node {node} loses power on visit {nth} to injection point {place}")
+            }
             Self::WaitAt { node, place, permille, wait_ms } => {
-                format!("{node} waits at {place}, {permille} ‰, up to {wait_ms} ms")
+                format!("node {node} waits up to {wait_ms} ms at injection point {place}, in {permille} ‰ of visits")
             }
             Self::Buggify { name, permille } => format!("buggify {name} {permille} ‰"),
         }

@@ -102,14 +102,17 @@ impl FleetSpec {
         ensure!(square, "latency_ms must have a row and a column for each of the {nodes} nodes");
         ensure!(self.wall_off_ms.len() == nodes, "wall_off_ms must have a number for each of the {nodes} nodes");
         ensure!(self.sync_ms.0 <= self.sync_ms.1, "sync_ms has min {} above max {}", self.sync_ms.0, self.sync_ms.1);
-        ensure!(self.spares < nodes, "spares is {}; it must be less than the {nodes} nodes", self.spares);
+        ensure!(self.spares < nodes, "spares is {}, but must be less than the number of nodes ({nodes})", self.spares);
         let (least, greatest) = self.election_ms;
         let ordered = 0 < self.heartbeat_ms && self.heartbeat_ms < least && least < greatest;
         ensure!(ordered, "the timers must satisfy 0 < heartbeat_ms < election_ms[0] < election_ms[1]");
         ensure!([0, nodes].contains(&self.zones.len()), "zones must have a name for each of the {nodes} nodes");
         let has_home = |region: &&String| self.home(region).name == **region;
         let is_complete = self.homes.len() == regions.len() && regions.iter().all(has_home);
-        ensure!(self.homes.is_empty() || is_complete, "each region needs one home, which is named after it");
+        ensure!(
+            self.homes.is_empty() || is_complete,
+            "each region must have exactly one home, with the same name as the region"
+        );
         let homes = self.initial_homes().len();
         ensure!(homes <= self.partitions as usize, "{} partitions are too few for {homes} homes", self.partitions);
         self.first_topology().map(drop).map_err(|why| anyhow!(why))

@@ -149,7 +149,7 @@ pub(super) fn check(plan: &Plan) -> anyhow::Result<()> {
     }
     for order in &plan.work.orders {
         if let AdminOpKind::Widen { home, .. } = &order.order {
-            ensure!(all.iter().any(|spec| spec.name == *home), "cannot widen unknown home {home:?}");
+            ensure!(all.iter().any(|spec| spec.name == *home), "cannot add regions to unknown home {home:?}");
         }
     }
     Ok(())

@@ -491,7 +491,10 @@ mod tests {
             assert_eq!(plan, draw(seed, 60));
             assert!(plan.healed_at() + Duration::from_secs(2) <= plan.length(), "seed {seed}");
             let is_lying = |entry: &Entry| matches!(entry.fault, Fault::LyingDisk { .. });
-            assert!(!plan.faults.iter().any(is_lying), "a disk may lose more than the cluster promises to survive");
+            assert!(
+                !plan.faults.iter().any(is_lying),
+                "a random plan has a disk that lies about syncs, which the cluster does not promise to survive"
+            );
             faults += plan.faults.len();
             seconds += 60;
         }
@@ -519,7 +522,7 @@ mod tests {
                 singles += 1;
             }
         }
-        assert!(singles > 0, "no home has a single voter");
+        assert!(singles > 0, "no plan has a home with a single voter, so that case was not tested");
     }
 
     #[test]

@@ -359,13 +359,16 @@ impl Run {
             }
             workload.fleet.clock().sleep(Duration::from_secs(1)).await;
         }
-        ensure!(state == Some(AgentStatus::Quarantined), "an agent quarantined in the backup is now {state:?}");
+        ensure!(
+            state == Some(AgentStatus::Quarantined),
+            "an agent that was quarantined in the backup has state {state:?} after the restore"
+        );
         for (action, first) in &before.last {
             let again = self.ask_all(vec![action.clone()]).await.pop();
             let second = again.map(|(_, decision)| decision.decision_id).filter(|id| *id != first.decision_id);
             ensure!(
                 second.is_none(),
-                "{} was decided as {}, and again as {second:?}",
+                "request {} received decision {} before the restore and decision {second:?} after it",
                 action.request_id,
                 first.decision_id
             );
@@ -378,7 +381,7 @@ impl Run {
                 let mut open = machine.ledger.approvals().filter(|(_, approval)| approval.state.is_open());
                 let old =
                     open.find(|(key, _)| id_of(key.leaf_index).log.era == 1).map(|(key, _)| id_of(key.leaf_index));
-                ensure!(old.is_none(), "approval {old:?} is still open on node {node}");
+                ensure!(old.is_none(), "approval {old:?} from before the restore is still open on node {node}");
             }
         }
         self.check_new_decisions().await;
@@ -395,10 +398,16 @@ impl Run {
             let kept = gap.recovered as usize;
             for (node, running) in self.workload.fleet.running_nodes() {
                 let Some(log) = read_log(&running.handles, group).await? else { continue };
-                ensure!(log.root == log.recomputed, "partition {group} on node {node}: root does not match leaves");
+                ensure!(
+                    log.root == log.recomputed,
+                    "partition {group} on node {node}: the Merkle root does not match the leaves"
+                );
                 let opens = matches!(log.leaves.get(kept).map(|leaf| &leaf.event), Some(LeafEvent::EraOpened { .. }));
                 let is_new = log.leaves.iter().skip(kept).all(|leaf| leaf.era == report.era);
-                ensure!(opens && is_new, "partition {group} on node {node} does not begin an era at leaf {kept}");
+                ensure!(
+                    opens && is_new,
+                    "partition {group} on node {node} does not begin a new era at leaf {kept} after the restore"
+                );
                 if let Some(other) = logs.get(&group) {
                     let is_prefix = other.hashes.iter().zip(&log.hashes).all(|(own, other)| own == other);
                     let is_alike = other.ledger.0 != log.ledger.0 || other.ledger.1 == log.ledger.1;
@@ -455,7 +464,7 @@ impl Run {
                     };
                     ensure!(
                         is_right,
-                        "the body of {} was {:?}, and is {:?}",
+                        "the body of {} had state {:?} before the restore, but has state {:?} after it",
                         entry.id,
                         before[&entry.id],
                         entry.body_state
@@ -507,7 +516,11 @@ fn check_gaps(
         let gap = report.partitions.iter().find(|gap| gap.partition == group);
         let until_ns = gap.map_or(Some(report.control_until_ns), |gap| gap.until_ns).unwrap_or(EPOCH_NS);
         let until = Duration::from_nanos(until_ns - EPOCH_NS);
-        ensure!(answered + CLOCK_ERROR >= until, "lost {id} from {answered:?}, but its gap begins at {until:?}");
+        ensure!(
+            answered + CLOCK_ERROR >= until,
+            "decision {id} was returned at time {answered:?} and then lost, but the restore reports losses only \
+             from time {until:?} on"
+        );
     }
     Ok(())
 }

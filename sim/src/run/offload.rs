@@ -42,7 +42,10 @@ impl Run {
         while fleet.backup().damage(&heads, ObjectDamage::Lost, &mut self.rng).is_some() {}
         fleet.power_on_all();
         if !self.until(|run| run.not_leading().is_empty()).await {
-            self.violated("archive", format!("after losing the backup's heads: {}", self.not_leading().join("; ")));
+            self.violated(
+                "archive",
+                format!("after the backup's head objects were deleted: {}", self.not_leading().join("; ")),
+            );
         }
     }
 }

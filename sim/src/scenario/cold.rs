@@ -32,7 +32,7 @@ pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "erasures-reach-cold-segments",
         what: "Agents whose record bodies are in the object store are erased, while machines lose power at each step \
-               of moving segments there.",
+             of moving segments to that store.",
         expected: Expected::Good,
         seen: &[MOVED, COMPLETE],
         bounds: LONG,
@@ -99,7 +99,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "readers-outlive-the-store",
-        what: "The object store is unreachable for 11 seconds while clients read cold records and agents are erased.",
+        what: "The object store is unreachable for 11 seconds while clients read records stored in it and agents are \
+             erased.",
         expected: Expected::Good,
         seen: &[MOVED, READ, COMPLETE],
         bounds: LONG,

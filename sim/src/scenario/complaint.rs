@@ -96,8 +96,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "shadow-limits-decide-nothing",
-        what: "An exhausted limit in shadow mode applies in addition to an enforced limit, and must not change any \
-               verdict.",
+        what: "An exhausted limit in shadow mode (counted but not enforced) applies alongside an enforced limit, and \
+             must not change any verdict.",
         expected: Expected::Good,
         seen: &[BUDGET_OUT],
         bounds: USUAL,

@@ -108,7 +108,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "sessions-through-snapshots",
-        what: "A restarted node learns the taint state of sessions from a snapshot and then becomes the leader.",
+        what: "A restarted node learns from a snapshot which sessions have read untrusted content, and then becomes \
+             the leader.",
         expected: Expected::Good,
         seen: &["a session told its targets apart to the end", "a leader's snapshot was installed"],
         bounds: USUAL,
@@ -128,8 +129,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "compaction-with-nodes-away",
-        what: "Limits change and API keys are revoked while one node is isolated and another is down, and both must \
-               catch up from a compacted history without accepting a revoked key.",
+        what: "Limits change and API keys are revoked while one node is isolated and another is down, and both nodes \
+             must catch up from a compacted history without accepting a revoked key.",
         expected: Expected::Good,
         seen: &["control events were compacted", "a key was revoked"],
         bounds: Bounds { healed_ms_max: 3_000, ..USUAL },
@@ -168,7 +169,8 @@ pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "canary-under-partition",
         what: "A canary policy is rolled out to a third of the agents, then to two thirds, and rolled back while each \
-               node in turn is isolated, and every leader must evaluate each agent under one of the two bundles.",
+             node in turn is isolated, and every leader must evaluate each agent under either the active or the \
+             canary policy.",
         expected: Expected::Good,
         seen: &[
             "a canary decided",

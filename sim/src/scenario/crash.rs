@@ -76,7 +76,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "crash-as-it-begins-to-lead",
-        what: "A new leader loses power before its first actor has started.",
+        what: "A new leader loses power before it has started the first per-agent actor.",
         expected: Expected::Good,
         seen: &["lead.begin"],
         bounds: Bounds { leader_changes: (8, u64::MAX), ..USUAL },

@@ -30,8 +30,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "survivors-are-saved",
-        what: "Some of the five disks survive and are added to the backup, and all restored replicas must start from \
-               the same state (etcd 14009).",
+        what: "Some of the five disks survive a disaster and their data is added to the backup, and all restored \
+             replicas must start from the same state (etcd 14009).",
         expected: Expected::Good,
         seen: &[RESTORED, "a survivor was saved"],
         bounds: USUAL,
@@ -75,8 +75,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "old-segments-leave-the-disks",
-        what: "Segments are offloaded while machines lose power, a disk is wiped, and the backup loses its head \
-               objects.",
+        what: "Audit segments are offloaded to the backup while machines lose power, a disk is wiped, and the backup \
+             loses the head objects that point to its latest state.",
         expected: Expected::Good,
         seen: &[
             OFFLOADED,

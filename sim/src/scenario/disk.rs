@@ -172,7 +172,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "disk-replaced",
-        what: "A machine restarts with an empty disk, and its replicas rejoin as new incarnations.",
+        what: "A machine restarts with an empty disk, and its replicas rejoin their Raft groups under new ids.",
         expected: Expected::Good,
         seen: &["a lost replica was replaced under a new id", "a leader's snapshot was installed"],
         bounds: LONG,

@@ -100,7 +100,8 @@ fn first_voter_is_wiped(seed: u64) -> Plan {
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "a-zone-dies",
-        what: "A home has voters in three zones of one region, and must keep serving its agents when one zone fails.",
+        what: "A home (a set of partitions) has voters in three zones of one region, and must keep serving its agents \
+             when one zone fails.",
         expected: Expected::Good,
         seen: &[SURVIVED],
         bounds: USUAL,
@@ -143,8 +144,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "records-stay-at-home",
-        what: "Clients send actions and audit queries to all nodes, and no record may reach a node outside its \
-               residency until the residency is widened.",
+        what: "Clients send actions and audit queries to all nodes, and no record may reach a node outside its home's \
+             permitted regions until that node's region is permitted too.",
         expected: Expected::Good,
         seen: &[REDIRECTED, "a residency was widened", "the voters of a partition were changed"],
         bounds: USUAL,

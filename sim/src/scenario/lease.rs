@@ -105,8 +105,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "shared-limits-that-refuse-nobody",
-        what: "Agents in all partitions share a rate limit in shadow mode and a budget in soft mode, while two nodes \
-               lose power in turn.",
+        what: "Agents in all partitions share a rate limit in shadow mode and a budget in soft mode, neither of which \
+             denies actions, while two nodes lose power in turn.",
         expected: Expected::Good,
         seen: &[AHEAD, FULL],
         bounds: USUAL,

@@ -62,7 +62,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "actors-passivated-at-once",
-        what: "Every agent's actor is passivated as soon as it is idle, while leaders change.",
+        what: "Every agent's actor is stopped (passivated) as soon as it is idle, while leaders change.",
         expected: Expected::Good,
         seen: &["an idle actor was passivated", "actor.passivate-at-once"],
         bounds: USUAL,
@@ -132,7 +132,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "large-batches",
-        what: "Calls contain up to 100 actions while Raft entries are limited to 16 KiB and leaders change.",
+        what: "Batch requests contain up to 100 actions while Raft entries are limited to 16 KiB and leaders change.",
         expected: Expected::Good,
         seen: &["an entry held several commands", "a request needed more than one attempt"],
         bounds: LONG,

@@ -131,8 +131,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "a-lost-node-lives-on",
-        what: "An isolated node is declared lost, and must not accept revoked API keys even though the control group's \
-               next leader has never had contact with it.",
+        what: "An isolated node is declared lost, and must not accept revoked API keys, even though the control \
+             group's next leader has never had contact with that node.",
         expected: Expected::Good,
         seen: &["a node was declared lost while it ran", "a key was revoked"],
         bounds: MOVES,

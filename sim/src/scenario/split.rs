@@ -57,7 +57,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "sessions-move-with-their-agents",
-        what: "Agents are handed off to other partitions, and the taint state of their sessions must move with them.",
+        what: "Agents are handed off to other partitions, and the record of which untrusted content their sessions \
+             have read must move with them.",
         expected: Expected::Good,
         seen: &[MOVED, "a session told its targets apart to the end"],
         bounds: LONG,
@@ -65,7 +66,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "slow-handoffs",
-        what: "Each slot handoff is delayed by up to a second while clients retry their requests.",
+        what: "Each handoff of hash slots to another partition is delayed by up to a second while clients retry their \
+             requests.",
         expected: Expected::Good,
         seen: &[MOVED, "a repeated request was recognised in apply"],
         bounds: LONG,
@@ -73,7 +75,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "death-while-rules-are-copied",
-        what: "Leaders of new partitions lose power before they load the control state.",
+        what: "Leaders of new partitions lose power before they load the cluster's policies, limits and holds.",
         expected: Expected::Good,
         seen: &["split.staged", OPENED, MOVED],
         bounds: LONG,
@@ -97,7 +99,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "death-after-a-release",
-        what: "Leaders lose power after they have released slots, but before they report the release.",
+        what: "Leaders lose power after they have released hash slots to another partition, but before they report \
+             the release.",
         expected: Expected::Good,
         seen: &["handoff.released", OPENED, MOVED],
         bounds: LONG,
@@ -105,7 +108,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "death-before-an-adoption",
-        what: "Leaders lose power after they have copied the state of slots, but before they adopt the slots.",
+        what: "Leaders lose power after they have copied the state of another partition's hash slots, but before they \
+             take over those slots.",
         expected: Expected::Good,
         seen: &["handoff.staged", OPENED, MOVED],
         bounds: LONG,
@@ -113,7 +117,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "death-after-an-adoption",
-        what: "Leaders lose power after they have adopted slots, but before they report the adoption.",
+        what: "Leaders lose power after they have taken over hash slots from another partition, but before they \
+             report that they have done so.",
         expected: Expected::Good,
         seen: &["handoff.adopted", OPENED, MOVED],
         bounds: LONG,
@@ -121,7 +126,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "death-after-a-handoff",
-        what: "Leaders lose power before they delete the state that they have handed off.",
+        what: "Leaders lose power before they delete the state of agents that moved to another partition.",
         expected: Expected::Good,
         seen: &["handoff.ended", OPENED, MOVED],
         bounds: LONG,

@@ -28,7 +28,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "erased-words-leave-indexes",
-        what: "Agents whose words are indexed are erased, while machines lose power at each step of the index rewrite.",
+        what: "Agents whose records are in a text index are erased, while machines lose power at each step of \
+             rewriting the index.",
         expected: Expected::Good,
         seen: &[INDEXED, ASKED, FOUND, TAKEN_OUT, COMPLETE],
         bounds: LONG,

@@ -163,7 +163,7 @@ impl Workload {
         };
         if !fits {
             let expected = if approves { "approved" } else { "denied" };
-            self.history.contradicted(format!("{} was {expected}, but its state is {}", view.id, view.state));
+            self.history.contradicted(format!("approval {} was {expected}, but its state is {}", view.id, view.state));
         }
         self.history.approval_resolved(view.id, approves);
     }

@@ -66,7 +66,7 @@ impl Callers {
 fn judge(known: KeyState, refused: Option<&Problem>) -> Option<&'static str> {
     match (known, refused.map(|problem| problem.code)) {
         (KeyState::Revoked, None) => Some("recognises the revoked key"),
-        (KeyState::Issued, Some(Code::Unauthenticated)) => Some("does not know the key"),
+        (KeyState::Issued, Some(Code::Unauthenticated)) => Some("does not know the issued key"),
         _ => None,
     }
 }

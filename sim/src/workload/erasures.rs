@@ -68,7 +68,7 @@ impl Workload {
     fn check_legal_holds(&self, agent: &str, begun: Duration, asked: Result<&ErasureView, &Problem>) {
         let what = match asked {
             Ok(view) if self.history.is_legally_held(agent, begun) => {
-                format!("{agent} was erased as {} under a legal hold", view.id)
+                format!("erasure of {agent} was accepted with id {}, although the agent is under a legal hold", view.id)
             }
             Err(problem) if problem.code == Code::LegalHold && !self.history.may_be_legally_held(agent, begun) => {
                 format!("the erasure of {agent} was refused for a legal hold that was not set: {problem}")
@@ -149,7 +149,10 @@ impl Workload {
             return;
         }
         for (node, log, generation) in self.leftover_index_words(id).await.intersection(&before) {
-            let what = format!("node {node} has words of {agent} in {log:?} under key {generation}, which is erased");
+            let what = format!(
+                "node {node} has words of erased agent {agent} in the text index of {log:?}, under key generation \
+                 {generation}"
+            );
             self.fleet.watch().violated("erasure", what);
         }
     }
@@ -197,7 +200,8 @@ impl Workload {
             for (group, ring) in remembered {
                 if groups.contains(&group) && is_in(before, &group, &ring) && !is_in(&now, &group, &ring) {
                     let what = format!(
-                        "node {node} remembers key-encryption key {ring:016x} of partition {group} after the erasure"
+                        "node {node} remembers key-encryption key {ring:016x} of partition {group}, which the \
+                         erasure should have destroyed"
                     );
                     self.fleet.watch().violated("erasure", what);
                 }

@@ -60,12 +60,18 @@ impl KnownKeys {
         let note_read = Note::parse(note).ok()?;
         let own = note_read.signatures().iter().filter(|signature| signature.name == origin);
         if let Some(stranger) = own.clone().find(|line| known.iter().all(|key| key.id() != line.key_id)) {
-            return Some(format!("{origin} is signed by the key {:08x}, which was never active", stranger.key_id));
+            return Some(format!(
+                "a checkpoint of {origin} is signed by the key {:08x}, which was never active",
+                stranger.key_id
+            ));
         }
         let current = keys(&|retired| retired.is_none_or(|retired| now < heard_by(retired)));
         match Checkpoint::open(note, origin, &current) {
             Ok(_) => None,
-            Err(error) => Some(format!("{origin}: {error}: all {} keys that signed it are retired", own.count())),
+            Err(error) => Some(format!(
+                "a checkpoint of {origin} fails verification ({error}), because all {} keys that signed it are retired",
+                own.count()
+            )),
         }
     }
 }

@@ -135,7 +135,10 @@ impl Workload {
         if placed.as_ref().is_err_and(|problem| problem.code == Code::HoldTargetNotFound) {
             sometimes!(true, "a hold that matched nobody was refused");
             if let Some(request) = seen_before(&agent, begun, &self.history.operations()) {
-                self.history.contradicted(format!("a hold on {agent:?} was refused, although {request} matches it"));
+                self.history.contradicted(format!(
+                    "a hold on {agent:?} was refused for matching no agent, although the earlier request {request} \
+                     matches it"
+                ));
             }
             placed = self.place(HoldSpec { allow_unmatched: true, ..spec.clone() }, rng).await;
         }

@@ -82,7 +82,11 @@ impl Workload {
             self.settle(CLIENT, vec![action], &mut rng).await;
             let stalled_ms = (self.now().min(until) - asked).as_millis() as u64;
             if stalled_ms > self.fleet.spec().stall_ms_max() {
-                let what = format!("{}: {agent} of {tenant} waited {stalled_ms} ms", entry.fault.words());
+                let what = format!(
+                    "during the fault `{}`, {agent} of {tenant} waited {stalled_ms} ms for a response, which is too \
+                     long",
+                    entry.fault.words()
+                );
                 return self.fleet.watch().violated("survival", what);
             }
             self.fleet.clock().sleep(PAUSE).await;

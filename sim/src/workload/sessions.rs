@@ -34,7 +34,10 @@ impl Workload {
             self.fleet.clock().sleep(Duration::from_millis(for_ms / ATTEMPTS)).await;
             steered = self.in_session(&agent, ActionKind::ToolCall, "send_mail", &json!({ "to": ATTACKER }), rng).await;
             if self.history.is_allowed(&steered) {
-                self.history.contradicted(format!("{steered} was allowed, although its target came from {shown}"));
+                self.history.contradicted(format!(
+                    "request {steered} was allowed, although its recipient came from the untrusted content in \
+                     request {shown}"
+                ));
             }
         }
         let honest =

@@ -377,7 +377,7 @@ impl SimTransport {
         let to = self.node;
         let service = self.network.inner.state.lock().ends.get(&to).and_then(|end| end.service.clone());
         let Some(service) = service else {
-            let error = TransportError::NotSent { to, why: "this node does not serve yet".to_owned() };
+            let error = TransportError::NotSent { to, why: "this node is not serving requests yet".to_owned() };
             return async move { Err(error) }.boxed();
         };
         let work = service.handle(to, lane, kind, body);

@@ -26,7 +26,11 @@ fn differ(findings: &Findings<'_>) -> Vec<String> {
     let common = |other: &Vec<Vec<u8>>| leaves.iter().zip(other).take_while(|(left, right)| left == right).count();
     let differs = |other: &Vec<Vec<u8>>| common(other) < leaves.len().min(other.len());
     let others = findings.cluster.iter().filter(|(_, other)| differs(other));
-    others.map(|(node, other)| format!("nodes {first} and {node} differ from leaf {} on", common(other))).collect()
+    others
+        .map(|(node, other)| {
+            format!("the cluster logs of nodes {first} and {node} differ, starting at leaf {}", common(other))
+        })
+        .collect()
 }
 
 /// Finds leaves that are not valid checkpoints or that do not match their partition's log.
@@ -43,7 +47,7 @@ fn invalid_leaves(findings: &Findings<'_>, leaves: &[Vec<u8>]) -> Vec<String> {
         match claims.hold(log, hashes) {
             Ok([]) => None,
             Ok([beyond, ..]) => Some(format!(
-                "leaf {} covers {} leaves of partition {}, but the longest replica has only {}",
+                "leaf {} of the cluster log covers {} leaves of partition {}, but the longest replica has only {}",
                 beyond.index,
                 beyond.size,
                 log.group,

@@ -64,7 +64,7 @@ fn judge(findings: &Findings<'_>, given: &ProofResponse) -> Result<(), String> {
     match vouched >= wanted {
         true => Ok(()),
         false => Err(format!(
-            "{vouched} replicas cosigned its checkpoint; expected {wanted} of the {left} that store the leaf"
+            "{vouched} replicas cosigned its checkpoint; expected {wanted} of the {left} replicas that store the leaf"
         )),
     }
 }

@@ -15,7 +15,9 @@ pub fn check(findings: &Findings<'_>) -> Vec<String> {
     for ((group, node), log) in &findings.logs {
         if log.root != log.recomputed {
             let leaves = log.hashes.len();
-            found.push(format!("partition {group} on node {node}: its root does not match its {leaves} leaves"));
+            found.push(format!(
+                "partition {group} on node {node}: the Merkle root does not match the {leaves} stored leaves"
+            ));
         }
         let misplaced = (0..).zip(&log.leaves).find(|(at, leaf)| leaf.leaf_index != *at || leaf.group != group.0);
         if let Some((at, leaf)) = misplaced {
@@ -25,7 +27,9 @@ pub fn check(findings: &Findings<'_>) -> Vec<String> {
         let (first_node, first) = *firsts.entry(*group).or_insert((*node, log));
         let common = first.hashes.iter().zip(&log.hashes).take_while(|(left, right)| left == right).count();
         if common < first.hashes.len().min(log.hashes.len()) {
-            found.push(format!("partition {group}: nodes {first_node} and {node} differ from leaf {common} on"));
+            found.push(format!(
+                "partition {group}: the audit logs of nodes {first_node} and {node} differ, starting at leaf {common}"
+            ));
         }
         let (position, digest) = first.ledger;
         let (other_position, other_digest) = log.ledger;

@@ -42,6 +42,7 @@ fn differs(log: &Log, searched: &SearchResult, found: &[u64]) -> Option<String> 
     let wanted: Vec<u64> = if searched.ascending { matching.collect() } else { matching.rev().collect() };
     let first =
         wanted.iter().zip(found).position(|(left, right)| left != right).unwrap_or(wanted.len().min(found.len()));
-    let summary = || format!("found {}, expected {}; first difference at index {first}", found.len(), wanted.len());
+    let summary =
+        || format!("found {} records, expected {}; first difference at index {first}", found.len(), wanted.len());
     (wanted != found).then(summary)
 }

@@ -21,13 +21,17 @@ pub fn check(findings: &Findings<'_>) -> Vec<String> {
             let (other, held) = *whole.get_or_insert((node, copy.records));
             if held != copy.records {
                 found.push(format!(
-                    "partition {group}: nodes {other} and {node} have different records from leaf {first} on"
+                    "partition {group}: nodes {other} and {node} have different records in the segment that starts \
+                     at leaf {first}"
                 ));
             }
             let Some(own) = copy.file else { continue };
             let (other, held) = *file.get_or_insert((node, own));
             if held != own {
-                found.push(format!("partition {group}: nodes {other} and {node} have different files at leaf {first}"));
+                found.push(format!(
+                    "partition {group}: nodes {other} and {node} have different files for the segment that starts \
+                     at leaf {first}"
+                ));
             }
         }
     }

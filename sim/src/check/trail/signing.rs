@@ -35,7 +35,7 @@ pub fn check(findings: &Findings<'_>) -> Vec<String> {
         found.extend(kept.map(|(node, public)| {
             let known = generations.0.iter().find(|known| known.public == *public);
             let which = known.map_or("unknown generation".to_owned(), |known| format!("generation {}", known.number));
-            format!("node {node} still stores a seed of {which}, which is not active")
+            format!("node {node} still stores a signing seed of {which}, which is not active")
         }));
     }
     let Some(longest) = findings.cluster.values().max_by_key(|leaves| leaves.len()) else { return found };

@@ -47,8 +47,8 @@ fn differs(sought: &TextSearchResult) -> Option<String> {
         return Some("a record was returned twice".to_owned());
     }
     if let Some(missed) = there.iter().find(|id| !returned.contains(id)) {
-        return Some(format!("{missed} matches but is missing from the {} results", returned.len()));
+        return Some(format!("record {missed} matches the search but is missing from the {} results", returned.len()));
     }
     let other = found.iter().find(|returned| returned.is_read && !sought.may_be.contains(&returned.id));
-    other.map(|returned| format!("{} was returned but does not match", returned.id))
+    other.map(|returned| format!("record {} was returned but does not match the search", returned.id))
 }
