@@ -44,7 +44,7 @@ pub fn check_nothing_lost(responses: &[ClientResponse], trail: &BTreeMap<String,
         match trail.get(&one.decision_id) {
             None => {
                 return Err(format!(
-                    "{} was acknowledged as {}, but is missing from the audit trail",
+                    "request {} was acknowledged as decision {}, but is missing from the audit trail",
                     one.request_id, one.decision_id
                 ));
             }
