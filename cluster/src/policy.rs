@@ -57,7 +57,9 @@ impl Policies {
     /// a time, so that they leave capacity in the validation sandbox for policy changes.
     async fn acquire_slot(&self) -> Result<OwnedMutexGuard<()>, Problem> {
         let turn = timeout(&*self.reader.env.clock, QUEUE_WAIT_MAX, self.draft_turn.clone().lock_owned()).await;
-        turn.ok_or_else(|| Problem::new(Code::Overloaded, "this node is busy validating other policy bundles").retry_after_ms(1_000))
+        turn.ok_or_else(|| {
+            Problem::new(Code::Overloaded, "this node is busy validating other policy bundles").retry_after_ms(1_000)
+        })
     }
 }
 

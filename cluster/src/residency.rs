@@ -192,7 +192,9 @@ impl Residency {
             Some(tenant) => tenant.homes().into_iter().map(|name| self.topology.home(name)).collect(),
             None => Some(self.topology.homes.iter().collect()),
         };
-        let unknown = || Problem::new(Code::NotReady, "this node has not received the settings of all homes yet").retry_after_ms(200);
+        let unknown = || {
+            Problem::new(Code::NotReady, "this node has not received the settings of all homes yet").retry_after_ms(200)
+        };
         homes.filter(|homes| !homes.is_empty()).ok_or_else(unknown)
     }
 

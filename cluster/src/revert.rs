@@ -60,7 +60,11 @@ impl Reverts {
         let past = call_leader(&control.replicas, GroupId::CONTROL, &asked, REQUEST_TIMEOUT).await?;
         await_revision(control, past.revision).await;
         if control.rules.view().revision() < past.revision {
-            return Err(Problem::new(Code::NotReady, "this node's copy of the cluster configuration is not up to date").retry_after_ms(500));
+            return Err(Problem::new(
+                Code::NotReady,
+                "this node's copy of the cluster configuration is not up to date",
+            )
+            .retry_after_ms(500));
         }
         if let Some(tenant) = request.tenant.as_ref().filter(|name| past.records.is_empty() && *name != EVERY_TENANT) {
             control.rules.tenant(tenant)?;
@@ -106,7 +110,10 @@ impl Reverts {
                 && taken.iter().any(|step| step.rule == plan::POLICY && has_failed(step));
             let (state, message) = match change {
                 None => (RevertState::Refused, message),
-                Some(_) if lacks_policy => (RevertState::Refused, "this step was skipped because the active policy was not reverted".to_owned()),
+                Some(_) if lacks_policy => (
+                    RevertState::Refused,
+                    "this step was skipped because the active policy was not reverted".to_owned(),
+                ),
                 Some(change) => match self.take(caller, request, change).await {
                     Ok(None) => (RevertState::Planned, message),
                     Ok(Some(ack)) if ack.is_pending() => (RevertState::Pending, message),

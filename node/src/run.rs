@@ -354,7 +354,11 @@ fn addresses(member: &PeerConfig) -> (NodeId, Addresses) {
 fn keyring(config: &NodeConfig) -> anyhow::Result<(Keyring, EncryptedKeyringFile)> {
     let file = EncryptedKeyringFile::of(config)?;
     let keyring = file.open()?;
-    anyhow::ensure!(keyring.cluster == config.cluster, "the keyring belongs to cluster {:?}, not to the configured cluster", keyring.cluster);
+    anyhow::ensure!(
+        keyring.cluster == config.cluster,
+        "the keyring belongs to cluster {:?}, not to the configured cluster",
+        keyring.cluster
+    );
     Ok((keyring, file))
 }
 

@@ -455,7 +455,9 @@ impl Topology {
                 self.check_placed(&Placement { is_open: true, ..Placement::new(*group, home, Vec::new()) }, wanted)
             }
             Change::PartitionOpened { group } => match self.expect_placement(*group)? {
-                Placement { is_open: false, is_settled: false, .. } => Err(format!("partition {group} cannot start serving: its replicas are not confirmed on their nodes yet")),
+                Placement { is_open: false, is_settled: false, .. } => Err(format!(
+                    "partition {group} cannot start serving: its replicas are not confirmed on their nodes yet"
+                )),
                 placement => Ok(!placement.is_open),
             },
             Change::PartitionDropped { group } => match self.placement(*group) {

@@ -311,7 +311,9 @@ impl Footprint {
             Some(at) => self.files[at].1 = self.files[at].1.then(state),
             None if !is_news => {}
             None if self.files.len() < PLACES_MAX => self.files.push((path.to_owned(), state)),
-            None => self.incomplete(format_args!("writes more than {PLACES_MAX} new or sensitive files, which is too many to track")),
+            None => self.incomplete(format_args!(
+                "writes more than {PLACES_MAX} new or sensitive files, which is too many to track"
+            )),
         }
     }
 
@@ -347,7 +349,9 @@ impl Footprint {
     pub fn check_fuel(&mut self) -> bool {
         let has_fuel = self.fuel.left() > 0;
         if !has_fuel {
-            self.too_complex(format_args!("exceeds the analysis limit of {FUEL_MAX} units of fuel (a measure of work)"));
+            self.too_complex(format_args!(
+                "exceeds the analysis limit of {FUEL_MAX} units of fuel (a measure of work)"
+            ));
         }
         has_fuel
     }

@@ -266,7 +266,9 @@ impl RaftNetworkV2<Types> for Peer {
             .map(move |(answer, sent)| {
                 let answer = answer.map_err(unreachable)?;
                 if guard.is_stale(sent) {
-                    return Err(unreachable(std::io::Error::other("the response took longer than the leader lease to arrive")));
+                    return Err(unreachable(std::io::Error::other(
+                        "the response took longer than the leader lease to arrive",
+                    )));
                 }
                 codec::decode_stream_result(AppendResponseV1::from_bytes(&answer)?).ok_or_else(absent)
             });

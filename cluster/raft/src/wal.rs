@@ -395,6 +395,9 @@ fn check_head(group: GroupId, value: &Bytes) -> io::Result<()> {
     if value.len() <= HEAD_BYTES_MAX {
         return Ok(());
     }
-    let message = format!("partition {group}: the Raft vote or log position has {} bytes; the maximum is {HEAD_BYTES_MAX}", value.len());
+    let message = format!(
+        "partition {group}: the Raft vote or log position has {} bytes; the maximum is {HEAD_BYTES_MAX}",
+        value.len()
+    );
     Err(io::Error::new(io::ErrorKind::InvalidInput, message))
 }

@@ -69,7 +69,10 @@ pub async fn put_tenant(agents: &Agents, caller: Arc<Caller>, spec: TenantSpec) 
     let known = agents.rules.view().tenant(&tenant).and_then(|tenant| tenant.spec.agent_homes.clone());
     match known.is_some_and(|rules| asked.iter().all(|rule| rules.contains(rule))) {
         true => Ok(ack),
-        false => Err(Problem::new(Code::OutcomeUnknown, "it is unknown whether the agents were assigned to the home; repeat the request")),
+        false => Err(Problem::new(
+            Code::OutcomeUnknown,
+            "it is unknown whether the agents were assigned to the home; repeat the request",
+        )),
     }
 }
 
@@ -171,7 +174,9 @@ impl CheckHomesRequestV1 {
             ConflictingAgent::Named(name) if topology.is_resident(group, from) => {
                 format!("agent {name:?} {why}: use a pattern that does not match this agent")
             }
-            ConflictingAgent::Named(_) => format!("an agent {why}: to see the agent's name, send this request to a node in that home's regions"),
+            ConflictingAgent::Named(_) => {
+                format!("an agent {why}: to see the agent's name, send this request to a node in that home's regions")
+            }
             ConflictingAgent::Unnamed(key) => format!(
                 "an agent {why}; its name is no longer known (id {}, hash slot {}), so use exact names without `*`",
                 key.agent, key.slot.0

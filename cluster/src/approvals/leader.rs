@@ -81,10 +81,14 @@ async fn reach_of(
     if !request.scope.is_wide() {
         return Ok(exact);
     }
-    let refuse = |why: &str| Problem::new(Code::InvalidChange, format!("this approval cannot be widened to cover other actions: {why}"));
+    let refuse = |why: &str| {
+        Problem::new(Code::InvalidChange, format!("this approval cannot be widened to cover other actions: {why}"))
+    };
     check_rules_complete(escalated)?;
     let (_, body) = recorded(&approvals.reader, request.approval).await?;
-    let Some(BodyV1::Decision { action, .. }) = body else { return Err(refuse("the original action is no longer readable")) };
+    let Some(BodyV1::Decision { action, .. }) = body else {
+        return Err(refuse("the original action is no longer readable"));
+    };
     if *for_session && action.session.is_empty() {
         return Err(refuse("the action has no session"));
     }

@@ -258,7 +258,8 @@ async fn run_as_leader(rotation: &Arc<KeyRotation>) -> Result<ReconcileResult, P
         return Ok(ReconcileResult::Idle);
     };
     drop(here);
-    let lost = |_| Problem::new(Code::NoQuorum, "this node could not confirm with a quorum that it leads the control group");
+    let lost =
+        |_| Problem::new(Code::NoQuorum, "this node could not confirm with a quorum that it leads the control group");
     let control = confirmed_leader(&rotation.replicas).await.map_err(lost)?;
     let (signing, log_ns) = {
         let machine = control.machine.lock();

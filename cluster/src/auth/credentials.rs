@@ -90,7 +90,9 @@ pub async fn create(auth: Arc<Auth>, caller: Arc<Caller>, spec: KeySpec) -> Resu
 /// of their data residency, or into any home.
 async fn assign_home(auth: &Auth, caller: Arc<Caller>, credential: &Credential, home: &str) -> Result<(), Problem> {
     if caller.check_in(Permission::Operate, None).is_err() {
-        return Err(forbidden("only a cluster_admin can assign agents to a home; omit `home` to use the tenant's home"));
+        return Err(forbidden(
+            "only a cluster_admin can assign agents to a home; omit `home` to use the tenant's home",
+        ));
     }
     if credential.tenant.is_empty() || credential.agents.is_empty() {
         let detail = "a home applies to agents, not to a key: also specify a tenant and agent names or patterns";

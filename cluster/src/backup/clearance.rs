@@ -140,7 +140,8 @@ async fn read_catalog(term: &Term<'_>) -> BackupResult<Option<CatalogV1>> {
     }
     if catalog.record.topology.restores.iter().any(|restore| restore.former_cluster_id == own) {
         let era = catalog.record.topology.era();
-        let why = format!("this cluster was restored elsewhere and now runs there (as era {era}); stop these old nodes");
+        let why =
+            format!("this cluster was restored elsewhere and now runs there (as era {era}); stop these old nodes");
         return Err(refuse(term, why));
     }
     let found = short(&found);

@@ -37,11 +37,12 @@ pub(super) async fn bootstrap_record(backups: &Backups) {
     }
     let read = async {
         let catalog = repository(backups)?.catalog().await?.filter(|catalog| catalog.record.cluster_id == cluster_id);
-        catalog
-            .ok_or_else(|| other(
+        catalog.ok_or_else(|| {
+            other(
                 "the restore that created this node is not the newest restore in the backup; run `nethical init \
-                 --restore` again"
-            ))
+                 --restore` again",
+            )
+        })
     };
     match read.await {
         Ok(catalog) => drop(state.restored_record.set(catalog.record)),

@@ -164,7 +164,9 @@ impl Offline {
             }
             let opens = head.is_some() && !probe::planted("era-not-raised");
             let ended = if opens { machine.lock().open_era(era, now_ns)? } else { EraOpened::default() };
-            let no_store = |why| refused(format!("{why}. Set an object store for this home in the old cluster's config.toml files"));
+            let no_store = |why| {
+                refused(format!("{why}. Set an object store for this home in the old cluster's config.toml files"))
+            };
             let backup = self.repository.group(&before, group).map_err(no_store)?;
             let records_missing = count_missing(&backup, &manifest).await?;
             gaps.push(Gap { records_missing, ..gap_of(control, group, head.as_ref(), ended) });

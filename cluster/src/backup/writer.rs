@@ -338,7 +338,9 @@ impl Writer<'_> {
                 break;
             }
             if clock.now() >= until {
-                return Err(BackupError::Other(format!("the control group's backup does not include control revision {revision} yet")));
+                return Err(BackupError::Other(format!(
+                    "the control group's backup does not include control revision {revision} yet"
+                )));
             }
             clock.sleep(POLL_INTERVAL).await;
         }

@@ -236,7 +236,8 @@ impl PartitionReplica {
                 let _ = tx.send(result);
             }),
         };
-        let full = |_| Problem::new(Code::Overloaded, "the partition's queue of pending writes is full").retry_after_ms(200);
+        let full =
+            |_| Problem::new(Code::Overloaded, "the partition's queue of pending writes is full").retry_after_ms(200);
         leader_state.proposer().propose(proposal).map_err(full)?;
         let unknown = || Problem::new(Code::OutcomeUnknown, "timed out waiting for the partition to commit");
         match timeout(&*self.context.env.clock, wait, rx).await {

@@ -339,7 +339,9 @@ async fn answer(
         }
         KekRequestV1::Held { past, least, asked, asks_backup, .. } => {
             if erasure.replicas.backup.is_configured() && !asks_backup {
-                return Err("the backup may contain the key-encryption keys, but the leader has no backup configured".into());
+                return Err(
+                    "the backup may contain the key-encryption keys, but the leader has no backup configured".into()
+                );
             }
             // Destroy the old keys now instead of waiting for the replica's next poll. A node
             // without a replica of the partition destroys nothing.
@@ -354,7 +356,9 @@ async fn answer(
             }
             let left = keys.promise(group, &past, least).await?;
             if !covers(erasure, group, &asked) {
-                return Err("a node that the leader did not query may still have the partition's key-encryption keys".into());
+                return Err(
+                    "a node that the leader did not query may still have the partition's key-encryption keys".into()
+                );
             }
             Ok(KekResponseV1::Held(left))
         }

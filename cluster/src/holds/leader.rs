@@ -133,10 +133,14 @@ fn check_approver(release: &ReleaseApprovals, order: &HoldCommandV1, who: &str) 
         return Ok(());
     }
     if release.names.contains(&order.approver) {
-        return Err(forbidden(format!("this API key cannot act as approver {who:?} of this hold, because the tenant itself created the key")));
+        return Err(forbidden(format!(
+            "this API key cannot act as approver {who:?} of this hold, because the tenant itself created the key"
+        )));
     }
     if release.names.is_empty() && release.is_cluster_wide && !order.authority.is_cluster_wide {
-        return Err(forbidden("a hold placed with a cluster-wide credential can only be lifted with a cluster-wide credential"));
+        return Err(forbidden(
+            "a hold placed with a cluster-wide credential can only be lifted with a cluster-wide credential",
+        ));
     }
     let detail = match who.is_empty() {
         true => format!("`approver` is required: lifting this hold needs {} different approvers", release.needed),

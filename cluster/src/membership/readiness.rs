@@ -153,7 +153,9 @@ impl Membership {
     fn check_segment_writer(&self) -> Result<String, String> {
         let lags = |replica: &Arc<PartitionReplica>| replica.machine.lock().trail().is_lagging();
         match self.replicas.partitions().iter().find(|replica| lags(replica)) {
-            Some(replica) => Err(format!("partition {} has fallen behind in writing its audit log to disk", replica.group.id())),
+            Some(replica) => {
+                Err(format!("partition {} has fallen behind in writing its audit log to disk", replica.group.id()))
+            }
             None => Ok("is keeping up".to_owned()),
         }
     }

@@ -43,8 +43,12 @@ pub struct Target {
 /// Parses a webhook secret, which is `whsec_` followed by a base64-encoded key of 24 to 64 bytes.
 pub fn key_of(secret: &str) -> Result<Vec<u8>, Problem> {
     let key = secret.strip_prefix(SECRET_PREFIX).and_then(|text| STANDARD.decode(text).ok());
-    let refuse =
-        || Problem::new(Code::MalformedRequest, format!("secret must be {SECRET_PREFIX} followed by 24 to 64 bytes in base64"));
+    let refuse = || {
+        Problem::new(
+            Code::MalformedRequest,
+            format!("secret must be {SECRET_PREFIX} followed by 24 to 64 bytes in base64"),
+        )
+    };
     key.filter(|key| (24..=64).contains(&key.len())).ok_or_else(refuse)
 }
 

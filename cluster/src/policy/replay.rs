@@ -204,7 +204,8 @@ impl Page {
         }
         let cluster =
             self.view.bundle_at(ControlRevision(found.policy_rev), found.flags.contains(DecisionFlags::CANARY));
-        let cluster = cluster.ok_or("the cluster bundle that was active at the time of the decision is no longer stored")?;
+        let cluster =
+            cluster.ok_or("the cluster bundle that was active at the time of the decision is no longer stored")?;
         let is_same = own.flatten().is_some_and(|own| own.digest() == self.bundle.digest());
         Ok((DecidingBundles { cluster, tenant: Some(self.bundle.clone()) }, is_same))
     }

@@ -188,7 +188,9 @@ async fn fetch_once(
     let take = call_leader(&quota.replicas, parent, &message, PARENT_TIMEOUT).await;
     let take = take.map_err(|problem| unavailable(&problem.detail))?;
     if take.lease != request.lease {
-        return Err(unavailable("the partition that manages the shared limit responded with a lease other than the requested one"));
+        return Err(unavailable(
+            "the partition that manages the shared limit responded with a lease other than the requested one",
+        ));
     }
     let replica = quota
         .replicas
@@ -221,7 +223,9 @@ pub(crate) fn parent_in(topology: &Topology, view: &ControlView, lease: &LeaseKe
 /// Returns the error for a lease that is used up and cannot be extended right now. No decision has
 /// been made.
 pub fn unavailable(why: &str) -> Problem {
-    let detail = format!("this partition has used up its lease (its portion of a shared limit) and could not obtain more: {why}");
+    let detail = format!(
+        "this partition has used up its lease (its portion of a shared limit) and could not obtain more: {why}"
+    );
     Problem::new(Code::LeaseUnavailable, detail).retry_after_ms(RETRY_MS)
 }
 
@@ -361,7 +365,10 @@ async fn granted_in(
         OutcomeV1::LeaseGranted { life_ns, granted, freed, wait_ns, others, used } => {
             Ok(LeaseResponse { life_ns, granted, freed, wait_ns, others, used })
         }
-        _ => Err("the partition that manages the shared limit has not received the limit or started its current window yet".to_owned()),
+        _ => Err(
+            "the partition that manages the shared limit has not received the limit or started its current window yet"
+                .to_owned(),
+        ),
     }
 }
 

@@ -78,7 +78,8 @@ pub fn steps(view: &ControlView, record: &UndoV1, at_ns: u64) -> Vec<Step> {
         PreviousValueV1::TenantPolicy(then) => tenant_policy(view, tenant, *then).into_iter().collect(),
         PreviousValueV1::ClusterPolicy { active, canary, shadow } => cluster_policy(view, *active, *canary, *shadow),
     };
-    let undated = "it was changed while the clocks were uncertain, so the change may be older than the time to revert to";
+    let undated =
+        "it was changed while the clocks were uncertain, so the change may be older than the time to revert to";
     steps.into_iter().map(|step| step.refuse_if(*from_ns <= at_ns, undated)).collect()
 }
 
@@ -244,7 +245,10 @@ fn tier_step(unchanged: &TenantSpec, now: TierAges, then: TierAges) -> Option<St
     let change = ChangeRulesV1::PutTenant(TenantSpec { tier_ages: Some(then), ..unchanged.clone() });
     let step = Step::new("tier_ages", shown(&now, &then), change)
         .message_if(true, "records that were already moved stay in their current storage tier")
-        .refuse_if(then.or(now) != then, "a tier age cannot be unset once it has been set; choose a value with `nethical tenant put`");
+        .refuse_if(
+            then.or(now) != then,
+            "a tier age cannot be unset once it has been set; choose a value with `nethical tenant put`",
+        );
     (now != then).then_some(step)
 }
 

@@ -80,7 +80,10 @@ impl Decider {
     fn unknown(&self, tenant: &str) -> Problem {
         let problem = self.router.rules.unknown_tenant_error(tenant);
         match problem.code == Code::UnknownTenant && self.router.options.open_tenants {
-            true => Problem::new(problem.code, format!("{}; the tenant is created by its first action that is not a dry run", problem.detail)),
+            true => Problem::new(
+                problem.code,
+                format!("{}; the tenant is created by its first action that is not a dry run", problem.detail),
+            ),
             false => problem,
         }
     }
@@ -123,7 +126,8 @@ impl DryRunRequestV1 {
 async fn dry_run_as_leader(router: &Router, leader_state: &LeaderState, actions: &[Action]) -> DryRunResponseV1 {
     let now_ns = router.env.clock.wall_ns();
     if !has_expired(leader_state, now_ns).await {
-        let detail = "the partition is not committing entries, so a dry run could be based on state that has already expired";
+        let detail =
+            "the partition is not committing entries, so a dry run could be based on state that has already expired";
         return Err(Problem::new(Code::NoQuorum, detail).retry_after_ms(500).into());
     }
     let permits: Vec<_> = actions.iter().map(|action| leader_state.dry_runs.enter(&action.tenant)).collect();

@@ -159,7 +159,10 @@ async fn answer(
             Some(Ok(ActorReply::Unknown)) => {
                 Err(Problem::new(Code::OutcomeUnknown, "it is unknown whether the decision was committed"))
             }
-            Some(Err(_)) => Err(Problem::new(Code::OutcomeUnknown, "the task that evaluates this agent's actions stopped before it responded")),
+            Some(Err(_)) => Err(Problem::new(
+                Code::OutcomeUnknown,
+                "the task that evaluates this agent's actions stopped before it responded",
+            )),
             None => Err(Problem::new(Code::OutcomeUnknown, "the deadline expired while the decision was in progress")),
         },
     };

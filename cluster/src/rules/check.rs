@@ -182,7 +182,9 @@ pub(super) fn place_hold(state: &ControlState, spec: &HoldSpec) -> Result<Option
     let own = in_force.values().filter(|held| held.spec.scope.tenant() == spec.scope.tenant());
     let own = own.filter(|held| held.spec.authority.is_cluster_wide == spec.authority.is_cluster_wide).count();
     if own >= HOLDS_MAX.saturating_sub(in_force.len()) {
-        return Err(invalid(format!("too many active holds ({own} with the same tenant and kind of credential); lift some of them first")));
+        return Err(invalid(format!(
+            "too many active holds ({own} with the same tenant and kind of credential); lift some of them first"
+        )));
     }
     let until_ns = match spec.ttl_s {
         0 => 0,
@@ -217,7 +219,9 @@ fn release_event(id: ControlRevision, held: &ActiveHold<'_>, request: &HoldSpec)
     let names = &held.spec.approver_names;
     let is_cluster_wide = held.spec.authority.is_cluster_wide;
     if names.is_empty() && is_cluster_wide && !request.authority.is_cluster_wide {
-        return Err(forbidden(format!("hold {id} was placed by a cluster-wide credential; lifting it also requires a cluster-wide credential")));
+        return Err(forbidden(format!(
+            "hold {id} was placed by a cluster-wide credential; lifting it also requires a cluster-wide credential"
+        )));
     }
     let tenant = || held.spec.scope.tenant().unwrap_or_default().to_owned();
     let lifted = || Ok(Some(EventV1::HoldLifted { id, approver: approver.to_owned(), tenant: tenant() }));

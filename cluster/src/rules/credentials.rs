@@ -261,7 +261,9 @@ fn check_expired(held: &Credentials, new: &Credential, now_ns: u64) -> Result<()
 fn ends(held: &Credentials, old: &str, overlap_s: u64, now_ns: u64) -> Result<(String, u64), Problem> {
     let found = held.get(old).ok_or_else(|| none(old))?;
     if overlap_s > KEY_OVERLAP_S_MAX {
-        return Err(invalid(format!("the overlap in which the old key stays valid can be at most {KEY_OVERLAP_S_MAX} s, but is {overlap_s} s")));
+        return Err(invalid(format!(
+            "the overlap in which the old key stays valid can be at most {KEY_OVERLAP_S_MAX} s, but is {overlap_s} s"
+        )));
     }
     let until_ns = now_ns.saturating_add(overlap_s.saturating_mul(SECOND_NS)).max(1);
     let sooner = if found.until_ns == 0 { until_ns } else { found.until_ns.min(until_ns) };
@@ -275,7 +277,10 @@ pub(crate) fn check(known: Option<&BTreeMap<&str, Placement>>, asked: &Credentia
     // Every name that contains `:` is reserved, because an issuer with that prefix could be
     // registered later.
     if asked.name == "admin-token" || asked.name.contains(':') {
-        return Err(invalid(format!("a credential cannot be named {:?}: admin-token and names with `:` are reserved for tokens", asked.name)));
+        return Err(invalid(format!(
+            "a credential cannot be named {:?}: admin-token and names with `:` are reserved for tokens",
+            asked.name
+        )));
     }
     check_rights(known, asked.role, &asked.tenant, &asked.agents)?;
     if asked.agents.len() > CREDENTIAL_AGENTS_MAX {

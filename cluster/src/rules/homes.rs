@@ -41,7 +41,11 @@ pub fn complete(
     asked: NodeId,
 ) -> Result<(), Problem> {
     if !tenants(state).contains_key(spec.tenant.as_str()) {
-        let near = || topology.default_home(asked).ok_or_else(|| "this node's region has no home; specify a home for the tenant".to_owned());
+        let near = || {
+            topology
+                .default_home(asked)
+                .ok_or_else(|| "this node's region has no home; specify a home for the tenant".to_owned())
+        };
         let home = spec.home.as_deref().map_or_else(near, |name| topology.expect_home(name)).map_err(invalid)?;
         spec.home = Some(home.spec.name.clone());
         let privacy_mode = Some(home.spec.privacy_mode).filter(|mode| *mode != PrivacyMode::default());

@@ -351,7 +351,9 @@ fn rotate(
 ) -> Result<Option<SigningEventV1>, Problem> {
     check_length("the reason", reason)?;
     if overlap_s > OVERLAP_S_MAX {
-        return Err(invalid(format!("the overlap in which both keys sign can be at most {OVERLAP_S_MAX} s, but is {overlap_s} s")));
+        return Err(invalid(format!(
+            "the overlap in which both keys sign can be at most {OVERLAP_S_MAX} s, but is {overlap_s} s"
+        )));
     }
     if signing.asked.is_some() {
         return Ok(None);

@@ -271,7 +271,10 @@ impl TenantBundles {
             }
             BundleChangeV1::Deactivate => self.activate(None).into_iter().collect(),
             BundleChangeV1::Rollback => {
-                vec![self.activate(self.previous).ok_or_else(|| invalid("the tenant has no earlier policy activation to roll back"))?]
+                vec![
+                    self.activate(self.previous)
+                        .ok_or_else(|| invalid("the tenant has no earlier policy activation to roll back"))?,
+                ]
             }
             BundleChangeV1::Remove(digest) if self.is_needed(digest) => {
                 return Err(invalid("the bundle is in use (active or previous) and cannot be removed"));

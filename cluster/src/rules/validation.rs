@@ -86,7 +86,11 @@ impl Validator<'_> {
         };
         let first = problems.first().map(ToString::to_string).unwrap_or_default();
         let rest = problems.len().saturating_sub(1);
-        let more = if rest == 0 { String::new() } else { format!("; {rest} more: run `nethical policy validate FILE` to see all errors") };
+        let more = if rest == 0 {
+            String::new()
+        } else {
+            format!("; {rest} more: run `nethical policy validate FILE` to see all errors")
+        };
         Err(Problem::new(Code::InvalidPolicy, format!("{first}{more}")))
     }
 

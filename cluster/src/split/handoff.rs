@@ -98,7 +98,8 @@ async fn receive(
         if expected_since(replica, id).is_none() {
             copy::apply(replica, leader_state, TransferV1::Expect(id)).await?;
         }
-        let since = expected_since(replica, id).ok_or_else(|| retry_later_error("the receiving partition has not registered this handoff"))?;
+        let since = expected_since(replica, id)
+            .ok_or_else(|| retry_later_error("the receiving partition has not registered this handoff"))?;
         let ReleasedV1 { at_ns, control_rev, first } = released(splits, leader_state, handoff, since).await?;
         let request = |offset| ReleasedPageRequestV1 { group: handoff.from, id, offset };
         let state = copy::fetch(splits, handoff.from, first, request).await?;
@@ -108,7 +109,8 @@ async fn receive(
         await_time(splits, replica, leader_state, at_ns).await?;
         copy::apply(replica, leader_state, TransferV1::Adopt).await?;
     }
-    let moved = adopted(replica, id).ok_or_else(|| retry_later_error("the receiving partition has not taken over the hash slots yet"))?;
+    let moved = adopted(replica, id)
+        .ok_or_else(|| retry_later_error("the receiving partition has not taken over the hash slots yet"))?;
     splits.observers.agent_names.lack(handoff.to);
     nethical_env::pass(&*splits.env.clock, "handoff.adopted").await;
     copy::report(splits, Change::HandoffEnded { id, moved }).await
@@ -147,7 +149,11 @@ async fn await_revision(splits: &Splits, replica: &PartitionReplica, revision: C
     let mut position = replica.machine.lock().position();
     let is_behind = || replica.machine.lock().ledger.control_revision() < revision;
     timeout(&*splits.env.clock, TIMEOUT, async { while is_behind() && position.changed().await.is_ok() {} }).await;
-    if is_behind() { Err(retry_later_error("the receiving partition has not applied the required configuration changes yet")) } else { Ok(()) }
+    if is_behind() {
+        Err(retry_later_error("the receiving partition has not applied the required configuration changes yet"))
+    } else {
+        Ok(())
+    }
 }
 
 /// Waits until the partition's log time is later than `at_ns`. This is necessary because the clocks
@@ -163,7 +169,7 @@ async fn await_time(
         if splits.env.clock.now() >= until {
             return Err(retry_later_error(
                 "the receiving partition's log time (its newest timestamp) is still behind the source partition's \
-                 log time"
+                 log time",
             ));
         }
         splits.env.clock.sleep(TICK_INTERVAL).await;
@@ -205,6 +211,10 @@ impl ReleasedPageRequestV1 {
     pub(crate) async fn handle(self, splits: Arc<Splits>, _: NodeId) -> PageResponseV1 {
         let (replica, _) = local_leader(&splits.replicas, self.group)?;
         let released = release_of(&replica.machine.lock().ledger, self.id, self.offset);
-        Ok(released.ok_or_else(|| retry_later_error("this node does not have the state of the hash slots that are being handed off"))?.first)
+        Ok(released
+            .ok_or_else(|| {
+                retry_later_error("this node does not have the state of the hash slots that are being handed off")
+            })?
+            .first)
     }
 }

@@ -70,9 +70,9 @@ impl RulesCopyRequestV1 {
     pub(crate) async fn handle(self, splits: Arc<Splits>, _: NodeId) -> PageResponseV1 {
         let rules = match self.offset {
             0 => copy_rules(&splits, self.group).await?,
-            _ => {
-                splits.copies.lock().remove(&self.reader).ok_or_else(|| retry_later_error("the copy of the configuration that was being transferred is no longer cached"))?
-            }
+            _ => splits.copies.lock().remove(&self.reader).ok_or_else(|| {
+                retry_later_error("the copy of the configuration that was being transferred is no longer cached")
+            })?,
         };
         let page = copy::page_of(&rules, self.offset);
         let topology = splits.topology.now();

@@ -149,9 +149,10 @@ impl Starter {
                 Ok(recovered) => return Some(recovered),
                 Err(why) => why,
             };
-            let state =
-                format!("is corrupt and awaiting repair: {why}. If this persists, back up all nodes and restore the \
-                     cluster");
+            let state = format!(
+                "is corrupt and awaiting repair: {why}. If this persists, back up all nodes and restore the \
+                     cluster"
+            );
             handles.replicas.starting.lock().insert(group, state);
             let is_late = handles.env.clock.now().saturating_sub(begun) >= REPAIR_TIMEOUT;
             if is_late && self.survey_peers(group, |_, _| true, None).await.is_confirmed {

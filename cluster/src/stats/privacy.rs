@@ -135,7 +135,9 @@ fn check_final(end_hour: u64, now_ns: u64) -> Result<(), Problem> {
     let final_hour = now_ns.saturating_sub(STATS_FINAL_AFTER_MS * 1_000_000) / HOUR_NS;
     if end_hour > final_hour {
         let latest = rfc3339(final_hour * HOUR_NS);
-        return Err(malformed(format!("request_id requires a period that has ended: choose a period that ends at {latest} or earlier")));
+        return Err(malformed(format!(
+            "request_id requires a period that has ended: choose a period that ends at {latest} or earlier"
+        )));
     }
     Ok(())
 }

@@ -307,7 +307,10 @@ fn print(report: &VerifyReport) -> anyhow::Result<()> {
     let BodyCounts { erased, dropped, expired } = bodies;
     let unless_zero = |count: u64, text: String| if count > 0 { text } else { String::new() };
     if matched + unchecked > 0 {
-        let unchecked = unless_zero(unchecked, format!("; {unchecked} could not be checked because the only local copy of their log is too short"));
+        let unchecked = unless_zero(
+            unchecked,
+            format!("; {unchecked} could not be checked because the only local copy of their log is too short"),
+        );
         output::print_line(&format!("{matched} checkpoints in the cluster log match their logs{unchecked}"))?;
     }
     if report.checkpoints_lost > 0 {

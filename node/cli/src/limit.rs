@@ -190,7 +190,9 @@ impl WindowArg {
     fn parse(text: &str) -> Result<Self, String> {
         match CalendarWindow::from_word(text) {
             Some(window) => Ok(Self::Calendar(window)),
-            None => when::seconds(text).map(Self::Seconds).map_err(|why| format!("{why}; day, week and month are also accepted")),
+            None => when::seconds(text)
+                .map(Self::Seconds)
+                .map_err(|why| format!("{why}; day, week and month are also accepted")),
         }
     }
 }

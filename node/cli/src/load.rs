@@ -396,7 +396,9 @@ fn bottleneck_advice(report: &LoadReport, in_flight: u64) -> Option<String> {
     let is_much = |requests: u64| requests * 100 > report.summary.submitted;
     if is_much(waited_for_permit) {
         let hint = "if the cluster has spare capacity, raise --in-flight";
-        return Some(format!("{waited_for_permit} requests had to wait because {in_flight} others were already in flight; {hint}"));
+        return Some(format!(
+            "{waited_for_permit} requests had to wait because {in_flight} others were already in flight; {hint}"
+        ));
     }
     let hint = "this machine is overloaded, which inflates the measured latency";
     is_much(sent_late).then(|| format!("{sent_late} requests were sent over {} ms late: {hint}", LATE.as_millis()))

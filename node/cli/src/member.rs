@@ -233,7 +233,9 @@ fn describe_change(found: &MemberList, node: NodeId, verb: &str, dry_run: bool, 
     let state = found.members.iter().find(|view| view.member.node == node).map(|view| view.member.state);
     match (dry_run, state) {
         (true, _) if found.moves.is_empty() => format!("node {node}: `{verb}` would be accepted; nothing has changed"),
-        (true, _) => format!("node {node}: `{verb}` would be accepted and would move {} partitions:", found.moves.len()),
+        (true, _) => {
+            format!("node {node}: `{verb}` would be accepted and would move {} partitions:", found.moves.len())
+        }
         (_, Some(MemberState::Draining)) if waited => format!("node {node} is drained and can be stopped"),
         (_, Some(MemberState::Leaving)) if waited => format!(
             "all replicas of node {node} were moved, but the node is unreachable and still has its data.\n\

@@ -62,7 +62,10 @@ pub async fn run(args: RevertArgs, format: Format) -> anyhow::Result<()> {
     match (count(&[RevertState::Refused]), count(&[RevertState::Pending, RevertState::Unknown])) {
         (0, 0) => Ok(()),
         _ if dry_run => Ok(()),
-        (0, open) => Err(stop(Exit::Unknown, format!("{open} changes are not confirmed by the cluster yet; see `nethical status`"))),
+        (0, open) => Err(stop(
+            Exit::Unknown,
+            format!("{open} changes are not confirmed by the cluster yet; see `nethical status`"),
+        )),
         (refused, _) => Err(stop(Exit::Failed, format!("{refused} of {} steps were refused", all.steps.len()))),
     }
 }

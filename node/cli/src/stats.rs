@@ -113,7 +113,10 @@ async fn count(args: StatsArgs, format: Format) -> anyhow::Result<()> {
     let view = endpoint.call(GetStats { query }).await?;
     format.print(&view, || print(&view))?;
     if !view.withheld.is_empty() {
-        remark(&format!("these tenants are omitted because they require --epsilon (differential privacy): {}", view.withheld.join(", ")));
+        remark(&format!(
+            "these tenants are omitted because they require --epsilon (differential privacy): {}",
+            view.withheld.join(", ")
+        ));
     }
     for home in &view.remote_homes {
         remark(&format!(

@@ -255,7 +255,9 @@ fn named_ages<'a>(text: &'a str, of: &'a str) -> impl Iterator<Item = Result<(&'
     text.split(',').map(move |part| {
         let (name, age) = part.split_once('=').ok_or_else(|| format!("expected {of}=AGE, got {part:?}"))?;
         let read = || {
-            when::seconds(age).map(Age::seconds).map_err(|error| format!("invalid age {age:?}: {error}; `forever` is also accepted"))
+            when::seconds(age)
+                .map(Age::seconds)
+                .map_err(|error| format!("invalid age {age:?}: {error}; `forever` is also accepted"))
         };
         Ok((name, if age == "forever" { Age::FOREVER } else { read()? }))
     })

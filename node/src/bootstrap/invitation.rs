@@ -119,7 +119,12 @@ pub fn ports(id: NodeId, host: &str, members: &[Member]) -> anyhow::Result<Ports
             Some(highest) => u16::try_from(u64::from(highest).saturating_add(further)).ok(),
             None => known().map(|(_, port)| port).min(),
         };
-        free.ok_or_else(|| stop(Exit::Usage, format!("cannot choose the new node's {what} port automatically; set it with --{what}-port")))
+        free.ok_or_else(|| {
+            stop(
+                Exit::Usage,
+                format!("cannot choose the new node's {what} port automatically; set it with --{what}-port"),
+            )
+        })
     };
     Ok(Ports {
         http: choose("http", |addresses| &addresses.http)?,

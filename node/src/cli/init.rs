@@ -131,7 +131,9 @@ fn print_gaps(report: &RestoreReport, file: &Path) -> anyhow::Result<()> {
         ["PARTITION", "COMPLETE UNTIL", "LOST FROM", "KNOWN LOST", "APPROVALS EXPIRED", "RESERVATIONS CHARGED"];
     output::print_rows(&header, rows, "")?;
     if !report.limits.is_empty() {
-        output::print_line("\nUsage that was charged in the lost records no longer counts, so these limits may be exceeded:\n")?;
+        output::print_line(
+            "\nUsage that was charged in the lost records no longer counts, so these limits may be exceeded:\n",
+        )?;
         let rows =
             report.limits.iter().map(|limit| [output::text_or_dash(&limit.tenant), &limit.id, &limit.excess_max]);
         output::print_rows(&["TENANT", "LIMIT", "MAY BE EXCEEDED BY AT MOST"], rows, "")?;

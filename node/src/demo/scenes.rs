@@ -145,7 +145,8 @@ impl Demo<'_> {
         let mut action = action.clone();
         stamp(&mut action);
         let decider = RecordingDecider { ledger: self.ledger.clone(), inner: self.client(node)? };
-        let answer = decider.decide(vec![action]).await.pop().context("the client returned no response for the action")?;
+        let answer =
+            decider.decide(vec![action]).await.pop().context("the client returned no response for the action")?;
         answer.result.with_context(|| format!("node {node} did not decide an action"))
     }
 

@@ -210,8 +210,12 @@ impl Authorized {
     pub async fn action_of(&self, id: DecisionId) -> Result<Action, Problem> {
         self.check_record(Permission::Assert, id).await?;
         let action = self.service.action_of(id).await?.filter(|action| self.caller.may_act_for(&action.agent));
-        action
-            .ok_or_else(|| Problem::new(Code::NotFound, format!("no record {id} exists for the agents that this credential may act for")))
+        action.ok_or_else(|| {
+            Problem::new(
+                Code::NotFound,
+                format!("no record {id} exists for the agents that this credential may act for"),
+            )
+        })
     }
 
     /// Settles the reservation of decision `id`. The caller must have the `assert` permission and

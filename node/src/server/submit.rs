@@ -23,7 +23,10 @@ pub fn deadline(asked_ms: Option<u64>) -> Duration {
 /// describes the items in the error message.
 pub fn check_count(what: &str, count: usize) -> Result<(), Problem> {
     if count > BATCH_ACTIONS_MAX {
-        return Err(Problem::new(Code::TooLarge, format!("the request has {count} {what}; at most {BATCH_ACTIONS_MAX} are accepted")));
+        return Err(Problem::new(
+            Code::TooLarge,
+            format!("the request has {count} {what}; at most {BATCH_ACTIONS_MAX} are accepted"),
+        ));
     }
     Ok(())
 }

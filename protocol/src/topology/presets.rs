@@ -74,7 +74,9 @@ impl FromStr for Residency {
         let mut written = Vec::new();
         for word in text.split(',').map(str::trim) {
             match PRESETS.iter().find(|(name, _)| *name == word) {
-                Some((_, [])) if text.contains(',') => return Err(format!("the preset {word} cannot be combined with regions")),
+                Some((_, [])) if text.contains(',') => {
+                    return Err(format!("the preset {word} cannot be combined with regions"));
+                }
                 Some((_, preset)) => regions.extend(preset.iter().copied()),
                 None => {
                     check_place_name("region", word)?;

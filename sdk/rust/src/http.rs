@@ -163,7 +163,9 @@ impl HttpTransport {
             .map_err(|error| ClientError::NotSent(chain(&error)))?;
         let base = base.trim_end_matches('/');
         if base.starts_with("https://") && authorities.is_empty() {
-            return Err(ClientError::NotSent(format!("{base} uses TLS, but no certificate of the cluster's certificate authority was given")));
+            return Err(ClientError::NotSent(format!(
+                "{base} uses TLS, but no certificate of the cluster's certificate authority was given"
+            )));
         }
         if !base.starts_with("http://") && !base.starts_with("https://") {
             return Err(ClientError::NotSent(format!("{base:?} is not an http address")));

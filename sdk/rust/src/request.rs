@@ -82,7 +82,8 @@ pub fn split_batch(text: &str) -> Result<(Vec<&RawValue>, Option<u64>), Problem>
         (actions, deadline_ms)
     };
     if actions.len() > BATCH_ACTIONS_MAX {
-        let detail = format!("the request has {} actions; at most {BATCH_ACTIONS_MAX} are accepted in one batch", actions.len());
+        let detail =
+            format!("the request has {} actions; at most {BATCH_ACTIONS_MAX} are accepted in one batch", actions.len());
         return Err(Problem::new(Code::TooLarge, detail));
     }
     Ok((actions, deadline_ms))

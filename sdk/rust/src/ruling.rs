@@ -108,7 +108,10 @@ fn granted(decision: &Decision, can: &Capabilities) -> Result<Ruling, String> {
     // The node no longer has the policy bundle that made this decision, so it cannot report the
     // obligations.
     if decision.verdict == Verdict::Restrict && decision.revision.bundle.is_empty() {
-        return Err("the obligations of this decision are no longer known, because the node no longer has its policy bundle".to_owned());
+        return Err(
+            "the obligations of this decision are no longer known, because the node no longer has its policy bundle"
+                .to_owned(),
+        );
     }
     match unmet_obligations(decision, can) {
         Some(lack) => Err(lack),

@@ -49,7 +49,10 @@ pub fn machines(address: &str, found: &mut Footprint) -> Vec<Host> {
             found.add_danger_for(
                 Danger::LeaksSecrets,
                 &host.name,
-                format_args!("contacts {}, the metadata service that provides this host's credentials", shown(&host.name)),
+                format_args!(
+                    "contacts {}, the metadata service that provides this host's credentials",
+                    shown(&host.name)
+                ),
             );
         }
     }

@@ -212,7 +212,10 @@ impl Verifier<'_> {
             }
             if roots.insert(checkpoint.size, checkpoint.root).is_some_and(|root| root != checkpoint.root) {
                 let size = checkpoint.size;
-                return Err(bad(size.saturating_sub(1), format!("two checkpoints have the same size ({size} leaves) but different root hashes")));
+                return Err(bad(
+                    size.saturating_sub(1),
+                    format!("two checkpoints have the same size ({size} leaves) but different root hashes"),
+                ));
             }
         }
         Ok(roots)

@@ -161,7 +161,13 @@ impl AuditStore {
             return None;
         }
         inner.replace(Closed { offloaded: None, ..Closed::clone(&target.segment) });
-        inner.record_damage(self.log, first, first..=target.segment.next - 1, false, "the local placeholder file for the offloaded segment is corrupt");
+        inner.record_damage(
+            self.log,
+            first,
+            first..=target.segment.next - 1,
+            false,
+            "the local placeholder file for the offloaded segment is corrupt",
+        );
         Some((0, false))
     }
 

@@ -113,7 +113,11 @@ impl AuditStore {
     /// returned.
     pub(super) async fn write_pairs(&self, pairs: &[(&[u8], &[u8])], clock: &dyn Clock) -> io::Result<()> {
         if let Some((leaf, body)) = pairs.iter().find(|(leaf, body)| !record_fits(leaf, body)) {
-            let message = format!("an audit record has an invalid size: its leaf has {} bytes and its body has {} bytes", leaf.len(), body.len());
+            let message = format!(
+                "an audit record has an invalid size: its leaf has {} bytes and its body has {} bytes",
+                leaf.len(),
+                body.len()
+            );
             return Err(io::Error::new(io::ErrorKind::InvalidData, message));
         }
 

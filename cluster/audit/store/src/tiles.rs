@@ -49,7 +49,8 @@ impl AuditStore {
     pub async fn durable(&self) -> io::Result<(u64, Hash)> {
         let size = self.sealed.borrow().durable;
         let root = self.root_at(size).await?;
-        root.map(|root| (size, root)).ok_or_else(|| io::Error::other("the Merkle tree is missing leaves that were already written to disk"))
+        root.map(|root| (size, root))
+            .ok_or_else(|| io::Error::other("the Merkle tree is missing leaves that were already written to disk"))
     }
 
     /// Returns the Merkle root of the first `size` leaves, or `None` if the log has fewer leaves.

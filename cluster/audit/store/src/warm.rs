@@ -343,7 +343,10 @@ impl AuditStore {
         let is_sealed = footer.is_some_and(|footer| footer.content_digest == target.seal.content_digest);
         let scan = scanned(&bytes).filter(|_| is_sealed);
         let Some(scan) = scan.filter(|scan| scan.body_roots().len() == target.seal.tile_hashes.len()) else {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, "the hashes of the segment's record bodies are unknown; the segment needs repair"));
+            return Err(io::Error::new(
+                io::ErrorKind::InvalidData,
+                "the hashes of the segment's record bodies are unknown; the segment needs repair",
+            ));
         };
         let seal = SegmentSeal { body_hashes: scan.body_roots().to_vec(), ..target.seal.clone() };
         self.append_to_manifest(seal.encode()).await?;

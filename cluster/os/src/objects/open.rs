@@ -46,10 +46,7 @@ pub fn open(place: &StoreLocation, environment: &[(String, String)]) -> Result<(
 /// mounted yet, and mounting it later would hide the objects stored in the meantime.
 fn directory(path: &Directory) -> Result<Box<dyn ObjectStore>, String> {
     if !path.is_dir() {
-        return Err(format!(
-            "{} is not a directory: create it or mount its volume, then restart",
-            path.display()
-        ));
+        return Err(format!("{} is not a directory: create it or mount its volume, then restart", path.display()));
     }
     let store = LocalFileSystem::new_with_prefix(path);
     let store = store.map_err(|error| format!("{} cannot be used: {error}", path.display()))?;

@@ -101,8 +101,7 @@ impl LaneTask {
         }
         transport::close(&connection, CLOSE_STREAM, "a stream ended");
         let _ended = reader.await;
-        let why =
-            connection.close_reason().map_or_else(|| "connection lost".to_owned(), |error| error.to_string());
+        let why = connection.close_reason().map_or_else(|| "connection lost".to_owned(), |error| error.to_string());
         unanswered.lose_all(self.to, &why);
     }
 

@@ -65,7 +65,8 @@ fn bounded(
         let mut more = named.clone();
         names_in(record, &parsed.json, &mut more);
         if more.len() > most {
-            let message = format!("this rule exceeds the limit of {most} {what} that one bundle may use in context.{record}");
+            let message =
+                format!("this rule exceeds the limit of {most} {what} that one bundle may use in context.{record}");
             problems.push(parsed.problem(text, "", message));
             break;
         }

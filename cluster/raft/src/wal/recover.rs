@@ -92,8 +92,7 @@ pub(super) async fn recover(disk: &dyn Disk, segment_bytes: u64) -> Result<Recov
         found.link(last, &scan, segments);
         found.replay_all().await?;
         if found.rot.is_none() && found.end != scan.end {
-            found.rot =
-                Some(format!("replay ended at {:?}, but the last segment ends at {:?}", found.end, scan.end));
+            found.rot = Some(format!("replay ended at {:?}, but the last segment ends at {:?}", found.end, scan.end));
         }
         found.rot = scan.rot.or(found.rot.take());
         found.torn_bytes = scan.torn_bytes;
@@ -256,8 +255,9 @@ impl RecoveredLog {
             {
                 let why = format!(
                     "partition {group} has a gap in its log: entries up to {purged} were purged, but the first \
-                     stored entry is {}"
-                , bounds.first);
+                     stored entry is {}",
+                    bounds.first
+                );
                 self.rot.get_or_insert(why);
             }
         }
@@ -268,7 +268,8 @@ impl RecoveredLog {
                 self.rot.get_or_insert(
                     "the write-ahead log contains batches, but its high-water mark (the record of how far it was \
                      written) is missing or unreadable"
-                .to_owned());
+                        .to_owned(),
+                );
             }
             MarkState::Absent | MarkState::Unreadable => {}
         }

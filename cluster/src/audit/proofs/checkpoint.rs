@@ -160,7 +160,7 @@ async fn handle_cosign(proofs: &Proofs, request: &CosignRequestV1) -> Result<Str
     }
     Ok(cosign(proofs, &store, request.size, request.root).ok_or(
         "this node cannot cosign: it has no cosigning key, its audit leaves are corrupt, or it has already cosigned \
-         a larger tree"
+         a larger tree",
     )?)
 }
 

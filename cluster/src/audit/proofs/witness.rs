@@ -190,7 +190,11 @@ async fn submit(
         // A confirmed leader has every leaf that any leader has ever submitted, so a larger size at
         // the witness indicates a different history.
         let is_ours = *old <= store.trail.end();
-        return if is_ours { Err("the leaves that the witness has cosigned are not on this node's disk yet".into()) } else { Ok(Outcome::Conflict) };
+        return if is_ours {
+            Err("the leaves that the witness has cosigned are not on this node's disk yet".into())
+        } else {
+            Ok(Outcome::Conflict)
+        };
     }
     let proof = store.prove_extension(*old, note.size).await?;
     let proof = proof.ok_or("the stored log is shorter than the published checkpoint")?;

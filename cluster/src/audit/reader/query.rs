@@ -98,7 +98,9 @@ async fn page_of(reader: Arc<AuditReader>, query: EntryQuery, groups: Vec<GroupI
     }
     if cursor.since_ns > 0 {
         filter.from_ns = Some(filter.from_ns.map_or(cursor.since_ns, |from_ns| from_ns.max(cursor.since_ns)));
-        filter.times().ok_or_else(|| malformed("`from_end` returns only new records, but the requested time range has already ended"))?;
+        filter.times().ok_or_else(|| {
+            malformed("`from_end` returns only new records, but the requested time range has already ended")
+        })?;
     }
     let request = SearchRequestV1 { filter, bytes_max: bytes_of_each(&groups), ..request };
     let with_cursors = query.cursors && ascending;

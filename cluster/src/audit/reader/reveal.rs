@@ -71,7 +71,11 @@ impl RevealRequestV1 {
             OutcomeV1::Noticed => Ok(()),
             OutcomeV1::Stale(_) => Err(None.into()),
             _ if is_recorded() => Ok(()),
-            _ => Err(Problem::new(Code::Overloaded, "cannot record this access in the audit trail: the tenant has too many recent audit notices").into()),
+            _ => Err(Problem::new(
+                Code::Overloaded,
+                "cannot record this access in the audit trail: the tenant has too many recent audit notices",
+            )
+            .into()),
         }
     }
 }

@@ -163,7 +163,9 @@ impl SigningSeeds {
         let public = public_of(&seed.seed);
         self.change(|held| {
             if seed.generation < held.least {
-                return Err(io::Error::other("the signing seed belongs to a retired key generation, which this node no longer accepts"));
+                return Err(io::Error::other(
+                    "the signing seed belongs to a retired key generation, which this node no longer accepts",
+                ));
             }
             if held.cluster().any(|(known, _)| *known == public) {
                 return Ok(false);

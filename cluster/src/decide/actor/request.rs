@@ -105,8 +105,12 @@ impl Drop for Envelope {
         let problem = match self.is_open {
             // This error is not retryable, because the same action would make the next actor panic
             // too.
-            true => Problem::new(Code::Internal, "the task that evaluates this agent's actions panicked; nothing was decided"),
-            false => Problem::new(Code::Overloaded, "the task that evaluates this agent's actions is restarting").retry_after_ms(50),
+            true => Problem::new(
+                Code::Internal,
+                "the task that evaluates this agent's actions panicked; nothing was decided",
+            ),
+            false => Problem::new(Code::Overloaded, "the task that evaluates this agent's actions is restarting")
+                .retry_after_ms(50),
         };
         request.settle(ActorReply::Problem(problem));
     }

@@ -164,7 +164,11 @@ impl LeaderState {
         self.check_contact()?;
         self.check_space()?;
         match self.machine.lock().trail().is_lagging() {
-            true => Err(Problem::new(Code::Overloaded, "the partition's leader has fallen behind in writing the audit log to disk").retry_after_ms(500)),
+            true => Err(Problem::new(
+                Code::Overloaded,
+                "the partition's leader has fallen behind in writing the audit log to disk",
+            )
+            .retry_after_ms(500)),
             false => Ok(()),
         }
     }
@@ -232,9 +236,15 @@ impl LeaderState {
         if !actors.tenants().admits(tenant, ACTORS_PER_GROUP_MAX) {
             make_space(actors, tenant)?;
         }
-        let (actor, _starting) =
-            ActorRuntime::spawn_linked_instant(None, AgentActor, self.clone(), self.supervisor.clone())
-                .map_err(|error| Problem::new(Code::Internal, format!("cannot start the task that evaluates this agent's actions: {error}")))?;
+        let (actor, _starting) = ActorRuntime::spawn_linked_instant(
+            None,
+            AgentActor,
+            self.clone(),
+            self.supervisor.clone(),
+        )
+        .map_err(|error| {
+            Problem::new(Code::Internal, format!("cannot start the task that evaluates this agent's actions: {error}"))
+        })?;
         Ok(Active { actor, pending: Pending::default(), used: now })
     }
 

@@ -52,7 +52,8 @@ async fn source(policy: &Arc<Policies>, id: DecisionId) -> Reason {
     if id.leaf_index == SOURCE_ELSEWHERE {
         let detail =
             "the target came from untrusted content that the agent read long ago, or before the agent moved to \
-             another partition".to_owned();
+             another partition"
+                .to_owned();
         return Reason { code: "tainted-target".to_owned(), detail };
     }
     let name = match recorded(&policy.reader, id).await {

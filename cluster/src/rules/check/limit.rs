@@ -36,7 +36,10 @@ pub(in crate::rules) fn put(state: &ControlState, spec: &LimitSpec) -> Result<Op
     check_names(state, spec)?;
     check_leased(spec, placement_for(state, spec)?)?;
     if spec.reserve >= Meter::of(&spec.kind).cap() {
-        return Err(bad(format!("a `reserve` of {} for critical actions leaves no capacity for non-critical actions", spec.reserve)));
+        return Err(bad(format!(
+            "a `reserve` of {} for critical actions leaves no capacity for non-critical actions",
+            spec.reserve
+        )));
     }
     let mut spec = spec.clone();
     spec.key.sort();
@@ -110,7 +113,9 @@ fn check_leased(spec: &LimitSpec, placement: Placement) -> Result<(), Problem> {
         LimitKind::Rate { amount, period_s, burst } if Meter::leased(&spec.kind).cap() == 0 => {
             let spacious = Meter::leased(&LimitKind::Rate { amount, period_s, burst: u64::MAX });
             let least = u64::MAX - spacious.cap() + 1;
-            refuse(format!("its burst of {burst} must exceed the amount that is refilled in one second; use at least {least}"))
+            refuse(format!(
+                "its burst of {burst} must exceed the amount that is refilled in one second; use at least {least}"
+            ))
         }
         _ => Ok(()),
     }

@@ -188,7 +188,9 @@ fn check_keys(spec: &IssuerSpec) -> Result<(), Problem> {
 
 fn check_grant(known: &BTreeMap<&str, Placement>, grant: &Grant) -> Result<(), Problem> {
     if grant.claims.is_empty() || grant.claims.len() > PARTS_MAX {
-        return Err(invalid(format!("a grant's `if` needs 1 to {PARTS_MAX} claims; use {{\"sub\": \"*\"}} to match every token")));
+        return Err(invalid(format!(
+            "a grant's `if` needs 1 to {PARTS_MAX} claims; use {{\"sub\": \"*\"}} to match every token"
+        )));
     }
     for (claim, value) in &grant.claims {
         check_name("a claim's name", claim)?;

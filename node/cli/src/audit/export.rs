@@ -137,7 +137,10 @@ fn print_summary(progress: &ExportProgress, before: u64, format: Format) -> anyh
         Format::Json => output::remark(&serde_json::to_string(&Summary { entries, bytes, parts, cursor })?),
         Format::Table => {
             let parts = parts.map(|parts| format!(" in {parts} parts")).unwrap_or_default();
-            output::remark(&format!("exported {} entries, {entries} in total{parts}; cursor {cursor}", entries - before));
+            output::remark(&format!(
+                "exported {} entries, {entries} in total{parts}; cursor {cursor}",
+                entries - before
+            ));
         }
     }
     Ok(())

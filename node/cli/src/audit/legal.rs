@@ -105,8 +105,10 @@ fn report(view: &LegalHoldView, format: Format) -> anyhow::Result<()> {
         return Ok(());
     }
     let look = format!("nethical audit legal-hold list {}", view.id);
-    let detail =
-        format!("partitions {:?} have not applied the change yet but will apply it; check progress: {look}", view.awaiting);
+    let detail = format!(
+        "partitions {:?} have not applied the change yet but will apply it; check progress: {look}",
+        view.awaiting
+    );
     Err(stop(Exit::Unhealthy, detail))
 }
 

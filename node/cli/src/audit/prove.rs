@@ -161,7 +161,10 @@ fn check_receipt(view: &ReceiptView, asked: DecisionId, keys: &VerifierKeys) -> 
     let claimed = LogId::of_origin(&keys.cluster, &Checkpoint::parse_unverified(&proof.checkpoint)?.origin);
     let later = claimed.filter(|log| log.group == asked.log.group && log.era > asked.log.era);
     let origin = later.unwrap_or(asked.log).origin(&keys.cluster);
-    ensure!(!LeafV1::decode(&leaf).is_ok_and(|leaf| leaf.era != asked.log.era), "the audit leaf and the decision id are from different eras (each restore starts a new era)");
+    ensure!(
+        !LeafV1::decode(&leaf).is_ok_and(|leaf| leaf.era != asked.log.era),
+        "the audit leaf and the decision id are from different eras (each restore starts a new era)"
+    );
     ensure!(proof.index == asked.leaf_index, "the proof is for leaf {}, not for the requested decision", proof.index);
     let checkpoint = proof.verify(&leaf, &origin, &known.all)?;
     let note = Note::parse(&proof.checkpoint)?;

@@ -41,9 +41,10 @@ pub fn told_decisions_are_recorded_once(answered: &[DecisionRecord], recorded: &
     for answered in answered {
         let id = &answered.request_id;
         match by_request.get(id.as_str()).and_then(|records| records.first()) {
-            None => {
-                broken.push(format!("request {id} was acknowledged as decision {}, but is not recorded in the audit trail", answered.decision_id))
-            }
+            None => broken.push(format!(
+                "request {id} was acknowledged as decision {}, but is not recorded in the audit trail",
+                answered.decision_id
+            )),
             Some(record) if record.decision_id != answered.decision_id || record.leaf_hash != answered.leaf_hash => {
                 broken.push(format!(
                     "request {id} was acknowledged as decision {}, which differs from the recorded decision {}",
@@ -53,7 +54,9 @@ pub fn told_decisions_are_recorded_once(answered: &[DecisionRecord], recorded: &
             Some(record) if record.verdict != answered.verdict => {
                 let answered = answered.verdict.as_str();
                 let recorded = record.verdict.as_str();
-                broken.push(format!("request {id} received the verdict {answered}, but the recorded verdict is {recorded}"));
+                broken.push(format!(
+                    "request {id} received the verdict {answered}, but the recorded verdict is {recorded}"
+                ));
             }
             Some(_) => {}
         }
@@ -140,7 +143,9 @@ mod tests {
             change(&mut recorded[3]);
             told_decisions_are_recorded_once(&answered, &recorded)
         };
-        assert!(doctored(|record| record.verdict = Verdict::Block)[0].contains("allow, but the recorded verdict is block"));
+        assert!(
+            doctored(|record| record.verdict = Verdict::Block)[0].contains("allow, but the recorded verdict is block")
+        );
         assert!(doctored(|record| record.decision_id = "2.1.99".into())[0].contains("recorded decision 2.1.99"));
         assert_eq!(doctored(|record| record.leaf_hash = "other".into()).len(), 1);
     }
@@ -166,7 +171,10 @@ mod tests {
             let mut attempts = attempts();
             attempts[3].verdict = Some(verdict);
             let broken = none_is_allowed_after(5_000_000, &attempts);
-            assert_eq!(broken, ["request r8 was allowed although it was submitted 3 ms after the quarantine was acknowledged"]);
+            assert_eq!(
+                broken,
+                ["request r8 was allowed although it was submitted 3 ms after the quarantine was acknowledged"]
+            );
         }
     }
 
@@ -183,7 +191,10 @@ mod tests {
         let (_, recorded) = history();
         let spender: BTreeSet<String> = ["r1", "r2", "r3"].map(str::to_owned).into();
         assert!(admissions_stay_within(3, &spender, &recorded).is_empty());
-        assert_eq!(admissions_stay_within(2, &spender, &recorded), ["3 actions were admitted, which exceeds the limit of 2"]);
+        assert_eq!(
+            admissions_stay_within(2, &spender, &recorded),
+            ["3 actions were admitted, which exceeds the limit of 2"]
+        );
     }
 
     #[test]

@@ -60,7 +60,10 @@ async fn show_tiers(endpoint: EndpointArgs, format: Format) -> anyhow::Result<()
     format.print(&found, || print(&found))?;
     output::require_answers("nodes", &found.missing_nodes, "")?;
     if !found.failed.is_empty() {
-        let message = format!("{} segment moves between storage tiers failed; the nodes retry them automatically", found.failed.len());
+        let message = format!(
+            "{} segment moves between storage tiers failed; the nodes retry them automatically",
+            found.failed.len()
+        );
         return Err(stop(Exit::Unhealthy, message));
     }
     Ok(())

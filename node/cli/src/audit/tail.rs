@@ -84,7 +84,10 @@ pub async fn run(args: TailArgs, format: Format) -> anyhow::Result<()> {
         interrupted = tokio::signal::ctrl_c() => interrupted.context("waiting for Ctrl-C"),
     };
     if let Some(cursor) = &tail.cursor {
-        output::remark(&format!("to resume, repeat the command with the same filters and add: {}", args.filter.continuation_flags(cursor)));
+        output::remark(&format!(
+            "to resume, repeat the command with the same filters and add: {}",
+            args.filter.continuation_flags(cursor)
+        ));
     }
     ended
 }
@@ -174,7 +177,8 @@ struct Incomplete {
 fn incomplete(data: &str) -> String {
     let Incomplete { mut groups, remote_homes } = serde_json::from_str(data).unwrap_or_default();
     groups.retain(|group| !remote_homes.iter().any(|home| home.partitions.contains(group)));
-    let left_out = |RemoteHome { home, .. }| format!("this node may not read the records of home {home}; use --home {home}");
+    let left_out =
+        |RemoteHome { home, .. }| format!("this node may not read the records of home {home}; use --home {home}");
     let mut lines: Vec<String> = remote_homes.into_iter().map(left_out).collect();
     if !groups.is_empty() {
         lines.push(format!("partitions {groups:?} are unreachable; their entries will follow when they recover"));

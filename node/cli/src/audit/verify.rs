@@ -118,8 +118,10 @@ async fn verify_log(admin: &Admin, log: &mut Log, keys: &LogKeys) -> anyhow::Res
         return Ok(Some(format!("the checkpoint has the wrong origin: {}", checkpoint.origin)));
     }
     if let Some((_, claim)) = log.claims.front() {
-        let reason =
-            format!("leaf {} of the cluster log is a checkpoint for {} leaves, but this log is shorter", claim.index, claim.size);
+        let reason = format!(
+            "leaf {} of the cluster log is a checkpoint for {} leaves, but this log is shorter",
+            claim.index, claim.size
+        );
         return Ok(Some(reason));
     }
     let differs = log.tree.root() != checkpoint.root;
@@ -161,7 +163,8 @@ impl Log {
             self.claims.pop_front();
             self.lost += 1;
         }
-        let stored = stored.map(|stored| STANDARD.decode(stored)).transpose().map_err(|_| "the record's body is not base64")?;
+        let stored =
+            stored.map(|stored| STANDARD.decode(stored)).transpose().map_err(|_| "the record's body is not base64")?;
         let stored = stored.unwrap_or_default();
         self.erased.take(&decoded, &stored);
         match body::dropped(&stored).map(|dropped| dropped.reason) {

@@ -88,7 +88,9 @@ pub async fn logout(endpoint: EndpointArgs, format: Format) -> anyhow::Result<()
         let given_back = async { Provider::discover(&login.issuer, &login.client_id).await?.revoke(refresh).await };
         match given_back.await {
             Ok(true) => {}
-            Ok(false) => remark("the identity provider cannot revoke tokens; your login at the provider stays valid until it expires"),
+            Ok(false) => remark(
+                "the identity provider cannot revoke tokens; your login at the provider stays valid until it expires",
+            ),
             Err(error) => remark(&format!("could not revoke the token at the identity provider: {error:#}")),
         }
     }

@@ -72,8 +72,10 @@ pub fn default_endpoint() -> &'static str {
     match (has_laptop_node(), running_development_cluster()) {
         (true, None) => return LAPTOP_ENDPOINT,
         (true, Some(_)) => TOLD.call_once(|| {
-            remark(&format!("using `nethical dev`; to use the node that `nethical hook install` started, add \
-                --endpoint {LAPTOP_ENDPOINT}"))
+            remark(&format!(
+                "using `nethical dev`; to use the node that `nethical hook install` started, add \
+                --endpoint {LAPTOP_ENDPOINT}"
+            ))
         }),
         (false, _) => {}
     }

@@ -112,7 +112,9 @@ fn print(report: &Report) -> anyhow::Result<()> {
         output::remark(&format!("{invisible} invisible characters; normalised text: {}", cut(text)));
     }
     if !report.complete {
-        output::remark("the scan is incomplete: the input contains too many strings that almost match a detector's pattern");
+        output::remark(
+            "the scan is incomplete: the input contains too many strings that almost match a detector's pattern",
+        );
     }
     Ok(())
 }

@@ -112,7 +112,8 @@ async fn create(region: String, args: &HomeArgs) -> anyhow::Result<HomeStatus> {
     let created = send(&admin, CreateHome { body }).await?;
     let is_open = |home: &HomeStatus| home.name == args.name && !home.partitions.is_empty();
     let why = |found: &HomeList| {
-        (!found.homes.iter().any(is_open)).then(|| format!("home {} has no partition that is ready to serve agents", args.name))
+        (!found.homes.iter().any(is_open))
+            .then(|| format!("home {} has no partition that is ready to serve agents", args.name))
     };
     let found = wait::until(ServerPool::new(admin, &members), ListHomes {}, Instant::now() + OPEN_WAIT, why).await?;
     Ok(found.homes.into_iter().find(is_open).unwrap_or(created))

@@ -88,7 +88,8 @@ pub fn held(found: &MemberList, node: NodeId) -> Option<String> {
         return Some(format!("node {node} no longer hosts any partitions and is about to leave"));
     }
     let own = found.moves.iter().find(|one| one.from.contains(&node));
-    let why = own
-        .map_or("the next partition will start moving soon".to_owned(), |one| format!("partition {}: {}", one.group, one.waiting_for));
+    let why = own.map_or("the next partition will start moving soon".to_owned(), |one| {
+        format!("partition {}: {}", one.group, one.waiting_for)
+    });
     Some(format!("node {node} still hosts {left} partitions; {why}"))
 }

@@ -185,7 +185,10 @@ pub async fn list(scope: ScopeArgs, format: Format) -> anyhow::Result<()> {
 
 fn print_agreement(found: &Agreement) -> anyhow::Result<()> {
     let Agreement { digest, decisions, agreed, pairs } = found;
-    output::print_line(&format!("\nshadow {}: agrees with the active bundle in {agreed} of {decisions} decisions", short(digest)))?;
+    output::print_line(&format!(
+        "\nshadow {}: agrees with the active bundle in {agreed} of {decisions} decisions",
+        short(digest)
+    ))?;
     let rows = pairs.iter().map(|pair| row![pair.enforced.as_str(), pair.shadow.as_str(), pair.count]);
     output::print_rows(&["ACTIVE", "SHADOW", "DECISIONS"], rows, "no decisions since the shadow bundle was set")
 }

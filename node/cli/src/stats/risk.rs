@@ -34,7 +34,10 @@ fn print_scorer(of: &ScorerView) -> anyhow::Result<()> {
         let predicted = percent(bin.predicted_permille);
         let observed = percent(bin.observed_permille);
         let from = bin.from;
-        output::print_line(&format!("  score {from}+: {} samples, mean score {predicted}, blocked {observed}", bin.samples))?;
+        output::print_line(&format!(
+            "  score {from}+: {} samples, mean score {predicted}, blocked {observed}",
+            bin.samples
+        ))?;
     }
     of.promotion.checks.iter().try_for_each(|check| {
         let mark = if check.passed { "pass" } else { "FAIL" };

@@ -75,7 +75,8 @@ pub async fn run(args: InviteArgs, format: Format) -> anyhow::Result<()> {
     // permanently.
     let found = admin.call(ListMembers {}).await?;
     let Some(mut home) = homes.into_iter().find(|home| hex::encode(home.cluster_keys.id) == found.keyring_id) else {
-        let message = format!("the cluster directory does not belong to the cluster of the node at {}", admin.address());
+        let message =
+            format!("the cluster directory does not belong to the cluster of the node at {}", admin.address());
         return Err(stop(Exit::Refused, format!("{message}; correct --cluster or --endpoint")));
     };
     // Several clusters can be started from the same directory. Recording the cluster id in the

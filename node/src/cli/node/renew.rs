@@ -57,7 +57,10 @@ fn renew(cluster: &Path, ids: &[u64]) -> anyhow::Result<Vec<Renewed>> {
     let all = invitations.iter().filter_map(|dir| invited(dir)).chain(members.iter().filter_map(|dir| member(dir)));
     let known: BTreeMap<u64, Renewed> = all.map(|node| (node.id, node)).collect();
     if let Some(id) = ids.iter().find(|id| !known.contains_key(id)) {
-        return Err(stop(Exit::Usage, format!("{} has no directory for node {id}, or that node has left the cluster", cluster.display())));
+        return Err(stop(
+            Exit::Usage,
+            format!("{} has no directory for node {id}, or that node has left the cluster", cluster.display()),
+        ));
     }
     let chosen: Vec<Renewed> = known.into_values().filter(|node| ids.is_empty() || ids.contains(&node.id)).collect();
     for node in &chosen {

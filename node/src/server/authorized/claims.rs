@@ -39,7 +39,9 @@ pub(super) fn demote(action: &mut Action) -> Result<(), Problem> {
         ("cost", action.cost.iter().any(|cost| !is_implied(cost))),
     ];
     if let Some((what, _)) = stated.into_iter().find(|(_, is_stated)| *is_stated) {
-        return Err(forbidden(format!("{what} is stated by a gateway, not by an agent; omit the field or use an API key with the gateway role")));
+        return Err(forbidden(format!(
+            "{what} is stated by a gateway, not by an agent; omit the field or use an API key with the gateway role"
+        )));
     }
     if let Some(renamed) = claimed(&action.context_json)? {
         action.context_json = renamed;

@@ -27,7 +27,9 @@ impl Walker<'_> {
         let has = |options: &str| arguments.iter().any(|word| is_in(&word.text, options));
         match name {
             "bind" | "compgen" | "enable" | "hash" | "mapfile" | "readarray" if has("-x -C -W -F -f -p") => {
-                self.found.incomplete(format_args!("the shell builtin {name} runs or renames a command, which cannot be analysed"));
+                self.found.incomplete(format_args!(
+                    "the shell builtin {name} runs or renames a command, which cannot be analysed"
+                ));
             }
             "eval" => return Some(self.text(spaced(arguments).trim_start_matches("-- "), input)),
             "trap" => {

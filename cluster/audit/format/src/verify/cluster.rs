@@ -65,8 +65,9 @@ impl Claims {
             let origin = checkpoint.origin;
             return Err(format!(
                 "leaf {} of the cluster log already has a checkpoint of {origin} that is at least as large as this \
-                 one"
-            , last.index));
+                 one",
+                last.index
+            ));
         }
         claims.push(Claim { index: self.leaves, size: checkpoint.size, root: checkpoint.root });
         self.leaves += 1;

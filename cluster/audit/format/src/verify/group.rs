@@ -181,7 +181,10 @@ impl<'a> GroupCheck<'a> {
             return Err(self.bad(next, format!("the segment is not from cluster {:?}", self.verifier.cluster)));
         }
         if meta.log != self.log.first_era() {
-            return Err(self.bad(next, format!("the segment belongs to a different log (partition {} era {})", meta.log.group, meta.log.era)));
+            return Err(self.bad(
+                next,
+                format!("the segment belongs to a different log (partition {} era {})", meta.log.group, meta.log.era),
+            ));
         }
         if meta.first_index != next {
             let reason = format!("the segment starts at leaf {}, but leaf {next} is expected", meta.first_index);
@@ -219,7 +222,8 @@ impl<'a> GroupCheck<'a> {
             return Err(self.bad(at, format!("the leaf at this position has the wrong index ({})", leaf.leaf_index)));
         }
         if leaf.group != self.log.group.0 {
-            return Err(self.bad(at, format!("the leaf belongs to a different log (partition {} era {})", leaf.group, leaf.era)));
+            return Err(self
+                .bad(at, format!("the leaf belongs to a different log (partition {} era {})", leaf.group, leaf.era)));
         }
         self.eras.admit(leaf, &self.tree).map_err(|reason| self.bad(at, reason))
     }

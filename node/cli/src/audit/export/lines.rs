@@ -56,8 +56,10 @@ impl Lines {
         let open = OpenOptions::new().create(true).truncate(false).write(true).read(true).open(path);
         let mut file = open.with_context(|| format!("opening {}; is its directory writable?", path.display()))?;
         if file.metadata()?.len() < progress.bytes {
-            return refuse("is shorter than the size saved in its progress file (.place); restore the export, or \
-                choose another file");
+            return refuse(
+                "is shorter than the size saved in its progress file (.place); restore the export, or \
+                choose another file",
+            );
         }
         file.set_len(progress.bytes)?;
         file.seek(SeekFrom::End(0))?;

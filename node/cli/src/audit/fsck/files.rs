@@ -119,7 +119,8 @@ fn check_directory(directory: &Path, report: &mut Report) -> anyhow::Result<()> 
         report.segments += 1;
         if first > end {
             let reason = "these entries are missing: there is neither a segment file nor a seal (a record of the \
-                file's hashes)".to_owned();
+                file's hashes)"
+                .to_owned();
             report.damage.push(damaged(name(end), end, Some(first - 1), reason));
         }
         let Some(seal) = seal else {
@@ -161,8 +162,10 @@ fn check_unsealed(first: u64, bytes: &[u8]) -> (u64, Option<(u64, String)>) {
     let ScanEnd::Damaged { leaf_index, damage, .. } = scan.finish() else { return (scan.next_index(), None) };
     let reason = match scan.is_damaged_inside() {
         true => format!("{damage}; intact records follow, so the cause is not an interrupted write"),
-        false => format!("{damage}; if this is an interrupted write at the end of the open segment, the node \
-            truncates it at startup"),
+        false => format!(
+            "{damage}; if this is an interrupted write at the end of the open segment, the node \
+            truncates it at startup"
+        ),
     };
     (scan.next_index(), Some((leaf_index, reason)))
 }
@@ -179,7 +182,9 @@ fn print(report: &Report) -> anyhow::Result<()> {
     output::print_rows(&["DIRECTORY", "SEGMENT", "ENTRIES", "PROBLEM"], rows, "no damage found")?;
     let Report { replicas, segments, sealed, offloaded, .. } = report;
     if *offloaded > 0 {
-        output::print_line(&format!("{offloaded} segments are offloaded to the backup; check them with `nethical backup verify`"))?;
+        output::print_line(&format!(
+            "{offloaded} segments are offloaded to the backup; check them with `nethical backup verify`"
+        ))?;
     }
     output::print_line(&format!(
         "read {segments} segments in {replicas} log replicas, and checked {sealed} of them against their seals \

@@ -388,7 +388,9 @@ impl Longest {
         let here = self.hashes.len();
         FalseClaim {
             claim,
-            reason: format!("leaf {index} of the cluster log is a checkpoint for {size} leaves, but only {here} were found"),
+            reason: format!(
+                "leaf {index} of the cluster log is a checkpoint for {size} leaves, but only {here} were found"
+            ),
         }
     }
 }

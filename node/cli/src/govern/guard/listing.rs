@@ -64,7 +64,8 @@ pub async fn shown(judge: &Judge, request: &Action, result: &str) -> anyhow::Res
     if let (true, Some(why)) = (kept.is_empty(), reasons.first()) {
         anyhow::bail!("{why}");
     }
-    replaced(result, &["tools"], &format!("[{}]", kept.join(","))).context("failed to rewrite the server's list of tools")
+    replaced(result, &["tools"], &format!("[{}]", kept.join(",")))
+        .context("failed to rewrite the server's list of tools")
 }
 
 /// Splits a result into the tools' names and definitions, and a JSON object with the remaining

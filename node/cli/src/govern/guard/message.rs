@@ -42,7 +42,10 @@ impl<'a> Message<'a> {
         let method: Option<String> = fields.read("method")?;
         let [result, error] = ["result", "error"].map(|name| fields.take(name).map(|value| (name, value)));
         if usize::from(method.is_some()) + result.iter().chain(&error).count() > 1 {
-            return Err(Problem::new(Code::MalformedRequest, "the message contains more than one of the fields method, result and error"));
+            return Err(Problem::new(
+                Code::MalformedRequest,
+                "the message contains more than one of the fields method, result and error",
+            ));
         }
         Ok(Self { id: fields.take("id"), method, params: fields.take("params"), outcome: result.or(error) })
     }

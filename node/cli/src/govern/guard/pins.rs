@@ -96,7 +96,11 @@ impl Pins {
         let mut pinned = self.read()?;
         change(&mut pinned);
         let text = serde_json::to_string_pretty(&pinned)?;
-        anyhow::ensure!(text.len() <= FILE_BYTES_MAX, "{} is too large to pin more tool definitions", self.file.display());
+        anyhow::ensure!(
+            text.len() <= FILE_BYTES_MAX,
+            "{} is too large to pin more tool definitions",
+            self.file.display()
+        );
         replace_durably(&self.file, text.as_bytes(), 0o600).with_context(writing)
     }
 }

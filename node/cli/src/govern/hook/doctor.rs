@@ -142,7 +142,10 @@ async fn check_nodes(hook: &Hook) -> Vec<(State, String)> {
     found.extend(permissions.map(|permissions| {
         match permissions.iter().all(|permission| matches!(permission, Permission::Decide | Permission::Assert)) {
             true => (State::Ok, "the hook's API key can only request decisions".to_owned()),
-            false => (State::Failed, "the hook's API key has too many permissions. Use an API key with the role `agent`.".to_owned()),
+            false => (
+                State::Failed,
+                "the hook's API key has too many permissions. Use an API key with the role `agent`.".to_owned(),
+            ),
         }
     }));
     found

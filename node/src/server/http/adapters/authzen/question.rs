@@ -199,8 +199,10 @@ pub fn check_expansion(call: &Call, count: usize, shared: &[JsonField<'_>]) -> R
     if count <= fit {
         return Ok(());
     }
-    let detail = format!("{count} evaluations share {shared_bytes} bytes of fields, which is too much when copied \
-        into each evaluation; send at most {fit} evaluations per request");
+    let detail = format!(
+        "{count} evaluations share {shared_bytes} bytes of fields, which is too much when copied \
+        into each evaluation; send at most {fit} evaluations per request"
+    );
     Err(Problem::new(Code::TooLarge, detail))
 }
 

@@ -69,7 +69,10 @@ fn check(request: &RateLimitRequest) -> Result<(), Problem> {
         return Err(Problem::new(Code::MalformedRequest, "is_negative_hits is not supported: hits are never refunded"));
     }
     if request.descriptors.iter().any(|descriptor| descriptor.limit.is_some()) {
-        return Err(Problem::new(Code::MalformedRequest, "a descriptor cannot override its limit: set the limit in Nethical"));
+        return Err(Problem::new(
+            Code::MalformedRequest,
+            "a descriptor cannot override its limit: set the limit in Nethical",
+        ));
     }
     Ok(())
 }
