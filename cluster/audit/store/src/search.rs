@@ -162,8 +162,8 @@ struct Walk<'a> {
     text_filter: Option<TextFilter<'a>>,
     /// Combined size in bytes of the text indexes used so far.
     text_bytes: usize,
-    /// Set when the search has used up its size or time budget for text indexes, or has read an
-    /// offloaded segment. The search then stops after the current segment.
+    /// Set when the search has used up its size or time budget for text indexes, or has reached an
+    /// offloaded segment that must be downloaded. The search then continues with no other segment.
     has_asked: bool,
     found: SearchResult,
     size: u64,
@@ -226,6 +226,12 @@ impl AuditStore {
         let (segment, fetched) = match &segment.offloaded {
             Some(summary) if !summary.head.admits(&filter) => {
                 walk.pass(end, Some(summary.head.zone));
+                return Ok(());
+            }
+            // A download may fail or time out, so return the hits found so far first. The next page
+            // starts at this segment.
+            Some(_) if !walk.found.hits.is_empty() => {
+                walk.has_asked = true;
                 return Ok(());
             }
             Some(_) => self.fetch_offloaded(&segment).await.map(|fetched| (fetched.segment, Some(fetched.file)))?,

@@ -121,6 +121,24 @@ async fn an_unavailable_or_corrupt_backup_fails_only_reads_that_need_it_and_reco
 }
 
 #[tokio::test]
+async fn a_search_returns_its_hits_before_it_downloads_a_segment() {
+    let (_, store, backup) = offloaded().await;
+    let file = backup.file.lock().take();
+    let cache = IndexCache::new(1 << 20);
+    let filter = Filter { agent: Some(KeyedId([2; 16])), ..Filter::default() };
+    let search = Search { filter, order: Order::Descending, from: None, limit: 1_000, bytes_max: usize::MAX };
+
+    let recent = store.search(&cache, &search).await.expect("local records do not need the backup");
+    assert_eq!((recent.reached, recent.is_end, backup.reads.load(Ordering::SeqCst)), (256, false, 0));
+
+    *backup.file.lock() = file;
+    let old = store.search(&cache, &Search { from: Some(recent.reached), ..search }).await.expect("the next page");
+    assert!(old.is_end);
+    let found = recent.hits.iter().chain(&old.hits).map(|hit| hit.leaf_index);
+    assert!(found.eq((0..700_u64).rev().filter(|index| index % 5 == 2)));
+}
+
+#[tokio::test]
 async fn a_segment_is_not_offloaded_unless_the_backup_has_a_complete_copy() {
     let (disk, store, file) = warm().await;
     let clock = RealClock::new();
