@@ -223,11 +223,13 @@ impl AuditStore {
         let name = segment.file_name();
         let filter = walk.search.filter;
         let end = if walk.is_ascending() { segment.next } else { segment.first() };
+        if let Some(summary) = &segment.offloaded
+            && (!summary.head.admits(&filter) || self.lacks_words(walk, &segment).await)
+        {
+            walk.pass(end, Some(summary.head.zone));
+            return Ok(());
+        }
         let (segment, fetched) = match &segment.offloaded {
-            Some(summary) if !summary.head.admits(&filter) => {
-                walk.pass(end, Some(summary.head.zone));
-                return Ok(());
-            }
             // A download may fail or time out, so return the hits found so far first. The next page
             // starts at this segment.
             Some(_) if !walk.found.hits.is_empty() => {
@@ -318,6 +320,16 @@ impl AuditStore {
             }
         }
         Ok((positions.iter().map(|position| segment.first() + u64::from(position)).collect(), zones))
+    }
+
+    /// Returns `true` if the segment's text index rules out all of its unchecked leaves.
+    async fn lacks_words(&self, walk: &mut Walk<'_>, segment: &Closed) -> bool {
+        if walk.text_filter.is_none() {
+            return false;
+        }
+        let left = walk.left();
+        let unchecked = left.start.max(segment.first())..left.end.min(segment.next);
+        self.with_words(walk, segment, unchecked.collect()).await.is_empty()
     }
 
     /// Filters `positions` down to the records that may match the text query. Returns all positions

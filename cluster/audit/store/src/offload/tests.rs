@@ -4,14 +4,19 @@
 use futures::FutureExt;
 
 use nethical_audit::filter::Filter;
+use nethical_audit::keys::Keyring;
+use nethical_env::InlinePool;
 use nethical_env::clock::RealClock;
 use nethical_fakes::MemoryDisk;
-use nethical_protocol::ids::KeyedId;
+use nethical_protocol::ids::{KeyedId, NodeId};
 
 use super::*;
 use crate::backup::Seed;
 use crate::scrub::RateLimit;
-use crate::search::{Order, Search};
+use crate::search::{Order, Search, TextFilter};
+use crate::text::file::{IndexCoverage, TextIndexes};
+use crate::text::index::{Doc, TextIndex};
+use crate::text::words::TextQuery;
 use crate::warm::Tiers;
 use crate::warm::tests::{furnished, furnished_with, gone, maintain, names, open, reads_as_written};
 
@@ -136,6 +141,33 @@ async fn a_search_returns_its_hits_before_it_downloads_a_segment() {
     assert!(old.is_end);
     let found = recent.hits.iter().chain(&old.hits).map(|hit| hit.leaf_index);
     assert!(found.eq((0..700_u64).rev().filter(|index| index % 5 == 2)));
+}
+
+#[tokio::test]
+async fn a_text_search_downloads_a_segment_only_if_its_text_index_has_a_match() {
+    let (disk, store, backup) = offloaded().await;
+    let clock: &dyn Clock = &backup.clock;
+    let tenant = KeyedId([1; 16]);
+    let keyring = Keyring { ring_keys: [(1, [1; 32])].into(), ..Keyring::default() };
+    let disk: Arc<dyn Disk> = disk;
+    let pool: Arc<dyn nethical_env::BlockingPool> = Arc::new(InlinePool);
+    let texts = TextIndexes::open(disk, pool, Scope::new([2; 32]), &keyring, NodeId(1)).await.expect("it opens");
+    let doc = Doc { place: 7, tenant, subjects: vec![vec![1]], words: ["invoice".to_owned()].into() };
+    let index = Arc::new(TextIndex::build(vec![doc]).expect("an index"));
+    let covers = IndexCoverage { next: 256, tenants: [tenant].into() };
+    texts.put(clock, (store.log, 0), covers, index).await.expect("it is stored");
+
+    let cache = IndexCache::new(1 << 20);
+    let filter = Filter { tenant: Some(tenant), ..Filter::default() };
+    let search = Search { filter, order: Order::Descending, from: Some(256), limit: 10, bytes_max: usize::MAX };
+    for (word, leaves, downloads) in [("refund", vec![], 0), ("invoice", vec![7_u64], 1)] {
+        let query = TextQuery::parse(word).expect("a query");
+        let text = TextFilter { texts: &texts, tenant, query: &query, until: (clock, Duration::MAX) };
+        let found = store.search_with(&cache, &search, Some(text)).await.expect("it searches");
+        assert!(found.is_end);
+        assert_eq!(found.hits.iter().map(|hit| hit.leaf_index).collect::<Vec<_>>(), leaves);
+        assert_eq!(backup.reads.load(Ordering::SeqCst), downloads, "downloads after searching for {word}");
+    }
 }
 
 #[tokio::test]
