@@ -167,6 +167,11 @@ impl Retention {
         ages.chain(holds).fold(self.holds.len() as u64, u64::wrapping_add)
     }
 
+    /// Returns a value that changes whenever a retention period changes.
+    pub fn periods_stamp(&self) -> u64 {
+        self.tenants.values().map(|ages| ages.since_ns).fold(0, u64::wrapping_add)
+    }
+
     /// Returns the time until which legal holds protect a body, following chains of holds in which
     /// each continues the previous one. Returns `None` if no hold has ever protected the body.
     fn kept_until(&self, body: &BodyFacts) -> Option<u64> {

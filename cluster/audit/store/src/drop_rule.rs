@@ -66,6 +66,14 @@ impl Rule {
         gone.wrapping_add(self.retention.stamp()).wrapping_add(self.now_ns / sweep_interval_ns())
     }
 
+    /// Returns a value that changes once a day, and whenever a retention period changes.
+    ///
+    /// Legal holds do not affect it. A new hold never makes a body droppable, and a lifted hold does
+    /// so only after the grace period, which the daily change covers.
+    fn expiry_stamp(&self) -> u64 {
+        self.retention.periods_stamp().wrapping_add(self.now_ns / sweep_interval_ns())
+    }
+
     /// Returns the reason why a leaf's body may be dropped, or `None` if the body must be retained.
     /// `sealed_for` identifies the keys that the body is encrypted with.
     pub fn may_drop(&self, leaf: &LeafV1, sealed_for: Option<BodyKeyIds>) -> Option<Reason> {
@@ -111,8 +119,8 @@ impl Rule {
     }
 }
 
-/// Records the [`Rule::stamp`] with which each segment was last checked, keyed by the segment's
-/// first leaf index.
+/// Records when each segment was last checked for expired bodies, keyed by the segment's first leaf
+/// index. A check may need a download, so an erasure or a legal hold does not invalidate it.
 #[derive(Debug, Default)]
 pub struct Stamps(Mutex<BTreeMap<u64, u64>>);
 
@@ -120,12 +128,12 @@ impl Stamps {
     /// Returns `true` if the segment was already checked with an equivalent rule, so that checking
     /// it again is unnecessary.
     pub fn is_checked(&self, first: u64, rule: &Rule) -> bool {
-        self.0.lock().get(&first) == Some(&rule.stamp())
+        self.0.lock().get(&first) == Some(&rule.expiry_stamp())
     }
 
     /// Records that a segment was checked with this rule.
     pub fn note(&self, first: u64, rule: &Rule) {
-        self.0.lock().insert(first, rule.stamp());
+        self.0.lock().insert(first, rule.expiry_stamp());
     }
 }
 
@@ -143,6 +151,17 @@ mod tests {
         let decision = DecisionLeaf { tenant: id(1), agent: id(agent), ..DecisionLeaf::default() };
         let event = LeafEvent::Decision(Box::new(decision));
         LeafV1 { group: 2, era: 1, leaf_index: 0, now_ns: 0, term: 1, body_commitment: [0; 32], event }
+    }
+
+    #[test]
+    fn a_check_for_expired_bodies_is_repeated_daily_but_not_after_an_erasure() {
+        let stamps = Stamps::default();
+        stamps.note(0, &Rule::default());
+
+        let erased = Rule::for_tests(id(1), id(7), 1);
+        assert!(stamps.is_checked(0, &erased));
+        assert_ne!(erased.stamp(), Rule::default().stamp(), "warm segments must still be rewritten");
+        assert!(!stamps.is_checked(0, &Rule { now_ns: sweep_interval_ns(), ..erased }));
     }
 
     #[test]

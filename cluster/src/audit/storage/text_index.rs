@@ -278,7 +278,8 @@ impl<'a> Indexer<'a> {
     }
 
     /// Removes two kinds of bodies from an index: bodies of tenants that have disabled text search,
-    /// and bodies that have expired since the last sweep.
+    /// and bodies that have expired since the last sweep. An erasure does not trigger a sweep,
+    /// because [`purge`] removes erased words without reading the segment.
     async fn sweep(&self, first: u64, covers: IndexCoverage, wanted: &BTreeSet<KeyedId>) -> Result<(), Failure> {
         let rule = self.storage.replicas.drop_rule(&self.replica.store);
         let is_swept = self.state.swept.is_checked(first, &rule);

@@ -411,6 +411,6 @@ pub struct TextState {
     /// The control revision up to which all erasures have been applied to the index files. It is
     /// `None` before the first check.
     pub clean: Mutex<Option<ControlRevision>>,
-    /// Records which indexes have already been cleared of words from erased or expired bodies.
+    /// Records which indexes have already been cleared of words from expired bodies.
     pub swept: Stamps,
 }
