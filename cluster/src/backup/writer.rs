@@ -159,6 +159,7 @@ impl Term<'_> {
             // everything again.
             Err(_) => return Ok(writer),
         }
+        writer.publish_loss();
         writer.head = Some((head_id, head)).filter(|_| head_id.serial != HeadId::SAVED);
         Ok(writer)
     }
@@ -231,6 +232,7 @@ impl Writer<'_> {
         let had_garbage = std::mem::replace(&mut self.has_garbage, true);
         self.backup.put_head(id, &head).await?;
         self.publish(&head);
+        self.publish_loss();
         if let Some((replaced, _)) = self.head.replace((id, head)) {
             self.backup.data.remove(&GroupBackup::head_name(replaced)).await?;
         }
@@ -253,6 +255,11 @@ impl Writer<'_> {
             progress.control_revision = head.summary.revision;
             progress.at_ns = head.at_ns;
         });
+    }
+
+    fn publish_loss(&self) {
+        let loss = describe_loss(&self.manifest, |first| self.term.source.store.is_offloaded(first));
+        self.term.backups.replicas.backup.update(self.backup.group, |progress| progress.loss = loss);
     }
 
     fn needs(&self, ring: u64) -> bool {
@@ -410,6 +417,19 @@ impl Writer<'_> {
     }
 }
 
+/// Describes the offloaded segments that have no file in `manifest`, or returns `None` if there are
+/// none.
+fn describe_loss(manifest: &ManifestV1, is_offloaded: impl Fn(u64) -> bool) -> Option<String> {
+    let mut lost = manifest.segments.iter().filter(|(first, segment)| segment.file.is_none() && is_offloaded(**first));
+    let (first, segment) = lost.next()?;
+    let last = segment.next - 1;
+    let total = 1 + lost.count();
+    Some(format!(
+        "the backup is missing the segment with entries {first} to {last}, which was offloaded ({total} missing in \
+         total); put the missing files back into the object store"
+    ))
+}
+
 /// Filters `garbage` so that the only copy of a segment is never deleted. A segment file remains in
 /// the list only if the manifest references a replacement whose objects are all in `found`.
 fn without_only_copies(mut garbage: Vec<String>, manifest: &ManifestV1, found: &[String]) -> Vec<String> {
@@ -427,6 +447,16 @@ fn without_only_copies(mut garbage: Vec<String>, manifest: &ManifestV1, found: &
 mod tests {
     use super::*;
     use crate::backup::repository::{BlobV1, SegmentV1};
+
+    #[test]
+    fn an_offloaded_segment_without_a_file_is_reported_as_lost() {
+        let blob = || BlobV1 { name: "segments/1-aa".to_owned(), bytes: 9 };
+        let segment = |next, file| SegmentV1 { next, rank: 1, seal: blob(), file };
+        let manifest = ManifestV1 { segments: [(0, segment(256, Some(blob()))), (256, segment(512, None))].into() };
+
+        assert!(describe_loss(&manifest, |_| true).is_some_and(|why| why.contains("entries 256 to 511")));
+        assert_eq!(describe_loss(&manifest, |first| first == 0), None, "a local segment is repaired and uploaded");
+    }
 
     #[test]
     fn a_segment_file_is_garbage_only_if_its_replacement_is_in_the_store() {

@@ -75,6 +75,9 @@ pub struct Progress {
     pub rings: Option<Vec<u64>>,
     /// Why the last backup attempt failed, if it did.
     pub problem: Option<String>,
+    /// Describes the offloaded segments that the object store has lost, if any. Unlike `problem`,
+    /// this does not prevent the backup from being updated.
+    pub loss: Option<String>,
     /// Whether the group is excluded from backups because no store is within the residency of its
     /// home.
     pub is_excluded: bool,
