@@ -207,10 +207,16 @@ async fn reconcile(backups: &Backups, replica: &PartitionReplica, memory: &mut M
     let due: BTreeSet<u64> = due(backups, replica).await.iter().map(|segment| segment.first).collect();
     memory.recalled.retain(|first| due.contains(first));
     wanted.extend(due);
+    // A failure is never retried if its segment is no longer wanted, as after a change of leader.
+    store.retain_failed_moves(&wanted);
     if wanted.is_empty() {
         return Ok(());
     }
-    let manifest = newest_manifest(&backup, backups.era()).await?;
+    let manifest = newest_manifest(&backup, backups.era()).await.inspect_err(|error| {
+        for first in &wanted {
+            store.record_failed_move(*first, error.to_string());
+        }
+    })?;
     for first in wanted {
         let stored = manifest.segments.get(&first);
         let was_offloaded = store.is_offloaded(first);
@@ -231,9 +237,7 @@ async fn reconcile(backups: &Backups, replica: &PartitionReplica, memory: &mut M
         }
         memory.refused.remove(&first);
         let placed = place(backups, store, first, file_in(&backup, &manifest, first).await).await;
-        if let Err(error) = &placed
-            && !was_offloaded
-        {
+        if let Err(error) = &placed {
             store.record_failed_move(first, error.to_string());
         }
         match placed {

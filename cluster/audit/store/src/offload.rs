@@ -164,10 +164,16 @@ impl AuditStore {
         self.inner.lock().closed.iter().filter_map(age_of).collect()
     }
 
-    /// Records why a segment could not be offloaded. The failure is reported in the status until
-    /// the segment has been moved.
+    /// Records why a segment could not be offloaded, or recalled to drop its expired bodies. The
+    /// failure is reported in the status until the segment has been offloaded or is no longer due.
     pub fn record_failed_move(&self, first: u64, why: String) {
-        self.moves.lock().failed.insert(first, why);
+        self.moves.lock().failed_offloads.insert(first, why);
+    }
+
+    /// Discards the failures from [`AuditStore::record_failed_move`], except those of the segments
+    /// that are still `due`.
+    pub fn retain_failed_moves(&self, due: &[u64]) {
+        self.moves.lock().failed_offloads.retain(|first, _| due.contains(first));
     }
 
     /// Returns the first leaf index of each offloaded segment that may contain expired bodies.
@@ -220,6 +226,7 @@ impl AuditStore {
         }
         self.clear_damage(first);
         self.moves.lock().failed.remove(&first);
+        self.moves.lock().failed_offloads.remove(&first);
         self.fetches.forget(first);
         nethical_env::pass(clock, "archive.removed").await;
         sometimes!(true, "an audit segment was offloaded");

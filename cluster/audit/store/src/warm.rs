@@ -49,6 +49,8 @@ pub(super) struct Moves {
     under_way: Option<u64>,
     /// Segments whose last move failed, with the reason.
     pub(super) failed: BTreeMap<u64, String>,
+    /// Segments whose last attempt to be offloaded or recalled failed, with the reason.
+    pub(super) failed_offloads: BTreeMap<u64, String>,
     /// Segments whose new file is already in use, but whose move still has to be recorded in the
     /// manifest or whose old file still has to be removed.
     pub(super) unfinished: BTreeSet<u64>,
@@ -367,7 +369,8 @@ impl AuditStore {
         let inner = self.inner.lock();
         let moves = self.moves.lock();
         tiers.under_way += u64::from(moves.under_way.is_some());
-        tiers.failed.extend(moves.failed.iter().map(|(first, why)| (self.log.group, *first, why.clone())));
+        let failed = moves.failed.iter().chain(&moves.failed_offloads);
+        tiers.failed.extend(failed.map(|(first, why)| (self.log.group, *first, why.clone())));
         for segment in &inner.closed {
             let sums = match (&segment.offloaded, segment.warm) {
                 (Some(summary), _) if summary.head.zone.last_ns < archive_before_ns => &mut tiers.archive,

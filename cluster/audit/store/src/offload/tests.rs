@@ -231,6 +231,19 @@ async fn a_failed_move_is_reported_until_the_segment_is_in_the_object_store() {
 }
 
 #[tokio::test]
+async fn a_failed_recall_is_reported_only_while_the_segment_is_due() {
+    let (_, store, _) = offloaded().await;
+    let failures = || Tiers::of(std::slice::from_ref(&store)).failed.len();
+    store.record_failed_move(0, "the store is unreachable".to_owned());
+
+    store.retain_failed_moves(&[0]);
+    assert_eq!(failures(), 1);
+
+    store.retain_failed_moves(&[]);
+    assert_eq!(failures(), 0);
+}
+
+#[tokio::test]
 async fn records_in_the_object_store_can_be_queried_and_proven_after_a_restore() {
     let (_, original, backup) = offloaded().await;
     let file = backup.file.lock().clone().expect("the backup has the file");
