@@ -240,6 +240,10 @@ async fn reconcile(backups: &Backups, replica: &PartitionReplica, memory: &mut M
         if let Err(error) = &placed {
             store.record_failed_move(first, error.to_string());
         }
+        // Other errors may have a local cause, such as a full disk, which an upload would not fix.
+        if is_leader && !was_offloaded && matches!(placed, Err(BackupError::Unreadable(_))) {
+            state.request_upload(group, first);
+        }
         match placed {
             Ok(Placed::Offloaded) => memory.swept.note(first, &rule),
             Ok(Placed::Later) => {}

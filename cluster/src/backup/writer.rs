@@ -303,7 +303,13 @@ impl Writer<'_> {
         let Term { backups, source, .. } = self.term;
         self.has_garbage = true;
         self.is_damaged = false;
-        backups.replicas.backup.update(self.backup.group, |progress| progress.wants_base = false);
+        backups.replicas.backup.update(self.backup.group, |progress| {
+            progress.wants_base = false;
+            // A segment that is not in the manifest is uploaded again.
+            for first in std::mem::take(&mut progress.corrupt_segments) {
+                self.manifest.segments.remove(&first);
+            }
+        });
         let clock = &*backups.env.clock;
         let pool = &*backups.env.blocking_pool;
         let base = source.write_base(&self.backup, self.era.number, &mut self.manifest, clock, pool).await?;

@@ -83,6 +83,9 @@ pub struct Progress {
     pub is_excluded: bool,
     /// Whether the next backup must start from a new base instead of extending the current one.
     pub wants_base: bool,
+    /// The segments, by first leaf index, whose file in the backup is corrupt. The next base uploads
+    /// them again.
+    pub corrupt_segments: BTreeSet<u64>,
 }
 
 impl BackupState {
@@ -192,6 +195,15 @@ impl BackupState {
             progress.wants_base = true;
         }
         self.request_immediate_backup(group);
+    }
+
+    /// Requests a new base that uploads the segment starting at leaf `first` again. This node must
+    /// lead the group.
+    pub fn request_upload(&self, group: GroupId, first: u64) {
+        if let Some(progress) = self.progress.lock().get_mut(&group) {
+            progress.corrupt_segments.insert(first);
+        }
+        self.request_base(group);
     }
 
     /// Waits until the group's log is backed up to Raft index `index`. Call this on the group's
