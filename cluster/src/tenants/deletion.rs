@@ -29,6 +29,9 @@ use crate::tenants::Tenants;
 
 /// Interval between checks for deleted tenants.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a deletion must keep failing before a warning is logged, and the interval between
+/// warnings. Brief failures are normal while the partitions apply the deletion.
+const WARN_INTERVAL: Duration = Duration::from_secs(60);
 /// Timeout for the response of a partition leader.
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of audit records examined for one response.
@@ -68,9 +71,12 @@ type Cursors = BTreeMap<(ControlRevision, GroupId), u64>;
 /// node stops.
 pub async fn run(tenants: Arc<Tenants>) {
     let mut cursors = Cursors::new();
+    // The time of the next warning for each failing deletion, keyed by its revision.
+    let mut warn_at = BTreeMap::<ControlRevision, Duration>::new();
     loop {
         tenants.env.clock.tick(POLL_INTERVAL).await;
         if local_control_leader(&tenants.replicas).is_none() {
+            warn_at.clear();
             continue;
         }
         let view = tenants.rules.view();
@@ -79,7 +85,16 @@ pub async fn run(tenants: Arc<Tenants>) {
         view.topology().into_iter().for_each(|topology| tenants.topology.learn(topology));
         cursors.retain(|(ended, _), _| view.ended().all().any(|one| one.revision == *ended && one.last.is_none()));
         for ending in view.ended().all().filter(|ending| ending.last.is_none()) {
-            if let Err(problem) = complete(&tenants, ending, &mut cursors).await {
+            let Err(problem) = complete(&tenants, ending, &mut cursors).await else {
+                warn_at.remove(&ending.revision);
+                continue;
+            };
+            let now = tenants.env.clock.now();
+            let at = warn_at.entry(ending.revision).or_insert(now + WARN_INTERVAL);
+            if now >= *at {
+                *at = now + WARN_INTERVAL;
+                tracing::warn!(tenant = ending.event.tenant, %problem, "tenant deletion is stalled; will retry");
+            } else {
                 tracing::debug!(tenant = ending.event.tenant, %problem, "tenant erasure failed; will retry");
             }
         }
