@@ -23,6 +23,9 @@ const SCANNED_FIELDS: usize = 12;
 /// Names of arguments that contain environment variables. Their keys are case-sensitive: tools
 /// treat `http_proxy` and `HTTP_PROXY` as different entries.
 const ENVIRONMENTS: [&str; 4] = ["env", "environ", "environment", "env_vars"];
+/// Prefix of the field names that serde_json uses internally. A `serde_json::Value` misreads or
+/// fails to parse an object with such a field, which would hide an action's arguments from auditors.
+const RESERVED_PREFIX: &str = "$serde_json::private::";
 
 /// The fields of one JSON object in their original order, with unparsed values.
 #[derive(Debug, Default)]
@@ -199,7 +202,7 @@ pub fn malformed(place: &str, error: &impl fmt::Display) -> Problem {
 }
 
 /// Rejects JSON that has a duplicate field in any object, because different parsers could choose
-/// different values.
+/// different values. Also rejects the field names that serde_json reserves.
 pub fn check_unique(text: &str) -> Result<(), serde_json::Error> {
     serde_json::from_str::<Unique<false>>(text).map(|_| ())
 }
@@ -269,7 +272,7 @@ impl<'de, const IGNORES_CASE: bool> Visitor<'de> for Unique<IGNORES_CASE> {
 /// Consumes an object and rejects field names that are equal when case is ignored.
 fn check_folded<'de, A: MapAccess<'de>>(mut map: A) -> Result<(), A::Error> {
     let mut seen: BTreeMap<Cow<'de, str>, Cow<'de, str>> = BTreeMap::new();
-    while let Some(Name(name)) = map.next_key::<Name<'de>>()? {
+    while let Some(name) = next_name(&mut map)? {
         let folded = match name.chars().all(|letter| fold_case(letter) == letter) {
             true => name.clone(),
             false => Cow::Owned(name.chars().map(fold_case).collect::<String>()),
@@ -292,11 +295,20 @@ fn check_folded<'de, A: MapAccess<'de>>(mut map: A) -> Result<(), A::Error> {
 #[derive(Deserialize)]
 struct Name<'a>(#[serde(borrow)] Cow<'a, str>);
 
+/// Returns the name of an object's next field, and rejects reserved names.
+fn next_name<'de, A: MapAccess<'de>>(map: &mut A) -> Result<Option<Cow<'de, str>>, A::Error> {
+    let Some(Name(name)) = map.next_key::<Name<'de>>()? else { return Ok(None) };
+    if name.starts_with(RESERVED_PREFIX) {
+        return Err(A::Error::custom(format!("`{}` is a reserved field name", shown(&name))));
+    }
+    Ok(Some(name))
+}
+
 /// Collects the fields of an object and rejects duplicates.
 fn entries<'de, A: MapAccess<'de>, V: Deserialize<'de>>(mut map: A) -> Result<Vec<(Cow<'de, str>, V)>, A::Error> {
     let mut fields = Vec::<(Cow<'de, str>, V)>::with_capacity(SCANNED_FIELDS);
     let mut later = BTreeSet::new();
-    while let Some(Name(name)) = map.next_key()? {
+    while let Some(name) = next_name(&mut map)? {
         let is_early = fields.iter().take(SCANNED_FIELDS).any(|(seen, _)| *seen == name);
         if is_early || (fields.len() >= SCANNED_FIELDS && !later.insert(name.clone())) {
             return Err(A::Error::custom(format!("`{name}` appears twice in one object")));
@@ -376,5 +388,20 @@ mod tests {
         assert!(
             check_unique(r#"{"a":[{"a":1},{"a":2.5e3}],"b":{"a":"a"},"n":123456789012345678901234567890}"#).is_ok()
         );
+    }
+
+    #[test]
+    fn a_field_name_that_serde_json_reserves_is_rejected_at_any_depth() {
+        for text in [
+            r#"{"$serde_json::private::RawValue":1,"amount":9000}"#,
+            r#"{"a":[{"\u0024serde_json::private::RawValue":"1"}]}"#,
+            r#"{"env":{"$serde_json::private::Number":"1"}}"#,
+        ] {
+            for check in [check_unique, check_distinct] {
+                let message = check(text).expect_err(text).to_string();
+                assert!(message.contains("is a reserved field name"), "{message}");
+            }
+        }
+        assert!(check_distinct(r#"{"$ref":"$serde_json::private::RawValue"}"#).is_ok());
     }
 }
