@@ -30,6 +30,7 @@ pub mod size;
 pub mod slot;
 pub mod status;
 pub mod taxonomy;
+pub mod text;
 pub mod time;
 pub mod topology;
 pub mod wildcard;

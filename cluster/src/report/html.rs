@@ -3,6 +3,8 @@
 use itertools::Itertools;
 use maud::{Markup, html};
 
+use nethical_protocol::text::reveal_invisible;
+
 /// Maximum length of a string in characters. Longer strings are truncated and end in an ellipsis.
 const TEXT_CHARS_MAX: usize = 400;
 /// Width and height of a chart's plot area, and the width of the left margin for the axis labels.
@@ -10,27 +12,13 @@ const WIDTH: usize = 600;
 const HEIGHT: u128 = 120;
 const LEFT: usize = 80;
 
-/// Returns `true` for characters that are invisible or that reorder the surrounding text.
-fn is_invisible(letter: char) -> bool {
-    letter.is_control()
-        || (letter.is_whitespace() && letter != ' ')
-        || matches!(u32::from(letter), 0xad | 0x34f | 0x61c | 0x115f | 0x1160 | 0x17b4 | 0x17b5 | 0x180b..=0x180f
-            | 0x200b..=0x200f | 0x202a..=0x202e | 0x2060..=0x206f | 0x2800 | 0x3164 | 0xfe00..=0xfe0f | 0xfeff
-            | 0xffa0 | 0xfff9..=0xfffb | 0x1d173..=0x1d17a | 0xe0000..=0xe0fff)
-}
-
 /// Truncates untrusted text, and replaces invisible characters with their code points. The result is
 /// plain text, which the templates escape.
 pub fn visible(plain: &str) -> String {
-    let mut out = String::new();
-    for (at, letter) in plain.chars().enumerate() {
-        match letter {
-            _ if at == TEXT_CHARS_MAX => return out + "…",
-            _ if is_invisible(letter) => out += &format!("[U+{:04X}]", u32::from(letter)),
-            _ => out.push(letter),
-        }
+    match plain.char_indices().nth(TEXT_CHARS_MAX) {
+        Some((end, _)) => reveal_invisible(&plain[..end]) + "…",
+        None => reveal_invisible(plain),
     }
-    out
 }
 
 /// Formats a number with commas as thousands separators.

@@ -9,10 +9,10 @@ use itertools::Itertools;
 
 use nethical_protocol::action::{money, price};
 use nethical_protocol::api::EntryView;
+use nethical_protocol::text::reveal_invisible;
 use nethical_protocol::time::rfc3339;
 
 use crate::audit::query::{arguments, changes, meaning, reasons};
-use crate::output::sanitize;
 
 /// The header row. Append new columns at the end.
 const COLUMNS: [&str; 18] = [
@@ -90,8 +90,8 @@ fn row(entry: &EntryView) -> Vec<String> {
     texts.iter().map(|text| escape_formulas(text)).chain(numbers).collect()
 }
 
-/// Prefixes an apostrophe to text that a spreadsheet would evaluate as a formula, and replaces
-/// control characters. Text after a semicolon is escaped too, because some locales treat a
+/// Prefixes an apostrophe to text that a spreadsheet would evaluate as a formula, and reveals
+/// invisible characters. Text after a semicolon is escaped too, because some locales treat a
 /// semicolon as a cell separator.
 fn escape_formulas(text: &str) -> String {
     let escape = |part: &str| {
@@ -99,7 +99,7 @@ fn escape_formulas(text: &str) -> String {
         let is_formula = start.starts_with(['=', '+', '-', '@', '＝', '＋', '－', '＠']);
         format!("{}{part}", if is_formula { "'" } else { "" })
     };
-    sanitize(text).split(';').map(escape).join(";")
+    reveal_invisible(text).split(';').map(escape).join(";")
 }
 
 #[cfg(test)]
@@ -120,8 +120,15 @@ mod tests {
         entry.details.agent = Some(" =cmd|\"a\",b;@c\n".into());
         entry.details.charged.insert("usd_micros".into(), -1_500_001);
         let rows = parsed(&[entry]);
-        assert_eq!(rows[0]["agent"], "' =cmd|\"a\",b;'@c\u{fffd}");
+        assert_eq!(rows[0]["agent"], "' =cmd|\"a\",b;'@c[U+000A]");
         assert_eq!(rows[0]["usd"], "-1.500001");
+    }
+
+    #[test]
+    fn invisible_characters_are_written_as_code_points() {
+        let mut entry = entries::control();
+        entry.details.agent = Some("a\u{200b}b\u{e0041}\u{202e}é".into());
+        assert_eq!(parsed(&[entry])[0]["agent"], "a[U+200B]b[U+E0041][U+202E]é");
     }
 
     #[test]
