@@ -47,30 +47,31 @@ impl StoreLocation {
         if text.starts_with('/') {
             return directory(text, text);
         }
+        let shown = mask_credentials(text);
         let Some((scheme, rest)) = text.split_once("://") else {
-            return Err(format!("{text:?} is not an object store location; {FORMS}"));
+            return Err(format!("{shown:?} is not an object store location; {FORMS}"));
         };
         let kind = match scheme {
-            "file" => return directory(text, rest),
+            "file" => return directory(&shown, rest),
             "s3" => Kind::S3,
             "gs" => Kind::Google,
             "az" => Kind::Azure,
             "http" | "https" => {
                 let advice = "set the endpoint in an environment variable such as AWS_ENDPOINT";
-                return Err(format!("{text:?} is not an object store location: {advice}; {FORMS}"));
+                return Err(format!("{shown:?} is not an object store location: {advice}; {FORMS}"));
             }
-            _ => return Err(format!("{text:?}: unsupported object store scheme {scheme:?}; {FORMS}")),
+            _ => return Err(format!("{shown:?}: unsupported object store scheme {scheme:?}; {FORMS}")),
         };
         let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
         let prefix = prefix.strip_suffix('/').unwrap_or(prefix);
         if !is_bucket(bucket) {
             let advice =
                 "only letters, digits, `.`, `-` and `_` are allowed, and credentials belong in environment variables";
-            return Err(format!("{text:?} has an invalid bucket name: {advice}; {FORMS}"));
+            return Err(format!("{shown:?} has an invalid bucket name: {advice}; {FORMS}"));
         }
         match Path::parse(prefix) {
             Ok(path) if path.as_ref() == prefix && !prefix.contains(['?', '#', '%']) => {}
-            _ => return Err(format!("{text:?}: {prefix:?} is not a valid prefix; {FORMS}")),
+            _ => return Err(format!("{shown:?}: {prefix:?} is not a valid prefix; {FORMS}")),
         }
         Ok(Self::Bucket { kind, bucket: bucket.to_owned(), prefix: prefix.to_owned() })
     }
@@ -90,6 +91,16 @@ impl fmt::Display for StoreLocation {
                 write!(out, "{scheme}://{bucket}{slash}{prefix}")
             }
         }
+    }
+}
+
+/// Masks the user name and password in a URL, so that it can be included in an error message. The
+/// mask extends to the last `@`, because a secret key may contain `/` or `@`.
+fn mask_credentials(text: &str) -> String {
+    let Some((before, after)) = text.rsplit_once('@') else { return text.to_owned() };
+    match before.split_once("://") {
+        Some((scheme, _)) => format!("{scheme}://***@{after}"),
+        None => format!("***@{after}"),
     }
 }
 
@@ -162,5 +173,20 @@ mod tests {
         }
         let message = StoreLocation::parse("https://example.org/bucket").expect_err("an endpoint");
         assert!(message.contains("AWS_ENDPOINT"), "{message}");
+    }
+
+    #[test]
+    fn errors_do_not_show_credentials() {
+        for text in [
+            "s3://key:secret@bucket",
+            "s3://key:a/b@secret@bucket/prefix",
+            "s3:/key:secret@bucket",
+            "https://key:secret@example.org/bucket",
+            "ftp://key:secret@bucket",
+            "file://key:secret@host/cold",
+        ] {
+            let message = StoreLocation::parse(text).expect_err(text);
+            assert!(message.contains("***@") && !message.contains("secret"), "{message}");
+        }
     }
 }
