@@ -1,7 +1,7 @@
 //! Compares two bundles rule by rule. Rules are paired by `@id` and compared in parsed form, so
 //! whitespace and comments are ignored.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 
@@ -29,7 +29,7 @@ pub struct RuleChange {
     /// The rule's `@id`.
     pub rule: String,
     /// The parts of the rule that differ: any of `effect`, `verdict`, `scope`, `conditions`,
-    /// `obligations` and `reason`.
+    /// `obligations`, `approvers`, `approval_ttl` and `reason`.
     pub what: Vec<&'static str>,
     /// The rule in the old bundle.
     pub before: RuleView,
@@ -99,12 +99,15 @@ pub(super) fn view(statement: &Statement, text: &str) -> RuleView {
 
 fn differences(was: &Statement, is: &Statement) -> Vec<&'static str> {
     let differs = |fields: &[&str]| fields.iter().any(|field| was.json[field] != is.json[field]);
+    let approvers = |statement: &Statement| statement.rule.approvers.iter().cloned().collect::<BTreeSet<_>>();
     let found = [
         ("effect", differs(&["effect"])),
         ("verdict", was.rule.verdict != is.rule.verdict),
         ("scope", differs(&["principal", "action", "resource"])),
         ("conditions", differs(&["conditions"])),
         ("obligations", was.rule.obligations != is.rule.obligations),
+        ("approvers", approvers(was) != approvers(is)),
+        ("approval_ttl", was.rule.approval_ttl_s != is.rule.approval_ttl_s),
         ("reason", was.rule.reason != is.rule.reason),
     ];
     found.into_iter().filter_map(|(what, differs)| differs.then_some(what)).collect()
@@ -154,5 +157,22 @@ mod tests {
         assert_eq!(same, BundleDiff { unchanged: 4, ..BundleDiff::default() });
         assert!(matches!(diff("permit", OLD), Err(DiffError::Old(problems)) if problems.len() == 1));
         assert!(matches!(diff(OLD, "permit"), Err(DiffError::New(_))));
+    }
+
+    #[test]
+    fn approvers_and_the_approval_ttl_are_compared() {
+        let rule = |annotations: &str| {
+            format!(r#"@id("ask") @verdict("escalate") {annotations} forbid(principal, action, resource);"#)
+        };
+        let old = rule(r#"@approvers("finance, legal") @approval_ttl("900")"#);
+        for (annotations, expected) in [
+            (r#"@approval_ttl("900")"#, vec!["approvers"]),
+            (r#"@approvers("finance, legal") @approval_ttl("60")"#, vec!["approval_ttl"]),
+            (r#"@approvers("legal,finance") @approval_ttl("900")"#, vec![]),
+        ] {
+            let found = diff(&old, &rule(annotations)).expect("both parse");
+            let what: Vec<_> = found.changed.into_iter().flat_map(|change| change.what).collect();
+            assert_eq!(what, expected, "{annotations}");
+        }
     }
 }
