@@ -59,7 +59,7 @@ class Nethical:
         """
         given = endpoints or os.environ.get("NETHICAL_ENDPOINT") or "http://127.0.0.1:8001"
         nodes = [node for node in given.split(",") if node.strip()] if isinstance(given, str) else list(given)
-        key = key or os.environ.get("NETHICAL_TOKEN")
+        key = key or _key_from_environment()
         self._cluster = Cluster(nodes, key, deadline, attempt)
         self.tenant = tenant or os.environ.get("NETHICAL_TENANT")
         # The tenant can be omitted if there is an API key, because the key identifies its tenant.
@@ -287,6 +287,20 @@ class Nethical:
         decision = self._cluster.ask(path, request, str(request["request_id"]), judged)
         tracing.note(decision)
         return decision
+
+
+def _key_from_environment() -> str | None:
+    """Return `NETHICAL_TOKEN`. Raises `Misconfigured` unless it has the form of an API key or a JWT.
+
+    Administrators export the admin token, which can be any text, in the same variable.
+    """
+    key = os.environ.get("NETHICAL_TOKEN")
+    if key and not key.startswith("nth_") and not (key.startswith("ey") and key.count(".") == 2):
+        raise Misconfigured(
+            "NETHICAL_TOKEN is not an API key or a JWT. If it is the admin token, the agent could approve its own "
+            "actions: set it to a key from `nethical key create NAME --role gateway --tenant TENANT`"
+        )
+    return key
 
 
 def _settled(reply: Reply) -> None:

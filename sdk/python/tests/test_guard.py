@@ -118,6 +118,18 @@ def test_settings_come_from_the_environment(monkeypatch: pytest.MonkeyPatch) -> 
     assert [node.requests[0][name] for name in ("tenant", "agent_id", "session")] == ["t", "b", "s"]
 
 
+def test_the_admin_token_is_not_accepted_from_the_environment(monkeypatch: pytest.MonkeyPatch) -> None:
+    admin_token = "5f" * 32
+    monkeypatch.setenv("NETHICAL_TOKEN", admin_token)
+    with pytest.raises(Misconfigured, match="nethical key create") as raised:
+        Nethical()
+    assert admin_token not in str(raised.value)
+    Nethical(key=admin_token)
+    for accepted in ("eyJhbGciOiJFUzI1NiJ9.e30.c2ln", ""):
+        monkeypatch.setenv("NETHICAL_TOKEN", accepted)
+        Nethical(tenant="t")
+
+
 def test_fractions_are_sent_and_a_failed_settlement_keeps_the_result(caplog: Any) -> None:
     with FakeNode(answers(reservation={"expires_at_ns": 1}), problem("reservation-expired", "refused", 409)) as node:
         with node.guard().action("answer", cost={"usd": reserve(0.5)}) as permit:

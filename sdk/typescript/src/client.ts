@@ -53,6 +53,20 @@ const SETTINGS: (keyof Settings)[] = [
   "ttlSeconds",
 ];
 
+/**
+ * Returns `NETHICAL_TOKEN`. Throws `Misconfigured` unless it has the form of an API key or a JWT.
+ *
+ * Administrators export the admin token, which can be any text, in the same variable.
+ */
+function keyFromEnvironment(): string | undefined {
+  const key = process.env.NETHICAL_TOKEN;
+  if (!key || key.startsWith("nth_") || (key.startsWith("ey") && key.split(".").length === 3)) return key;
+  throw new Misconfigured(
+    "NETHICAL_TOKEN is not an API key or a JWT. If it is the admin token, the agent could approve its own " +
+      "actions: set it to a key from `nethical key create NAME --role gateway --tenant TENANT`",
+  );
+}
+
 /** Permission to run one action, which `Nethical.run` passes to its callback. */
 export interface Permit<A extends object> {
   /** The arguments to run the action with. They differ from the requested ones if the policy redacts them. */
@@ -81,7 +95,7 @@ export class Nethical {
     const given = settings.endpoints ?? env.NETHICAL_ENDPOINT ?? "http://127.0.0.1:8001";
     const endpoints = typeof given === "string" ? given.split(",").filter((endpoint) => endpoint.trim()) : given;
     const { deadlineMs = 15_000, attemptMs = 2_500 } = settings;
-    const key = settings.key ?? env.NETHICAL_TOKEN;
+    const key = settings.key ?? keyFromEnvironment();
     this.#cluster = shared ?? new Cluster(endpoints, key, deadlineMs, attemptMs);
     this.#tenant = settings.tenant ?? env.NETHICAL_TENANT;
     // The tenant can be omitted if there is an API key, because the key identifies its tenant.

@@ -140,6 +140,20 @@ test("a refusal is final, but the outcome is unknown after a lost response", asy
   assert.equal(new Set(lossy.requests.map((request) => request.request_id)).size, 1);
 });
 
+test("the admin token is not accepted from the environment", (t) => {
+  const adminToken = "5f".repeat(32);
+  process.env.NETHICAL_TOKEN = adminToken;
+  t.after(() => delete process.env.NETHICAL_TOKEN);
+  const explains = ({ message }) => message.includes("nethical key create") && !message.includes(adminToken);
+  assert.throws(() => new Nethical(), Misconfigured);
+  assert.throws(() => new Nethical(), explains);
+  new Nethical({ key: adminToken }).forAgent("b");
+  for (const accepted of ["eyJhbGciOiJFUzI1NiJ9.e30.c2ln", ""]) {
+    process.env.NETHICAL_TOKEN = accepted;
+    new Nethical({ tenant: "t" });
+  }
+});
+
 test("settings come from the environment", async (t) => {
   const node = await fakeNode(t, allows);
   const settings = { ENDPOINT: `${node.url},`, TENANT: "t", AGENT: "a", TOKEN: "nth_x" };
