@@ -15,6 +15,7 @@ use reqwest::Method;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use nethical_protocol::control::KEY_PREFIX;
 use nethical_protocol::ids::DecisionId;
 use nethical_protocol::request::{HOOK_DECISION_HEADER, HOOK_REMOVED_EVENT};
 
@@ -143,7 +144,7 @@ impl Hook {
     /// file.
     pub fn connect(&self, endpoint: &str) -> anyhow::Result<Admin> {
         let key = match (&self.options.token_variable, &self.token_file) {
-            (Some(name), _) => std::env::var(name).map_err(|_| anyhow::anyhow!("${name} is not set to an API key"))?,
+            (Some(name), _) => key_from_variable(name)?,
             (None, Some(file)) => read_text(file)?,
             (None, None) => return Ok(Admin::new(endpoint, None)?.anonymous()),
         };
@@ -267,6 +268,20 @@ impl Hook {
     }
 }
 
+/// Reads an API key or a JWT from an environment variable. Any other text may be the admin token,
+/// which an agent inherits when it is started from an administrator's shell.
+fn key_from_variable(name: &str) -> anyhow::Result<String> {
+    let value = std::env::var(name).map_err(|_| anyhow::anyhow!("${name} is not set to an API key"))?;
+    let key = value.trim();
+    let is_jwt = key.starts_with("ey") && key.matches('.').count() == 2;
+    anyhow::ensure!(
+        key.starts_with(KEY_PREFIX) || is_jwt,
+        "${name} is not an API key or a JWT. If it is the admin token, the agent could approve its own actions: \
+         set it to a key from `nethical key create NAME --role agent --agent AGENT --tenant TENANT`"
+    );
+    Ok(value)
+}
+
 /// Quotes a word for a POSIX shell if necessary.
 pub fn quoted(word: &str) -> String {
     // The words are paths and command-line arguments, which cannot contain NUL.
@@ -340,6 +355,15 @@ mod tests {
         }
         let report = hook(Vec::new()).answer(r#"{"hook_event_name":"PostToolUse"}"#).await;
         assert!(report.starts_with(r#"{"systemMessage":"#), "{report}");
+    }
+
+    #[test]
+    fn a_variable_that_could_hold_the_admin_token_is_rejected() {
+        // The admin token can be any text, and `PATH` is set wherever tests run.
+        let options = HookOptions { token_variable: Some("PATH".into()), ..HookOptions::default() };
+        let hook = Hook { options, ..hook(Vec::new()) };
+        let Err(error) = hook.connect("http://127.0.0.1:1") else { panic!("the variable was accepted") };
+        assert!(error.to_string().contains("nethical key create"), "{error}");
     }
 
     #[test]
