@@ -422,7 +422,7 @@ pub struct EvaluationV1 {
     /// its id. The list is sorted and has at most `REASONS_MAX` entries. Unless policy blocks the
     /// action, the listed rules cover the obligations and approver groups of all matching rules.
     pub rules: Vec<[u8; 8]>,
-    /// Detector findings, sorted by detector number.
+    /// Detector findings, sorted by detector number, followed by the dangers, most severe first.
     pub detections: Vec<DetectionV1>,
     /// Whether the action is privileged, that is, it runs code, acts on the system or updates a
     /// model.

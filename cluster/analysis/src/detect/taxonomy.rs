@@ -5,6 +5,8 @@
 //! Categories are not stored in the record but derived from these numbers. See
 //! docs/reference/finding-categories.md for the full table.
 
+use std::cmp::Reverse;
+
 use nethical_ledger::agent::behaviour;
 use nethical_ledger::command::DetectionV1;
 use nethical_protocol::taxonomy::{Category, Classification, ClassifiedFinding, OwaspId};
@@ -82,14 +84,15 @@ pub fn describe(number: u8) -> Option<ClassifiedFinding> {
     Some(ClassifiedFinding { name: name.to_owned(), category, owasp })
 }
 
-/// Returns one detection for each kind of danger in an action, sorted by number, for inclusion in
-/// the audit record.
+/// Returns one detection for each kind of danger in an action, most severe first, for inclusion in
+/// the audit record. A record that is full drops the last ones.
 ///
 /// These detections have severity 0, because the `dangerous` detector already adds the severity of
 /// the dangers to the agent's risk.
 pub fn danger_detections(found: &Footprint) -> impl Iterator<Item = DetectionV1> {
-    let dangers = Danger::ALL.into_iter().filter(move |danger| found.has(*danger));
-    dangers.map(|danger| DetectionV1 { detector: FIRST_DANGER + danger as u8, severity: 0 })
+    let mut dangers: Vec<Danger> = Danger::ALL.into_iter().filter(|danger| found.has(*danger)).collect();
+    dangers.sort_by_key(|danger| Reverse(danger.severity()));
+    dangers.into_iter().map(|danger| DetectionV1 { detector: FIRST_DANGER + danger as u8, severity: 0 })
 }
 
 fn danger_of(number: u8) -> Option<Danger> {

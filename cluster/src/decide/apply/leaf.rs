@@ -136,13 +136,18 @@ fn decision_flags(asked: &DecideV1) -> DecisionFlags {
 }
 
 /// Returns the findings about the action's text and the agent's behaviour, as (detector number,
-/// severity). If there are more than `DETECTIONS_MAX`, the least severe findings are dropped.
+/// severity). If there are more than `DETECTIONS_MAX`, the least severe findings are dropped. Ties
+/// drop the last finding, because dangers all have severity 0 and are listed worst first.
 fn detections(asked: &DecideV1, decided: &DecidedV1) -> Vec<(u8, u16)> {
     let found = asked.evaluation.detections.iter().chain(&decided.findings);
     let mut found: Vec<(u8, u16)> = found.map(|found| (found.detector, found.severity)).collect();
     while found.len() > DETECTIONS_MAX {
-        let weakest =
-            found.iter().enumerate().min_by_key(|(_, (_, severity))| *severity).map_or(0, |(position, _)| position);
+        let weakest = found
+            .iter()
+            .enumerate()
+            .rev()
+            .min_by_key(|(_, (_, severity))| *severity)
+            .map_or(0, |(position, _)| position);
         found.remove(weakest);
     }
     found
@@ -248,5 +253,55 @@ fn hold(order: &HoldCommandV1, status: u8, epoch: u64, missing: u8) -> HoldLeaf 
         epoch,
         missing,
         approver: order.approver,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use nethical_analysis::danger::ESCALATED;
+    use nethical_analysis::detect::taxonomy;
+    use nethical_analysis::{Danger, Footprint};
+    use nethical_ledger::command::EvaluationV1;
+    use nethical_ledger::ledger::plain_command;
+    use nethical_ledger::outcome::RiskTier;
+    use nethical_protocol::action::ActionKind;
+    use nethical_protocol::decision::{AgentStatus, Verdict};
+    use nethical_protocol::ids::Slot;
+
+    use super::*;
+
+    #[test]
+    fn the_least_severe_dangers_are_dropped_first() {
+        let mut found = Footprint::default();
+        for danger in Danger::ALL {
+            found.add_danger_for(danger, "one", "a test");
+        }
+        let dangers = taxonomy::danger_detections(&found).collect();
+        let evaluation = EvaluationV1 { detections: dangers, ..EvaluationV1::default() };
+        let actor = ActorKeys { slot: Slot(0), tenant: KeyedId::NONE, agent: KeyedId::NONE };
+        let asked = plain_command(evaluation, ActionKind::ToolCall, actor, [0; 8]);
+        let decided = DecidedV1 {
+            verdict: Verdict::Block,
+            reasons: vec![],
+            status: AgentStatus::Active,
+            epoch: 0,
+            risk: 0,
+            tier: RiskTier::Low,
+            risk_terms: [0; 5],
+            quota: vec![],
+            retry_after_ns: 0,
+            control_rev: ControlRevision(2),
+            findings: vec![],
+            ahead: vec![],
+        };
+
+        let recorded = detections(&asked, &decided);
+        let kept: Vec<_> = recorded.iter().filter_map(|(number, _)| taxonomy::describe(*number)).collect();
+        let is_kept = |danger: Danger| kept.iter().any(|finding| finding.name == danger.name());
+        assert_eq!(kept.len(), DETECTIONS_MAX);
+        for danger in Danger::ALL.into_iter().filter(|danger| danger.severity() > ESCALATED) {
+            assert!(is_kept(danger), "{danger:?}");
+        }
+        assert!(!is_kept(Danger::TaintedTarget));
     }
 }
