@@ -1,6 +1,7 @@
-//! An empty library whose manifest names every feature of a dependency that any package uses.
+//! An empty library that makes all packages build their dependencies with the same Cargo features.
+//! Its manifest lists every dependency feature that any package in the workspace uses.
 //!
-//! Cargo resolves features for the selected packages only, so `cargo test -p X` would otherwise
-//! compile its own variant of about a hundred crates. Every package has this one as a development
-//! dependency, and the executable has it as a default feature. `cargo hakari generate` writes the
-//! manifest.
+//! Cargo resolves features for the selected packages only. Without this library, `cargo test -p X`
+//! would compile its own variant of about a hundred crates. Every package has this library as a
+//! development dependency, and the executable enables it through a default feature.
+//! `cargo hakari generate` writes the manifest.
