@@ -1,5 +1,6 @@
-//! Computes the latency and the failures that clients observed: over the whole run, in steady state
-//! (outside of any step), and during each step.
+//! Computes the latency and the failures that clients observed during a chaos run. There are
+//! statistics for the whole run, for each step (an injected fault or a planned change), and for the
+//! steady state, in which no step is running.
 
 use std::io::Read;
 
@@ -51,13 +52,13 @@ pub struct Section {
 pub struct Answers {
     /// All requests of the run.
     pub all: Period,
-    /// Requests in steady state, which means that they did not overlap with any step.
+    /// Requests in steady state: those that were not in flight during any fault or planned change.
     pub calm: Period,
     /// Requests during steps that move partitions between nodes.
     pub moving: Period,
-    /// Requests during steps that cause an expected outage.
+    /// Requests during steps in which the cluster is expected to be unavailable.
     pub outages: Period,
-    /// Requests during each step, in the order of the steps.
+    /// Statistics for the requests during each step of the plan, in the order of the steps.
     pub steps: Vec<Period>,
     /// Time of the first response, in milliseconds since the Unix epoch.
     pub from_ms: i64,

@@ -21,7 +21,8 @@ pub struct Binary {
     path: PathBuf,
     /// The cluster's admin token. Empty until the cluster is bootstrapped.
     token: String,
-    /// Host names that every process started from this binary can resolve.
+    /// The private hosts file with the nodes' host names, if there is one. Every process started
+    /// from this binary uses the file.
     names: Option<Names>,
 }
 

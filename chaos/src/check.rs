@@ -1,5 +1,8 @@
-//! Checks the cluster after the last step. The cluster must recover, its audit trail must be intact
-//! and match the clients' journal, and a shared limit must have counted every allowed action
+//! Checks the cluster after the last step of a chaos run.
+//!
+//! The cluster must recover, and its audit trail must be intact. The audit trail must also match
+//! the *journal*, the file in which the clients record their requests and the decisions that they
+//! received. Finally, a limit that all partitions share must have counted every allowed action
 //! exactly once.
 #![allow(clippy::disallowed_methods, reason = "waits for real processes")]
 
@@ -52,7 +55,9 @@ impl Checked {
         Self::of(found.map(|()| Answer { code: 0, value: Value::Null, why: String::new() }))
     }
 
-    /// Fails a passing `limit usage` check unless the reported usage equals `allowed`.
+    /// Compares the usage that `nethical limit usage` reported with `allowed`, the number of
+    /// allowed actions, and fails the check if they differ. A check that has already failed is
+    /// returned unchanged.
     fn counting(self, allowed: &Value) -> Self {
         match &self.report[0]["used"] {
             used if !self.is_good || (used.is_u64() && used == allowed) => self,
@@ -119,8 +124,8 @@ pub async fn journal(fleet: &mut Fleet, journal: &Path) -> Checked {
     Checked::of(fleet.run_command(asked, &["audit", "compare", &journal], READ_WAIT).await)
 }
 
-/// Creates a limit for the load's tenant that all partitions share. Its cap is too high for any run
-/// to reach.
+/// Creates a limit that all partitions share, for the tenant that the load generators use. The
+/// limit is too high for any run to reach.
 pub async fn set_quota(fleet: &mut Fleet) -> anyhow::Result<()> {
     let asked = fleet.other_than(None)?;
     let limit = ["limit", "set", TENANT, "all", "--lifetime", "1000000000000", "--key", "tenant"];
@@ -139,20 +144,20 @@ async fn usage(fleet: &mut Fleet) -> Checked {
     Checked::of(usage.await)
 }
 
-/// The restores of a run and the decisions that they lost.
+/// The restores from backup that a run performed, and the decisions that were lost in them.
 #[derive(Debug, Clone, Default, Serialize)]
 pub struct Restored {
     /// The restores with their reports.
     pub restores: Vec<Restore>,
-    /// The journal's decisions that fall into the gaps reported by the restores.
+    /// Statistics about the decisions that clients received but that the restores reported as lost.
     pub losses: Losses,
-    /// The result of checking that the decisions in the gaps are really absent from the audit
+    /// The result of checking that the decisions reported as lost are really absent from the audit
     /// trail.
     pub gaps: Checked,
 }
 
-/// Runs the [`journal`] and [`quota`] checks on a restored cluster. Only decisions in the reported
-/// gaps may be missing.
+/// Runs the [`journal`] and [`quota`] checks on a cluster that was restored from its backup. A
+/// decision may be missing only if a restore reported it as lost.
 pub async fn restored(fleet: &mut Fleet, whole: &Path) -> anyhow::Result<(Checked, Checked, Restored)> {
     let kept = whole.with_extension("kept");
     let lost = whole.with_extension("lost");
@@ -170,8 +175,8 @@ pub async fn restored(fleet: &mut Fleet, whole: &Path) -> anyhow::Result<(Checke
     Ok((kept, quota, Restored { restores, losses, gaps }))
 }
 
-/// Returns the idle nodes. A node is idle if none of the partitions that it leads made a decision
-/// in the journal.
+/// Returns the idle nodes. A node is idle if the clients' journal contains no decision from any
+/// partition that the node leads.
 pub async fn idle_nodes(fleet: &mut Fleet, journal: &Path) -> anyhow::Result<Vec<u64>> {
     let deciding = deciding_partitions(BufReader::new(File::open(journal).context("opening the journal")?))?;
     let asked = fleet.other_than(None)?;
@@ -202,8 +207,9 @@ pub fn times(journal: &Path) -> Checked {
 /// Fails at the first decision whose timestamp is far from the timestamp in its request id, which
 /// is a UUIDv7.
 fn require_times(journal: impl BufRead) -> anyhow::Result<()> {
-    /// Maximum difference between the two timestamps. It is longer than a client keeps retrying a
-    /// request, and shorter than the smallest clock offset that a plan can set.
+    /// Maximum difference between a decision's timestamp and the timestamp in its request id. The
+    /// value is longer than the time for which a client retries a request, and shorter than the
+    /// smallest clock offset that a plan can set.
     const DISTANCE_MAX_MS: u64 = 50_000;
     for line in journal.lines() {
         let record: Value = serde_json::from_str(&line?).context("reading the journal")?;

@@ -1,7 +1,7 @@
 //! Gives each node its own wall clock, which a run can skew without changing the host's clock.
 //!
-//! This requires libfaketime. Monotonic clocks are not affected, just as when a time server reports
-//! the wrong time.
+//! This requires libfaketime. Monotonic clocks are not affected, so the fault resembles a time
+//! server that reports the wrong time.
 #![allow(clippy::disallowed_methods, reason = "the outermost layer of a tool that starts processes")]
 
 use std::path::{Path, PathBuf};
@@ -50,8 +50,8 @@ impl Clocks {
         if self.file(id).exists() { Ok(()) } else { self.set(id, 0) }
     }
 
-    /// Records a process that uses libfaketime. The library can leave shared memory objects behind,
-    /// so they are removed when this value is dropped.
+    /// Records the id of a process that uses libfaketime. The library can leave shared memory
+    /// objects behind, so dropping [`Clocks`] removes the objects of every recorded process.
     pub fn note_user(&mut self, process: u32) {
         self.users.push(process);
     }

@@ -49,7 +49,8 @@ pub struct Fleet {
     plan: Plan,
     directory: PathBuf,
     members: BTreeMap<u64, Member>,
-    /// Declared after `members`, so that the ports are released after the nodes have exited.
+    /// The network ports reserved for the nodes. This field is declared after `members`, so that it
+    /// is dropped later and the ports are released only after the nodes have exited.
     ports: Ports,
     /// Host names of the nodes. Set only if the plan changes their addresses.
     names: Option<Names>,
@@ -59,7 +60,7 @@ pub struct Fleet {
     clocks: Option<Clocks>,
     /// Addresses of the initial nodes.
     places: BTreeMap<u64, NodeAddresses>,
-    /// How many times the cluster has been replaced by a restored one.
+    /// How many times the cluster has been replaced by a cluster that was restored from the backup.
     generation: u32,
     /// The restores that have been performed so far.
     pub restores: Vec<Restore>,
@@ -183,7 +184,8 @@ impl Fleet {
         let mut command = self.binary.client("");
         command.arg("init").arg(self.next_home()).args(self.placement());
         command.arg("--restore").arg(self.store()).arg("--cluster").arg(self.home());
-        // A killed restore leaves temporary files behind, so keep them in the run's directory.
+        // If the restore command is killed, it leaves temporary files behind. Make it create those
+        // files in the run's directory.
         command.env("TMPDIR", &self.directory);
         command
     }
@@ -204,8 +206,9 @@ impl Fleet {
         self.write_addresses()
     }
 
-    /// Starts the relay in front of the initial node at `index`. A node sends from its own peer
-    /// address, so the relay can identify each sender and apply the sender's round-trip time.
+    /// Starts the UDP relay that carries peer traffic to the initial node at `index`. Every node
+    /// sends from its own peer address. The relay can therefore identify the sender of a datagram
+    /// and add the round-trip time that the plan specifies for that sender.
     async fn relay(&self, index: usize, listens: &[[String; 3]]) -> anyhow::Result<Relay> {
         let own = self.plan.location(index);
         let mut link = Link::default();
@@ -218,9 +221,9 @@ impl Fleet {
         Ok(Relay::start("127.0.0.1:0".parse()?, listens[index][2].parse()?, link).await?)
     }
 
-    /// Returns the nodes for which the plan's round-trip times have had no effect, because their
-    /// relay has not received a datagram from any known peer address. The result is empty if the
-    /// plan has no round-trip times.
+    /// Returns the nodes whose traffic has not been delayed by the plan's round-trip times. This
+    /// happens if a node's relay has not received a datagram from any known peer address. The
+    /// result is empty if the plan has no round-trip times.
     pub fn without_distance(&self) -> Vec<u64> {
         let has_seen = |relay: &Relay| relay.counts().borrow().iter().any(|count| count.distant > 0);
         let without = self.members.iter().filter(|(_, member)| !member.relay.as_ref().is_some_and(has_seen));
@@ -342,10 +345,11 @@ impl Fleet {
         self.binary.run_command(&format!("http://{}", member.http), arguments, within).await
     }
 
-    /// Runs a command that changes the control state. The command is retried for up to
-    /// [`READY_WAIT`] until the change is enforced on all partitions.
+    /// Runs a command that changes the cluster-wide configuration, such as a tenant or a policy.
+    /// The command is retried for up to [`READY_WAIT`] until all partitions enforce the change.
     pub async fn change_rules(&self, id: u64, arguments: &[&str]) -> anyhow::Result<()> {
-        /// Exit code of a command whose change was accepted but is not yet confirmed.
+        /// Exit code of a command whose change the cluster has accepted, but which is not yet
+        /// confirmed to be enforced on all partitions.
         const PENDING: i32 = 4;
         let begun = Instant::now();
         loop {

@@ -1,8 +1,12 @@
-//! Compares restore reports with the clients' journal.
+//! Compares the reports of restores from backup with the *journal*, the file in which the clients
+//! record their requests and decisions.
 //!
-//! A restore report lists a *gap* for each partition: the records at the end of its log that the
-//! restore lost. The audit trail must contain every decision of the journal that is outside the
-//! gaps, and no decision that is inside a gap.
+//! A restore report lists a *gap* for each partition: the records at the end of the partition's log
+//! that the restore lost. The audit trail must contain every decision of the journal that is
+//! outside the gaps, and no decision that is inside a gap.
+//!
+//! Each restore starts a new *era*. Eras are numbered, and a decision id contains the number of the
+//! era in which the decision was made.
 #![allow(clippy::disallowed_methods, reason = "reads and writes the files of a run")]
 
 use std::collections::BTreeSet;
@@ -12,11 +16,12 @@ use anyhow::{Context, ensure};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-/// Allowance for commit latency, in nanoseconds. A decision that is missing from a backup may be
-/// this much older than the backup, because it was not yet committed when the backup was written.
+/// Allowance for commit latency, in nanoseconds. A decision can be made before a backup is written
+/// but committed only afterwards. A decision that is missing from a backup may therefore be up to
+/// this much older than the backup.
 const COMMIT_NS: u64 = 1_000_000_000;
 
-/// A restore that started a new era.
+/// One restore of the cluster from its backup.
 #[derive(Debug, Clone, Serialize)]
 pub struct Restore {
     /// Time at which the nodes were killed, in milliseconds since the Unix epoch.
@@ -31,13 +36,13 @@ pub struct Restore {
 /// The fields of `restore-report.json` that the checks need.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct RestoreReport {
-    /// The era that the restore started.
+    /// Number of the era that the restore started. An era lasts until the next restore.
     pub era: u64,
     partitions: Vec<Gap>,
     limits: Vec<LimitAtRisk>,
 }
 
-/// The records that were lost at the end of a partition's log in the previous era.
+/// The records at the end of a partition's log that were lost in a restore.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 struct Gap {
     partition: u64,
@@ -50,31 +55,33 @@ struct Gap {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 struct LimitAtRisk {
     tenant: String,
-    /// Maximum amount by which the limit can be exceeded, as a number followed by its unit.
+    /// Maximum amount by which the limit can be exceeded because the restore lost some of its
+    /// usage. The value is a number followed by its unit.
     excess_max: String,
 }
 
-/// Statistics about the decisions of a journal that fall into the gaps.
+/// Statistics about the decisions that clients received but that were lost in a restore.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 pub struct Losses {
-    /// Number of decisions in the gaps.
+    /// Number of lost decisions.
     pub decisions: u64,
-    /// Number of decisions in the gaps that allowed their action.
+    /// Number of lost decisions that allowed their action.
     pub allowed: u64,
-    /// Number of requests without a response. Each of them may have been allowed by a decision that
-    /// was then lost in a gap.
+    /// Number of requests without a response. The cluster may have allowed any of these requests
+    /// and then lost the decision in a restore.
     pub unanswered: u64,
     /// Age of the oldest lost decision at the time when the nodes were killed, in seconds.
     pub longest_s: f64,
-    /// The id of a lost decision that was made before the time up to which the report claims that
-    /// the backup was complete.
+    /// The id of a decision that was lost although it should have been in the backup. According to
+    /// the restore report, the backup was complete up to a later time than that of this decision.
     pub too_early: Option<String>,
     /// Number of actions that were allowed after the last restore.
     pub allowed_since: u64,
 }
 
-/// Splits a journal at the gaps of `restores`. Responses whose decisions are in a gap are written
-/// to `lost` as unanswered requests. All other lines are copied to `kept`.
+/// Splits a journal into the decisions that `restores` lost and everything else. For each lost
+/// decision, writes its request to `lost`, without the response. All other lines are copied to
+/// `kept`.
 pub fn split(
     journal: impl BufRead,
     restores: &[Restore],
@@ -119,9 +126,10 @@ pub fn split(
 }
 
 impl Losses {
-    /// Checks that the gaps match the restore reports: no decision in a gap survived, and no lost
-    /// decision is older than its gap. `recorded` is the number of requests in the gaps that the
-    /// audit trail contains.
+    /// Checks that the restore reports describe the losses accurately. No decision that is reported
+    /// as lost may be in the audit trail, and no lost decision may be older than the period that is
+    /// reported as lost. `recorded` is the number of supposedly lost decisions that the audit trail
+    /// contains.
     pub fn require_lost(&self, recorded: u64) -> anyhow::Result<()> {
         ensure!(
             recorded == 0,
@@ -136,9 +144,10 @@ impl Losses {
 
     /// Checks the usage `used` of a tenant's limit after a restore.
     ///
-    /// The usage must include the `recorded` allowed actions in the audit trail. Beyond those, it
-    /// may include only actions in the gaps and requests without a response. The number of allowed
-    /// actions that it omits must be within the bounds that the restore reports state.
+    /// `recorded` is the number of allowed actions in the audit trail, and the usage must include
+    /// all of them. In addition, the usage may include only actions whose decisions were lost and
+    /// requests that got no response. The restore reports state how many allowed actions the limit
+    /// may have failed to count, and the actual number must not be higher.
     pub fn require_counted(&self, restores: &[Restore], tenant: &str, used: u64, recorded: u64) -> anyhow::Result<()> {
         let most = recorded + self.allowed + self.unanswered;
         ensure!(

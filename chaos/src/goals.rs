@@ -11,8 +11,8 @@ use crate::steps::Done;
 
 /// The recovery point objective (RPO): a restore may lose at most this many seconds of decisions.
 const LOST_S_MAX: f64 = 15.0;
-/// The recovery time objective (RTO): the maximum time from the loss of all disks to the first
-/// verdict, in seconds.
+/// The recovery time objective (RTO): the maximum time from the loss of all disks until the
+/// restored cluster allows an action, in seconds.
 const FIRST_VERDICT_S_MAX: f64 = 60.0;
 
 /// The measurements and check results of a run.
@@ -28,8 +28,8 @@ pub struct Findings {
     pub answers: Answers,
     /// Response statistics of each region's client.
     pub regions: Vec<RegionFindings>,
-    /// Nodes that do not lead any partition that made a decision. `None` unless the plan sets
-    /// `all_nodes_decide`.
+    /// Nodes that did no work as a leader: none of the partitions that they lead made a decision.
+    /// `None` unless the plan sets `all_nodes_decide`.
     pub idle_nodes: Option<Vec<u64>>,
     /// The administrative operations that were acknowledged during the run.
     pub orders: Vec<AdminOp>,
@@ -37,7 +37,8 @@ pub struct Findings {
     pub journal: Checked,
     /// The result of comparing the shared limit's usage with the audit trail.
     pub quota: Checked,
-    /// The restores and their losses, or `None` if the cluster was never restored.
+    /// The restores from backup and the decisions that they lost, or `None` if the cluster was
+    /// never restored.
     pub restored: Option<Restored>,
     /// The result of checking decision timestamps, or `None` if the plan does not skew clocks.
     pub times: Option<Checked>,
@@ -190,7 +191,8 @@ fn promises(plan: &Plan, findings: &Findings, has_all_steps: bool) -> Vec<Outcom
     outcomes
 }
 
-/// Evaluates the goals for restores: the accuracy of the reported gaps, the RPO and the RTO.
+/// Evaluates the goals for restores from backup: an accurate report of the lost decisions, the
+/// recovery point objective and the recovery time objective.
 fn objectives(Restored { restores, losses, gaps }: &Restored) -> [Outcome; 3] {
     let lost = if gaps.is_good { format!("{} decisions", losses.decisions) } else { gaps.why.clone() };
     let slowest_s = restores.iter().filter_map(|restore| restore.first_verdict_s).max_by(f64::total_cmp);
@@ -222,10 +224,11 @@ fn obeyed(kind: Kind, orders: &[AdminOp]) -> Outcome {
     Outcome::new(kind.promise(), result, true).tested_if(of_kind().any(AdminOp::is_tested))
 }
 
-/// Evaluates a capacity goal. If the run is smaller than the capacity, the goal is reported as not
-/// tested.
+/// Evaluates a capacity goal, which requires the per-region goals to be met under a load of at
+/// least the size `least`. If the run's load was smaller, the goal is reported as not tested.
 fn capacity(plan: &Plan, findings: &Findings, least: &Capacity, bounds_hold: bool) -> Outcome {
-    // A client uses its agents round-robin, so no more agents were active than actions were sent.
+    // A client cycles through its agents and sends one action for each. The number of active agents
+    // therefore cannot exceed the number of actions sent.
     let actions = findings.answers.all.requests;
     let sizes = [
         (least.rps, plan.load.rps, "actions/s"),

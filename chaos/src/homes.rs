@@ -1,5 +1,7 @@
-//! Assigns each region's agents to the home in that region, and waits until the partitions of each
-//! home have their leaders in the home's region.
+//! Sets up the homes of a run. A *home* is a set of partitions that is led from one region.
+//!
+//! This module assigns each region's agents to the home in that region, and waits until the leaders
+//! of each home's partitions are in the home's region.
 #![allow(clippy::disallowed_methods, reason = "waits for real processes")]
 
 use std::time::{Duration, Instant};
@@ -14,8 +16,8 @@ use crate::steps::leader;
 /// Interval at which the partition leaders are polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Creates the tenant for the load. The agents of each region's client are assigned to the home in
-/// that region.
+/// Creates the tenant that the load generators use. The agents of each region's load generator are
+/// assigned to the home in that region.
 pub async fn create_tenant(fleet: &mut Fleet) -> anyhow::Result<()> {
     let asked = fleet.other_than(None)?;
     let regions = fleet.plan().regions.names();

@@ -1,5 +1,6 @@
-//! Chaos testing for a cluster of real node processes. While clients send requests, a run kills and
-//! freezes nodes, disrupts the network between them and changes the cluster's membership.
+//! Chaos testing for a cluster of real node processes. While clients send requests, a test run
+//! kills and suspends nodes, disrupts the network between them and changes the cluster's
+//! membership.
 //!
 //! Everything runs on loopback addresses of the local host and needs no root privileges. Signals
 //! are sent only to processes that [`run`] started. The [`relay`] can also be used on its own, to

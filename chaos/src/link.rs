@@ -1,9 +1,10 @@
 //! Decides whether each datagram on a link is lost or delayed. The decision is a pure function that
 //! uses no clock or socket.
 //!
-//! It depends only on the seed and on the datagram's direction, session and position. Two relays
-//! with the same seed therefore drop the same datagrams, regardless of timing. Delays and cuts
-//! (one-way network partitions) are expressed as durations.
+//! The decision depends only on the random seed and on the datagram's direction, session and
+//! sequence number. A *session* is the traffic between one sender and the relay's target. Two
+//! relays with the same seed therefore drop the same datagrams, regardless of timing. Delays and
+//! *cuts* (one-way network partitions) are specified as durations, not as clock times.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

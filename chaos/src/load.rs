@@ -37,7 +37,7 @@ pub struct LoadFigures {
 impl Load {
     /// Starts the load generator for one region's share of the load. If the plan has several
     /// regions, the generator uses the nearest node that responds. Otherwise it uses all nodes
-    /// round-robin. Different seeds produce different actions.
+    /// round-robin. `seed` is the random seed from which the actions are generated.
     pub fn start(fleet: &Fleet, region: &str, seed: u64, length: Duration, directory: &Path) -> anyhow::Result<Self> {
         let plan = fleet.plan();
         let prefix = agent_prefix(region);

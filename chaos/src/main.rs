@@ -37,7 +37,7 @@ enum Command {
     Run(Box<RunArgs>),
     /// List the built-in plans, or print one to use as a template.
     Plans(PlansArgs),
-    /// Relay UDP on loopback with delay, packet loss and one-way cuts.
+    /// Relay local UDP traffic with delay, loss and one-way outages.
     #[command(after_help = "Example:\n  nethical-chaos relay --listen 127.0.0.1:9702 --target 127.0.0.1:9102 \
         --latency-ms 40 --loss-percent 2 --cut to-target@10..20 --seconds 60")]
     Relay(RelayArgs),
@@ -48,8 +48,8 @@ struct RunArgs {
     /// Name of a built-in plan, or path to a TOML or JSON plan file.
     #[arg(long, value_name = "PLAN", value_parser = plans::find)]
     plan: Plan,
-    /// Duration of the load in minutes, such as 5 or 0.5. Defaults to one round of the plan. Longer
-    /// runs repeat the steps.
+    /// Duration of the load in minutes, such as 5 or 0.5. Defaults to the time for one pass through
+    /// the plan's steps. Longer runs repeat the steps.
     #[arg(long, value_name = "M", value_parser = minutes)]
     minutes: Option<Duration>,
     /// Path to the nethical binary. Defaults to the binary in the same directory as this program.
@@ -108,8 +108,8 @@ fn minutes(text: &str) -> Result<Duration, String> {
     }
 }
 
-/// Uses a single-threaded runtime so that the main thread starts every node. A node is terminated
-/// when the thread that started it exits.
+/// A node's process is terminated when the thread that started it exits. The runtime is therefore
+/// single-threaded, so that the main thread starts every node.
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
     let result = match Cli::parse().command {

@@ -1,11 +1,13 @@
 //! Performs administrative operations during a run and tries to circumvent them.
 //!
-//! An operation is a hold on an agent, the revocation of an API key, or an approval. Once the
-//! cluster has acknowledged an operation, the affected action is submitted repeatedly, round-robin
-//! across all nodes. Each action is first confirmed to be allowed (or escalated, for approvals), so
-//! a later rejection can only be caused by the operation.
+//! An *operation* quarantines an agent, revokes an API key, or approves an action for one use. Once
+//! the cluster has acknowledged an operation, the affected action is submitted repeatedly,
+//! round-robin across all nodes. Each submission is an *attempt* to circumvent the operation.
 //!
-//! The operations use a separate tenant and do not affect the load.
+//! Before each operation, the action is confirmed to be allowed, or to require approval if the
+//! operation is an approval. A later rejection can therefore only be caused by the operation.
+//!
+//! The operations use a separate tenant and do not affect the load generators.
 #![allow(clippy::disallowed_methods, reason = "the outermost layer of a tool that starts processes")]
 
 use std::convert::Infallible;
@@ -23,26 +25,27 @@ use crate::fleet::{COMMAND_WAIT, Fleet, READY_WAIT};
 const TENANT: &str = "orders";
 /// The tenant's policy, which requires approval for every use of the `wire` tool.
 const POLICY: &str = r#"@id("ask") @verdict("escalate") forbid(principal, action, resource == Tool::"wire");"#;
-/// Maximum number of operations that are spread over a run. Each one is tested again at the end of
-/// the run.
+/// Maximum number of operations that are spread evenly over the duration of a run. Each operation
+/// is tested again at the end of the run.
 const ORDERS_MAX: u32 = 300;
 /// Minimum interval between two operations.
 const ORDER_INTERVAL: Duration = Duration::from_secs(1);
-/// Pause between two attempts. Each attempt starts a process, which competes with the nodes for CPU
-/// time.
+/// Pause between two attempts to circumvent an operation. Each attempt starts a process, which
+/// competes with the nodes for CPU time.
 const ATTEMPT_INTERVAL: Duration = Duration::from_millis(250);
-/// Timeout for an attempt while faults are injected. It is short because the node may be frozen.
+/// Timeout for an attempt while faults are injected. It is short because the node's process may be
+/// suspended.
 const ATTEMPT_WAIT: Duration = Duration::from_secs(3);
 
 /// The kinds of administrative operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Kind {
-    /// An agent is quarantined.
+    /// An agent is quarantined, so that all of its actions are blocked.
     Hold,
     /// An API key is revoked.
     Revocation,
-    /// An escalated action is approved for one use.
+    /// An action that requires approval is approved for one use.
     Approval,
 }
 
@@ -59,7 +62,8 @@ impl Kind {
         }
     }
 
-    /// Returns how many attempts are allowed to succeed after the operation.
+    /// Returns how many times the affected action may still succeed after the operation: once for
+    /// an approval, and otherwise never.
     fn passes_max(self) -> u64 {
         u64::from(self == Kind::Approval)
     }
@@ -72,7 +76,7 @@ pub struct AdminOp {
     pub kind: Kind,
     /// The affected agent. Every operation uses a different agent.
     pub agent: String,
-    /// Decision ids of the attempts that succeeded.
+    /// Decision ids of the attempts in which the affected action succeeded after the operation.
     pub passed: Vec<String>,
     /// Number of attempts that the cluster rejected.
     pub refused: u64,
@@ -82,12 +86,13 @@ pub struct AdminOp {
 }
 
 impl AdminOp {
-    /// Returns `true` if more attempts succeeded than the operation permits.
+    /// Returns `true` if the affected action succeeded more often than the operation permits.
     pub fn is_broken(&self) -> bool {
         self.passed.len() as u64 > self.kind.passes_max()
     }
 
-    /// Returns `true` if the cluster rejected an attempt that would have violated the operation.
+    /// Returns `true` if the run exercised the operation: the affected action succeeded exactly as
+    /// often as the operation permits, and the cluster rejected at least one further attempt.
     pub fn is_tested(&self) -> bool {
         self.refused > 0 && self.passed.len() as u64 == self.kind.passes_max()
     }
@@ -125,7 +130,7 @@ pub struct AdminOps {
 
 impl AdminOps {
     /// Creates the tenant and performs one operation of each kind. Later operations are spread over
-    /// `length`.
+    /// `length`, the duration of the run.
     pub async fn begin(fleet: &mut Fleet, directory: &Path, length: Duration) -> anyhow::Result<Self> {
         let asked = fleet.other_than(None)?;
         let directory = directory.join("orders");
@@ -143,8 +148,9 @@ impl AdminOps {
         Ok(orders)
     }
 
-    /// Performs one operation of each kind through these endpoints. Returns the index of the
-    /// approval, which has not been used yet.
+    /// Performs one operation of each kind through the HTTP endpoints in `listeners`. Returns the
+    /// index of the approval in the list of operations. The approved action has not been submitted
+    /// yet.
     pub async fn give_each(&mut self, listeners: Vec<String>) -> anyhow::Result<usize> {
         self.listeners = listeners;
         self.insist(Kind::Hold).await?;
@@ -173,7 +179,8 @@ impl AdminOps {
         }
     }
 
-    /// Performs and tests operations through these endpoints until `work` completes.
+    /// Performs operations and tries to circumvent them until `work` completes. Commands are sent
+    /// to the HTTP endpoints in `listeners`.
     pub async fn during<T>(&mut self, listeners: Vec<String>, work: impl Future<Output = T>) -> T {
         self.listeners = listeners;
         tokio::select! {
@@ -182,7 +189,7 @@ impl AdminOps {
         }
     }
 
-    /// Makes one last attempt against each operation, and returns all operations.
+    /// Tries one last time to circumvent each operation, and returns all operations.
     pub async fn finish(mut self, listeners: Vec<String>) -> Vec<AdminOp> {
         self.listeners = listeners;
         for index in 0..self.given.len() {
@@ -191,7 +198,7 @@ impl AdminOps {
         self.given
     }
 
-    /// Returns all operations without making further attempts.
+    /// Returns all operations without trying to circumvent them again.
     pub fn abandon(self) -> Vec<AdminOp> {
         self.given
     }
@@ -208,8 +215,8 @@ impl AdminOps {
                 }
                 last_order = Instant::now();
             }
-            // Cycle through the most recent operations, because a fault is most likely to undo
-            // them.
+            // Cycle through the most recent operations, because a fault is more likely to undo a
+            // recent operation than an old one.
             turn = (turn + 1) % self.given.len().min(2 * Kind::ALL.len());
             self.attempt(self.given.len() - 1 - turn, ATTEMPT_WAIT).await;
             tokio::time::sleep(ATTEMPT_INTERVAL).await;
@@ -294,7 +301,7 @@ impl AdminOps {
         self.listeners[self.commands % self.listeners.len()].clone()
     }
 
-    /// Returns the path of the file that contains the action which an operation affects.
+    /// Returns the path of the file with the action that is submitted to test an operation.
     fn file(&self, order: &AdminOp) -> PathBuf {
         self.directory.join(format!("{}.jsonl", order.agent))
     }

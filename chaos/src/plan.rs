@@ -1,7 +1,8 @@
 //! A plan describes a chaos run: the cluster, the load, the schedule of faults, and the goals.
 //!
-//! Steps run one after another and never overlap. One pass through the steps is a *round*. A run
-//! that is longer than one round repeats the steps.
+//! A *step* is one injected fault or planned change to the cluster. Steps run one after another and
+//! never overlap. One pass through the steps is a *round*. A run that is longer than one round
+//! repeats the steps.
 
 use std::time::Duration;
 
@@ -31,19 +32,20 @@ pub struct Plan {
     /// Number of initial nodes.
     #[serde(default = "three")]
     pub nodes: u64,
-    /// The regions to which nodes are assigned round-robin. Each region has a home, and a client
-    /// whose agents belong to that home.
+    /// The regions to which nodes are assigned round-robin. Each region has a home (a set of
+    /// partitions that is led from that region), and a client whose agents belong to that home.
     #[serde(default)]
     pub regions: Regions,
     /// Number of zones in each region.
     #[serde(default = "three")]
     pub zones: u64,
-    /// The survival goal of the homes. If absent, the cluster's default is used.
+    /// The failure that the partitions must tolerate: the loss of a zone or of a region. If absent,
+    /// the cluster's default is used.
     pub survive: Option<Survive>,
-    /// Total number of initial partitions across all homes.
+    /// Total number of initial partitions across all regions.
     #[serde(default = "twelve")]
     pub partitions: u32,
-    /// Duration of one round, in seconds.
+    /// Duration of one round (one pass through the steps), in seconds.
     pub round_s: u64,
     /// The load that is applied throughout the run.
     pub load: Rate,
@@ -79,8 +81,8 @@ pub struct Goals {
     pub p95_ms_max: Option<f64>,
     /// Maximum 99th percentile of the steady-state latency, in milliseconds.
     pub p99_ms_max: Option<f64>,
-    /// Maximum 99th percentile of the latency during partition moves, as a multiple of the
-    /// steady-state 99th percentile.
+    /// Maximum 99th percentile of the latency while partitions move between nodes, as a multiple of
+    /// the 99th percentile in steady state.
     pub p99_in_moves_times_max: Option<f64>,
     /// Maximum time for the cluster to return to normal after a step, in seconds. It is measured
     /// from the restart of the nodes that were down. Defaults to 30.
@@ -91,16 +93,17 @@ pub struct Goals {
     /// decision.
     #[serde(default)]
     pub all_nodes_decide: bool,
-    /// Load sizes at which the per-region goals must be met. If a run is smaller than one of these
-    /// sizes, that size is reported as not tested.
+    /// Sizes of load under which each region's goals must be met. If a run's load is smaller than
+    /// one of these sizes, the report lists the goal for that size as not tested.
     #[serde(default)]
     pub capacity: Vec<Capacity>,
-    /// Descriptions of goals that no run measures. Reports list them as not tested.
+    /// Descriptions of goals that a chaos run cannot measure. Reports list them as not tested.
     #[serde(default)]
     pub unmeasured: Vec<String>,
 }
 
-/// The minimum size of a run, summed over all regions. A field that is absent or 0 sets no minimum.
+/// The minimum load that a run needs in order to test a capacity goal, summed over all regions. A
+/// field that is absent or 0 sets no minimum.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Capacity {
@@ -184,8 +187,8 @@ impl Plan {
         Ok(())
     }
 
-    /// Returns the steps of a run of duration `length` with their start times, repeating them for
-    /// each round. Steps that would end after the run are omitted.
+    /// Returns the steps to perform in a run that lasts `length`, each with its start time. The
+    /// plan's steps are repeated in every round. Steps that would end after the run are omitted.
     pub fn schedule(&self, length: Duration) -> Vec<(Duration, &Step)> {
         let length_s = length.as_secs();
         let starts = (0..=length_s / self.round_s).map(|round| round * self.round_s);
@@ -204,7 +207,8 @@ impl Plan {
         self.load.rps as f64 / self.regions.names().len() as f64
     }
 
-    /// Returns `true` if traffic between nodes must pass through relays.
+    /// Returns `true` if traffic between nodes must pass through UDP relays, which delay or drop
+    /// it.
     pub fn needs_relays(&self) -> bool {
         self.regions.have_round_trips() || self.steps.iter().any(|step| step.deed.is_on_link())
     }

@@ -59,7 +59,7 @@ pub struct Counts {
     pub distant: u64,
     /// Datagrams dropped by random packet loss.
     pub lost: u64,
-    /// Datagrams dropped because their direction was cut.
+    /// Datagrams dropped because a one-way network partition blocked their direction.
     pub cut: u64,
     /// Datagrams dropped because too many were in flight.
     pub overflowed: u64,
@@ -75,7 +75,7 @@ pub struct Relay {
 /// Faults that stay active until the caller removes them.
 #[derive(Clone, Copy, Default)]
 struct ActiveFaults {
-    /// Whether each direction is cut, indexed by [`Direction`].
+    /// Whether all datagrams in a direction are being dropped, indexed by [`Direction`].
     cut: [bool; 2],
     /// Additional delay in each direction.
     delay: Duration,
@@ -124,7 +124,8 @@ impl Relay {
         self.shared.held.send_modify(|held| held.cut[direction as usize] = true);
     }
 
-    /// Ends a cut that [`Relay::cut`] started. Cuts scheduled in the [`Link`] are not affected.
+    /// Ends a one-way network partition that [`Relay::cut`] started. Network partitions scheduled
+    /// in the [`Link`] are not affected.
     pub fn heal(&self, direction: Direction) {
         self.shared.held.send_modify(|held| held.cut[direction as usize] = false);
     }
@@ -165,7 +166,8 @@ async fn listen_on(shared: Arc<Shared>) {
     let mut clock = 0u64;
     let mut buffer = vec![0; DATAGRAM_BYTES_MAX];
     loop {
-        // A receive error refers to an earlier datagram that was refused, so keep receiving.
+        // A receive error on a UDP socket only means that an earlier outgoing datagram was refused.
+        // The socket still works, so keep receiving.
         let Ok((size, sender)) = shared.listener.recv_from(&mut buffer).await else { continue };
         clock += 1;
         if !sessions.contains_key(&sender) {

@@ -32,7 +32,7 @@ pub struct Report {
 }
 
 impl Report {
-    /// Returns the number of steps that took effect.
+    /// Returns the number of steps whose fault or change was confirmed to have happened.
     pub fn effects(&self) -> usize {
         self.findings.steps.iter().filter(|step| step.took_effect).count()
     }

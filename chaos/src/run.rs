@@ -95,8 +95,8 @@ async fn run_plan(fleet: &mut Fleet, options: &Options, directory: &Path) -> any
             load,
         });
     }
-    // Check again, because a node may have failed since the first check. If the plan has no steps,
-    // the first check ran when the load had only just started.
+    // Check the cluster's health again, because a node may have failed since the first health
+    // check. In a plan without steps, the first check runs just after the load has started.
     let later = check::recovery(fleet).await;
     if later.seconds.is_none() {
         recovery = later;
@@ -136,7 +136,8 @@ async fn run_plan(fleet: &mut Fleet, options: &Options, directory: &Path) -> any
     })
 }
 
-/// Bootstraps the cluster, and creates the tenant and the shared limit for the load.
+/// Bootstraps the cluster, and creates the load generators' tenant and a limit that all partitions
+/// share.
 async fn prepare(fleet: &mut Fleet) -> anyhow::Result<()> {
     fleet.bootstrap().await?;
     homes::wait_for_leaders(fleet).await?;
@@ -165,7 +166,7 @@ async fn take_steps(fleet: &mut Fleet, orders: &mut AdminOps, Options { plan, le
 }
 
 /// Runs one step. If the plan has several regions, the step's recovery time also includes the time
-/// until every partition has its leader in its home region again.
+/// until every partition's leader is back in the region that should lead the partition.
 async fn take_step(fleet: &mut Fleet, orders: &mut AdminOps, step: &Step, due: impl Future<Output = ()>) -> Done {
     let mut done = perform(fleet, orders, step, due).await;
     if let Some(back_s) = done.back_s.filter(|_| fleet.plan().regions.are_several()) {

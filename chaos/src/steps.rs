@@ -1,7 +1,8 @@
-//! Executes the steps of a plan, and verifies that each one actually took effect.
+//! Executes the steps of a plan (its faults and planned changes), and verifies that each step
+//! actually took effect.
 //!
-//! A step does not fail if the cluster does not recover from it. The health check after the last
-//! step detects nodes that did not come back.
+//! A step reports no error if the cluster fails to recover from it. Instead, the health check after
+//! the last step detects nodes that did not come back.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -85,8 +86,8 @@ fn files_in(directory: &Path) -> Vec<PathBuf> {
     std::fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path()).collect()
 }
 
-/// Waits until `is_seen` returns `true`. It polls every millisecond, so that a kill can hit even a
-/// short phase.
+/// Waits until `is_seen` returns `true`. It polls every millisecond, so that the caller can kill a
+/// process even during a very short phase of its work.
 #[allow(clippy::disallowed_methods, reason = "watches real processes")]
 async fn until(mut is_seen: impl FnMut() -> bool) {
     while !is_seen() {
@@ -97,7 +98,8 @@ async fn until(mut is_seen: impl FnMut() -> bool) {
 /// Executes a step once `due` completes.
 ///
 /// Administrative operations continue during the step, so that the fault can hit an operation that
-/// is in flight. Restore steps are the exception, because they perform their own operations.
+/// is in flight. Restore steps are the exception, because they perform their own administrative
+/// operations.
 pub async fn perform(fleet: &mut Fleet, orders: &mut AdminOps, step: &Step, due: impl Future<Output = ()>) -> Done {
     let listeners = fleet.listeners();
     let (from_ms, node, result) = if step.deed.restores() {

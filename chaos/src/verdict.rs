@@ -10,7 +10,7 @@ use crate::plan::Plan;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Verdict {
-    /// Every step took effect, and no guarantee was violated or goal missed.
+    /// Every step took effect, no guarantee was violated, and no goal was missed.
     Good,
     /// A guarantee was violated or a goal was missed.
     Violated,

@@ -1,5 +1,5 @@
-//! Tests the relay with real sockets: forwarding, one-way cuts, reproducible packet loss and
-//! address validation.
+//! Tests the relay with real sockets: forwarding, one-way network partitions, reproducible packet
+//! loss and address validation.
 //!
 //! The tests wait for the relay's counters instead of sleeping for a fixed time.
 

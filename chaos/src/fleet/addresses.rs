@@ -1,5 +1,6 @@
-//! Writes the addresses of all nodes into a node's configuration. The address that a node's peers
-//! use differs from its listen address if they reach the node through a relay.
+//! Writes the addresses of all nodes into a node's configuration. If peers reach a node through a
+//! fault-injecting relay, they use the relay's address instead of the address on which the node
+//! listens.
 
 use std::collections::BTreeMap;
 

@@ -13,23 +13,25 @@ const ROUND_TRIP_MS_MAX: u64 = 2_000;
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Region {
-    /// Name of the region, which is also the name of its home.
+    /// Name of the region. The region's home (the set of partitions that it leads) has the same
+    /// name.
     pub name: String,
-    /// Round-trip time to each region, in milliseconds and in the order in which the plan lists the
-    /// regions. The entry for this region itself applies between its zones. If the list is empty in
-    /// all regions, no delay is added.
+    /// Round-trip time to each region in milliseconds, in the order in which the plan lists the
+    /// regions. The entry for this region itself is the round-trip time between its zones. If the
+    /// list is empty in all regions, no delay is added.
     #[serde(default)]
     pub round_trips_ms: Vec<u64>,
 }
 
-/// The survival goal of the homes: the failure that they must tolerate.
+/// The failure that every partition must tolerate, also called the survival goal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Survive {
-    /// Tolerate the loss of a region. The voters of each partition are spread over several regions.
+    /// Tolerate the loss of a region. The voting replicas of each partition are spread over several
+    /// regions.
     Region,
-    /// Tolerate the loss of a zone. The voters of each partition are spread over the zones of one
-    /// region.
+    /// Tolerate the loss of a zone. The voting replicas of each partition are spread over the zones
+    /// of one region.
     Zone,
 }
 

@@ -14,37 +14,39 @@ pub struct Step {
     #[serde(rename = "do")]
     pub deed: StepKind,
     /// Id of the target node. For `leave` and `replace`, the default is the newest node. For other
-    /// steps, it is the node that leads the most Raft groups.
+    /// steps, the default is the node that leads the most Raft groups.
     pub node: Option<u64>,
     /// Duration of a fault, in seconds. Steps without a fixed duration, such as `restart`, take as
     /// long as they need.
     #[serde(default = "five")]
     pub for_s: u64,
-    /// Direction of a cut. `to-target` drops the traffic that peers send to the node, and
-    /// `from-target` drops the node's responses.
+    /// The direction in which a `cut` step drops traffic. `to-target` drops the traffic that peers
+    /// send to the node, and `from-target` drops the node's responses.
     pub way: Option<Direction>,
     /// Delay that a `slow` step adds in each direction, in milliseconds.
     pub delay_ms: Option<u64>,
     /// How far `clock-jump` and `start-ahead` set clocks ahead, in seconds.
     pub ahead_s: Option<u64>,
-    /// For `join`, `leave` and `replace`, the role of a node to kill while partitions are moving.
-    /// The node is restarted after `for_s` seconds.
+    /// For `join`, `leave` and `replace`, selects a node to kill while partitions are moving. The
+    /// node is selected by its role in the move, and is restarted after `for_s` seconds.
     pub kill: Option<Part>,
     /// The stage of a partition move in which the node selected by `kill` is killed. If absent, a
     /// random moment is chosen.
     pub during: Option<Stage>,
 }
 
-/// A stage of a partition move, with the name that `nethical node list` shows.
+/// A stage in moving a partition's replica to another node. The names match the output of
+/// `nethical node list`.
 ///
-/// The stage that changes the voters is omitted, because it lasts only milliseconds and cannot be
-/// hit reliably from outside the process. The simulator tests power failures in that stage.
+/// The stage that changes the Raft voters is omitted. It lasts only milliseconds, so a kill from
+/// outside the process cannot be timed to fall within it. The simulator tests power failures in
+/// that stage instead.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Stage {
-    /// The new node copies the Raft log, the audit log and the keys.
+    /// The new node copies the partition's Raft log, audit log and encryption keys.
     Copy,
-    /// A quorum of the new voters confirms the change.
+    /// A quorum of the new set of Raft voters confirms the membership change.
     Confirm,
     /// The previous node deletes its copy of the data.
     Delete,
@@ -60,7 +62,8 @@ pub enum Part {
     Target,
     /// The leader of the partition that is being moved.
     Leader,
-    /// The leader of the control group, which plans all moves.
+    /// The leader of the control group, the Raft group that stores the cluster's configuration.
+    /// This leader plans all moves.
     Control,
 }
 
@@ -96,7 +99,8 @@ pub enum StepKind {
     /// Kill the node, flip one bit in its write-ahead log and one in an audit segment, and restart
     /// it.
     Damage,
-    /// Apply `Damage` to all nodes simultaneously, at a different file offset on each node.
+    /// Apply the `Damage` fault to all nodes simultaneously, at a different file offset on each
+    /// node.
     DamageAll,
     /// Set the wall clock of a running node ahead, and correct it after `for_s` seconds.
     ClockJump,
@@ -176,7 +180,8 @@ impl StepKind {
         matches!(self, StepKind::Restore | StepKind::KillsInRestore)
     }
 
-    /// Returns `true` if the step needs a relay in front of the node.
+    /// Returns `true` if the step drops or delays network traffic, which requires a relay in front
+    /// of the node.
     pub fn is_on_link(self) -> bool {
         matches!(self, StepKind::Cut | StepKind::Slow)
     }

@@ -11,10 +11,10 @@ use rustix::fs::{CWD, RenameFlags, renameat_with};
 use crate::fleet::{COMMAND_WAIT, Fleet};
 use crate::steps::{Effect, faults, files_in, leader, until};
 
-/// The partition whose leader is killed. It exists in every cluster.
+/// Id of the partition whose leader is killed. Every cluster has a partition with this id.
 const PARTITION: u64 = 2;
-/// Maximum number of kill attempts. An attempt is repeated if it comes after the write has
-/// finished.
+/// Maximum number of kill attempts. The kill is repeated if the leader had already finished writing
+/// the backup.
 const KILLS_MAX: u32 = 5;
 
 /// Makes the backup store unreachable for the duration `lasts`, and then waits for the backup to
@@ -39,8 +39,9 @@ pub async fn store_away(fleet: &mut Fleet, lasts: Duration) -> anyhow::Result<Ef
     Ok(Effect { told, back_s: Some(back_s) })
 }
 
-/// Kills a leader after it has started to write a backup object, but before it has written the head
-/// object that references it. Restarts the node after `lasts`.
+/// Kills a partition's leader in the middle of a backup, and restarts the node after `lasts`. A
+/// backup writes a data object first, and then a small *head* object that references the data. The
+/// kill happens after the first write has started but before the head is written.
 pub async fn kill_writer(fleet: &mut Fleet, lasts: Duration) -> anyhow::Result<Effect> {
     let objects = fleet.store().join(format!("chaos/backup/{PARTITION:05}"));
     let state = objects.join("state");

@@ -12,7 +12,8 @@ use crate::binary::Answer;
 use crate::fleet::{COMMAND_WAIT, Fleet, READY_WAIT};
 use crate::steps::{Effect, faults, now_ms};
 
-/// The command that the cluster's status suggests while the cluster does not trust its clocks.
+/// The command that `nethical status` suggests when the cluster refuses to make decisions because
+/// its clocks appear to be wrong.
 const WAY_OUT: &str = "cluster confirm clock";
 /// Tolerance for reading a node's clock from its HTTP responses, in seconds.
 const ERROR_S: i64 = 5;

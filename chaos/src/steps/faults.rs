@@ -97,8 +97,8 @@ pub async fn freeze(fleet: &mut Fleet, id: u64, lasts: Duration) -> anyhow::Resu
     Ok(format!("node {id} was suspended for {} s", lasts.as_secs()))
 }
 
-/// Makes a node's file writes fail. The node must exit within `lasts`, and is restarted at the end
-/// of that period.
+/// Makes a node's file writes fail. The node is expected to exit because of the write errors before
+/// `lasts` has elapsed. It is restarted at the end of that period.
 pub async fn fill_disk(fleet: &mut Fleet, id: u64, lasts: Duration) -> anyhow::Result<Effect> {
     let process = fleet.process(id)?;
     refuse_writes(process, true)?;

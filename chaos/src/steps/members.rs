@@ -13,15 +13,15 @@ use crate::steps::{Effect, faults};
 
 /// How long a join or leave may take to move all replicas.
 const MOVE_WAIT: Duration = Duration::from_secs(300);
-/// How long a refused drain is retried. A drain can be refused because another node has only just
-/// restarted.
+/// How long to retry the command that drains a node. The cluster can refuse the command because
+/// another node has only just restarted.
 const DRAIN_WAIT: Duration = Duration::from_secs(60);
 /// How long a node may take to exit after it has left the cluster or received SIGTERM.
 const END_WAIT: Duration = Duration::from_secs(30);
 /// Interval at which the cluster is polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// Polling interval while a kill is waiting for a specific stage of a move, because stages are
-/// short.
+/// Polling interval while waiting to kill a node in a specific stage of a partition move. The
+/// interval is short because the stages are short.
 const FAST_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Exit code of a node that has left the cluster.
 const LEFT: i32 = 3;
@@ -38,8 +38,9 @@ pub async fn join(fleet: &mut Fleet, timed_kill: Option<TimedKill>) -> anyhow::R
     with_kill(timed_kill, format!("node {id} joined and has {replicas} replicas after {took_s} s"))
 }
 
-/// Polls `node list` until `is_done` reports that a membership change is complete, and drives the
-/// timed kill if there is one. Returns the last output of `node list`.
+/// Polls `node list` until `is_done` reports that a membership change is complete. If `timed_kill`
+/// is set, also kills and restarts a node during the change. Returns the last output of
+/// `node list`.
 async fn follow(
     fleet: &mut Fleet,
     id: u64,
@@ -70,8 +71,8 @@ async fn follow(
     }
 }
 
-/// Builds the effect of a membership change, including the outcome of its timed kill if there was
-/// one.
+/// Builds the [`Effect`] that describes a membership change. If a node was killed during the
+/// change, the description includes the outcome of that kill.
 fn with_kill(timed_kill: Option<TimedKill>, description: String) -> anyhow::Result<Effect> {
     let Some(timed_kill) = timed_kill else { return Ok(Effect::of(description)) };
     let (seen, back_s) = timed_kill.outcome().context("the partition move finished before a node could be killed")?;

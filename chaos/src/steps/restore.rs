@@ -31,11 +31,11 @@ enum Phase {
 pub async fn restore(fleet: &mut Fleet, orders: &mut AdminOps, lasts: Duration, kills: bool) -> anyhow::Result<Effect> {
     let approval = orders.give_each(fleet.listeners()).await?;
     fleet.wait_for_backup().await?;
-    // Perform no administrative operations during this time. Each one would trigger a backup and
-    // make the gaps shorter.
+    // Perform no administrative operations during this time. Each operation would trigger a backup,
+    // so the restore would lose fewer decisions than the step is meant to test.
     tokio::time::sleep(lasts).await;
-    // The backup still has this approval as unused. It must not become usable again after the
-    // restore.
+    // Use the approval now, after the backup has recorded it as unused. The approval must not
+    // become usable again after the restore.
     orders.use_approval(approval).await;
     let ids = fleet.ids();
     let disaster_ms = now_ms();
@@ -45,8 +45,9 @@ pub async fn restore(fleet: &mut Fleet, orders: &mut AdminOps, lasts: Duration, 
         std::fs::remove_dir_all(fleet.data(*id)).context("deleting a data directory")?;
     }
     let note = |fleet: &mut Fleet, report: RestoreReport| {
-        // Keep only the last report for each era. Earlier reports come from restores that were
-        // killed before they started that era.
+        // A completed restore starts a new era (the period until the next restore). Keep only the
+        // last report for each era, because earlier reports come from restores that were killed
+        // before they completed.
         fleet.restores.retain(|earlier| earlier.report.era != report.era);
         fleet.restores.push(Restore { disaster_ms, first_verdict_s: None, report });
     };

@@ -11,19 +11,19 @@ use super::{faults, leader};
 use crate::fleet::{COMMAND_WAIT, Fleet};
 use crate::plan::{Part, Stage};
 
-/// Maximum random delay between observing the first move and killing the node. One move takes about
-/// this long, so the kill can hit any stage of a move and still happens before a small cluster has
-/// finished rebalancing.
+/// Maximum random delay between observing the first partition move and killing the node. One move
+/// takes about this long, so the kill can hit any stage of a move. The delay is also short enough
+/// that a small cluster has not finished rebalancing yet.
 const LATEST: Duration = Duration::from_secs(3);
-/// Id of the control group.
+/// Id of the control group, the Raft group that stores the cluster's configuration.
 const CONTROL: u64 = 1;
 
 /// A state machine that kills one node during a partition move and then restarts it.
 pub struct TimedKill {
     part: Part,
     during: Option<Stage>,
-    /// The first and the most recent output of `nethical status`, which list the leaders and
-    /// voters.
+    /// The first and the most recent output of `nethical status`. Each lists the leader and the
+    /// voters of every Raft group.
     statuses: Option<(Value, Value)>,
     lasts: Duration,
     state: State,
@@ -56,8 +56,8 @@ impl TimedKill {
         match self.state {
             State::Waits(None) if !moves.is_empty() => self.state = State::Waits(Some(now + any_below(LATEST))),
             State::Waits(Some(at)) if now >= at && !moves.is_empty() => {
-                // The target is the node that was not a voter before the move, so look it up in the
-                // first status.
+                // The target of a move is the node that was not a Raft voter before the move.
+                // Finding it therefore requires the first recorded status instead of the latest.
                 let status =
                     self.statuses.as_ref().map(|both| if self.part == Part::Target { &both.0 } else { &both.1 });
                 let found = moves.iter().find_map(|one| victim(self.part, one, status?));
@@ -83,7 +83,8 @@ impl TimedKill {
         Ok(())
     }
 
-    /// Returns `true` while the kill is waiting for a specific stage of a move.
+    /// Returns `true` while waiting for the stage of a partition move in which the node is to be
+    /// killed.
     pub fn is_aiming(&self) -> bool {
         self.during.is_some() && matches!(self.state, State::Waits(_))
     }
