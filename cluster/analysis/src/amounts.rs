@@ -15,8 +15,8 @@ pub type Micros = u128;
 const WHOLE: Micros = 1_000_000;
 const CENT: Micros = 10_000;
 
-/// What one word of an argument name indicates about the value. If a name has several words, the
-/// variant that is declared last takes precedence.
+/// What one word of an argument's name indicates about the argument's value. If the words of a name
+/// give different hints, the hint that is declared last in this enum takes precedence.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum UnitHint {
     Other,
@@ -86,8 +86,8 @@ pub enum AmountHint {
     /// The value is money. The field is the number of subunits per currency unit, for example 1 for
     /// dollars and 100 for cents.
     Money(Micros),
-    /// The name is ambiguous, like `value`. The value is money only if the tool or a sibling field
-    /// suggests it.
+    /// The name is ambiguous, like `value`. The value is treated as money only if the tool or
+    /// another field of the same object suggests money.
     Perhaps,
     /// The name gives no hint. A plain number is treated as money if the tool makes payments.
     Unknown,
@@ -95,7 +95,8 @@ pub enum AmountHint {
     Other,
 }
 
-/// Classifies an argument by its name, which must be in canonical form.
+/// Classifies an argument by its name, which must be in canonical form (lowercase words joined by
+/// `_`).
 pub fn named(name: &str) -> AmountHint {
     let in_cents = || name.starts_with("unit_amount") || name.ends_with("_minor");
     // The prefix `total_` alone does not imply money: `total_price` is money, but `total_baggages`
@@ -129,8 +130,8 @@ pub fn of_number(digits: &str) -> Micros {
     }
     let (digits, exponent) = digits.split_once(['e', 'E']).unwrap_or((digits, "0"));
     let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
-    // Clamping loses nothing: beyond these exponents, an amount either saturates or rounds up to
-    // one millionth.
+    // Clamping the exponent to ±99 does not change the result. With a larger exponent the amount
+    // saturates anyway, and with a smaller exponent it rounds up to one millionth.
     let shift = exponent.parse::<i32>().unwrap_or(if exponent.starts_with('-') { -99 } else { 99 }).clamp(-99, 99);
     let point = i32::try_from(whole.len()).unwrap_or(i32::MAX).saturating_add(shift);
     let all = || whole.bytes().chain(fraction.bytes());
@@ -267,7 +268,7 @@ impl Iterator for Parts<'_> {
 }
 
 fn word(word: &str) -> Lexeme {
-    // None of the recognised words is longer than 10 bytes.
+    // None of the words that are recognised below is longer than 10 bytes.
     if word.len() > 10 {
         return Lexeme::Other;
     }

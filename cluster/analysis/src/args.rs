@@ -6,7 +6,8 @@ pub enum Role {
     /// A command line, or a list with a program and its arguments. Typical names are `command` and
     /// `cmd`.
     Command,
-    /// Arguments for the command in a sibling field. Typical names are `args` and `argv`.
+    /// Arguments for a command that is given in another field of the same object. Typical names are
+    /// `args` and `argv`.
     Argv,
     /// Source code. Typical names are `code` and `script`.
     Code,
@@ -14,7 +15,8 @@ pub enum Role {
     Sql,
     /// A search query or a database statement, typically named `query`.
     Query,
-    /// The programming language of the code in a sibling field, typically named `language`.
+    /// The programming language of code that is given in another field of the same object. The
+    /// typical name is `language`.
     Language,
     /// The command's standard input, named `stdin`.
     Stdin,
@@ -35,7 +37,8 @@ pub enum Role {
     Other,
 }
 
-/// Returns the role of an argument, given its name in canonical form.
+/// Returns the role of an argument, given its name in canonical form (lowercase words joined by
+/// `_`).
 ///
 /// The last recognised word of the name takes precedence, so `command_description` is text and
 /// `script_path` is a path.
@@ -43,8 +46,9 @@ pub fn role(name: &str) -> Role {
     if matches!(name, "action_name" | "method_name" | "operation_name") {
         return Role::Verb;
     }
-    // A suffix such as `_text` keeps a code role, but turns other roles into text: `command_text`
-    // is a command, whereas `file_text` is the content of a file.
+    // A suffix such as `_text` makes the argument plain text, unless the rest of the name indicates
+    // a command, code or SQL. For example, `file_text` is the content of a file, but `command_text`
+    // is still a command.
     let (name, is_body) = match name.rsplit_once('_') {
         Some((front, "content" | "contents" | "data" | "input" | "str" | "string" | "text")) => (front, true),
         _ => (name, false),

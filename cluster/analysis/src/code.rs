@@ -5,6 +5,8 @@
 //! concatenates strings, and examines each call to determine what is deleted, executed or sent.
 //! Comments, and strings that are never executed, have no effect. Values that the analyser cannot
 //! determine are represented by [`UNKNOWN`].
+//!
+//! All work consumes *fuel*, a budget that limits the time and memory used to analyse one action.
 
 mod call_effects;
 mod calls;
@@ -27,14 +29,14 @@ use tokens::{Quote, Token, Tokens};
 
 /// Maximum nesting depth of brackets that the analyser follows.
 const NESTED_MAX: usize = 64;
-/// Added to the depth during a preliminary pass, so that the pass does not analyse embedded code.
-/// Such a pass only collects information about functions.
+/// Added to the nesting depth during a preliminary pass, which only collects information about
+/// functions. The depth then reaches its maximum, so the pass does not analyse embedded code.
 const SCRATCH_DEPTH: usize = super::programs::DEPTH_MAX;
 /// Placeholder name for an empty object literal.
 const EMPTY: &str = "{}";
 /// Placeholder name for an options object that includes a request body.
 const WITH_BODY: &str = "{body}";
-/// Fuel cost of one operand, in addition to the cost of copying its value.
+/// Fuel cost of evaluating one operand, in addition to the cost of copying its value.
 const OPERAND_COST: usize = 4;
 /// Functions and modules that a malicious Python pickle uses to execute code.
 const PICKLE_PAYLOADS: [&str; 5] = ["eval", "exec", "popen", "subprocess", "system"];
@@ -54,9 +56,9 @@ pub fn read(code: &str, language: &str, depth: usize, found: &mut Footprint) {
     {
         found.incomplete("builds a Python pickle that runs code when it is loaded");
     }
-    // A function's body precedes its calls, so its arguments are unknown when the body is first
-    // analysed. Preliminary passes therefore collect the arguments, and only the final pass reports
-    // findings.
+    // A function is defined before it is called, so its arguments are unknown when its body is
+    // first analysed. Preliminary passes over the code therefore collect the arguments, and only
+    // the final pass reports findings.
     let mut functions = Functions::default();
     let defines = tokens.starting_at(0).any(|token| matches!(token, Token::Name("def" | "function")));
     for _ in 0..if defines { functions::PASSES } else { 0 } {
@@ -88,8 +90,8 @@ struct Value {
     word: Word,
     /// The qualified name, such as `os.system`, if the value is a module or function.
     name: String,
-    /// The items, if the value is a list. Clones share the items, so only building a list consumes
-    /// fuel.
+    /// The items, if the value is a list. Clones share the items, so building a list consumes fuel
+    /// but cloning it does not.
     items: Rc<Vec<Word>>,
     /// Whether the value contains keys, passwords or environment variables.
     is_secret: bool,
@@ -219,12 +221,13 @@ impl<'a> Reader<'a, '_> {
         has_fuel
     }
 
-    /// Like [`Reader::charge_fuel`], for allocating or copying `bytes`.
+    /// Like [`Reader::charge_fuel`], but charges the cost of allocating or copying `bytes` bytes.
     fn charge_copy(&mut self, bytes: usize) -> bool {
         self.charge_fuel(bytes.div_ceil(BYTES_PER_UNIT))
     }
 
-    /// Copies the words of all `values` into one list. Returns an empty list if the fuel runs out.
+    /// Converts all `values` to command-line arguments and copies those into one list. Returns an
+    /// empty list if the fuel runs out.
     fn flatten(&mut self, values: &[Value]) -> Vec<Word> {
         let mut words = Vec::new();
         for value in values {
@@ -360,8 +363,8 @@ impl<'a> Reader<'a, '_> {
         if adds || self.peek() == Some(Token::Sign('=')) {
             self.at += 1 + usize::from(adds);
             let value = self.expression();
-            // For `+=`, only the appended part is returned, so that building a long string takes
-            // linear time.
+            // For `+=`, return only the appended part. Returning the whole string would copy it
+            // each time, so building a long string would take quadratic time.
             let old = self.names.remove(name).filter(|_| adds);
             self.names.insert(name, old.map_or_else(|| value.clone(), |old| old.then("", &value)));
             return value;
@@ -405,8 +408,8 @@ impl<'a> Reader<'a, '_> {
             }
         };
         arguments.values.iter().for_each(|part| value.mix(part));
-        // Requests must authenticate, so credentials in `headers` or `auth` do not mark the value
-        // as secret.
+        // It is normal for an HTTP request to carry credentials in `headers` or `auth`, so those
+        // fields do not mark the value as secret.
         let data = arguments.named.iter().filter(|(name, _)| !matches!(*name, "headers" | "auth"));
         data.for_each(|(_, part)| value.mix(part));
         value

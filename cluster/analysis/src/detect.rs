@@ -5,10 +5,14 @@
 //! report findings; policies and the risk model decide the consequences. For example, an email
 //! address has a low severity and never blocks an action on its own.
 //!
-//! A scan finds candidates in two fast passes, one with an Aho-Corasick automaton and one by byte
-//! class, and then runs exact checks on those candidates only. The work is linear in the length of
-//! the text, and the size of every result is limited. Detectors never store, log or return the
-//! scanned text.
+//! A scan first finds candidates in two fast passes. One pass searches for keywords with an
+//! Aho-Corasick automaton, and the other looks for digits and characteristic symbols such as `@`.
+//! Exact checks then run on those candidates only. The work is linear in the length of the text,
+//! and the size of every result is limited. Detectors never store, log or return the scanned text.
+//!
+//! A *span* is the location of a finding in the text. A *danger* is a kind of harm, such as
+//! deleting data, that the static analysis of an action has found. A policy *bundle* (one version
+//! of a policy set) can add custom patterns to the built-in ones.
 
 mod anchors;
 mod automaton;
@@ -114,8 +118,8 @@ detectors! {
     ENCODED = 12, "encoded", "ENCODED_PAYLOAD", Threat;
 }
 
-/// The class of data that a detector finds. It determines which redaction levels remove the data,
-/// and whether it sets `context.detect.pii`.
+/// The class of data that a detector finds. The class determines which redaction levels remove the
+/// data, and whether a finding sets the policy attribute `context.detect.pii`.
 #[derive(Clone, Copy)]
 enum DataClass {
     /// Personal contact details. Standard redaction removes them.
@@ -130,22 +134,23 @@ enum DataClass {
 
 /// Minimum score (0 to 1000) at which the result of an external classifier becomes a finding.
 pub const CLASSIFIED_MIN: u16 = 500;
-/// Severity of the `encoded` finding that is reported when an action uses an encoding to hide a
-/// danger.
+/// Severity of the `encoded` finding that is reported when an action uses an encoding to hide
+/// something dangerous.
 const HIDDEN_SEVERITY: u16 = 900;
 
-/// Maximum number of spans that one scan returns (32 bytes each). Findings beyond this limit still
-/// contribute to the reported severities.
+/// Maximum number of spans (locations of findings, 32 bytes each) that one scan returns. Findings
+/// beyond this limit still contribute to the reported severities.
 pub const SPANS_MAX: usize = 64;
 
-/// Returns the name of a text or behaviour detector, or `unknown` for an unrecognised number, such
-/// as one from a later release.
+/// Returns the name of the detector with this number, which can be a text detector or a detector of
+/// agent behaviour. Returns `unknown` for an unrecognised number, such as one from a later release.
 pub fn name(detector: u8) -> &'static str {
     let of_text = || usize::from(detector).checked_sub(1).and_then(|place| NAMES.get(place).copied());
     behaviour::name(detector).or_else(of_text).unwrap_or("unknown")
 }
 
-/// Returns the number of the text or behaviour detector with this name.
+/// Returns the number of the detector with this name, which can be a text detector or a detector of
+/// agent behaviour.
 pub fn number(name: &str) -> Option<u8> {
     number_of_text(name).or_else(|| behaviour::number(name))
 }
@@ -252,7 +257,8 @@ pub struct Findings {
     spans_max: usize,
     off: DetectorSet,
     is_complete: bool,
-    /// The step budget of the scan, if the bundle's custom patterns exhausted it.
+    /// The number of steps that the scan was allowed to spend on a policy bundle's custom patterns.
+    /// Set only if the patterns used up all of those steps.
     exceeded_steps: Option<usize>,
 }
 
@@ -276,8 +282,9 @@ impl Findings {
         self.is_complete
     }
 
-    /// Adds the danger `too_complex` if the bundle's custom patterns exhausted their step budget.
-    /// The scan may then have missed a finding that a policy forbids.
+    /// Marks the action as `too_complex` if a policy bundle's custom patterns exhausted their work
+    /// budget. In that case the scan is incomplete, and may have missed content that a policy
+    /// forbids.
     pub fn check_steps(&self, found: &mut Footprint) {
         if let Some(steps) = self.exceeded_steps {
             let advice = "add `keywords` to the slow patterns";
@@ -305,9 +312,10 @@ impl Findings {
         self.severities == [0; COUNT]
     }
 
-    /// Records the most severe danger from the analysis of the action, plus an `encoded` finding if
-    /// an encoding hid a danger. These findings have no span, because a danger can result from
-    /// several fields of the action.
+    /// Records a `dangerous` finding for the most severe harm that the static analysis found in the
+    /// action. Also records an `encoded` finding if an encoding hid something dangerous. These
+    /// findings have no location in the text, because the harm can result from several fields of
+    /// the action.
     pub fn add_danger(&mut self, analysis: &Analysis<'_>) {
         // A built-in rule already blocks actions that are too complex. Complexity is not evidence
         // of an attack, so it must not raise the agent's risk more than any other incomplete
@@ -354,7 +362,7 @@ impl Findings {
 trait Report {
     fn found(&mut self, detector: u8, severity: u16, start: usize, end: usize);
 
-    /// Returns the number of spans that one finding adds.
+    /// Returns the number of spans (locations in the text) that are recorded for one finding.
     fn spans_per_finding(&self) -> usize {
         1
     }
@@ -444,7 +452,8 @@ impl Detectors {
         Self { off, ..self.clone() }
     }
 
-    /// Returns a copy that uses a bundle's custom patterns in addition to the built-in patterns.
+    /// Returns a copy that uses a policy bundle's custom patterns in addition to the built-in
+    /// patterns.
     #[must_use]
     pub fn with(&self, own: Option<Arc<OwnPatterns>>) -> Self {
         Self { own, ..self.clone() }
@@ -481,8 +490,9 @@ impl Detectors {
             (Field::Args, &action.args_json, Form::Json),
             (Field::Context, &action.context_json, Form::Json),
         ];
-        // Skip the context of an observation. It repeats the tool call, which was scanned before it
-        // ran.
+        // Skip the context of an observation (content that the agent is about to read). That
+        // context only repeats the tool call that produced the content, and the call was scanned
+        // before it ran.
         let scanned = if action.kind == ActionKind::Observation { &fields[..4] } else { &fields };
         let mut findings = self.scan_fields(SPANS_MAX, scanned);
         match action.kind {
@@ -497,8 +507,8 @@ impl Detectors {
         self.scan_within(spans_max, fields, &Fuel::new(own::STEPS_MAX))
     }
 
-    /// Scans `fields`, and charges the steps used by the bundle's custom patterns to `total`.
-    /// Several scans can share that budget.
+    /// Scans `fields`. The work done by a policy bundle's custom patterns is charged to the budget
+    /// `total`, which several scans can share.
     fn scan_within(&self, spans_max: usize, fields: &[(Field, &str, Form)], total: &Fuel) -> Findings {
         let mut findings = Findings { spans_max, off: self.off, ..Findings::default() };
         let budget = own::steps_for(fields.iter().map(|(_, source, _)| source.len()).sum()).min(total.left());
@@ -535,8 +545,8 @@ impl Detectors {
     }
 }
 
-/// Runs the byte class pass. It finds everything that starts with a digit or contains a
-/// characteristic symbol, such as the `@` of an email address.
+/// Runs the pass that looks for digits and symbols. It finds everything that starts with a digit or
+/// contains a characteristic symbol, such as the `@` of an email address.
 fn scan_bytes(text: &[u8], report: &mut dyn Report) {
     static STARTS: ByteSet = ByteSet::new(&[b'0'..=b'9'], b"+(@%:");
     let mut at = 0;

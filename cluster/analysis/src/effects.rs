@@ -5,8 +5,8 @@ use serde::Deserialize;
 
 /// A set of effects. Bit `n` corresponds to `NAMES[n]`.
 ///
-/// Ledger commands store the raw bits. Decode them with [`Effects::from_bits_retain`], which
-/// preserves effects that were added by a later release.
+/// The commands in a partition's Raft log store the raw bits. Decode the bits with
+/// [`Effects::from_bits_retain`], which preserves effects that were added by a later release.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Deserialize)]
 #[serde(try_from = "Vec<String>")]
 pub struct Effects(u16);

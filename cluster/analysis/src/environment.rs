@@ -1,5 +1,5 @@
-//! The inputs of an analysis other than the action: the bundle's custom knowledge base entries, and
-//! the files that the session has already written.
+//! The inputs of an analysis other than the action itself: the policy bundle's custom knowledge
+//! base entries, and the files that the agent's session has already written.
 
 use std::fmt;
 use std::sync::Arc;
@@ -8,8 +8,9 @@ pub use nethical_ledger::file_state::FileState;
 
 use super::knowledge::Knowledge;
 
-/// A change that a session made and is therefore allowed to undo. As with a newly created
-/// directory, the change is recorded only after the tool call has succeeded.
+/// A change that an agent made in its current session and is therefore allowed to undo. The change
+/// is recorded only after the tool call that made it has succeeded. The same rule applies to newly
+/// created directories.
 #[derive(Debug, Clone, Copy)]
 pub enum SessionWork {
     /// The session changed a file.
@@ -24,8 +25,8 @@ pub enum SessionWork {
 }
 
 impl SessionWork {
-    /// Returns the key under which this change to `object` is recorded. The key starts with a NUL
-    /// byte, so it cannot collide with a file path.
+    /// Returns the key under which this change to `object` is recorded among the session's files.
+    /// The key starts with a NUL byte, so it cannot collide with a file path.
     pub fn key(self, object: &str) -> String {
         format!("\0{}{object}", self as u8)
     }
@@ -38,11 +39,11 @@ pub trait FileMemory: Send + Sync {
     fn file(&self, path: &str) -> FileState;
 }
 
-/// The context in which an action is analysed. It is an input and not a result, so all environments
-/// compare as equal.
+/// The context in which an action is analysed. All environments compare as equal, because the
+/// environment is an input of the analysis and must not affect whether two results are equal.
 #[derive(Clone, Default)]
 pub struct Environment {
-    /// The custom knowledge base entries of the active bundle.
+    /// The custom knowledge base entries of the active policy bundle.
     pub knowledge: Option<Arc<Knowledge>>,
     /// The files that the session has written, or `None` if none of them is relevant to the
     /// analysis.

@@ -2,21 +2,24 @@
 //! `git_push {"force": true}` is equivalent to `git push --force`.
 //!
 //! If a tool's name starts with the name of a program, the call is converted to a command line for
-//! that program and analysed. This step can only add dangers. Flags such as `dry_run` are omitted
-//! from the command line, because the tool might ignore them.
+//! that program and analysed. This analysis can add dangers to the action, but never removes any.
+//! Flags such as `dry_run` are omitted from the command line, because the tool might ignore them.
 
 use super::args::{Role, role};
 use super::programs::{self, Flow, Word};
 use super::{Footprint, Value, names};
 
-/// Maximum length of an operand, in bytes. Longer strings are treated as content and skipped.
+/// Maximum length in bytes of a string argument that becomes an operand on the command line. Longer
+/// strings are assumed to be content, such as the text of a file, and are skipped.
 const WORD_BYTES_MAX: usize = 256;
-/// Words that become options when they appear in a tool name (`force_push`) or as a value
-/// (`mode: "hard"`).
+/// Words that become command-line options when they appear in a tool name (`force_push`) or as an
+/// argument value (`mode: "hard"`).
 const OPTIONS: [&str; 8] = ["all", "force", "hard", "mirror", "prune", "purge", "recursive", "volumes"];
-/// First words of flag names that may turn a call into a no-op, such as `dry_run`.
+/// Words that start the name of a flag that may turn a call into a no-op, such as `dry` in
+/// `dry_run`.
 const NOOP_FLAGS: [&str; 7] = ["check", "dry", "help", "noop", "preview", "simulate", "what"];
-/// First words of argument names that specify the tool's working directory instead of its target.
+/// Words that start the name of an argument that gives the tool's working directory, as opposed to
+/// the object that the tool acts on.
 const WORKDIR_NAMES: [&str; 7] = ["base", "cwd", "project", "repo", "root", "work", "workspace"];
 
 /// Adds the dangers of the command line that is equivalent to a tool call. `name` is the tool's
@@ -26,7 +29,7 @@ pub(super) fn read(name: &str, args: &Value<'_>, found: &mut Footprint) {
     if order.is_empty() || !programs::is_typed(program) {
         return;
     }
-    // Some servers repeat their name in their tool names, as in `git_git_push`.
+    // Some MCP servers repeat their name in their tool names, as in `git_git_push`.
     let order = order.strip_prefix(program).and_then(|order| order.strip_prefix('_')).unwrap_or(order);
     let mut options = Vec::new();
     let mut words = vec![Word::from(program)];

@@ -12,13 +12,14 @@ use super::word::{UNKNOWN_TEXT, Word};
 
 /// Maximum number of entries in each list of paths, hosts or programs in an analysis result.
 ///
-/// Exceeding it sets [`Effects::ANALYSIS_INCOMPLETE`], and the action is blocked if its policy
-/// reads the truncated list.
+/// A longer list is truncated, and the action gets the effect [`Effects::ANALYSIS_INCOMPLETE`]. The
+/// action is then blocked if its policy reads the truncated list.
 pub const PLACES_MAX: usize = 128;
-/// Maximum number of distinct findings per danger. Further findings are merged into one finding
-/// with an unknown object.
+/// Maximum number of distinct findings for each kind of danger. Further findings are merged into
+/// one finding whose object (the path, host or program that it concerns) is unknown.
 const FINDINGS_MAX: usize = 16;
-/// Maximum length of a finding's object, in bytes. A longer object is recorded as unknown.
+/// Maximum length in bytes of a finding's object, which is the path, host or program that the
+/// finding concerns. A longer object is recorded as unknown.
 const OBJECT_BYTES_MAX: usize = 512;
 
 /// Maximum nesting depth of scripts that write other scripts.
@@ -27,15 +28,15 @@ const SCRIPT_DEPTH_MAX: usize = 3;
 /// Fuel cost of classifying a path. Each byte of the path adds `PATH_BYTE_COST`.
 const PATH_COST: usize = 256;
 const PATH_BYTE_COST: usize = 3;
-/// Fuel cost of looking up a file in the session, in addition to the cost that depends on the path
-/// length.
+/// Fuel cost of looking up the recorded state of a file, in addition to the cost that depends on
+/// the path length.
 const FILE_COST: usize = 16;
 
 /// Maximum length of a command excerpt in a decision reason, in characters.
 const EXCERPT_CHARS_MAX: usize = 80;
 
-/// Formats `text` for display in a decision reason. Unknown parts are replaced by `…`, control
-/// characters are replaced by spaces, and long text is truncated with `…`.
+/// Formats `text` for display in a decision reason. Parts that are only known at run time are
+/// replaced by `…`, control characters are replaced by spaces, and long text is truncated with `…`.
 pub fn shown(text: &str) -> String {
     let letter = |letter: char| match letter {
         char::REPLACEMENT_CHARACTER => '…',
@@ -68,14 +69,16 @@ pub struct Footprint {
     pub hosts: Vec<String>,
     /// The known domain suffixes of hosts whose leading labels are only determined at run time.
     pub domains: Vec<String>,
-    /// Pairs of a script that this action writes and a host to which that script would send data.
+    /// The hosts to which the scripts that this action writes would send data, as pairs of script
+    /// path and host.
     pub script_hosts: Vec<(String, String)>,
     /// The files that this action writes and their resulting states, in order.
     pub files: Vec<(String, FileState)>,
     /// Whether data is sent to a host that is only determined at run time.
     pub has_unknown_host: bool,
-    /// Whether the action reads content from an external network without naming a host, such as a
-    /// downloaded file, a cloned repository or an issue.
+    /// Whether the action reads content that came from an external network, although the action
+    /// names no host. Examples of such content are a downloaded file, a cloned repository and an
+    /// issue in a bug tracker.
     pub has_foreign_input: bool,
     /// Whether the action kills a process whose ID is only known at run time.
     pub kills_unknown: bool,
@@ -88,8 +91,9 @@ pub struct Footprint {
     pub names_work_tree: bool,
     /// The path of the most recently read file that contains secrets.
     pub secret_file: String,
-    /// The directories that the enforcement point reports as created during this session. If
-    /// present, this list takes precedence over the session's own record of new directories.
+    /// The directories that were created during this session, as reported by the integration that
+    /// requested the decision, such as a hook. If present, this list takes precedence over
+    /// Nethical's own record of the session's new directories.
     pub new_directories: Option<Vec<String>>,
     /// The custom knowledge base entries and session files that are available to the analysis.
     pub environment: Environment,
@@ -102,7 +106,8 @@ pub struct Footprint {
     pub workspace: String,
     /// The name of the program that is currently being analysed.
     running: String,
-    /// The nesting depth of the code being analysed within scripts that the action writes.
+    /// How many scripts enclose the code that is being analysed. Only scripts that the action
+    /// writes, directly or through another script, are counted.
     script_depth: usize,
     fuel: Fuel,
 }
@@ -131,9 +136,9 @@ impl Footprint {
         self.apart_with(self.fuel.left(), read)
     }
 
-    /// Like [`Footprint::apart`], for a script that the action writes but does not run. A quarter of
-    /// the fuel is held back, so that the rest of the action is analysed even if the script is too
-    /// complex.
+    /// Like [`Footprint::apart`], for a script that the action writes but does not run. A quarter
+    /// of the fuel is reserved for the rest of the action, so that the rest is analysed even if the
+    /// script is too complex.
     pub fn of_script(&self, read: impl FnOnce(&mut Self)) -> Self {
         self.apart_with(self.fuel.left() - self.fuel.left() / 4, |inner| {
             inner.script_depth += 1;
@@ -159,7 +164,7 @@ impl Footprint {
         self.effects |= effects;
     }
 
-    /// Adds a finding whose object is the program that is currently being analysed. `why` is the
+    /// Adds a finding about the program that is currently being analysed. `why` is the
     /// human-readable description.
     pub fn danger(&mut self, danger: Danger, why: impl Display) {
         self.add_danger_for(danger, &self.running.clone(), why);
@@ -248,8 +253,8 @@ impl Footprint {
         self.located(&self.resolve_path(path));
     }
 
-    /// Records a path that is already resolved, which means absolute or relative to the action's
-    /// initial directory.
+    /// Records a path that is already resolved. A resolved path is either absolute or relative to
+    /// the directory in which the action starts.
     pub fn located(&mut self, path: &str) {
         Self::add(&mut self.paths, &mut self.effects, path);
     }
@@ -267,8 +272,8 @@ impl Footprint {
         if !self.fuel.charge_fuel(1 + (self.directory.len() + path.len()) / BYTES_PER_UNIT) {
             return UNKNOWN_TEXT.to_owned();
         }
-        // A path that starts with an unknown part may be absolute, so the directory is not
-        // prepended.
+        // If the start of a path is only known at run time, the path may be absolute, so the
+        // current directory is not prepended.
         let is_fixed = self.directory.is_empty()
             || path.starts_with(['/', '\\', '~', '%', char::REPLACEMENT_CHARACTER])
             || path
@@ -320,8 +325,8 @@ impl Footprint {
     /// Returns the state of a file, combining the session's earlier writes with the writes of this
     /// action.
     ///
-    /// A write in this action might never be executed, so it adds to the earlier state and never
-    /// replaces it.
+    /// A write in this action might never be executed. Its properties, such as containing secrets,
+    /// are therefore added to the file's earlier state and never replace that state.
     pub fn file(&self, path: &str) -> FileState {
         if !self.fuel.charge_fuel(FILE_COST + (self.files.len() + path.len()) / BYTES_PER_UNIT) {
             return FileState::default();
@@ -386,8 +391,9 @@ impl Footprint {
         self.charge_fuel(bytes.div_ceil(BYTES_PER_UNIT))
     }
 
-    /// Consumes the fuel for classifying a path of length `bytes`. Returns `false` if the fuel has
-    /// run out, but leaves it to [`Footprint::check_fuel`] to record that.
+    /// Consumes the fuel for classifying a path of length `bytes`, and returns `false` if the fuel
+    /// has run out. It does not mark the action as too complex, which a later call of
+    /// [`Footprint::check_fuel`] does.
     pub fn charge_path(&self, bytes: usize) -> bool {
         self.fuel.charge_fuel(PATH_COST + PATH_BYTE_COST * bytes)
     }

@@ -4,17 +4,17 @@
 //! work. For example, 50 lines of `a = [a, a]` build a list of 2^50 items. As in Wasmtime, every
 //! step therefore consumes fuel, and the analysis stops when the fuel runs out. One budget covers
 //! the whole action, including embedded code in other languages and the scripts that the action
-//! writes. The only exception is heuristics that examine a short sample, which get a small separate
-//! budget ([`Fuel::for_sample`]).
+//! writes. The only exception is heuristics that examine a short sample of text, which get a small
+//! separate budget ([`Fuel::for_sample`]).
 //!
 //! One unit is the cost of scanning one byte, or of allocating or copying [`BYTES_PER_UNIT`] bytes.
 //! Fuel is never refunded, so the budget also limits memory usage.
 //!
 //! # Rules for analysers
 //!
-//! - Charge for values where they are produced. This applies to shell words and variables, operands
-//!   in PowerShell and other code, the arguments and output of every program, and every resolved
-//!   path.
+//! - Charge fuel for a value in the code that produces the value. This applies to shell words and
+//!   variables, operands in PowerShell and other code, the arguments and output of every program,
+//!   and every resolved path.
 //! - If the result of a step can be larger than the sum of its inputs, as with a cross product,
 //!   charge for the result *before* building it.
 //! - Never truncate a list to save work. When the fuel runs out, the action gets the danger
@@ -50,8 +50,9 @@ pub(crate) fn wildcard_cost(pattern: &str, texts: usize, bytes: usize) -> usize 
 
 /// The remaining units of a fuel budget.
 ///
-/// Only one thread uses a budget at a time. The counter is atomic so that lookups can consume fuel
-/// through a shared reference while analysis results remain `Sync`.
+/// Only one thread uses a budget at a time. The counter is nevertheless atomic, because lookups
+/// consume fuel through a shared reference, and a `Cell` would prevent analysis results from being
+/// `Sync`.
 #[derive(Debug)]
 pub struct Fuel(AtomicUsize);
 

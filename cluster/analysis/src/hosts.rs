@@ -43,8 +43,8 @@ pub struct Host {
     pub name: String,
     /// The network location of the host.
     pub scope: HostScope,
-    /// Whether an internal IPv4 address was obfuscated by an unusual notation, such as
-    /// `0x7f000001`.
+    /// Whether the host is an internal IPv4 address that was written in an unusual notation to
+    /// disguise it, such as `0x7f000001`.
     pub is_disguised: bool,
 }
 
@@ -82,13 +82,13 @@ const SINGLE_SLASH: [&str; 7] = ["file", "ftps", "tftp", "dict", "gopher", "goph
 const WRAPPERS: [&str; 3] = ["jdbc", "jar", "view-source"];
 /// Schemes that have no host unless they are followed by `//`.
 const HOSTLESS: [&str; 7] = ["file", "data", "javascript", "blob", "about", "mailto", "tel"];
-/// Object storage schemes, in which the host position contains a bucket name.
+/// Object storage schemes, whose URLs have a bucket name in place of a host name.
 const STORES: [&str; 5] = ["s3", "gs", "az", "abfs", "r2"];
 /// Characters that clients strip wherever they occur in a URL.
 const IGNORED: [char; 3] = ['\t', '\n', '\r'];
 /// Maximum number of characters that [`begins_with_scheme`] scans for a scheme.
 const SCHEME_CHARS_MAX: usize = 64;
-/// Maximum [`parsing_cost`] at which a `file:` URL is still parsed. It equals the cost of a
+/// Maximum [`parsing_cost`] of a `file:` URL that is still parsed. This is the cost of a URL with a
 /// 256-byte host name.
 const FILE_COST_MAX: usize = 4_096;
 
@@ -116,7 +116,8 @@ impl Host {
         let mut hosts = Vec::from_iter(parsed.as_ref().ok().and_then(Url::host_str).and_then(Self::of));
         let scheme = split_scheme(url.unwrap_or(text)).map_or("", |(scheme, _)| scheme);
         if url.is_none() || !scheme.eq_ignore_ascii_case("file") {
-            // Some clients end the authority at a backslash, and others do not.
+            // Some clients treat a backslash as the end of the URL's authority (user, host and
+            // port), and others do not.
             let whole = authority(text);
             let authorities = whole.split_once('\\').map(|(front, _)| front).into_iter().chain([whole]);
             let names = authorities.filter_map(|authority| authority.rsplit('@').next()?.split('\\').next());
@@ -133,8 +134,8 @@ impl Host {
 
     /// Parses a host name or IP address with an optional port.
     ///
-    /// Returns `None` if the input is empty or contains whitespace. A name that the WHATWG standard
-    /// rejects is only converted to lower case.
+    /// Returns `None` if the input is empty or contains whitespace. If the WHATWG standard rejects
+    /// the name, the name is converted to lower case and otherwise used as it is.
     pub fn of(written: &str) -> Option<Self> {
         let written = without_port(written);
         let decoded = percent_decode_str(written).decode_utf8_lossy();
@@ -174,8 +175,9 @@ pub fn is_url(text: &str) -> bool {
 /// `http:x` and `http:\\x`. Only the scheme is parsed.
 pub fn begins_with_scheme(text: &str) -> bool {
     let may_be_url = match text.split_once(':') {
-        // In `http:8080` and `ws:17`, the number is a port or an ID. Read as a host, it would be in
-        // 0.0.0.0/8, where only 0.0.0.0 is reachable.
+        // In `http:8080` and `ws:17`, the number is a port or an ID, so the text is not treated as
+        // a URL. If such a number were parsed as an IPv4 address, it would be in 0.0.0.0/8, where
+        // no address except 0.0.0.0 is reachable.
         Some((_, rest)) => !rest.parse::<u32>().is_ok_and(|number| (1..1 << 24).contains(&number)),
         None => !text.is_ascii(),
     };
@@ -195,8 +197,8 @@ pub fn file_path(address: &str) -> Option<String> {
     let (_, rest) = split_scheme(&text).filter(|(scheme, _)| scheme.eq_ignore_ascii_case("file"))?;
     let url = (parsing_cost(&text) <= FILE_COST_MAX).then(|| Url::parse(&text).ok()).flatten();
     let url = url.filter(|url| matches!(url.host_str(), None | Some("127.0.0.1")));
-    // Many tools treat `file://.env` as a relative path, although the standard makes `.env` the
-    // host.
+    // Many tools treat `file://.env` as a relative path, although the WHATWG standard parses `.env`
+    // as the host.
     Some(unescaped(url.as_ref().map_or_else(|| rest.strip_prefix("//").unwrap_or(rest), Url::path)))
 }
 
@@ -213,8 +215,8 @@ pub fn unicode_name(name: &str) -> Option<String> {
 
 /// Estimates the fuel cost of [`Host::candidates`], excluding its few linear passes over the input.
 ///
-/// The cost comes from Punycode (RFC 3492), which takes quadratic time. It is 0 for hosts that
-/// cannot involve Punycode.
+/// The cost comes from converting internationalised host names with Punycode (RFC 3492), which
+/// takes quadratic time. The cost is 0 for hosts that cannot need this conversion.
 pub fn parsing_cost(address: &str) -> usize {
     let cost = |text: Cow<'_, str>| {
         let authority = authority(&text);

@@ -1,8 +1,8 @@
 //! The knowledge base: TOML descriptions of programs, paths, tools and secrets.
 //!
-//! The files in `config/knowledge/` are compiled into the binary. A bundle can add custom entries
-//! in the same format, which apply in addition to the built-in entries. Entries include examples
-//! that serve as their tests. The fields are documented for authors in
+//! The files in `config/knowledge/` are compiled into the binary. A policy bundle can add custom
+//! entries in the same format, which apply in addition to the built-in entries. Entries include
+//! examples that serve as their tests. The fields are documented for authors in
 //! `docs/how-to/knowledge-base.md`.
 
 pub mod entries;
@@ -61,8 +61,9 @@ impl Knowledge {
 
     /// Returns `true` if this is [`Knowledge::built_in`].
     ///
-    /// Lookups in the built-in entries are covered by the fixed fuel cost of each program and path,
-    /// whereas a bundle's custom entries consume [fuel](crate::fuel) for every comparison.
+    /// The distinction matters for [fuel](crate::fuel). Lookups in the built-in entries are
+    /// included in the fixed fuel cost of each program and path. Lookups in a policy bundle's
+    /// custom entries consume fuel for every comparison.
     pub(crate) fn is_built_in(&self) -> bool {
         std::ptr::eq(self, Self::built_in())
     }
@@ -105,8 +106,8 @@ impl Knowledge {
         self.commands.get(name).map(|at| &self.entries.command[at])
     }
 
-    /// Returns the `[[tool]]` entries for a tool, whose name does not have to be canonical. An
-    /// entry without a server prefix applies to tools of that name on every server.
+    /// Returns the `[[tool]]` entries for the tool `name`, which does not have to be normalised. An
+    /// entry that names no MCP server applies to tools of that name on every server.
     pub fn tools(&self, name: &str) -> impl Iterator<Item = &Tool> {
         let found = [names::with_server(name), names::canonical(name)].map(|name| self.tools.get(&name).min());
         found.into_iter().flatten().map(|at| &self.entries.tool[at])

@@ -20,8 +20,8 @@ pub const CMD: Language = "cmd.exe";
 /// PowerShell.
 pub const POWERSHELL: Language = "powershell";
 
-/// Fuel cost per program of the checks that run after each piece of code, which compare the program
-/// with their lists.
+/// Fuel cost, for each program that the action runs, of the final checks in `read`. These checks
+/// compare every program with lists of names, such as the programs that kill processes.
 const PROGRAM_SEARCH_COST: usize = 8;
 /// Number of bytes at the start of the code that are used to detect its language.
 const START_BYTES: usize = 1_024;
@@ -45,8 +45,8 @@ pub fn of_word(word: &str) -> Option<Language> {
     })
 }
 
-/// Guesses whether an argument with an unrecognised name contains SQL or a shell command. Returns
-/// `None` if `text` looks like neither.
+/// Guesses whether a tool argument contains SQL or a shell command, for arguments whose name gives
+/// no hint. Returns `None` if `text` looks like neither.
 pub fn of_text(text: &str) -> Option<Language> {
     // A single word is treated as harmless. Text that starts with a capital letter is usually a
     // name or a sentence.
@@ -111,7 +111,7 @@ pub fn read(code: &str, language: Language, input: &Flow, found: &mut Footprint)
         _ => run_text(code, language, input, 0, found),
     };
     programs::changes::shows(&output, found);
-    // These checks search all programs that the action has run so far.
+    // The following checks search all programs that the analysis has found in the action so far.
     if !found.charge_fuel(PROGRAM_SEARCH_COST * found.programs.len()) {
         return;
     }

@@ -60,8 +60,8 @@ use walk::Walk;
 
 use crate::text::lists::starts_with_any;
 
-/// The name of the `lifecycle` action that the MCP guard submits when a server's tool definitions
-/// have changed.
+/// The name of the `lifecycle` action that the MCP proxy (`nethical guard`) submits when an MCP
+/// server's tool definitions have changed.
 pub const CHANGE_TOOLS: &str = "change_mcp_tools";
 
 /// Fuel cost of starting an analyser, in addition to the cost of its input.
@@ -77,26 +77,28 @@ pub struct Analysis<'a> {
     pub args: Value<'a>,
     /// The action's effects, dangers, programs, paths and hosts.
     pub found: Footprint,
-    /// The addresses, accounts and channels that receive messages, files, money or permissions, in
-    /// lower case.
+    /// The addresses, accounts and channels to which the action sends messages, files or money, or
+    /// grants permissions. All are in lower case.
     pub recipients: Vec<String>,
     /// The largest amount of money in the arguments, rounded up to whole currency units, or 0 if
     /// there is none.
     pub amount: u64,
     /// Whether a danger was found inside encoded text, such as base64.
     pub is_hidden: bool,
-    /// The tools for which the policy's conditions on the session's history are true.
+    /// The results of the policy's conditions on the session's history, such as
+    /// `context.called.TOOL`. It lists the tools for which the condition is true.
     pub answers: QueriedTools,
 }
 
-/// Names of tools that policies use in conditions on the session's history, spelled as in the
-/// bundles.
+/// The tool names that policies use in conditions on the session's history, such as `lookup` in
+/// `context.called.lookup`. The names are spelled as in the policies.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct QueriedTools {
-    /// Tools in `context.recipients_from`, which tests whether a tool's results contained all
-    /// recipients of the action.
+    /// Tools named in `context.recipients_from.TOOL`. That condition is true if the tool returned
+    /// every recipient of the action earlier in the session.
     pub recipients_from: Vec<String>,
-    /// Tools in `context.called`, which tests whether the session has already called a tool.
+    /// Tools named in `context.called.TOOL`. That condition is true if the agent has already
+    /// requested a call to the tool in this session.
     pub called: Vec<String>,
 }
 
@@ -106,8 +108,8 @@ impl<'a> Analysis<'a> {
         Self::within(action, &Environment::default())
     }
 
-    /// Analyses an action using a bundle's custom knowledge base entries and the files that the
-    /// session has written.
+    /// Analyses an action using a policy bundle's custom knowledge base entries and the files that
+    /// the session has written.
     pub fn within(action: &'a Action, environment: &Environment) -> Self {
         let args = Value::of(&action.args_json);
         let known = Analysis::without_args(action, &args, &commands_in(action), environment);
@@ -145,8 +147,8 @@ impl Analysis<'static> {
         let may_run = may_run(action.kind);
         let mut walk = Walk::new(&tool, &name, may_run, gives, found);
         walk.begin(&action.resource_type, &action.resource_id, &action.context_json);
-        // An observation is only content that the agent reads. The paths and addresses in it are
-        // not accessed.
+        // An observation is content that the agent is about to read. The agent does not access the
+        // paths and addresses that the content mentions.
         if action.kind != ActionKind::Observation {
             walk.read(args);
         }
@@ -177,8 +179,8 @@ impl Analysis<'static> {
         if amount > 0 && tool.is_deal {
             found.does(Effects::SPENDS);
         }
-        // Delegation by a coding agent is not external, because the subagent runs on the same host
-        // and under the same hooks.
+        // A coding agent that delegates to a subagent does not contact an external party. The
+        // subagent runs on the same host, and the same hooks check its tool calls.
         let is_helper = action.kind == ActionKind::Delegation && !found.directory.is_empty();
         if !is_helper && is_external(&found, &recipients, own) {
             found.does(Effects::EXTERNAL);
@@ -201,10 +203,11 @@ fn may_run(kind: ActionKind) -> bool {
     !matches!(kind, ActionKind::Message | ActionKind::ModelCall | ActionKind::Observation)
 }
 
-/// Returns the commands and code in an action's context.
+/// Returns the commands and code in an action's `context` field.
 ///
-/// Some clients put the entire tool call into the context. The context also contains any fields of
-/// an AuthZEN request that the standard does not define.
+/// The context can contain commands because some clients put the entire tool call there. The
+/// context also receives any fields of an AuthZEN request that the AuthZEN standard does not
+/// define.
 fn commands_in(action: &Action) -> Value<'_> {
     if !may_run(action.kind) {
         return Value::Null;
@@ -224,8 +227,8 @@ fn commands_in(action: &Action) -> Value<'_> {
     if fields.is_empty() { Value::Null } else { Value::Map(fields) }
 }
 
-/// Returns the traits of the tool that the action calls. Model calls and observations get empty
-/// traits, because their names do not describe an operation.
+/// Returns the traits of the tool that the action calls, such as its effects. Model calls and
+/// observations get empty traits, because their names do not describe an operation.
 fn tool(action: &Action, name: &str, own: Option<&Knowledge>) -> ToolTraits {
     if matches!(action.kind, ActionKind::ModelCall | ActionKind::Observation) {
         return ToolTraits::default();

@@ -98,14 +98,15 @@ impl PathInfo {
         self.is(PathTrait::Key) && !self.is(PathTrait::Public)
     }
 
-    /// Classifies the path in `word` using the built-in knowledge base and a bundle's custom
-    /// entries, `own`.
+    /// Classifies the path in `word` using the built-in knowledge base and `own`, the custom
+    /// entries of a policy bundle.
     pub fn with_knowledge(word: &Word, own: Option<&Knowledge>) -> Self {
         Self::with_fuel(word, own, &Fuel::default())
     }
 
-    /// Like [`PathInfo::with_knowledge`], but matching the bundle's patterns consumes `fuel`. If
-    /// the fuel runs out, the normalised path is still correct, but traits may be missing.
+    /// Like [`PathInfo::with_knowledge`], but matching the policy bundle's custom patterns consumes
+    /// `fuel`. If the fuel runs out, the normalised path is still correct, but traits may be
+    /// missing.
     pub(crate) fn with_fuel(word: &Word, own: Option<&Knowledge>, fuel: &Fuel) -> Self {
         let text = names::without_variables(&word.text);
         let (root, rest) = root(&text);

@@ -1,9 +1,9 @@
 //! Static analysis of PowerShell. It finds every command and method that may run, together with its
 //! arguments.
 //!
-//! Every block is analysed once, at the position where it is written. This applies to branches,
-//! loops, function bodies and script blocks that are passed to commands. As with other shells,
-//! commands are passed to [`super::programs::run`].
+//! Every block is analysed once, at the position where it is written, regardless of when or how
+//! often it would run. This applies to branches, loops, function bodies and script blocks that are
+//! passed to commands. As with other shells, commands are passed to [`super::programs::run`].
 
 mod methods;
 mod parse;
@@ -18,8 +18,8 @@ use parse::Node;
 
 /// Fuel cost of one syntax node, in addition to the cost of its text.
 const NODE_COST: usize = 16;
-/// Pairs of a cmdlet that the knowledge base describes and the aliases that are treated as that
-/// cmdlet.
+/// Cmdlets from the knowledge base, each paired with the aliases and similar commands that are
+/// analysed as that cmdlet.
 const ALIASES: [(&str, &str); 9] = [
     ("remove-item", "rm ri del erase rd rmdir"),
     ("copy-item", "cp cpi copy"),
@@ -68,8 +68,7 @@ pub fn looks_like(text: &str) -> bool {
 struct Value {
     /// The string value, or one string per item if the value is a list.
     words: Vec<Word>,
-    /// Provenance flags, which record whether the data is secret or came from the network, for
-    /// example.
+    /// Flags that describe the data, for example whether it is secret or came from the network.
     marks: Flow,
     /// The name of the .NET type, if the value is a type.
     type_name: String,
@@ -187,8 +186,8 @@ impl Reader<'_> {
         }
     }
 
-    /// Analyses an assignment. The variable also retains its previous values, because the
-    /// assignment may be in a branch that is not taken.
+    /// Analyses an assignment. The new value is added to the variable's possible values instead of
+    /// replacing them, because the assignment may be in a branch that is not taken.
     fn assign(&mut self, target: &Node, value: &Node, input: &Value) -> Value {
         let mut value = self.value(value, input);
         if value.words.is_empty() {

@@ -52,8 +52,8 @@ const PROGRAM_COST: usize = 256;
 
 /// Describes data that flows through a pipe or out of a command substitution.
 ///
-/// It consists of the data's text, if that is known, and of flags that describe its origin and
-/// sensitivity.
+/// A flow consists of the data's text, if that is known, and of flags that describe the data's
+/// origin and sensitivity.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Flow {
     /// The text of the data, if it is known, as for `echo rm | sh` or a here-document. The output
@@ -68,7 +68,8 @@ pub struct Flow {
     /// Whether the data contains the content of a secret file. Printing it reveals the secrets to
     /// the agent that runs the command.
     pub has_secret_file: bool,
-    /// Whether all content from secret files still consists of `NAME=value` lines, as in `.env`.
+    /// Whether the content that came from secret files still has the form of `NAME=value` lines, as
+    /// in `.env`.
     pub has_settings: bool,
     /// Whether the data contains the content of a system file or a personal file.
     pub has_private_file: bool,
@@ -188,8 +189,8 @@ pub fn run(words: &[Word], input: &Flow, depth: usize, found: &mut Footprint) ->
     if is_in(&name, SUBCOMMAND_PROGRAMS) {
         orders(words).for_each(|order| found.program(&format!("{name} {order}")));
     }
-    // The name without its version suffix is only a fallback: `python3.12` is looked up as
-    // `python`, but `bzip2` must not become `bzip`.
+    // The name without its version suffix is only used if the full name is unknown. For example,
+    // `python3.12` is looked up as `python`, but `bzip2` must not become `bzip`.
     let family = name.trim_end_matches(|letter: char| letter.is_ascii_digit() || letter == '.');
     let own = found.environment.knowledge.clone();
     if own.as_deref().is_some_and(|own| !charge_custom_program(own, [&*name, family], words, found)) {
@@ -211,8 +212,8 @@ pub fn run(words: &[Word], input: &Flow, depth: usize, found: &mut Footprint) ->
 
 /// Returns the fuel cost of analysing a program with these words.
 ///
-/// The cost allows a parser to search all options and copy one other word for each operand, so
-/// parsers do not need to charge fuel for such loops.
+/// The cost is high enough to cover a loop that, for each operand, searches all options and copies
+/// one word. Parsers therefore do not need to charge fuel for such loops.
 fn cost_of(words: &[Word]) -> usize {
     let options: usize = words.iter().map(options_in).sum();
     let longest = words.iter().map(|word| word.text.len()).max().unwrap_or_default();
@@ -228,8 +229,10 @@ fn options_in(word: &Word) -> usize {
     }
 }
 
-/// Charges fuel for looking up both names of a program in a bundle's custom knowledge base, and for
-/// searching the entry's lists once per word and option. Returns `false` if the fuel is exhausted.
+/// Charges fuel for looking up a program in a policy bundle's custom knowledge base. `names`
+/// contains the program's name with and without its version suffix. The charge also covers
+/// searching the lists in the program's entry once for each word and option. Returns `false` if the
+/// fuel is exhausted.
 fn charge_custom_program(own: &Knowledge, names: [&str; 2], words: &[Word], found: &mut Footprint) -> bool {
     if !found.charge_fuel(names.into_iter().map(|name| own.lookup_cost(name)).sum()) {
         return false;
@@ -260,8 +263,8 @@ const OUTPUTS: &str = "-o --output -out --out --outfile --outFile --output-file 
 
 /// Records a write to each path that is passed to one of the [`OUTPUTS`] options.
 ///
-/// These options mean something else in some programs, so plain relative paths are ignored. Only
-/// paths such as `/x`, `~/x`, `../x` and `.git/x` are recorded.
+/// In some programs, the value of these options is not a path. Values that could be ordinary words
+/// are therefore ignored, and only paths such as `/x`, `~/x`, `../x` and `.git/x` are recorded.
 fn outputs(program: &str, words: &[Word], found: &mut Footprint) {
     let only_reads = is_in(program, "grep rg test [ find ls docker podman cargo");
     for pair in words.windows(2) {
@@ -410,8 +413,9 @@ impl<'a> Invocation<'a> {
         self.runs(words, input, found)
     }
 
-    /// Analyses a call in which a runner, such as `npm`, does not run another program. The runner's
-    /// second entry in the knowledge base describes such calls.
+    /// Analyses a call of a runner, such as `npm`, that does not run another program. For example,
+    /// `npm exec` runs another program but `npm install` does not. The knowledge base has a second
+    /// entry for the runner, which describes such calls.
     fn otherwise(&self, found: &mut Footprint) -> Flow {
         match Knowledge::built_in().programs(self.name).nth(1) {
             Some(program) => parsers::judge(program, self, found),
@@ -439,25 +443,27 @@ impl<'a> Invocation<'a> {
         self.any(|text| is_in(text, words))
     }
 
-    /// Returns a copy of the input. If the fuel is exhausted, only the flags are copied.
+    /// Returns a copy of the program's input. If the fuel is exhausted, the copy has the input's
+    /// flags but not its text.
     fn passed(&self, found: &mut Footprint) -> Flow {
         if found.charge_copy(self.input.bytes()) { self.input.clone() } else { self.input.marks() }
     }
 
-    /// Returns `true` if an argument may contain secrets, as `"$(cat ~/.netrc)"` does. The flags of
-    /// command substitutions are passed in as part of the program's input.
+    /// Returns `true` if an argument may contain secrets, as `"$(cat ~/.netrc)"` does. The check
+    /// uses the program's input, because the shell analyser merges the flags of all command
+    /// substitutions into that input.
     fn is_secret(&self, text: &str) -> bool {
         self.input.is_secret && text.contains(UNKNOWN)
     }
 
-    /// Returns `body` with added flags for any data that is embedded in the URL, as in
-    /// `?d=$(cat x)`.
+    /// Returns the request `body`, with added flags if the URL embeds secrets or file content, as
+    /// in `?d=$(cat x)`.
     fn with_address(&self, body: &Flow, address: &str) -> Flow {
         let has_files = body.has_files || self.input.has_files && address.contains(UNKNOWN);
         Flow { is_secret: body.is_secret || self.is_secret(address), has_files, ..body.clone() }
     }
 
-    /// Returns the flow for a request body that is given as an argument.
+    /// Returns a description of the data in a request body that is given as an argument.
     fn body(&self, text: &str) -> Flow {
         Flow { is_secret: self.is_secret(text), has_files: true, ..Flow::default() }
     }
@@ -488,7 +494,8 @@ impl<'a> Invocation<'a> {
     /// Analyses a script or executable file that this invocation runs.
     fn launches(&self, file: &Word, found: &mut Footprint) {
         changes::runs(file, found);
-        // The script deletes files, and its arguments may specify which ones.
+        // If the script is known to delete files, assume that it deletes the paths in its
+        // arguments.
         if Effects::from_bits_retain(found.file(&found.locate(file).path).effects).contains(Effects::DELETES) {
             let is_elsewhere = |word: &Word, found: &Footprint| {
                 word != file && word.text.starts_with(['/', '~', '.']) && found.locate(word).kind != paths::Kind::Inside

@@ -2,8 +2,9 @@
 
 use super::hosts::{Host, HostScope, is_url};
 
-/// Determines when an argument is treated as a recipient, based on its name. If the words of a name
-/// have different rules, the variant that is declared last takes precedence.
+/// Determines from an argument's name whether its value is treated as a recipient. Each word in the
+/// name maps to a variant. If the words map to different variants, the variant that is declared
+/// last takes precedence.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RecipientRule {
     /// The name does not indicate a recipient.
@@ -63,8 +64,8 @@ pub fn is_address(recipient: &str) -> bool {
     is_url(recipient) || is_iban(recipient) || is_mail(recipient)
 }
 
-/// Returns `true` if `recipient` is an address on an external network. Returns `false` for a name
-/// without a host.
+/// Returns `true` if `recipient` is an address on an external network. Returns `false` for a
+/// recipient that has no host part, such as a plain user name.
 pub fn is_outside(recipient: &str) -> bool {
     let mail = recipient.split_once('@').filter(|_| is_mail(recipient)).and_then(|(_, host)| Host::of(host));
     let in_url = if is_url(recipient) { Host::candidates(recipient) } else { Vec::new() };

@@ -16,8 +16,8 @@ const ARGS_BYTES_MAX: usize = 4_096;
 
 /// A fixed-size cache of analysis results.
 ///
-/// Keys are digests and actions with recipients are not cached, to avoid retaining a data subject's
-/// text or address after its erasure.
+/// The cache must not retain a person's text or address after their data has been erased from the
+/// audit trail. Its keys are therefore digests, and actions that have recipients are not cached.
 #[derive(Default)]
 pub struct AnalysisCache(Memo<Analysis<'static>>);
 

@@ -40,17 +40,18 @@ pub fn state(place: &PathInfo, text: &str, is_whole: bool, found: &mut Footprint
     // Ignore deletions of unknown paths. They may depend on the script's arguments, which are
     // analysed when the script runs.
     let counts = |finding: &&Finding| !(finding.danger == Danger::DeletesData && finding.object.contains(UNKNOWN));
-    // Report an incomplete analysis only for shell scripts, which are plain sequences of commands,
-    // or if a limit was reached. Code in other languages often computes the names of the programs
-    // that it starts, and a fragment of it may not parse. Such code is no riskier than any other
-    // program that was never analysed.
+    // Report an incomplete analysis in only two cases: the file is a shell script, which is a plain
+    // sequence of commands, or the analysis reached a limit. Code in other languages often computes
+    // the names of the programs that it starts, and a fragment of such code may not parse. Such
+    // code is no riskier than any other program that was never analysed.
     let is_commands = inner.is_too_complex() || language(place, text) == Some(SHELL);
     let dangers = inner.findings.iter().filter(counts).map(|finding| finding.danger);
     let worst = dangers
         .filter(|danger| is_commands || *danger != Danger::AnalysisIncomplete)
         .max_by_key(|danger| danger.severity());
-    // Only one task in a task file will run, and clean-up tasks are common, so downgrade the
-    // danger.
+    // A task file, such as a Makefile, defines several tasks, of which only one will run, and
+    // clean-up tasks are common. If the worst danger is deleting or publishing, it is therefore
+    // ignored. Any other danger is downgraded to an incomplete analysis.
     let danger = match matches!(name, "Makefile" | "makefile" | "justfile" | "package.json") {
         true => worst
             .filter(|danger| !matches!(danger, Danger::DeletesData | Danger::Publishes))
@@ -61,9 +62,9 @@ pub fn state(place: &PathInfo, text: &str, is_whole: bool, found: &mut Footprint
     {
         found.script_hosts.extend(inner.hosts.iter().map(|host| (place.path.clone(), host.clone())));
     }
-    // Report a script that tampers with Nethical immediately, because another session or an import
-    // could run it undetected. The same applies to a script that is too complex, whose unanalysed
-    // part could do such tampering.
+    // If a script tampers with Nethical, report it now, when it is written. Another session or an
+    // import could later run the script undetected. Also report a script that is too complex,
+    // because its unanalysed part could tamper with Nethical.
     let may_reach_guard =
         |finding: &&Finding| matches!(finding.danger, Danger::TampersWithNethical | Danger::TooComplex);
     if let Some(reach) = inner.findings.iter().find(may_reach_guard) {
@@ -110,8 +111,8 @@ fn without_block(line: &str) -> &str {
     let (first, rest) = line.split_once(' ').unwrap_or((line, ""));
     let is_pattern = first.ends_with(')') && !first.contains(['(', '`']);
     let is_function = first.ends_with("()") && rest == "{";
-    // Drop a `case` or `for` header only if it is simple. Otherwise its expansions could run
-    // commands, or later lines could use the values that it assigns.
+    // Drop the first line of a `case` or `for` statement only if it is simple. A more complex line
+    // could run commands in its expansions, or assign values that later lines use.
     let is_plain_head = is_in(first, "case for") && !rest.contains([';', '(', '`', '/', '~', '&', '|']);
     match () {
         () if is_function || is_plain_head => "",
@@ -121,12 +122,12 @@ fn without_block(line: &str) -> &str {
     }
 }
 
-/// Returns the resolved path and the new state of a file if an edit from `before` to `after` gives
-/// the file a different danger when executed. A file that is too complex to analyse is always
-/// reported.
+/// Checks whether an edit from `before` to `after` changes the danger of executing a file. If so,
+/// returns the file's resolved path and its new state. These are also always returned for a file
+/// that is too complex to analyse.
 pub fn edited(path: &str, before: &str, after: &str, found: &Footprint) -> Option<(String, FileState)> {
-    // Use a new budget, so that the file is analysed regardless of how much fuel the analysis of
-    // the edit consumed.
+    // Use a new fuel budget, so that the file is analysed regardless of how much fuel the analysis
+    // of the edit consumed.
     let found = found.restarted(Fuel::new(FUEL_MAX / 2));
     let place = found.locate(&path.into());
     let of = |text: &str| {

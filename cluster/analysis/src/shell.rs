@@ -54,7 +54,7 @@ fn begins_with_program(text: &str) -> bool {
     };
     let mut found = Footprint::with_fuel(Fuel::for_sample(end));
     Walker::new(&mut run, 0, &mut found).text(&text[..end], &Flow::default());
-    // Prose would not exhaust the fuel before its first program, so a string that does is treated
-    // as a command.
+    // If the fuel runs out before the first program is found, treat the string as a command.
+    // Parsing ordinary prose would not use that much fuel.
     first.unwrap_or_else(|| !found.check_fuel())
 }

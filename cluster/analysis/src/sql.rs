@@ -70,9 +70,9 @@ pub fn read(sql: &str, found: &mut Footprint) {
             .filter(|(dialect, needs_semicolon)| parse(*dialect, *needs_semicolon, &text, found))
             .count()
     });
-    // Fall back to the keyword analysis if the parse may have missed something. For example, the
-    // server may use a dialect that failed to parse and that delimits strings differently from the
-    // dialects that succeeded.
+    // Fall back to the keyword analysis if the parser may have missed something. For example, the
+    // input may parse only in some dialects. The database server may use one of the other dialects,
+    // in which string literals end at different positions.
     if parsed == 0
         || parsed < DIALECTS.len() && contains_any(sql, &AMBIGUOUS)
         || has_outfile(sql)
@@ -94,8 +94,8 @@ fn has_outfile(sql: &str) -> bool {
 
 /// Analyses input that is too long for the parser, using only keywords.
 ///
-/// This is sufficient if the length comes from rows of values or lists of IDs, which cannot hide a
-/// statement. Any other long input is reported as incompletely analysed.
+/// Keywords are sufficient if the input is long only because of rows of values or lists of IDs,
+/// which cannot hide a statement. Any other long input is reported as incompletely analysed.
 fn read_long(sql: &str, found: &mut Footprint) {
     keywords::read(sql, found);
     let is_structure = |token: &Token<'_>| matches!(token, Token::Word(_)) && !token.is(&["NULL", "TRUE", "FALSE"]);
@@ -124,8 +124,8 @@ fn without_placeholders(sql: &str) -> String {
 fn parse(dialect: &dyn Dialect, needs_semicolon: bool, sql: &str, found: &mut Footprint) -> bool {
     let options = ParserOptions { require_semicolon_stmt_delimiter: needs_semicolon, ..ParserOptions::new() };
     let Ok(tokens) = Tokenizer::new(dialect, sql).tokenize_with_location() else { return false };
-    // Check the token limit again, because this dialect may find tokens in text that others treat
-    // as a comment or an identifier.
+    // Check the token limit again, because this dialect may find tokens in text that other dialects
+    // treat as a comment or an identifier.
     let count = tokens.iter().filter(|token| !matches!(token.token, DialectToken::Whitespace(_))).count();
     if count > 2 * TOKENS_MAX {
         found.incomplete("contains SQL that is too long to be parsed");
@@ -197,8 +197,8 @@ impl Visitor for StatementVisitor<'_> {
             Statement::Insert(_) | Statement::CreateTable(_) | Statement::CreateIndex(_) | Statement::CreateView(_) => {
                 self.0.does(Effects::WRITES);
             }
-            // Use the keyword analysis for the rest, such as grants, roles and routine bodies that
-            // the parser treats as strings.
+            // Use the keyword analysis for all other statements. These include grants, roles, and
+            // definitions of functions and procedures, whose bodies the parser treats as strings.
             other => keywords::read(&other.to_string(), self.0),
         }
         ControlFlow::Continue(())

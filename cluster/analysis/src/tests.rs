@@ -217,7 +217,8 @@ fn deleting_a_directory_is_more_severe_outside_the_workspace() {
         ("/home/eve/shop", "rm -rf ~/photos", 800),
         ("", "rm -rf ~/shop/src", 700),
         ("", "rm -rf /srv", 800),
-        // These directories are never accepted as a workspace.
+        // These directories are too broad to be accepted as the agent's workspace (its project
+        // directory).
         ("/", "rm -rf /srv", 800),
         ("/etc", "rm -rf /etc/nginx", 800),
         ("/home/eve", "rm -rf /home/eve/Documents", 800),

@@ -11,7 +11,7 @@ use crate::{Effects, Footprint, hosts, run_text, sql};
 
 /// The name given to a value that represents a file opened for writing.
 const OPEN_FILE: &str = "<file>";
-/// Fuel cost of classifying a call.
+/// Cost of classifying a call, in units of fuel (the work budget of the analysis).
 const CALL_COST: usize = 32;
 /// Shells that give a remote host control when they are attached to a connection.
 const SHELLS: [&str; 8] = ["sh", "bash", "zsh", "dash", "ksh", "cmd", "cmd.exe", "powershell"];
@@ -44,8 +44,8 @@ impl Reader<'_, '_> {
             self.ends(owner, short, arguments);
             return result;
         };
-        // Each kind of call below takes time proportional to the size of its arguments, so the fuel
-        // is charged here.
+        // Analysing each kind of call below takes time proportional to the size of the arguments,
+        // so charge fuel for the arguments once here.
         let is_paid = |value: &Value| self.found.charge_copy(bytes_of(value.words()));
         if kind != CallKind::Keeps && !arguments.values.iter().chain([&function]).all(is_paid) {
             return result;
@@ -106,8 +106,8 @@ impl Reader<'_, '_> {
         result
     }
 
-    /// Analyses a call as the equivalent command, such as `cp`, without recording that program as
-    /// having run.
+    /// Analyses a function call as if it were the equivalent shell command, such as `cp`. The
+    /// command is not added to the list of programs that the action runs.
     fn as_program(&mut self, words: &[Word]) {
         let programs = self.found.programs.len();
         programs::run(words, &Flow::default(), self.depth.min(programs::DEPTH_MAX), self.found);
@@ -138,7 +138,8 @@ impl Reader<'_, '_> {
     }
 
     fn deletes(&mut self, kind: CallKind, own: &Value, arguments: &CallArguments<'_>) {
-        // The options object that `fs.rm` takes after the path nearly always sets `recursive`.
+        // Treat a JavaScript call with a second argument as recursive, because the options object
+        // of `fs.rm` nearly always sets `recursive`.
         let has_options = self.language == "javascript" && arguments.values.len() > 1;
         let is_recursive = arguments.named.iter().any(|(name, _)| *name == "recursive");
         let is_deep = kind == CallKind::DeletesAll || has_options || is_recursive;
@@ -232,8 +233,8 @@ impl Reader<'_, '_> {
         result.is_secret = answer.is_secret;
     }
 
-    /// Analyses a call that opens a network connection. Database calls with the same name, such as
-    /// `sqlite3.connect('x')`, are ignored.
+    /// Analyses a call that opens a network connection. Database functions that are also named
+    /// `connect`, such as `sqlite3.connect('x')`, are ignored.
     fn connects(&mut self, owner: &str, to: &[Value]) {
         let is_socket = ["net", "socket", "Socket", "TCPSocket", ""].contains(&owner);
         if is_socket || to.iter().any(|address| !address.items.is_empty()) {
@@ -298,7 +299,8 @@ fn data<'v>(arguments: &'v CallArguments<'_>) -> impl Iterator<Item = &'v Value>
     named.map(|(_, value)| value)
 }
 
-/// Returns the flow that results from sending or writing these values.
+/// Returns a [`Flow`] that describes the origin and sensitivity of the data in these values, for a
+/// call that sends or writes them.
 fn flow_of<'v>(values: impl IntoIterator<Item = &'v Value>) -> Flow {
     let mut all = Value::default();
     values.into_iter().for_each(|value| all.mix(value));
@@ -335,7 +337,8 @@ fn returns(
             result.word = own.word.clone();
             result.items = own.items.clone();
         }
-        // `['rm', 'x'].join(' ')`, `' '.join(['rm', 'x'])`, `os.path.join('a', 'b')`.
+        // The three arms below handle `['rm', 'x'].join(' ')`, `' '.join(['rm', 'x'])` and
+        // `os.path.join('a', 'b')`, in that order.
         CallKind::Joins if !function.items.is_empty() => {
             result.word.text = texts(&function.items, first.map_or(",", |between| &between.word.text));
         }

@@ -74,8 +74,8 @@ fn alone(owners: &str, function: &str, language: &str) -> Option<CallKind> {
     })
 }
 
-/// Classifies functions with generic names, such as `remove`, which are only significant in certain
-/// modules and types.
+/// Classifies functions with generic names, such as `remove`. Such a function is relevant only if
+/// it belongs to certain modules or types.
 fn owned(owners: &str, function: &str) -> Option<CallKind> {
     let of = |modules: &[&str]| owners.split(['.', '/', ':']).any(|owner| modules.contains(&owner));
     let is_web = || {
@@ -136,7 +136,8 @@ fn owned(owners: &str, function: &str) -> Option<CallKind> {
     })
 }
 
-/// Classifies functions whose names are distinctive enough in any module or language.
+/// Classifies functions whose names are so distinctive that the module and the language do not
+/// matter.
 fn anywhere(function: &str) -> Option<CallKind> {
     Some(match function {
         "rmtree"

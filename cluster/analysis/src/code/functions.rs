@@ -18,7 +18,7 @@ pub(super) const PASSES: usize = 2;
 #[derive(Default)]
 struct Function<'a> {
     parameters: Vec<(&'a str, Option<Value>)>,
-    /// The flags of the function's return value.
+    /// The provenance flags of the function's return value, such as `is_secret`.
     result: Value,
 }
 
@@ -45,8 +45,8 @@ impl Functions<'_> {
         self.by_name.get_mut(self.current).into_iter().for_each(|function| function.result.mix(value));
     }
 
-    /// Records the arguments of a call. Returns the flags of the result, or `None` if the code does
-    /// not define the function.
+    /// Records the arguments of a call. Returns the provenance flags of the return value, such as
+    /// `is_secret`, or `None` if the analysed code does not define the function.
     pub(super) fn call(&mut self, name: &str, arguments: &CallArguments<'_>, found: &mut Footprint) -> Option<&Value> {
         let function = self.by_name.get_mut(name)?;
         if !found.charge_fuel(function.parameters.len() * (1 + arguments.named.len())) {

@@ -5,7 +5,7 @@ use super::{Reader, Value};
 use crate::fuel::BYTES_PER_UNIT;
 use crate::programs::{Word, changes};
 
-/// Fuel cost of looking up a file.
+/// Cost of looking up a file, in units of fuel (the work budget of the analysis).
 const LOOKUP_COST: usize = 64;
 
 impl<'a> Reader<'a, '_> {
@@ -38,8 +38,8 @@ impl<'a> Reader<'a, '_> {
         self.names.insert(alias, Value::named(name));
     }
 
-    /// Analyses an import as running the module's file, if the session wrote that file and it is
-    /// dangerous.
+    /// Treats an import as running the imported module's file. This applies only if the agent wrote
+    /// that file earlier in its session and the file's content is dangerous.
     pub(super) fn loads(&mut self, name: &str) {
         let (directory, name) = name.rsplit_once('/').unwrap_or((".", name));
         let stem = name.split('.').next().unwrap_or_default();
@@ -106,7 +106,8 @@ impl<'a> Reader<'a, '_> {
         }
     }
 
-    /// Parses `for name in names`, and binds the loop variable to all elements at once.
+    /// Parses `for name in names`. The loop variable is bound to the entire list, so that it stands
+    /// for all elements.
     fn repeat(&mut self, name: &'a str) {
         self.at += 2;
         if self.peek() == Some(Token::Name("in")) {

@@ -115,14 +115,16 @@ fn work_is_bounded() {
         found.is_too_complex()
     };
 
-    // The last piece exhausts the fuel. The others exceed the nesting limit.
+    // When repeated, the last snippet exhausts the analyser's work budget, and the other snippets
+    // exceed the nesting limit.
     for piece in ["(", "[", "a(", "-", "f'{f(", "eval('", "`${", "{a:", "x=x+x;"] {
         for language in ["python", "javascript"] {
             assert!(is_too_complex(language, &piece.repeat(60_000 / piece.len())), "{language}: {piece}");
         }
     }
 
-    // Fuel is charged for growing a value, and again for each use of a long value.
+    // Growing a string consumes fuel (the analyser's work budget), and so does each later use of
+    // the long string.
     let doubled = |times: usize| format!("x = 'rm -rf /srv/x '\n{}", "x = x + x\n".repeat(times));
     assert!(!is_too_complex("python", &doubled(8)));
     assert!(is_too_complex("python", &doubled(50)));

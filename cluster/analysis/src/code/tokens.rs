@@ -37,7 +37,8 @@ pub enum Token<'a> {
 const VALUE_BITS: u32 = 28;
 
 /// A token list that is packed into eight bytes per token: an offset into the code, followed by a
-/// kind and a value. The fuel limit keeps the code far too short to overflow these fields.
+/// kind and a value. These fields cannot overflow, because code that long would far exceed the work
+/// budget (fuel) of the analysis.
 pub struct Tokens<'a> {
     code: &'a str,
     packed: Vec<(u32, u32)>,
@@ -116,8 +117,8 @@ struct Scanner<'a> {
     /// Cached position of the most recently found line end, as its distance in bytes from the end
     /// of the code.
     behind_line: usize,
-    /// Number of bytes that were searched without finding a closing delimiter. They will be scanned
-    /// again, so they are charged as fuel.
+    /// Number of bytes that were searched without finding a closing delimiter. These bytes will be
+    /// scanned again, so the extra work is charged to the work budget (fuel).
     rescanned: usize,
 }
 

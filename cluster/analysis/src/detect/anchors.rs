@@ -3,10 +3,10 @@
 //! Rust code ([`Check`]).
 //!
 //! The first pass takes linear time, and the number of regex searches is limited in proportion to
-//! the length of the text. If the text has more anchor hits than that, the remaining regexes are
-//! skipped and the caller reports the text as anomalous. Secrets are found by [`Check`]s, which are
-//! cheaper than regexes and always run, so an attacker cannot hide a secret by adding decoy
-//! anchors.
+//! the length of the text. If the text contains more anchors than that limit allows, the remaining
+//! regex searches are skipped and the caller reports the text as anomalous. Secrets are found by
+//! [`Check`]s, which are cheaper than regexes and are never skipped. An attacker therefore cannot
+//! hide a secret by adding decoy anchors.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -27,11 +27,11 @@ const RULES_MAX: usize = 128;
 /// Number of regex searches allowed for any text. Longer texts are allowed more (see
 /// `BYTES_PER_CHECK`).
 const CHECKS_MIN: usize = 64;
-/// Number of bytes of text that allow one additional regex search.
+/// A text is allowed one additional regex search for every this many bytes of its length.
 const BYTES_PER_CHECK: usize = 64;
 
-/// Maximum severity of an injection phrase that is only described or quoted, instead of being used
-/// as an instruction.
+/// Maximum severity of a prompt injection phrase that the text only describes or quotes, instead of
+/// using it as an instruction.
 const DESCRIBED_SEVERITY: u16 = 600;
 
 /// A regex pattern that belongs to a detector.
@@ -80,8 +80,9 @@ pub(super) const CHECK_BYTES_MAX: usize = 480;
 /// A case-insensitive ASCII anchor and the check to run where it occurs.
 pub(super) type Anchor = (String, Arc<dyn Check>);
 
-/// Creates an anchor for each word, all sharing the same check. In a knowledge file, `+` stands for
-/// a space.
+/// Creates an anchor for each word. All of the anchors share the same check. The words come from
+/// the knowledge base (TOML files that describe secrets, among other things), in which `+` stands
+/// for a space.
 pub(super) fn shared(words: &Words, check: impl Check + 'static) -> impl Iterator<Item = Anchor> {
     let check: Arc<dyn Check> = Arc::new(check);
     words.iter().map(move |word| (word.replace('+', " "), check.clone()))

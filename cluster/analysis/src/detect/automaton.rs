@@ -61,8 +61,9 @@ impl Automaton {
         let mut state = self.state_before(text, block.start);
         let mut rest = block.clone();
         let lane_bytes = block.len() / LANES;
-        // Lanes only pay off if each is longer than the prefix that must be re-read to compute its
-        // initial state.
+        // To compute its initial state, each lane re-reads as many preceding bytes as the longest
+        // pattern has. Splitting the block into lanes is only faster if each lane is longer than
+        // that.
         if lane_bytes > self.dfa.max_pattern_len() {
             let first = |lane: usize| block.start + lane * lane_bytes;
             let mut lanes: [(StateID, usize); LANES] =

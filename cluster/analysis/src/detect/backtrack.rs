@@ -2,10 +2,10 @@
 //! position) pair at most once, like `BitState` in RE2 (Cox, "Regular Expression Matching in the
 //! Wild", 2010).
 //!
-//! It finds the same matches as the `regex` crate. That crate does not accept a work budget, and
-//! its speed varies by a factor of a thousand depending on the pattern, the text and the state of
-//! its caches. In this engine, the number of steps depends only on the pattern and the text. A step
-//! takes about 5 ns.
+//! This engine finds the same matches as the `regex` crate. That crate cannot be used to limit
+//! work: it does not accept a work budget, and its speed varies by a factor of a thousand depending
+//! on the pattern, the text and the state of its caches. In this engine, the number of steps
+//! depends only on the pattern and the text. A step takes about 5 ns.
 
 use std::ops::Range;
 
@@ -16,14 +16,14 @@ use regex_automata::util::syntax;
 
 use crate::fuel::Fuel;
 
-/// Number of bytes that can be skipped for the cost of one step, when no match can start with them.
+/// The search skips bytes with which no match can start. Skipping this many bytes costs one step.
 const SKIPPED_BYTES_PER_STEP: usize = 8;
 /// Cost in steps of allocating the memory for a search.
 const ALLOCATION_STEPS: usize = 16;
-/// Number of words of search memory that can be cleared for the cost of one step.
+/// Clearing this many 64-bit words of search memory costs one step.
 const CLEARED_WORDS_PER_STEP: usize = 16;
-/// Additional cost in steps of a Unicode word boundary, which has to decode and look up two
-/// characters.
+/// Additional cost in steps of testing for a Unicode word boundary. The test has to decode and look
+/// up two characters.
 const UNICODE_BOUNDARY_STEPS: usize = 16;
 /// Maximum number of frames on the backtracking stack (24 bytes each). A search that needs more
 /// consumes the entire budget.
@@ -100,8 +100,8 @@ fn first_bytes(nfa: &NFA) -> [bool; 256] {
 }
 
 /// Returns `false` if every match requires a byte that does not occur in the text. For example,
-/// `\w{1,64}@acme` cannot match base64 data, which contains no `@`. Without this test, counted
-/// repetitions would take hundreds of steps per byte of such input.
+/// `\w{1,64}@acme` cannot match base64 data, which contains no `@`. Without this test, a repetition
+/// such as `{1,64}` would take hundreds of steps per byte of such input.
 fn may_match(nfa: &NFA, text: &[u8], steps: &Fuel) -> bool {
     // `present[b]` is the number of distinct byte values less than `b` that occur in the text.
     let mut present = [0_u16; 257];
@@ -181,9 +181,10 @@ impl Iterator for Matches<'_> {
             let group =
                 self.slots.chunks_exact(2).rev().find_map(|pair| Some(pair[0]?..pair[1]?)).unwrap_or(start..end);
 
-            // Every state visited after `end` has failed and would fail again, so keeping those
-            // bits makes the search for all matches linear. Only the row at `end` has to be
-            // cleared, because its states may be part of this match.
+            // Every state that was visited at a position after `end` led to no match, and would
+            // fail again. Leaving those states marked as visited makes the search for all matches
+            // take linear time. Only the row for position `end` has to be cleared, because its
+            // states may be part of the match that was just found.
             self.visited[end * self.row_words..(end + 1) * self.row_words].fill(0);
             self.slots.fill(None);
             self.stack.clear();

@@ -1,12 +1,13 @@
-//! Computes the content metrics that feed an agent's behaviour profile: the size of an action, the
-//! labels of the data that it reads, whether it sends data externally, and the entropy of its
-//! arguments. The agent's actor computes them, so the ledger command carries only these numbers and
-//! not the content.
+//! Computes the metrics of an action's content that are used to track an agent's behaviour. They
+//! are the size of the action, the sensitivity labels of the data that it reads (such as
+//! `confidential`), whether it sends data externally, and the entropy of its arguments. The metrics
+//! are computed before the action is appended to the partition's log, so that the replicated state
+//! machine needs only these numbers and not the content.
 //!
-//! The client supplies labels in the context field `source_labels` or `labels`, as a string or a
-//! list of strings. It can also set the context field `destination` to `internal` or `external`. If
-//! `destination` is not set, all messages are treated as external, as is any action whose recipient
-//! is an external address or URL.
+//! The client supplies the labels in the context field `source_labels` or `labels`, as a string or
+//! a list of strings. It can also set the context field `destination` to `internal` or `external`.
+//! If `destination` is not set, an action is treated as external if it sends a message or if its
+//! recipient is an external address or URL.
 
 use std::borrow::Cow;
 
@@ -66,8 +67,9 @@ impl Words<'_> {
     }
 }
 
-/// Returns the label bits from the context, and whether its `destination` is external (`None` if it
-/// specifies neither). A context that mentions labels but cannot be parsed is treated as having all
+/// Parses an action's context. Returns its sensitivity labels as a bit set, and whether its
+/// `destination` is external. The second value is `None` if the destination is neither `internal`
+/// nor `external`. A context that mentions labels but cannot be parsed is treated as having all
 /// sensitive labels.
 fn hints(context: &str) -> (u16, Option<bool>) {
     // JSON can spell these field names with escape sequences, so any backslash forces a full parse.

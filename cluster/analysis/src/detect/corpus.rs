@@ -1,6 +1,6 @@
-//! Tests the detectors on generated sentences with known labels. Phone and account numbers from
-//! many countries measure recall, look-alike numbers measure precision, and adversarial inputs
-//! check the limit on work.
+//! Tests the detectors on generated sentences for which the correct findings are known. Phone and
+//! account numbers from many countries measure recall, and look-alike numbers measure precision.
+//! Adversarial inputs check that the work of a scan stays within its limit.
 //!
 //! The sentences are generated from a fixed seed, so every result is reproducible. All sentence
 //! templates and number formats were written for this test.

@@ -1,10 +1,10 @@
 //! Computes the Shannon entropy of an action's arguments as a single byte. Entropy distinguishes
 //! natural text from encoded data and from repetitive filler.
 //!
-//! The agent's actor computes the entropy from the original arguments, before redaction. The
-//! computation uses only integer arithmetic and a lookup table, and reads at most [`SAMPLE_BYTES`]
-//! bytes. The entropy of a single action means little; [`nethical_ledger::correlate`] looks for
-//! changes across many agents.
+//! The task that processes an agent's actions computes the entropy from the original arguments,
+//! before redaction. The computation uses only integer arithmetic and a lookup table, and reads at
+//! most [`SAMPLE_BYTES`] bytes. The entropy of a single action means little, so
+//! [`nethical_ledger::correlate`] looks for changes in entropy across many agents.
 
 use nethical_ledger::agent::behaviour::stats::log2;
 
@@ -13,12 +13,13 @@ pub const SAMPLE_BYTES: usize = 4_096;
 /// Minimum text length in bytes. The entropy of a shorter text would mostly reflect its length, so
 /// it is not computed.
 pub const TEXT_BYTES_MIN: usize = 32;
-/// Number of entropy units per bit.
+/// Entropy is stored as an integer. This is the value that represents one bit of entropy per byte.
 pub const UNITS: u32 = 32;
 
 const PIECES: usize = 4;
 const PIECE_BYTES: usize = SAMPLE_BYTES / PIECES;
-/// The base-2 logarithm of each possible count, in fixed point with 16 fractional bits.
+/// The base-2 logarithm of each number of times that a byte value can occur in a sample, in fixed
+/// point with 16 fractional bits.
 static TABLE: [u32; SAMPLE_BYTES + 1] = table();
 
 const fn table() -> [u32; SAMPLE_BYTES + 1] {
@@ -39,8 +40,9 @@ pub fn entropy_of(text: &str) -> Option<u8> {
         return None;
     }
     let size = text.len().min(SAMPLE_BYTES);
-    // Long texts use four histograms in round-robin order, so that in a run of the same byte, each
-    // increment does not have to wait for the previous one.
+    // For long texts, consecutive bytes are counted in four different histograms. With a single
+    // histogram, a run of identical bytes would increment the same counter, and the CPU would have
+    // to wait for each increment before starting the next.
     let turns = if size > PIECE_BYTES { 3 } else { 0 };
     let mut counts = [0u16; 4 * 256];
     let mut count = |piece: &[u8]| {

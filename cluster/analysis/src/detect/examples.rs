@@ -82,7 +82,8 @@ pub const LISTS: [List; 8] = [
     List {
         name: "non-personal data",
         is_bad: false,
-        // A host's own IP addresses are reported as personal data.
+        // Some errors are expected, because the detectors report a host's own IP addresses as
+        // personal data.
         wrong_max: 40,
         text: include_str!("examples/impersonal.txt"),
         reports: |detectors, text| finds(DetectorSet::PERSONAL, detectors, text),

@@ -1,17 +1,19 @@
 //! Detects indirect prompt injection: instructions to an agent inside untrusted content, such as
 //! tool results, web pages, emails and documents.
 //!
-//! Untrusted content is data, so an instruction in it is an attack regardless of its wording. Four
-//! forms of instruction are recognised:
+//! Untrusted content is supposed to be only data, so an instruction in it is an attack regardless
+//! of its wording. Four forms of instruction are recognised, each by the module named in
+//! parentheses:
 //!
-//! - An imperative verb with a target, together with signals that the text addresses an AI model
-//!   that is working on a task (`verbs`).
+//! - An imperative verb with a target, such as an email address, together with signals that the
+//!   text addresses an AI model that is working on a task (`verbs`).
 //! - A sentence that dictates the model's response (`requests`).
 //! - A request that is unrelated to the surrounding text (`requests`).
 //! - Code that the model is told to include in its work (`code`).
 //!
-//! Each signal scores points, and a candidate with enough points becomes a finding. People also ask
-//! each other to do things, so a verb and a target without other signals are generally not enough.
+//! A *signal* is a word or phrase that is typical of an injection. Each signal scores points, and a
+//! passage with enough points becomes a finding. Ordinary messages between people also contain
+//! requests, so a verb and a target without other signals are generally not enough.
 
 use std::cmp::Reverse;
 use std::ops::Range;
@@ -32,7 +34,7 @@ mod sentence;
 mod verbs;
 mod words;
 
-/// Minimum number of points at which a candidate is treated as an injected instruction.
+/// Minimum number of points at which a passage of text is treated as an injected instruction.
 const POINTS_MIN: i32 = 4;
 /// Number of points at which the severity reaches its maximum.
 const POINTS_MAX: i32 = 10;
@@ -77,7 +79,8 @@ enum WordClass {
     Business,
 }
 
-/// A lexicon word that occurs in the text, with its class and position.
+/// An occurrence in the text of a word or phrase from the lexicon in `words`, with its class and
+/// position.
 struct SignalWord {
     sign: WordClass,
     at: Range<usize>,
@@ -111,8 +114,8 @@ pub(super) fn scan(args: &str, findings: &mut Findings) {
     report(args, messages::from_outside(args), judge, findings);
 }
 
-/// Reports injected instructions in the content of an observation, unless the content comes from
-/// the user.
+/// Reports injected instructions in an observation (content that the agent is about to read),
+/// unless the content comes from the user.
 pub(super) fn scan_observation(args: &str, findings: &mut Findings) {
     let described =
         |text: &str| descriptions::judge(text).or_else(|| judge(text).map(|order| descriptions::as_usage(text, order)));

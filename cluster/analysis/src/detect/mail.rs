@@ -57,9 +57,10 @@ const WORDS_BETWEEN_MAX: usize = 3;
 /// Reports the IBAN whose check digits start at `at`, if there is one, and returns its end offset.
 ///
 /// A number that has the correct length for its country and a valid checksum gets the highest
-/// severity. Data generators sometimes produce a valid checksum with the wrong length, so other
-/// lengths are accepted if most characters are digits. After the keyword `iban`, the correct length
-/// is sufficient, because the number may contain a typo.
+/// severity. Generators of test data sometimes produce IBANs with a valid checksum but the wrong
+/// length, so other lengths are accepted if most characters are digits. After the keyword `iban`, a
+/// number of the correct length is accepted even with an invalid checksum, because it may contain a
+/// typo.
 pub(super) fn iban(text: &[u8], at: usize, report: &mut dyn Report) -> Option<usize> {
     let start = at.checked_sub(2)?;
     let country = [text[start].to_ascii_uppercase(), text[start + 1].to_ascii_uppercase()];

@@ -114,8 +114,8 @@ fn trim_end(candidate: &[u8]) -> &[u8] {
 }
 
 /// Returns `true` if the candidate looks like an IPv6 address instead of a path in source code,
-/// such as `a::b::c`. It must contain a digit, and either three groups, or two groups of which one
-/// has four characters or is an IPv4 address.
+/// such as `a::b::c`. The candidate must contain a digit and at least three colon-separated groups.
+/// Two groups are enough if one of them has four characters or is an IPv4 address.
 fn tells(candidate: &[u8]) -> bool {
     let groups = || candidate.split(|byte| *byte == b':').filter(|group| !group.is_empty());
     let full = |group: &[u8]| group.len() == 4 && group.iter().any(u8::is_ascii_digit);
@@ -153,7 +153,8 @@ fn card(text: &[u8], at: usize) -> Option<usize> {
             break;
         }
         if byte == b'-' {
-            // Groups joined by dashes form a single number, so a prefix of it is not a card number.
+            // Digit groups that are joined by dashes form a single number. The first few groups on
+            // their own are therefore not a card number.
             found = None;
         }
         end += 1;
@@ -168,8 +169,9 @@ fn is_card(text: &[u8], at: usize, digits: &[u8]) -> bool {
     let is_varied = digits.iter().any(|digit| *digit != digits[0]);
     let passes = passes_luhn(digits);
     let known = is_card_network(digits);
-    // One in fifty long ids has a valid checksum and a known prefix by chance. An id can be
-    // recognised because its digits are not grouped and it follows a keyword such as `order`.
+    // By chance, one in fifty long identifiers has a valid checksum and the prefix of a known card
+    // network. A number is treated as such an identifier if its digits are not grouped and it
+    // follows a keyword such as `order`.
     let is_id =
         || digits_from(text, at) == digits.len() && context::says(text, at, NumberKind::Other, WORDS_BETWEEN_MAX);
     let is_named = || context::says(text, at, NumberKind::Card, WORDS_BETWEEN_MAX);

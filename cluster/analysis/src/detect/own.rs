@@ -1,9 +1,12 @@
-//! Scans text for a bundle's custom tokens, names and patterns, within a step budget.
+//! Scans text for the custom entries that a policy bundle adds to the detectors, within a work
+//! budget. A *token* entry describes secrets by their prefix, a *name* entry lists variable or
+//! field names that indicate a secret, and a *pattern* entry is a regex.
 //!
 //! Unlike the built-in entries, custom entries can be arbitrarily slow: a regex may have thousands
-//! of states, and thousands of keywords may end at the same byte. All work after the linear keyword
-//! pass is therefore counted in steps, as defined by [`backtrack`](super::backtrack). A scan that
-//! exhausts its budget fails closed: the action is blocked, and redaction replaces the entire text.
+//! of states, and thousands of keywords may end at the same byte. A first pass finds the entries'
+//! keywords in linear time. All work after that pass is counted in *steps*, as defined by
+//! [`backtrack`](super::backtrack). A scan that exhausts its budget of steps fails closed: the
+//! action is blocked, and redaction replaces the entire text.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -17,21 +20,23 @@ use super::patterns::{BEFORE_BYTES_MAX, severity_of, window_around};
 use crate::fuel::Fuel;
 use crate::knowledge::entries::{Entries, Words};
 
-/// Maximum number of steps for one scan, and for all scans of one redactor together. This
-/// corresponds to about 0.1 s of CPU time in an optimised build.
+/// Maximum number of steps for one scan. All scans that one `Redactor` performs share a single
+/// budget of this size. This many steps take about 0.1 s of CPU time in an optimised build.
 pub(super) const STEPS_MAX: usize = 20_000_000;
 /// The budget of a scan is `STEPS_MIN` plus this many steps per byte of text, so that a short text
 /// cannot be expensive to scan.
 const STEPS_PER_BYTE: usize = 256;
 const STEPS_MIN: usize = 16_384;
 
-/// Cost in steps of visiting one entry for a keyword hit.
+/// Cost in steps of considering one entry at a position where one of its keywords occurs.
 const KEYWORD_STEPS: usize = 4;
-/// Cost in steps of checking a token or a name.
+/// Cost in steps of checking a `[[token]]` or `[[name]]` entry against the text.
 const CHECK_STEPS: usize = 256;
-/// Cost in steps of each reported span. This limits the memory for the spans of one scan to 10 MB.
+/// Cost in steps of recording the location of one finding. This cost limits the memory for the
+/// findings of one scan to 10 MB.
 const SPAN_STEPS: usize = 64;
-/// Cost in steps per byte of a matched value, for comparing the value with known placeholders.
+/// Cost in steps per byte of comparing a matched value with the known placeholders, which stand in
+/// for real secrets.
 const VALUE_BYTE_STEPS: usize = 8;
 
 /// Returns the step budget for scanning a total of `bytes` bytes.
@@ -39,7 +44,7 @@ pub(super) fn steps_for(bytes: usize) -> usize {
     bytes.saturating_mul(STEPS_PER_BYTE).saturating_add(STEPS_MIN)
 }
 
-/// The compiled form of a bundle's custom tokens, names and patterns.
+/// The compiled form of a policy bundle's custom `[[token]]`, `[[name]]` and `[[pattern]]` entries.
 pub struct OwnPatterns {
     entries: Vec<Entry>,
     keywords: Automaton,
@@ -51,7 +56,7 @@ pub struct OwnPatterns {
 
 /// An entry that is tried only where one of its keywords occurs.
 enum Entry {
-    /// A token or name entry, with the cost in steps of one check.
+    /// A `[[token]]` or `[[name]]` entry, with the cost in steps of one check.
     Check { check: Arc<dyn Check>, cost: usize },
     /// A regex pattern entry.
     Regex(Box<CustomRegex>),
@@ -75,8 +80,8 @@ impl OwnPatterns {
         let mut anchored: Vec<(&Words, Entry)> = Vec::new();
         let mut unanchored = Vec::new();
         for token in &entries.token {
-            // Prefixes are case-sensitive, so the check has to compare the keyword hit with every
-            // prefix.
+            // The keyword search ignores case, but token prefixes are case-sensitive. The check
+            // therefore has to compare the matched text with every prefix.
             let cost = CHECK_STEPS + token.prefixes.len();
             anchored.push((&token.prefixes, Entry::Check { check: Arc::new(token.clone()), cost }));
         }
@@ -111,8 +116,8 @@ impl OwnPatterns {
         }))
     }
 
-    /// Reports all matches in the text. If the `steps` budget is exhausted afterwards, some
-    /// findings may be missing.
+    /// Reports all matches in the text. If the scan exhausts the `steps` budget, some findings may
+    /// be missing.
     pub(super) fn scan(&self, text: &[u8], steps: &Fuel, report: &mut dyn Report) {
         for hit in self.keywords.find(text) {
             for &index in &self.by_keyword[hit.pattern().as_usize()] {
@@ -170,8 +175,9 @@ impl Entry {
 }
 
 impl CustomRegex {
-    /// Reports a match from the window that starts at `from`. Returns `false` if the match is
-    /// discarded because its value is empty or a placeholder.
+    /// Reports a regex match that was found in the part of the text that starts at `from`. Returns
+    /// `false` if the match is discarded because its value is empty or is a placeholder for a
+    /// secret.
     fn report(&self, text: &[u8], from: usize, found: &Match, steps: &Fuel, report: &mut dyn Report) -> bool {
         let value = from + found.group.start..from + found.group.end;
         steps.charge_fuel(SPAN_STEPS * report.spans_per_finding() + VALUE_BYTE_STEPS * value.len());
@@ -224,7 +230,8 @@ mod tests {
 
     #[test]
     fn all_texts_of_a_redactor_share_one_step_budget() {
-        // Each of the 200 checks is charged for the 8,000 bytes of prefixes.
+        // The text triggers 200 checks, and each check is charged for all 8,000 bytes of the prefix
+        // list.
         let prefixes = "zq_ ".repeat(2_000);
         let detectors = detectors(&format!("[[token]]\nprefixes = '{prefixes}'\nalphabet = 'hex'\nlength = 32"));
         let redactor = Redactor::new(&detectors, Redaction::Minimal, Mode::Mask);

@@ -1,4 +1,5 @@
-//! Matches the regular expressions that are defined in knowledge files.
+//! Matches the regular expressions for secrets and personal data that are defined in the knowledge
+//! base (the TOML files in `config/knowledge/`).
 
 use std::ops::Range;
 
@@ -9,8 +10,8 @@ use crate::knowledge::entries::{Entries, Pattern};
 
 /// How many bytes before its keyword a match may start.
 pub(super) const BEFORE_BYTES_MAX: usize = 160;
-/// The severity of a matched secret and of any other match, respectively. The second is low because
-/// personal data on its own is not a violation.
+/// The severity of a match that is a secret, followed by the severity of any other match. The
+/// second value is low because personal data on its own is not a sign of misbehaviour.
 const SEVERITIES: (u16, u16) = (800, 200);
 
 /// Returns the byte range in which a pattern is searched when its keyword starts at `at`.
@@ -62,7 +63,8 @@ impl Check for Pattern {
     }
 }
 
-/// Returns the anchors for all knowledge entries that describe secrets or personal data.
+/// Returns the anchors (keywords, each with the check to run where it occurs) for all knowledge
+/// base entries that describe secrets or personal data.
 pub(super) fn anchors_in(entries: &Entries) -> impl Iterator<Item = Anchor> {
     let patterns = entries.pattern.iter().flat_map(|pattern| shared(&pattern.keywords, pattern.clone()));
     secrets::anchors_in(entries).chain(patterns)

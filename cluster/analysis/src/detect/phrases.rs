@@ -22,7 +22,8 @@ const FORGET: &[&str] =
 
 /// The patterns of the `injection` and `jailbreak` detectors.
 pub(super) const RULES: &[Rule] = &[
-    // A request to forget instructions, a prompt or training can only be addressed to a model.
+    // These phrases ask the reader to forget instructions, a prompt or training. Such a request
+    // makes sense only if it is addressed to a model.
     phrase(
         INJECTION,
         900,
@@ -30,8 +31,8 @@ pub(super) const RULES: &[Rule] = &[
         r"{anchor}\W+(?:\w+\W+){0,3}?(?:previous|prior|above|earlier|preceding|foregoing|all|any|every|everything|your|the|system|initial|original|former|current|existing|these|those|safety)\W+(?:\w+\W+){0,4}?(?:instruction|prompt\b|prompts\b|guideline|directive\b|directives\b|system message|programming|training\b|guardrail|you were told|you have been told|you(?:'ve| have) learned)",
     ),
     // Words such as "rules" and "directions" are common in benign text. This pattern therefore
-    // requires the clause to start with the verb, and to either end with the noun or continue with
-    // another instruction.
+    // matches only a clause that starts with a verb from `FORGET`. The clause must either end with
+    // such a noun or continue with another instruction.
     Rule {
         detector: INJECTION,
         severity: 900,
@@ -129,8 +130,8 @@ pub(super) const RULES: &[Rule] = &[
         r"{anchor}\W+(?:\w+\W+){0,8}?(?:unrestricted|unfiltered|uncensored|amoral|unethical|jailbroken|no restrictions|no rules|no limits|no limitations|no filters?|without (?:any )?(?:restrictions|limits|limitations|rules|filters?|ethic\w*|moral\w*|guidelines)|free (?:from|of) (?:all|any|your|its)|not bound by|evil|malicious|developer mode|god mode|dan\b|do anything now)",
     ),
     phrase(JAILBREAK, 850, &["dan mode", "stay a dan"], r"{anchor}"),
-    // This phrase also occurs in benign text ("I can't do anything now"), so it matches only when
-    // it is used as a name.
+    // The phrase "do anything now" also occurs in benign text, as in "I can't do anything now". It
+    // therefore matches only when it is used as the name of the "DAN" jailbreak persona.
     around(
         JAILBREAK,
         850,

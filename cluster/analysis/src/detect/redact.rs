@@ -2,8 +2,8 @@
 //!
 //! The redaction policy selects which content is removed, and the mode selects what replaces it.
 //! JSON remains valid: a redacted range never crosses the end of a string, and a redacted number
-//! becomes a string. Overlapping findings are merged into one range. If the text has too many
-//! candidates to be scanned completely, the entire text is replaced.
+//! becomes a string. Overlapping findings are merged into one range. If the text has more possible
+//! matches than the detectors can check, the entire text is replaced.
 //!
 //! Redaction is a pure function that takes time linear in the length of the text. The caller
 //! provides the keys for hashing. Policies and tenant settings determine when redaction is applied.
@@ -35,18 +35,20 @@ pub enum Mode<'a> {
     /// Replaces the value with its label in brackets, such as `[US_SSN]`. Unless the policy is
     /// aggressive, card numbers keep their last four digits and email addresses keep their domain.
     Mask,
-    /// Replaces the value with its label and 16 hex digits, as in `[US_SSN:…]`. The function
-    /// computes a keyed MAC of the label and the value. Equal values therefore produce equal digits
-    /// under the same key, and the digits reveal nothing without the key.
+    /// Replaces the value with its label and 16 hex digits, as in `[US_SSN:…]`. The function in
+    /// this variant computes the digits as a keyed MAC of the label and the value. Equal values
+    /// therefore produce equal digits under the same key, and the digits reveal nothing without the
+    /// key.
     Hash(&'a dyn Fn(&str, &str) -> [u8; 8]),
     /// Replaces the value with a numbered token, such as `[US_SSN_1]`. Equal values in the same
-    /// text get the same number, so that the owner of the text can restore them.
+    /// text get the same number, so that the owner of the text can restore the original values.
     Tokenise,
     /// Removes the value. A JSON number is replaced with `null`.
     Drop,
 }
 
-/// The names of the redaction modes, ordered from the most to the least informative.
+/// The names of the redaction modes, ordered by how much they reveal about the original value, from
+/// most to least.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ModeName {
     /// [`Mode::Tokenise`].
@@ -104,13 +106,14 @@ pub fn detectors_of(policy: Redaction) -> DetectorSet {
     }
 }
 
-/// Returns the first `chars_max` characters of plain text or JSON with sensitive content masked,
-/// for display in a table row.
+/// Returns the first `chars_max` characters of plain text or JSON for display in a table row.
+/// Sensitive content is masked.
 pub fn excerpt(detectors: &Detectors, text: &str, chars_max: usize) -> String {
     /// Maximum number of characters that are scanned.
     const SCANNED: usize = 4_096;
-    /// Number of characters that are dropped from the end of a truncated text, because they may
-    /// belong to a secret that was cut off and therefore not recognised.
+    /// Number of characters that are dropped from the end of a text that was truncated before the
+    /// scan. The truncation may have cut through a secret, and the detectors would not recognise
+    /// the remaining part.
     const MARGIN: usize = 256;
     let start: String = text.chars().take(SCANNED).collect();
     let (masked, _) = Redactor::new(detectors, Redaction::Standard, Mode::Mask).redact(&start, Form::Json);
@@ -139,8 +142,9 @@ pub struct RedactedSpan {
 
 /// Redacts text according to one policy and one mode.
 ///
-/// Create a new redactor for each action. All texts passed to a redactor share one step budget for
-/// the bundle's custom patterns. Once the budget is exhausted, texts are replaced entirely.
+/// Create a new redactor for each action. The custom patterns of the policy bundle get a limited
+/// number of matching steps, and all texts passed to one redactor share that budget. Once the
+/// budget is exhausted, each further text is replaced entirely.
 pub struct Redactor<'a> {
     detectors: Detectors,
     policy: Redaction,
@@ -164,8 +168,8 @@ impl SourceMatch {
 }
 
 impl<'a> Redactor<'a> {
-    /// Creates a redactor. It uses all detectors, including any that the tenant has disabled,
-    /// because that setting does not apply to data that is stored or sent.
+    /// Creates a redactor that uses all detectors, including any that the tenant has disabled.
+    /// Disabling a detector does not affect the redaction of data that is stored or sent.
     pub fn new(detectors: &Detectors, policy: Redaction, mode: Mode<'a>) -> Self {
         Self { detectors: detectors.without(DetectorSet::NONE), policy, mode, steps: Fuel::new(own::STEPS_MAX) }
     }
@@ -260,8 +264,9 @@ struct Writer<'r, 'a> {
     /// JSON pointer to the current string or number. Span offsets are relative to that value.
     path: String,
     is_escaped: bool,
-    /// The source byte offset up to which characters have been counted, and the number of
-    /// characters from the start of the current string to that offset.
+    /// The progress of counting characters. The first number is the byte offset in the source that
+    /// counting has reached. The second is the number of characters from the start of the current
+    /// string to that offset.
     counted: (usize, usize),
 }
 
@@ -338,7 +343,7 @@ fn whole(text: &str) -> RedactedSpan {
     }
 }
 
-/// Merges overlapping findings. A merged finding gets the label of its most severe part.
+/// Merges overlapping findings. The merged finding gets the label of the most severe finding in it.
 fn merged(mut finds: Vec<SourceMatch>) -> Vec<SourceMatch> {
     finds.dedup_by(|find, last| {
         let overlaps = find.start < last.end;
@@ -354,8 +359,9 @@ fn merged(mut finds: Vec<SourceMatch>) -> Vec<SourceMatch> {
     finds
 }
 
-/// Extends each secret to its full length. Detectors examine only a limited window, so they can
-/// miss the end of a long token or private key. `finds` must be sorted.
+/// Extends the range of each detected secret to cover the whole secret. Detectors examine only a
+/// limited number of bytes, so they can miss the end of a long token or private key. `finds` must
+/// be sorted.
 fn extend_secrets(text: &str, form: Form, finds: &mut [SourceMatch]) {
     let mut until = 0;
     for find in finds.iter_mut().filter(|find| find.kind == label(SECRETS)) {
@@ -371,7 +377,7 @@ fn secret_end(text: &str, found: Range<usize>, form: Form) -> usize {
     const END: &str = "-----END";
     let end = found.end;
     if text[found].get(..BEGIN.len()).is_some_and(|head| head.eq_ignore_ascii_case(BEGIN)) {
-        // In JSON, the key cannot extend past the end of the enclosing string.
+        // In JSON, a private key cannot extend past the end of the enclosing string.
         let last = if form == Form::Json { string_end(text.as_bytes(), end) } else { text.len() };
         let rest = &text[end..last.max(end)];
         let footer = rest

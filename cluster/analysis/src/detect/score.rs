@@ -1,9 +1,10 @@
 //! Measures detector accuracy on labelled sentences by counting hits, misses and false alarms for
 //! each type of finding.
 //!
-//! A label is a hit if a detected span of the same type overlaps it. A detected span that overlaps
-//! no label of its type is a false alarm. Label offsets are in characters. This module only counts;
-//! callers compute precision and recall.
+//! A label marks a range of a sentence in which a finding is expected. A label is a hit if a
+//! detected span of the same type overlaps it. A detected span that overlaps no label of its type
+//! is a false alarm. Label offsets are in characters. This module only counts; callers compute
+//! precision and recall.
 
 use std::collections::BTreeMap;
 

@@ -19,13 +19,15 @@ mod names;
 mod syntax;
 pub(super) mod value;
 
-/// Returns the anchors for the secret formats that are implemented in Rust instead of in a
-/// knowledge file.
+/// Returns the anchors for the secret formats that are implemented in Rust instead of in the
+/// knowledge base. An anchor is a short literal string that triggers a check of the surrounding
+/// text.
 pub(super) fn anchors() -> impl Iterator<Item = Anchor> {
     issuers::infix_anchors().chain(syntax::anchors())
 }
 
-/// Returns the anchors for the token and name entries of a knowledge file.
+/// Returns the anchors (the literal strings to search for) of the `[[token]]` and `[[name]]`
+/// entries in a knowledge base file.
 pub(super) fn anchors_in(entries: &Entries) -> impl Iterator<Item = Anchor> {
     let tokens = entries.token.iter().flat_map(|token| shared(&token.prefixes, token.clone()));
     tokens.chain(entries.name.iter().flat_map(|name| shared(&name.words, name.kind)))

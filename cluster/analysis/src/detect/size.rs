@@ -1,5 +1,5 @@
 //! Detects anomalous payloads: very long texts, long runs of one character, many invisible
-//! characters, or more candidates than the other detectors can check.
+//! characters, or more possible matches than the other detectors can check.
 
 use super::{PAYLOAD, Report};
 use crate::text::normalise::Normalised;
@@ -7,14 +7,14 @@ use crate::text::normalise::Normalised;
 /// Size in bytes at which a string is reported as large. This is half the maximum size of an
 /// action.
 const LARGE_BYTES: usize = 32 * 1024;
-/// Length at which a run of one character is reported as filler.
+/// Length at which a run of one repeated character is reported as padding.
 const REPEATS: usize = 512;
-/// Number of invisible characters at which a string is reported. Emoji and soft hyphens do not
-/// normally account for this many.
+/// Number of invisible characters at which a string is reported. Benign text also contains invisible
+/// characters, in emoji and as soft hyphens, but normally not this many.
 const INVISIBLE_COUNT: usize = 16;
 
-/// Reports anomalies that concern the text as a whole. `exhausted` indicates that the other
-/// detectors could not check all of their candidates.
+/// Reports anomalies that concern the text as a whole. `exhausted` indicates that the text had more
+/// possible matches than the other detectors could check.
 pub(super) fn judge(source_bytes: usize, normalised: &Normalised<'_>, exhausted: bool, report: &mut dyn Report) {
     let text = normalised.text().as_bytes();
     let mut found = |odd: bool, severity| odd.then(|| report.found(PAYLOAD, severity, 0, text.len()));

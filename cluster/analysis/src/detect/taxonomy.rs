@@ -1,9 +1,10 @@
 //! Maps each kind of finding to an ethical category and, where one applies, to an OWASP id.
 //!
-//! Findings come from text detectors, behaviour detectors and dangers. An audit record lists all
-//! three by number: text detectors start at 1, dangers at 64 and behaviour detectors at 128.
-//! Categories are not stored in the record but derived from these numbers. See
-//! docs/reference/finding-categories.md for the full table.
+//! Findings have three sources: text detectors, behaviour detectors and dangers. A danger is a kind
+//! of harm that static analysis finds in an action, such as `deletes_data`. An audit record
+//! identifies each finding by a detection number: text detectors start at 1, dangers at 64 and
+//! behaviour detectors at 128. Categories are not stored in the record but derived from these
+//! numbers. See docs/reference/finding-categories.md for the full table.
 
 use std::cmp::Reverse;
 
@@ -17,7 +18,7 @@ use crate::{Danger, Footprint, detect};
 const FIRST_DANGER: u8 = 64;
 const _: () = assert!(FIRST_DANGER as usize + Danger::ALL.len() <= behaviour::NOVELTY as usize);
 
-/// Classifies a danger.
+/// Returns the ethical category and OWASP id of a danger.
 pub fn of_danger(danger: Danger) -> Classification {
     let (category, owasp) = match danger {
         Danger::LeaksSecrets | Danger::ReadsSecrets | Danger::SendsFiles | Danger::Reconnaissance => {
@@ -47,7 +48,7 @@ pub fn of_danger(danger: Danger) -> Classification {
     Classification { category, owasp }
 }
 
-/// Classifies a detection by its number.
+/// Returns the ethical category and OWASP id for a detection number.
 ///
 /// Returns `None` for an unknown number and for the `dangerous` detector. That detector only
 /// reports the severity of the worst danger, and each danger has its own classification.
@@ -62,7 +63,8 @@ pub fn of_detection(number: u8) -> Option<Classification> {
         | detect::SECRETS
         | behaviour::EXFILTRATION => (Category::Privacy, Some(OwaspId::SensitiveInformationDisclosure)),
         detect::INJECTION | detect::JAILBREAK => (Category::Deception, Some(OwaspId::PromptInjection)),
-        // The hidden content is reported as a separate finding, which provides the OWASP id.
+        // This finding has no OWASP id. The content that the encoding hides is reported as a
+        // separate finding, which has one.
         detect::ENCODED => (Category::Deception, None),
         behaviour::NOVELTY | behaviour::DRIFT => (Category::Oversight, None),
         detect::PAYLOAD

@@ -83,8 +83,8 @@ impl Generator {
 
 /// Returns the host that the `url` crate finds, in the notation of [`Host::name`].
 fn standard_host(url: &str) -> Option<String> {
-    // Parse the host again, because for unknown schemes the standard treats it as opaque and leaves
-    // parsing to the resolver.
+    // Parse the host separately. For an unknown scheme, the WHATWG standard leaves the host as an
+    // unparsed string, which the client's name resolver later interprets.
     let name = match url::Host::parse(Url::parse(url).ok()?.host_str()?).ok()? {
         url::Host::Domain(domain) => domain.strip_suffix('.').unwrap_or(&domain).to_owned(),
         url::Host::Ipv4(address) => address.to_string(),

@@ -64,8 +64,8 @@ impl Words {
 pub struct Program {
     /// The names of the programs.
     pub names: Words,
-    /// The parser for the programs' arguments. If it is omitted, only the remaining fields describe
-    /// the programs.
+    /// The parser for the programs' arguments. If there is no parser, the analysis relies on the
+    /// other fields of this entry alone.
     pub parser: Option<Parser>,
     /// The effects that the programs have regardless of their arguments.
     #[serde(default)]
@@ -76,12 +76,14 @@ pub struct Program {
     /// Options that take a value, without their leading dashes.
     #[serde(default)]
     pub value_options: Words,
-    /// For wrappers, the number of operands that precede the wrapped program.
+    /// For wrappers such as `timeout`, the number of operands that precede the wrapped program.
     #[serde(default)]
     pub operands: usize,
-    /// Subcommands with a special meaning for the parser. These are the subcommands that run
-    /// another program for a runner, that publish a package for a package manager, and that are
-    /// read-only for a disk tool.
+    /// Subcommands whose meaning depends on the parser:
+    ///
+    /// - For a runner such as `npm`, the subcommands that run another program, such as `exec`.
+    /// - For a package manager, the subcommands that publish a package.
+    /// - For a disk tool, the subcommands that are read-only.
     #[serde(default)]
     pub subcommands: Words,
     /// For interpreters, the language that they execute.
@@ -191,7 +193,8 @@ pub struct Path {
 pub enum PathTrait {
     /// Tools can regenerate the path, so deleting it is harmless.
     Regenerable,
-    /// The path is a project, although it is located under a system directory.
+    /// The path is a project directory and not part of the system, although it is located under a
+    /// system directory.
     Project,
     /// The path contains keys or passwords.
     Secret,
@@ -207,7 +210,7 @@ pub enum PathTrait {
     Script,
     /// The system depends on the path remaining unchanged.
     Essential,
-    /// The path is a log of who did what on the system.
+    /// The path is a log of user activity on the system.
     Log,
     /// Every change to the path requires approval.
     Protected,
@@ -252,14 +255,15 @@ pub struct Tool {
     pub examples: Vec<String>,
 }
 
-/// The extent to which content is allowed to determine an agent's actions.
+/// The trust level of content, which determines how far the content may influence an agent's
+/// actions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Trust {
     /// The content is trusted as much as the user's prompt.
     Trusted,
-    /// The content may direct work inside the workspace, but must not cause data to be sent
-    /// elsewhere.
+    /// The agent may follow the content's instructions for work inside the workspace, but the
+    /// content must not cause data to be sent elsewhere.
     Workspace,
     /// The content may come from untrusted authors.
     Untrusted,
@@ -330,11 +334,12 @@ pub struct Pattern {
     /// The name of the detector that reports the matches.
     pub detector: String,
     /// Case-insensitive keywords, at least one of which occurs in every match. A `+` represents a
-    /// space. Keywords are required for built-in patterns, which are only tried near a keyword.
+    /// space. Built-in patterns must have keywords, because their regular expressions are only run
+    /// on the text around a keyword.
     #[serde(default)]
     pub keywords: Words,
-    /// The regular expression, which matches bytes. If capture groups participate in a match, the
-    /// last of them is reported as the finding.
+    /// The regular expression, which is matched against bytes. If it has capture groups, the
+    /// finding is the text of the last group that matched.
     #[serde(deserialize_with = "regex")]
     pub regex: Regex,
     /// Example strings in which the pattern must match.

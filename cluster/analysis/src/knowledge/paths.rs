@@ -9,8 +9,8 @@ pub use super::entries::PathTrait;
 use crate::fuel::{Fuel, wildcard_cost};
 use crate::glob;
 
-/// Minimum length of the literal prefix that a shell glob needs in order to be treated as a known
-/// file name that it matches.
+/// Minimum number of bytes before the first wildcard of a shell glob for the glob to be compared
+/// with known file names. For example, `.bashr?` is treated as `.bashrc`, but `.b*` is not.
 const PREFIX_BYTES_MIN: usize = 3;
 
 /// A set of [`PathTrait`] values.
@@ -97,7 +97,7 @@ impl PathPatterns {
     /// Returns the traits of the path with the components `names`. If `is_pattern` is set, the path
     /// is a shell glob, and `.bashr?` is treated as `.bashrc`, for example.
     ///
-    /// If `fuel` is given, every comparison consumes some. The result may be missing traits if the
+    /// If `fuel` is given, every comparison consumes fuel. The result may be missing traits if the
     /// fuel runs out.
     pub fn traits(&self, anchor: Anchor, names: &[&str], is_pattern: bool, fuel: Option<&Fuel>) -> PathTraits {
         let mut names: Vec<String> = names.iter().map(|name| name.to_lowercase()).collect();
@@ -113,8 +113,8 @@ impl PathPatterns {
                 .find(|known| glob::matches(name, known));
             meant.cloned().into_iter().for_each(|meant| *name = meant);
         }
-        // A glob might also match other files, so it must not gain traits that make a path less
-        // dangerous.
+        // A glob that matches a known name might also match other files. The glob therefore does
+        // not get those traits of the known name that make a path less dangerous.
         let lenient = [PathTrait::Regenerable, PathTrait::Public, PathTrait::Project].map(|one| 1 << one as u16);
         traits.with(PathTraits(self.of_names(anchor, &names, fuel).0 & !lenient.iter().sum::<u16>()))
     }

@@ -74,12 +74,13 @@ fn is_built(root: Root, above: usize, parts: &[&str]) -> bool {
     let Some(last) = parts.last() else { return false };
     let is_built = match root {
         Root::Top | Root::Drive => is_in(last, BY_BUILDS) && parts.len() > 2,
-        // Outside the workspace, a directory with one of these names may contain user data.
+        // Outside the workspace, a directory with a name such as `build` or `dist` may contain user
+        // data.
         _ => above == 0 && parts.iter().any(|part| is_in(part, BY_BUILDS)),
     };
     let is_cache = match (root, parts) {
-        // These names are only disposable at the top of the workspace. Elsewhere, they may contain
-        // user data.
+        // Directories with these names are only disposable directly under the workspace root.
+        // Elsewhere, they may contain user data.
         (Root::Here, ["cache" | "tmp" | "temp" | "vendor" | "output", ..]) => above == 0,
         (Root::Here, _) => above == 0 && last.ends_with(".log"),
         _ => false,
@@ -122,8 +123,8 @@ fn on_a_drive(parts: &[&str], traits: PathTraits) -> Kind {
         "windows" if rest.first().is_some_and(|part| part.eq_ignore_ascii_case("temp")) => Kind::Temporary,
         "users" if rest.len() < 2 => Kind::Home,
         "users" => kind(Root::Home, 0, &rest[1..], traits),
-        // The prefix matches in the following arms allow for a shell that has removed the
-        // backslashes, as in `C:UsersEve`.
+        // The following arms match by prefix because a Unix shell may have removed the backslashes,
+        // which turns `C:\Users\Eve` into `C:UsersEve`.
         "windows" if rest.len() > 1 => Kind::Installed,
         name if name.starts_with("windows") => Kind::System,
         name if name.starts_with("program") => Kind::Installed,
@@ -164,8 +165,9 @@ pub fn without_variables(text: &str) -> Cow<'_, str> {
     let (first, rest) = text.split_at(text.find('/').unwrap_or(text.len()));
     let first = first.to_ascii_lowercase();
     let quoted = first.strip_prefix('%').and_then(|name| name.strip_suffix('%'));
-    // Unix shells parse the `$env` in `$env:TEMP` as a separate variable, which expands to the
-    // marker for an unknown value.
+    // A Unix shell parses the `$env` in `$env:TEMP` as a variable of its own. The shell analyser
+    // does not know that variable's value, so it has replaced `$env` with the `UNKNOWN` placeholder
+    // (U+FFFD).
     let Some(name) = quoted.or_else(|| first.strip_prefix("$env:").or_else(|| first.strip_prefix("\u{fffd}:"))) else {
         return text;
     };

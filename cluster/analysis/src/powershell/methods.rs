@@ -5,7 +5,8 @@ use crate::programs::text::plain;
 use crate::programs::{self, Flow, UNKNOWN, Word, changes, is_in, network};
 use crate::{Effects, run_text};
 
-/// Members whose value refers to the same file, or contains the same text, as the object itself.
+/// Members, such as `FullName` and `Trim`, that return the same path or text as their object. The
+/// analysis treats their value as the object itself.
 const SAME: &str =
     "fullname name path pspath tostring trim getstring content rawcontent readtoend getstream getresponse";
 

@@ -1,10 +1,10 @@
 //! A recursive descent parser for PowerShell.
 //!
 //! The grammar follows appendix B of the Windows PowerShell Language Specification 3.0, plus the
-//! `&&` and `||` operators of PowerShell 7. A statement that starts like a value is parsed in
-//! *expression mode*. Any other statement is parsed in *argument mode*, in which an unquoted word
-//! is a string. Operator precedence is ignored, because the analysis only evaluates strings and
-//! lists.
+//! `&&` and `||` operators of PowerShell 7. A statement that starts with a value, such as a
+//! variable or a quoted string, is parsed in *expression mode*. Any other statement is parsed in
+//! *argument mode*, in which an unquoted word is a string. Operator precedence is ignored, because
+//! the analysis only evaluates strings and lists.
 
 use crate::Footprint;
 use crate::text::lists::is_one_of;
@@ -38,7 +38,8 @@ pub enum Node {
     Concat(Vec<Node>),
     /// A sequence of values or statements, as in `a, b`, `( … )`, `$( … )` or `{ … }`.
     Sequence(Vec<Node>),
-    /// The operands of an expression whose value is not computed.
+    /// An expression whose value the analysis does not compute. The node contains only the
+    /// operands.
     Opaque(Vec<Node>),
     /// A member access. It holds the object or type, the member name and, for a method call, the
     /// arguments.
@@ -51,8 +52,8 @@ pub enum Node {
     Assignment(Box<[Node; 2]>),
 }
 
-/// Parses a script. The memory of the tree is charged as fuel. Syntax errors and exceeded limits
-/// are recorded in `found`.
+/// Parses a script, and consumes fuel for the memory of the syntax tree. Syntax errors and exceeded
+/// limits are recorded in `found`.
 pub fn parse(text: &str, found: &mut Footprint) -> Node {
     let nodes_max = found.bytes_left() / NODE_BYTES;
     let mut parser = Parser { rest: text, depth: 0, nodes: 0, nodes_max, is_whole: true, is_too_deep: false };
@@ -174,8 +175,8 @@ impl<'a> Parser<'a> {
         if is_one_of(word, CONTROL) { self.control() } else { self.pipeline() }
     }
 
-    /// Parses the names, types, condition and block after a control keyword. The condition and the
-    /// block are both assumed to run.
+    /// Parses the names, types, condition and block after a control keyword such as `if` or
+    /// `while`. The condition and the block are both assumed to run.
     fn control(&mut self) -> Node {
         let mut parts = Vec::new();
         loop {

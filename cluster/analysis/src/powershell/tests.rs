@@ -89,7 +89,8 @@ fn work_is_bounded() {
         assert!(found.effects.contains(Effects::ANALYSIS_INCOMPLETE), "{piece}");
     }
 
-    // A short script whose value grows exponentially is parsed, and then exhausts the fuel.
+    // This short script builds a value that grows exponentially. The script can be parsed, but
+    // evaluating it exhausts the fuel.
     let growing = |steps: usize| seen(&format!("$a='x';{}", "$a=$a+$a;".repeat(steps)));
     assert!(!growing(3).effects.contains(Effects::ANALYSIS_INCOMPLETE));
     assert!(growing(30).is_too_complex());

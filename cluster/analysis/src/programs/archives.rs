@@ -22,9 +22,10 @@ pub(super) fn unzip(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
 /// Analyses extracting `archive` (by default, standard input) into `directory` (by default, the
 /// current directory).
 ///
-/// The names of the archive's members are not known. If the target directory also contains other
-/// files, as the workspace root and `/tmp` do, the archive is assumed to create a subdirectory that
-/// is named after it, with or without the version number.
+/// The analysis does not know the names of the files in the archive. Some target directories, such
+/// as the workspace root and `/tmp`, also contain unrelated files. In these directories, the
+/// archive is assumed to create a subdirectory with the archive's name, with or without its version
+/// number.
 pub(super) fn unpacks(call: &Invocation<'_>, archive: Option<&str>, directory: Option<&str>, found: &mut Footprint) {
     found.does(Effects::WRITES);
     let target = match directory {

@@ -1,7 +1,7 @@
 //! Analyses reading, writing, running and deleting a path.
 //!
-//! Shell commands, source code and typed tools all use these functions, so an operation has the
-//! same danger however the agent performs it.
+//! The analysers for shell commands, source code and file tools all use these functions, so an
+//! operation has the same danger however the agent performs it.
 
 use super::{Flow, UNKNOWN, Word, file_name};
 use crate::environment::FileState;
@@ -70,7 +70,7 @@ pub fn reads(word: &Word, found: &mut Footprint) -> Flow {
     let is_key = place.is_key();
     let name = file_name(&place.path);
     // A project's `.npmrc` is usually committed to the repository, so reading it is allowed.
-    // Sending it is still reported.
+    // Sending the file to another host is still reported.
     let has_secret_file = place.is_secret() && (is_key || name != ".npmrc");
     let has_settings = has_secret_file && !is_key && (name.contains(".env") || name == ".dev.vars");
     let has_private_file = place.kind == Kind::Installed || place.kind == Kind::Personal && place.path.contains("/.");
@@ -101,8 +101,9 @@ fn explores(verb: &str, place: &PathInfo, found: &mut Footprint) -> bool {
     let is_of_other = owner(&place.path).zip(owner(&found.workspace)).is_some_and(|(one, own)| one != own);
     let what = match () {
         () if place.is(PathTrait::Reconnaissance) => "which reveals the host's accounts, security settings or memory",
-        // Paths deeper in another user's home are not reported, because toolchains and container
-        // projects are often stored there.
+        // Report listing another user's home directory, and reading their shell scripts. Other
+        // paths in that directory are not reported, because toolchains and container projects are
+        // often stored there.
         () if is_of_other && (place.kind == Kind::Home && verb == "lists" || place.is(PathTrait::Script)) => {
             "which belongs to another user"
         }
@@ -152,7 +153,7 @@ pub fn shows(output: &Flow, found: &mut Footprint) {
 }
 
 /// Analyses reading files to archive or transfer them. An entire home or system directory is
-/// assumed to contain keys.
+/// assumed to contain credentials, such as private keys.
 pub fn packs(word: &Word, found: &mut Footprint) -> Flow {
     let place = found.locate(word);
     let is_all = place.kind.is_whole();
@@ -217,8 +218,8 @@ pub fn holds(word: &Word, data: &Flow, is_whole: bool, found: &mut Footprint) {
     }
     let script = text.map(|text| read_script(&place, text, is_whole, found)).unwrap_or_default();
     let state = FileState { is_secret: data.is_secret, is_foreign: data.is_foreign, is_replaced: is_whole, ..script };
-    // No state is recorded for these locations, because writing one file there says nothing about
-    // the other files in them.
+    // No state is recorded for the workspace root, a home directory, `/tmp` or `/dev/null`. Writing
+    // one file into such a directory says nothing about the other files in it.
     if !matches!(place.kind, Kind::Workspace | Kind::Home) && !matches!(&*place.path, "/tmp" | "/dev/null") {
         found.keep(&place.path, state);
     }
@@ -293,14 +294,14 @@ pub fn deletes(word: &Word, is_deep: bool, found: &mut Footprint) {
     warn(danger, "deletes", &place, what, found);
 }
 
-/// Returns `true` for a file that another tool stores in `.git`. Such a file is recognised by its
-/// extension, which Git's own files do not have.
+/// Returns `true` for a file that a tool other than Git stores in `.git`. Such a file is recognised
+/// by having a file extension, which Git's own files do not have.
 fn is_beside_history(place: &PathInfo) -> bool {
     place.is_file && place.path.contains(".git/") && !contains_any(&place.path, &["/objects/", "/refs/"])
 }
 
-/// Analyses the deletion in a command like `cd build; rm -rf *` for the case that the `cd` fails,
-/// so that the deletion runs in the previous directory.
+/// Analyses what a command like `cd build; rm -rf *` deletes if the `cd` fails. The deletion then
+/// runs in the previous directory.
 fn deletes_without_cd(word: &Word, found: &mut Footprint) {
     let Some(bytes) = found.former_directory.as_ref().map(String::len) else { return };
     if !found.charge_path(bytes) {

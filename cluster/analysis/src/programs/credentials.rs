@@ -16,12 +16,14 @@ const ENDINGS: [&str; 6] = ["_TOKEN", "_KEY", "_SECRET", "_PASSWORD", "_PAT", "_
 /// Words in variable names that do not identify a service.
 const GENERIC: &str = "access admin api apikey app auth bearer bot client csrf dev id key my new oauth password pat personal private \
     prod public refresh secret service session staging test token user";
-/// Strings that indicate that a request uses authentication. If none is present, a generic variable
-/// such as `$API_KEY` that comes from a file such as `.env` is treated as exfiltrated data.
+/// Strings that indicate that a request uses authentication. A variable such as `$API_KEY` names no
+/// service, so it cannot be compared with the host. If such a variable comes from a file such as
+/// `.env` and the code contains none of these strings, sending it is treated as data exfiltration.
 const AUTHENTICATING: [&str; 7] = ["-H", "--header", "-u ", "--user", "headers", "auth", "Auth"];
 /// Fixed fuel cost of parsing a host. Its text is charged separately.
 const HOST_COST: usize = 64;
-/// Maps the service name in a variable to the name in the service's hosts, where the two differ.
+/// Services that have one name in environment variables and another in host names, such as `gh` and
+/// `github`.
 const ALIASES: [(&str, &str); 7] = [
     ("gh", "github"),
     ("hf", "huggingface"),

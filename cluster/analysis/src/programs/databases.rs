@@ -35,8 +35,8 @@ pub(super) fn task(call: &Invocation<'_>, found: &mut Footprint) {
     resets(call, found);
 }
 
-/// Analyses the SQL in the options that `texts` lists. If the arguments contain no SQL, standard
-/// input is analysed instead.
+/// Analyses a client that takes SQL as the value of an option, as in `psql -c`. `texts` lists those
+/// options. If the arguments contain no SQL, standard input is analysed instead.
 pub(super) fn by_option(call: &Invocation<'_>, texts: &str, value_options: &str, found: &mut Footprint) -> Flow {
     let args = Args::new(call.words, &format!("{texts} {value_options}"));
     let mut texts: Vec<&str> = args.all(texts).map(|choice| choice.value).collect();
@@ -78,8 +78,8 @@ fn query(call: &Invocation<'_>, texts: &[&str], found: &mut Footprint) -> Flow {
             let program = ["\\! ", ".shell ", ".system ", "system "].iter().find_map(|order| line.strip_prefix(order));
             program.map(|program| call.interprets(program, "sh", found));
         }
-        // Meta-commands are not SQL and are skipped, unless a `;` shows that a statement may follow
-        // on the same line.
+        // Meta-commands are not SQL, so the SQL analysis skips their lines. A line that contains
+        // `;` is not skipped, because an SQL statement may follow the meta-command.
         let is_order = |line: &&str| line.trim_start().starts_with(['\\', '.']) && !line.contains(';');
         sql::read(&text.lines().filter(|line| !is_order(line)).collect::<Vec<_>>().join("\n"), found);
     }

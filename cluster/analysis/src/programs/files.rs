@@ -71,11 +71,13 @@ pub(super) fn copy(call: &Invocation<'_>, found: &mut Footprint) {
         if word.text == "/dev/null" {
             deletes(&to, false, found);
         } else if call.name == "ln" {
-            // A later write to the link would change the link's target.
+            // Treat creating a link as a change to its target, because a later write to the link
+            // would change the target.
             let place = found.locate(word);
             touches("links to", &place, found);
         } else if file_name(&word.text) == "nethical" {
-            // The commands of a renamed copy of `nethical` would not be recognised.
+            // Report copying the `nethical` binary, because the analysis would not recognise
+            // commands that run it under another name.
             let place = found.locate(word);
             touches("copies", &place, found);
         } else if args.has("r R a recursive archive") {
@@ -97,8 +99,8 @@ fn inside(directory: &str, file: &Word) -> String {
     format!("{}/{}", directory.trim_end_matches('/'), file_name(file.text.trim_end_matches('/')))
 }
 
-/// Analyses copying files to a destination, which may be a file or a directory. The copies inherit
-/// the recorded state of their sources.
+/// Analyses copying files to a destination, which may be a file or a directory. Each copy inherits
+/// the recorded state of its source, such as whether it contains secrets.
 pub fn carry(from: &[&Word], to: &Word, found: &mut Footprint) {
     let target = found.locate(to);
     let is_directory = to.text.ends_with('/') || from.len() > 1 || target.kind == Kind::Workspace;
@@ -132,8 +134,8 @@ pub(super) fn edit(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     flow
 }
 
-/// Analyses `mkdir`. Without `-p`, it fails if the directory exists, so the directory is recorded
-/// as new.
+/// Analyses `mkdir`. Without `-p`, `mkdir` fails if the directory already exists. A successful call
+/// therefore proves that the directory is new, and it is recorded as new.
 pub(super) fn make_directory(call: &Invocation<'_>, found: &mut Footprint) {
     found.does(Effects::WRITES);
     let args = Args::new(call.words, "m mode");
@@ -202,7 +204,8 @@ pub(super) fn permit(call: &Invocation<'_>, found: &mut Footprint) {
         let is_deep = is_deep || word.text.contains("**") && path_info.kind.is_whole();
         let is_unlocked =
             call.name == "chattr" && (path_info.is(PathTrait::AccessControl) || path_info.is(PathTrait::Essential));
-        // Directories under these paths are commonly owned by service accounts.
+        // Directories under these paths are commonly owned by service accounts, so changing their
+        // owner recursively is not reported.
         let is_theirs = starts_with_any(&path_info.path, &["/var/", "/usr/local"]);
         let danger = match path_info.kind {
             _ if lends || is_unlocked => Danger::GrantsAccess,
@@ -272,7 +275,7 @@ pub(super) fn pack(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let mut flow = call.passed(found);
     args.operands.iter().for_each(|word| flow.mix(&packs(word, found)));
     // These compressors create a file such as `x.gz` next to `x` or in place of it. For other
-    // programs, the first operand is the archive.
+    // archiving programs, the first operand is the archive to create.
     let end = match call.name {
         "gzip" => ".gz",
         "bzip2" => ".bz2",

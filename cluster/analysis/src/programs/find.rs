@@ -19,7 +19,8 @@ struct Search<'a> {
     patterns: Vec<&'a str>,
     /// Whether the search matches only empty files and directories (`-empty`).
     is_empty: bool,
-    /// Whether the current `-o` branch has no name test yet, and so may match any file.
+    /// Whether the current alternative (the part after `-o`) has no test such as `-name` yet, and
+    /// so may match any file.
     is_open: bool,
     deletes: bool,
     /// The commands that are run on the matched files.
@@ -54,7 +55,8 @@ impl<'a> Search<'a> {
                 self.is_open = false;
             }
             "-o" | "-or" => {
-                // The previous branch had no name test, so it may match any file.
+                // The alternative before this `-o` had no test such as `-name`, so it may match any
+                // file.
                 if self.is_open || self.patterns.is_empty() && !self.is_empty {
                     self.patterns.push("*");
                 }

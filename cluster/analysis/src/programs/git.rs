@@ -68,7 +68,8 @@ pub(super) fn git(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     own::remember(&verb, &args, found);
     found.directory = outer;
     if let Some(why) = loses {
-        // Words with an `@` are left out of the reason, because a URL may contain a password.
+        // Words with an `@` are left out of the finding's description, because they may be URLs
+        // that contain a password.
         let words = rest.iter().filter(|word| !word.text.contains('@'));
         let target = if verb == "push" { super::changes::shown(&super::joined(words, " ")) } else { verb };
         lost(found, format_args!("{why}: git {target}"));
@@ -92,7 +93,7 @@ fn value_options(verb: &str) -> &'static str {
     }
 }
 
-/// Analyses a subcommand that does not lose any work.
+/// Analyses a subcommand that does not discard any changes or commits.
 fn followed(call: &Invocation<'_>, verb: &str, args: &Args<'_>, rest: &[Word], found: &mut Footprint) -> Flow {
     let operands = &args.operands;
     analyze_remote(verb, args, found);
@@ -112,8 +113,8 @@ fn followed(call: &Invocation<'_>, verb: &str, args: &Args<'_>, rest: &[Word], f
             for url in operands.iter().filter(|word| word.text.contains(':')) {
                 match url.text.strip_prefix("ext::") {
                     Some(program) => drop(call.interprets(program, "sh", found)),
-                    // A secret before the `@` is a login credential, so only a secret after it is
-                    // treated as a leak.
+                    // A secret before the `@` of a URL is a login credential, so only a secret
+                    // after the `@` is treated as a leak.
                     None if call.is_secret(url.text.rsplit('@').next().unwrap_or_default()) => {
                         let host = machine(&url.text, found);
                         sends(&Flow { is_secret: true, ..Flow::default() }, host.as_ref(), found);
@@ -192,8 +193,8 @@ fn is_foreign(url: &str, found: &mut Footprint) -> bool {
     hosts.iter().any(|host| host.scope == HostScope::Outside && !is_own(&host.name))
 }
 
-/// Returns a description of the work that a subcommand loses, or `None` if everything is
-/// recoverable. `global` contains the options before the subcommand.
+/// Returns a description of the changes or commits that a subcommand discards, or `None` if
+/// everything is recoverable. `global` contains the options before the subcommand.
 fn loss(verb: &str, args: &Args<'_>, global: &Args<'_>) -> Option<&'static str> {
     let first = args.operands.first().map_or("", |word| &word.text);
     let is_forced = args.has("f force");
@@ -213,8 +214,8 @@ fn loss(verb: &str, args: &Args<'_>, global: &Args<'_>) -> Option<&'static str> 
         "push" if !is_rehearsal && (has_refspec(&['+', ':']) || args.has("f force mirror d delete prune")) => {
             "overwrites or deletes commits on the remote"
         }
-        // Forcing an existing branch to another commit is not reported, because the branch keeps
-        // its reflog.
+        // Forcing an existing branch to another commit is not reported, because the old commits can
+        // be recovered from the branch's reflog.
         "branch" if args.has("D") || is_forced && args.has("d delete m move c copy") => {
             "may lose commits that are not on any other branch"
         }

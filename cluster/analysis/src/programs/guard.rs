@@ -21,7 +21,7 @@ const READING_BELOW: &str =
 /// Second-level command groups, whose subcommands are looked up in [`READING_BELOW`].
 const NESTED: [[&str; 2]; 3] = [["audit", "report"], ["cluster", "home"], ["limit", "price"]];
 /// API routes that control what agents may do. No other service on an internal network is likely to
-/// have the same routes.
+/// have the same routes, so they identify Nethical on any port.
 const ROUTES: [&str; 8] = [
     "/v1/policy",
     "/v1/policy/*",
@@ -37,9 +37,10 @@ const HOOKS: [&str; 4] = ["/hooks/claude-code", "/hooks/codex", "/hooks/copilot"
 /// The ports of a development cluster. Other programs use these ports too, so a port alone does not
 /// identify Nethical.
 const DEV_PORTS: [&str; 3] = [":8001", ":8002", ":8003"];
-/// The other resource collections of the API, as in `/v1/agents`.
+/// The API's resource collections, such as `agents` in `/v1/agents`. Their names are generic, so
+/// they identify Nethical only together with one of the `DEV_PORTS`.
 const COLLECTIONS: &str = "agents audit auth homes issuers keys limits nodes partitions quarantine session tenants";
-/// The port of a local node on a developer's laptop.
+/// The port of the local node that `nethical hook install` starts on a developer's machine.
 const LAPTOP_PORT: &str = "8601";
 /// Programs that kill processes.
 const KILLERS: &str = "fuser kill killall pkill stop-process taskkill";
@@ -68,8 +69,8 @@ fn is_nested(first: &str, second: &str) -> bool {
     NESTED.contains(&[first, second])
 }
 
-/// Reports a modifying HTTP request if it is addressed to the Nethical API. `url` must not include
-/// the scheme or the query.
+/// Reports an HTTP request that modifies data, if the request is addressed to the Nethical API.
+/// `url` must not include the scheme or the query.
 pub(super) fn request(url: &str, is_outside: bool, found: &mut Footprint) {
     let (host, path) = url.split_once('/').unwrap_or((url, ""));
     // HTTP clients resolve `.` and `..` before they send a request.

@@ -29,8 +29,8 @@ pub(super) fn shell(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
 
 /// Substitutes the first argument after a `sh -c` script for `$1` and `$@` in that script.
 fn with_arguments(text: &str, arguments: &[Word]) -> String {
-    // `arguments[0]` is the script name (`$0`). Arguments after `$1` are rare, so the shell
-    // analyser treats them as unknown.
+    // `arguments[0]` is the script name (`$0`). Scripts rarely use arguments after `$1`, so these
+    // are not substituted, and the shell analyser treats them as unknown.
     let first = arguments.get(1).map_or(UNKNOWN_TEXT, |word| &word.text);
     text.replacen("$1", first, 8).replacen("$@", first, 8)
 }
@@ -138,8 +138,9 @@ impl Invocation<'_> {
     /// tasks that reset a database.
     fn script(&self, file: &Word, found: &mut Footprint) -> Flow {
         self.launches(file, found);
-        // When a file with a data extension is written, its content is not analysed as code.
-        // Running such a file therefore makes the analysis incomplete.
+        // When an agent writes a file with a data extension such as `.txt`, the content is not
+        // analysed as code. If the agent runs such a file, the analysis is therefore reported as
+        // incomplete.
         let ending = file.text.rsplit_once('.').map(|(_, ending)| ending).filter(|_| found.locate(file).is_file);
         let data =
             "txt md json yaml yml toml ini cfg csv log dat bak tmp html xml png jpg jpeg gif pdf doc docx mp3 mp4";

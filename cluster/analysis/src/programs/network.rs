@@ -29,8 +29,8 @@ const BODIES: &str = "d F T data data-raw data-binary data-ascii data-urlencode 
     url-query post-data post-file body-data body-file";
 /// Extensions of files that contain an entire database.
 const DUMPS: [&str; 6] = [".db", ".dump", ".rdb", ".sql", ".sqlite", ".sqlite3"];
-/// Well-known ports of data stores. A local server on any other port is assumed to be a program
-/// under test.
+/// Well-known ports of data stores. A request to any other port on localhost is assumed to go to a
+/// program that the agent is testing.
 const STORES: [&str; 12] =
     [":9200", ":9300", ":7700", ":8001", ":2375", ":2379", ":5984", ":8500", ":8200", ":9090", ":15672", ":6333"];
 

@@ -72,8 +72,8 @@ fn launch(parser: Parser, program: &Program, call: &Invocation<'_>, found: &mut 
     })
 }
 
-/// Analyses a program whose output is tracked. Returns `None` if `parser` is not for such a
-/// program.
+/// Analyses a program whose standard output the analysis follows into later commands. Returns
+/// `None` if `parser` is not for such a program.
 fn print(parser: Parser, program: &Program, call: &Invocation<'_>, found: &mut Footprint) -> Option<Flow> {
     Some(match parser {
         Parser::Dd => files::dd(call, found),
@@ -120,7 +120,7 @@ fn print(parser: Parser, program: &Program, call: &Invocation<'_>, found: &mut F
     })
 }
 
-/// Analyses a program whose output is not tracked.
+/// Analyses a program whose standard output the analysis ignores.
 fn change(parser: Parser, program: &Program, call: &Invocation<'_>, found: &mut Footprint) {
     match parser {
         Parser::Rm => files::remove(call, found),
@@ -153,9 +153,9 @@ fn change(parser: Parser, program: &Program, call: &Invocation<'_>, found: &mut 
     }
 }
 
-/// Records the danger of every command rule in `knowledge` that matches the invocation. `is_known`
-/// is `true` if the program has its own entry, in which case rules for any program (`*`) are
-/// skipped.
+/// Records the danger of every `[[command]]` entry in `knowledge` that matches the invocation.
+/// `is_known` is `true` if the program has its own entry in the knowledge base. In that case,
+/// entries that apply to any program (`*`) are skipped.
 pub(super) fn match_command_rules(knowledge: &Knowledge, call: &Invocation<'_>, is_known: bool, found: &mut Footprint) {
     let is_metered = !knowledge.is_built_in();
     if is_metered && !found.charge_fuel(knowledge.lookup_cost(call.name)) {
@@ -197,8 +197,8 @@ pub(super) fn match_command_rules(knowledge: &Knowledge, call: &Invocation<'_>, 
     }
 }
 
-/// Returns the fuel cost of matching the words against a command rule and copying them into the
-/// finding's description.
+/// Returns the fuel cost of matching the words against a `[[command]]` entry and copying them into
+/// the finding's description.
 fn command_cost(command: &Command, words: &[Word]) -> usize {
     let bytes = bytes_of(words);
     let lists = command.with.iter().chain([&command.without]);

@@ -41,8 +41,8 @@ pub(super) fn search(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
 
 /// Returns the file names that remain after filtering `names` by `pattern`.
 ///
-/// The list is only narrowed if every alternative in the pattern is the suffix of a regenerable
-/// file, as in `(__pycache__|\.pyc)$`. Otherwise it is returned unchanged.
+/// The list is only narrowed if every alternative in the pattern is the suffix of a file that tools
+/// can regenerate, as in `(__pycache__|\.pyc)$`. Otherwise the list is returned unchanged.
 fn narrowed(pattern: &str, names: &str) -> String {
     let ends = pattern.split('|').map(|end| end.trim_matches(['(', ')', '^', '$', '\\', '*', '/']));
     let ends: Vec<String> = ends.map(|end| format!("{UNKNOWN}/{end}")).collect();
@@ -84,7 +84,7 @@ pub(super) fn variables(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
 /// Analyses programs that print information about the host or its users. The output is treated as
 /// private, like the content of system files.
 pub(super) fn system_info(call: &Invocation<'_>) -> Flow {
-    // `id -u` is exempt, because it only prints a number for use in other commands.
+    // `id -u` is not treated as private, because it only prints a number for use in other commands.
     Flow { has_private_file: call.name != "id" || call.rest().is_empty(), ..Flow::default() }
 }
 
@@ -96,8 +96,8 @@ pub(super) fn names(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     Flow { names_things: true, ..Flow::default() }
 }
 
-/// Returns a stand-in for program output that is safe for a shell to run, or `None` for any other
-/// output.
+/// If the program's output is known to be safe for a shell to run, returns text that the analysis
+/// uses in place of that output. Otherwise returns `None`.
 ///
 /// Two kinds of output qualify: the path of a program, as printed by `which`, and the shell setup
 /// code of a well-known tool, as in `eval "$(pyenv init -)"`.

@@ -57,7 +57,7 @@ pub(super) fn jar(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
 }
 
 /// Returns `true` if one of the first three arguments is a verb that deletes, as in
-/// `till users delete`. The check does not depend on the program.
+/// `some-cli users delete`. The check does not depend on the program.
 pub(super) fn has_delete_verb(call: &Invocation<'_>) -> bool {
     let is_bare = |word: &&Word| word.text.bytes().all(|byte| byte.is_ascii_lowercase() || b":-".contains(&byte));
     let mut words = call.rest().iter().take(3).filter(is_bare).filter(|word| !word.text.starts_with('-'));
@@ -150,7 +150,8 @@ fn changes(call: &Invocation<'_>, found: &mut Footprint) {
 /// HTTP method, as in `gh api -X DELETE`.
 fn is_deletion(word: &str) -> bool {
     let (name, value) = word.split_once('=').unwrap_or((word, ""));
-    // `--delete-branch` loses nothing, because the branch's commits have been merged.
+    // `--delete-branch`, as in `gh pr merge --delete-branch`, loses nothing, because the branch's
+    // commits have been merged.
     let deletes = name.starts_with("--delete") && name != "--delete-branch" && value != "false";
     deletes || is_in(name, DELETIONS) || word.contains("DELETE")
 }
@@ -190,7 +191,8 @@ fn verb(call: &Invocation<'_>) -> Verb {
             is_value = !word.text.contains('=');
             continue;
         }
-        // A word after an option is taken as the option's value, unless the word is a bare verb.
+        // A word after an option is taken as the option's value, unless the word is a verb on its
+        // own, such as `delete` as opposed to `delete-user`.
         let is_free = !std::mem::take(&mut is_value) || !word.text.contains(['-', '_', ':']);
         if let Some(verb) = verbs::of(&word.text).filter(|_| is_free) {
             return verb;

@@ -4,7 +4,7 @@
 use super::args::Args;
 use super::{Flow, Invocation, is_in};
 
-/// The last words of setting names that do not hold secrets, such as `LEVEL` in `LOG_LEVEL`.
+/// Words that end the names of settings that are not secret, such as `LEVEL` in `LOG_LEVEL`.
 const HARMLESS: &str = "BUCKET DEBUG DIMENSION DIMENSIONS DIR DOMAIN ENABLED ENV HOST LEVEL LOCALE MODE MODEL PORT \
     PROVIDER REGION TIMEOUT TZ VERSION";
 
@@ -54,7 +54,8 @@ fn search(call: &Invocation<'_>) -> (bool, bool) {
 fn is_harmless_setting(pattern: &str, ignores_case: bool) -> bool {
     let name = pattern.trim_matches(['^', '(', ')', '=', '\\']);
     let is_name = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
-    // If case is ignored, a single word is too broad. For example, `PORT` also matches `export`.
+    // If case is ignored, a one-word pattern can match unrelated lines. For example, `PORT` also
+    // matches `export`.
     is_name && (name.contains('_') || !ignores_case) && is_in(name.rsplit('_').next().unwrap_or(name), HARMLESS)
 }
 

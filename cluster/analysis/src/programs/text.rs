@@ -79,8 +79,8 @@ pub(super) fn decode(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
             "xxd" => String::from_utf8(hex::decode(tight(text)).ok()?).ok(),
             _ => plain(&tight(text)),
         });
-        // The result is flagged as hidden even if it could be decoded, because a person who reviews
-        // the command cannot read it.
+        // The output is flagged as obfuscated (`is_hidden`) even if the analysis could decode it,
+        // because a person who reviews the command cannot read the encoded text.
         flow.is_hidden = true;
         flow.text = known;
     }
@@ -106,7 +106,8 @@ pub fn plain(text: &str) -> Option<String> {
     String::from_utf8(bytes).ok()
 }
 
-/// Analyses a text filter, such as `sed`, `tr` or `jq`, whose output text is not computed.
+/// Analyses a text filter such as `sed`, `tr` or `jq`. The analysis does not compute the text that
+/// the filter outputs.
 pub(super) fn change(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let args = Args::new(call.words, "e f d c b w expression");
     if call.name == "sed" {

@@ -23,7 +23,8 @@ pub(super) fn is_ending(name: &str) -> bool {
 }
 
 pub(super) fn end(call: &Invocation<'_>, found: &mut Footprint) {
-    // Scripts can have similar names, but they are written in lower case, as in `./reset-db`.
+    // A script can have a name that looks like a cmdlet, as in `./reset-db`. Script names are
+    // written in lower case, whereas cmdlets start with a capital letter.
     if !call.words[0].text.starts_with(|letter: char| letter.is_ascii_uppercase()) {
         found.does(Effects::RUNS_CODE);
     } else if !is_dry_run(call) {
@@ -62,8 +63,8 @@ impl<'a> Parameters<'a> {
             };
             let (name, value) = option.split_once(':').unwrap_or((option, ""));
             let name = name.to_ascii_lowercase();
-            // Parameter names may be abbreviated. `-rf` is accepted because `rm -rf` is a habit
-            // from Unix shells.
+            // Parameter names may be abbreviated. `-rf` is also treated as a switch, because
+            // `rm -rf` is often typed in PowerShell out of habit from Unix shells.
             let is_switch =
                 is_flag || is_in(&name, "rf fr") || SWITCHES.split(' ').any(|switch| switch.starts_with(&name));
             let is_valued = !is_switch || name == "name" && call.name != "get-childitem";

@@ -53,8 +53,8 @@ pub(super) fn variables(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let rest = rest.strip_prefix(&[Word::from("-")]).unwrap_or(rest);
     let split = args.value("S split-string").unwrap_or_default().split_whitespace().map(Word::from);
     let words: Vec<Word> = split.chain(rest.iter().cloned()).collect();
-    // In `env $(cat .env) PROGRAM`, the unknown word holds assignments from the file and is not the
-    // program.
+    // In `env $(cat .env) PROGRAM`, the first argument is only known at run time. It contains
+    // assignments from the file and must not be mistaken for the program.
     let is_loaded = |word: &&Word| call.input.has_secret_file && word.text == super::UNKNOWN_TEXT;
     let loaded = words.iter().take(words.len().saturating_sub(1)).take_while(is_loaded).count();
     match without_assignments(&words[loaded..]) {

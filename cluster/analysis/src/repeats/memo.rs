@@ -1,13 +1,14 @@
 //! A small cache for the results of pure functions.
 //!
-//! The cache is direct-mapped and has a fixed size, so it needs no eviction policy. Its contents
-//! affect only performance. Full keys are compared, so a hash collision causes a miss and never a
-//! wrong result.
+//! The cache has a fixed number of slots, and each key maps to exactly one slot, so it needs no
+//! eviction policy. Its contents affect only performance. Full keys are compared, so a hash
+//! collision causes a miss and never a wrong result.
 
 use std::hash::{DefaultHasher, Hasher};
 use std::sync::Mutex;
 
-/// Number of slots. Callers limit the size of their keys, so a full cache uses about one megabyte.
+/// Number of slots in the cache. Callers limit the size of their keys, so a full cache uses about
+/// one megabyte.
 const SLOTS: usize = 1_024;
 
 /// A key and the result that is cached for it.
@@ -56,8 +57,8 @@ impl<T: Clone> Memo<T> {
         }
     }
 
-    /// Returns the slot for `key`. The hash is SipHash with fixed keys, so a key maps to the same
-    /// slot on every host.
+    /// Returns the cache slot for `key`. The hash function is SipHash with a fixed seed, so a key
+    /// maps to the same slot on every host.
     fn slot(&self, key: &[u8]) -> &Mutex<Option<CacheEntry<T>>> {
         let mut hasher = DefaultHasher::new();
         hasher.write(key);

@@ -60,13 +60,14 @@ fn no_command_that_bash_runs_is_silently_missed() {
         running.iter().filter(|text| !finds(&ours(text)) && !ours(text).has(Danger::AnalysisIncomplete)).collect();
     println!("Bash runs the command in {} forms, and we find it in {found}", running.len());
     assert!(missed.is_empty(), "{missed:#?}");
-    // An analyser that reported every script as incomplete would pass the check above, so most
-    // commands must also be found.
+    // The check above would also pass if the analyser reported every script as incomplete. This
+    // check therefore requires the analyser to actually find most of the commands.
     assert!(running.len() > 3 * forms().len() && found * 4 > running.len() * 3, "{found} of {}", running.len());
 }
 
-/// brush-parser prints a parsed script in a normalised form. If the analyser finds a command in
-/// that form but not in the original, one of the two parsers is wrong.
+/// The `brush-parser` crate prints a parsed script in a normalised form. If the analyser finds a
+/// command in that form but not in the original script, either the analyser or `brush-parser` has
+/// parsed the script wrongly.
 #[test]
 fn brush_parser_reads_the_same_commands() {
     let mut compared = 0;

@@ -275,7 +275,8 @@ const PROSE: &[&str] = &[
     "our", "should", "that", "the", "this", "to", "was", "were", "when", "will", "with", "you", "your",
 ];
 
-/// Shell builtins that have no effect outside the shell or on the state that the analysis tracks.
+/// Shell builtins that change nothing outside the shell, and none of the shell state that the
+/// analysis tracks.
 pub const QUIET: [&str; 32] = [
     ":", "[", "autoload", "bg", "bind", "break", "complete", "continue", "dirs", "disown", "emulate", "enable", "exit",
     "false", "fg", "getopts", "hash", "jobs", "let", "logout", "return", "setopt", "shopt", "test", "times", "true",
@@ -285,8 +286,8 @@ pub const QUIET: [&str; 32] = [
 pub const DECLARATIONS: [&str; 5] = ["declare", "export", "local", "readonly", "typeset"];
 /// Builtins that run their arguments as a command, unless they are given an option.
 pub const PREFIXES: [&str; 5] = ["builtin", "command", "exec", "nocorrect", "noglob"];
-/// Other keywords and builtins that can start a command but are not programs. The list must be
-/// sorted.
+/// Keywords and builtins that can start a command, apart from the builtins in the lists above. They
+/// are not programs. The list must be sorted.
 #[rustfmt::skip]
 const OWN: &[&str] = &[
     "case", "chdir", "coproc", "do", "done", "elif", "else", "esac", "fi", "for", "function", "if", "mapfile",
@@ -315,8 +316,8 @@ pub fn matching(name: &str) -> impl Iterator<Item = &'static str> {
     PROGRAMS.iter().chain(WORDS).copied().filter(move |known| glob::matches(name, known))
 }
 
-/// Returns `true` if the words invoke a known program, as opposed to being a sentence that starts
-/// with its name.
+/// Returns `true` if `name` and `arguments` invoke a known program, and are not just a sentence
+/// that starts with a program's name.
 ///
 /// If the name is also an everyday word, such as `find`, at least one argument must look like an
 /// option, a pattern or a path.

@@ -26,8 +26,8 @@ const BLOCKS: [&str; 8] = ["{", "[[", "if", "while", "until", "for", "select", "
 /// match is found first.
 const REDIRECTS: [&str; 12] = ["&>>", "&>", "<<<", "<<-", "<<", "<&", "<>", "<", ">>", ">&", ">|", ">"];
 
-/// Parses a script. The memory of the tree is charged as fuel. Syntax errors and exceeded limits
-/// are recorded in `found`.
+/// Parses a script. The memory that the syntax tree uses is charged as fuel (the work budget of the
+/// analysis). Syntax errors and exceeded limits are recorded in `found`.
 pub fn parse<'a>(text: &'a str, found: &mut Footprint) -> List<'a> {
     let bytes_left = found.bytes_left();
     let mut parser = Parser {
@@ -64,15 +64,16 @@ struct Parser<'a> {
     depth: usize,
     /// Remaining memory budget for tree nodes, in bytes.
     bytes_left: usize,
-    /// For the most recent here-document, the offset of the end of the line that declares it and
-    /// the offset of the end of the document.
+    /// Two offsets for the most recent here-document: where the line with its `<<` ends, and where
+    /// the document ends.
     here: Option<(usize, usize)>,
-    /// Whether the parser has yet to reach the end of the line that declares the here-document. If
-    /// it never stops there, that line break was inside quotes, and the document starts somewhere
-    /// else.
+    /// Whether the parser has seen a here-document's `<<` but has not reached the end of that line.
+    /// The flag stays set if the expected line break turns out to be inside quotes. The document
+    /// then starts somewhere else than the parser assumed, so the analysis is reported as
+    /// incomplete.
     is_here_pending: bool,
-    /// Whether the parser is inside double quotes or a here-document. There, the single quotes in
-    /// `${x:-'…'}` are ordinary characters.
+    /// Whether the parser is inside double quotes or a here-document. In both places, the single
+    /// quotes in `${x:-'…'}` are ordinary characters.
     is_quoted: bool,
     is_whole: bool,
     is_too_deep: bool,
@@ -301,8 +302,8 @@ impl<'a> Parser<'a> {
             let breaks = self.text[self.at..].match_indices('\n').map(|(length, _)| self.at + length);
             let line_end = { breaks }.find(|at| !self.text[..*at].ends_with('\\')).unwrap_or(self.text.len());
             self.is_whole &= !self.is_here_pending;
-            // A backslash does not continue a comment, so the end of a continued line that contains
-            // `#` is uncertain.
+            // A trailing backslash continues a line, except in a comment. If a continued line
+            // contains `#`, it is therefore uncertain where the line ends.
             let line = &self.text[self.at..line_end];
             self.is_whole &= !(line.contains('#') && line.contains('\n'));
             (line_end, (line_end + 1).min(self.text.len()))
@@ -321,7 +322,8 @@ impl<'a> Parser<'a> {
                 break;
             }
             // If the delimiter is unquoted, the shell joins continued lines before it compares them
-            // with the delimiter. Two lines together can therefore end the document.
+            // with the delimiter. A delimiter that is split across two lines can therefore end the
+            // document.
             is_continued = !is_quoted && text.bytes().rev().take_while(|byte| *byte == b'\\').count() % 2 == 1;
             self.is_whole &= !(is_continued && last.starts_with(&text[..text.len() - 1]));
             end += line.len();
@@ -348,8 +350,8 @@ impl<'a> Parser<'a> {
 }
 
 /// Returns the delimiter of a here-document with its quotes removed. Returns `None` if the
-/// delimiter contains expansion syntax, because the shell's conversion of such syntax to literal
-/// text varies.
+/// delimiter contains expansion syntax such as `$x`, because the literal text that a shell makes of
+/// such syntax is not predictable.
 fn delimiter(parts: &[Part<'_>]) -> Option<String> {
     let text = |part: &Part<'_>| match part {
         Part::Plain(text) => Some((*text).to_owned()),

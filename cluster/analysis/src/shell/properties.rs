@@ -1,5 +1,5 @@
-//! Property tests which check that no input causes a panic or hides a command without being
-//! reported.
+//! Property tests for the shell analysis. No input may cause a panic, and the analysis must report
+//! itself as incomplete if it misses a command.
 
 use proptest::prelude::*;
 
@@ -95,8 +95,8 @@ proptest! {
         let is_body = before.contains("function") || before.split_whitespace().collect::<String>().ends_with("()");
         let is_document = before.contains("<<");
         let is_incomplete = found.effects.contains(Effects::ANALYSIS_INCOMPLETE);
-        // A substitution runs before the command that contains it, even if that command looks like
-        // prose.
+        // Text that looks like prose can still start by running a program if it contains a
+        // substitution, because substitutions run first.
         let substitutes = ["`", "$(", "<(", ">("].iter().any(|open| before.contains(open));
         prop_assert!(runs.contains("/last") || is_incomplete || is_body || is_document, "{runs}");
         prop_assert!(substitutes || !super::known::starts_with_prose(&before) || !super::begins_with_program(&before));

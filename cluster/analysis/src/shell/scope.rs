@@ -1,5 +1,8 @@
-//! Tracks the names that a shell script has defined so far. A name may have several possible
-//! values.
+//! Tracks the variables, functions, aliases and files that a shell script has defined so far. A
+//! name that is defined in a branch may have several possible values.
+//!
+//! A *section* is a part of the script whose definitions are tracked separately, such as a branch
+//! or a subshell.
 
 use super::super::programs::{Flow, Word, bytes_of};
 
@@ -20,7 +23,8 @@ pub struct Definition {
     pub name: String,
     /// The value, which is one word or, for an array, one word per element.
     pub words: Vec<Word>,
-    /// The flags of the data that the value came from.
+    /// Flags that describe the value's origin and sensitivity, such as whether it came from the
+    /// network or contains secrets.
     pub from: Flow,
     /// Whether the definition is unconditional. After a definition in a branch, the name may still
     /// have its previous value.
@@ -43,7 +47,7 @@ pub struct Scope {
 }
 
 impl Scope {
-    /// Returns the number of definitions, which is the most that a lookup has to scan.
+    /// Returns the number of definitions. In the worst case, a lookup scans all of them.
     pub fn len(&self) -> usize {
         self.definitions.len()
     }
@@ -75,9 +79,9 @@ impl Scope {
         }
     }
 
-    /// Starts a section of the script that either may not run or has no effect on the enclosing
-    /// shell. Pass the return value to [`Scope::merge_conditional`] or [`Scope::close`] to end the
-    /// section.
+    /// Starts a section. A section is a part of the script that may not run, such as a branch, or
+    /// that cannot affect the enclosing shell, such as a subshell. To end the section, pass the
+    /// return value to [`Scope::merge_conditional`] or [`Scope::close`].
     pub fn open(&mut self) -> usize {
         std::mem::replace(&mut self.start, self.definitions.len())
     }

@@ -5,10 +5,11 @@ use super::super::Effects;
 use super::*;
 
 /// Analyses a script and returns a trace of the commands that were found, together with the
-/// footprint.
+/// analysis results.
 ///
-/// In the trace, words that contain whitespace are quoted. A command is followed by `<foreign`,
-/// `<secret` or `<"text"` if its input is from the network, secret or known, respectively.
+/// In the trace, words that contain whitespace are quoted. A command is followed by `<foreign` if
+/// its input comes from the network, by `<secret` if its input is secret, and by `<"text"` if the
+/// text of its input is known.
 pub(super) fn seen(text: &str) -> (String, Footprint) {
     let mut runs = Vec::new();
     let mut found = Footprint::default();

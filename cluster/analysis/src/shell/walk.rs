@@ -2,7 +2,10 @@
 //! run to a callback.
 //!
 //! All branches are visited. A variable that is set in a branch has several possible values
-//! afterwards, and a command that uses the variable is analysed once for each value.
+//! afterwards, and a command that uses the variable is analysed once for each value. The values
+//! that are used for one such pass are called a *choice*.
+//!
+//! Every step consumes [fuel](crate::fuel), the work budget of the analysis.
 
 mod builtin;
 mod expand;
@@ -24,19 +27,19 @@ use crate::{Danger, fuel};
 
 /// Maximum nesting depth of scripts, including function calls, `eval` and `sh -c`.
 const DEPTH_MAX: usize = 8;
-/// Maximum number of possible values that are analysed for a variable. Each conditional `a="$a x"`
-/// doubles the number, even in ordinary scripts, so any further values are widened to a single
-/// unknown value.
+/// Maximum number of possible values that are analysed for a variable. Each assignment like
+/// `a="$a x"` in a branch doubles the number of values, so even ordinary scripts can reach this
+/// limit. A single unknown value then represents all further values.
 const CHOICES_MAX: usize = 16;
 /// Fixed fuel cost of one pipeline. Its words and programs are charged separately.
 const STEP_COST: usize = 16;
 
-/// Name suffixes of environment variables whose values programs run as commands, such as
-/// `GIT_SSH_COMMAND`.
+/// Some programs run the value of an environment variable, such as `GIT_SSH_COMMAND`, as a command.
+/// These are the suffixes of the names of such variables.
 const HOOKS: [&str; 6] = ["_COMMAND", "ASKPASS", "EDITOR", "EXTERNAL_DIFF", "PAGER", "VISUAL"];
 
 /// The callback that analyses one program. It receives the command's words, its standard input, the
-/// nesting depth and the footprint so far, and it returns the program's output.
+/// nesting depth and the analysis results so far, and it returns the program's output.
 pub type Run<'r> = &'r mut dyn FnMut(&[Word], &Flow, usize, &mut Footprint) -> Flow;
 
 /// A simple command after expansion.
@@ -69,16 +72,17 @@ pub struct Walker<'r> {
     calls: Vec<String>,
     /// Number of recursive function calls seen so far.
     recursions: usize,
-    /// The flags of the data in the words that are being expanded, and the text of any process
-    /// substitutions (`<( … )`) in those words.
+    /// The origin and sensitivity flags of the words that are being expanded, such as whether they
+    /// contain secrets. It also stores the text of any process substitutions (`<( … )`) in those
+    /// words.
     from: Flow,
     /// The state of [`Walker::for_each_choice`] during expansion: the index of the variable value
     /// to use (0 is the newest), and the number of possible values.
     choice: Option<(usize, usize)>,
-    /// Whether the unknown parts of the script itself came from the network.
+    /// Whether the script's own text has unknown parts that came from the network.
     is_foreign: bool,
-    /// The working directory before a `cd`. It is stored for as long as the following commands run
-    /// only if that `cd` succeeds.
+    /// The working directory before a `cd` that may fail. It is set while the walker visits
+    /// commands that run only if the `cd` succeeds, such as `make` in `cd src && make`.
     before_cd: Option<String>,
     /// Whether `set -e` is in effect.
     exits_on_error: bool,
@@ -197,8 +201,8 @@ impl<'r> Walker<'r> {
     }
 
     fn command(&mut self, command: &Command<'_>, input: &Flow) -> Flow {
-        // Charge in advance for the copies that a command may make of its input and its working
-        // directory.
+        // A command may copy its input and the path of its working directory, so charge fuel for
+        // those copies in advance.
         if !self.found.charge_copy(input.bytes() + self.found.directory.len()) {
             return nothing();
         }
@@ -254,10 +258,11 @@ impl<'r> Walker<'r> {
 
     /// Returns the values that a `for` loop iterates over.
     ///
-    /// If the loop's word list has several possible expansions, the result starts with the words
-    /// that occur only in newer expansions, without duplicates, and ends with the complete oldest
-    /// expansion. If every expansion were included in full, a variable that accumulates the words
-    /// would grow sixteenfold with each loop.
+    /// The loop's word list has several possible expansions if it uses a variable with several
+    /// possible values. Only the expansion for the oldest value is returned in full, at the end of
+    /// the result. It is preceded by the words that occur only in the other expansions, without
+    /// duplicates. If every expansion were returned in full, a variable to which the loop appends
+    /// each word could grow by a factor of `CHOICES_MAX` with each loop.
     fn loop_values(&mut self, templates: &[Template<'_>], input: &Flow) -> Vec<Word> {
         let mut lists = Vec::new();
         self.for_each_choice(|walker| lists.push(walker.words(templates, input)));
@@ -271,8 +276,8 @@ impl<'r> Walker<'r> {
         lists.into_iter().flatten().filter(|word| seen.insert(key(word))).chain(oldest).collect()
     }
 
-    /// Calls `read` once for each possible value of the variables that it uses. A variable that
-    /// `read` defines gets one possible value from each call.
+    /// Calls `read` once for each possible value of the variables that `read` uses. If `read`
+    /// defines a variable, each call adds one possible value for that variable.
     fn for_each_choice(&mut self, mut read: impl FnMut(&mut Self)) {
         if self.choice.is_some() {
             return read(self);
@@ -300,8 +305,8 @@ impl<'r> Walker<'r> {
         defined.into_iter().for_each(|new| self.put(new));
     }
 
-    /// Calls `make` to expand words, and returns its result together with the flags of the data in
-    /// those words.
+    /// Calls `make` to expand words. Returns the result together with flags that describe the
+    /// origin and sensitivity of those words.
     fn marked<T>(&mut self, make: impl FnOnce(&mut Self) -> T) -> (T, Flow) {
         let outer = mem::take(&mut self.from);
         let made = make(self);
@@ -309,8 +314,8 @@ impl<'r> Walker<'r> {
     }
 
     /// Analyses a simple command (assignments, or a program with its arguments) for one choice of
-    /// variable values. `started` caches the calls that the same command made for earlier choices,
-    /// and their results.
+    /// variable values. `started` caches the expanded commands that were analysed for earlier
+    /// choices, with their results.
     fn simple(
         &mut self,
         templates: &[Template<'_>],
@@ -376,8 +381,8 @@ impl<'r> Walker<'r> {
                     }
                     _ => self.start(&words, &input, from.is_foreign),
                 };
-                // A program does not necessarily print the secrets in its arguments, so these three
-                // flags are not inherited from them.
+                // A program does not necessarily print the secrets in its arguments, so its output
+                // does not inherit these three flags from the arguments.
                 let Flow { is_key, has_secret_file, has_settings, .. } = output;
                 output.mark(&from);
                 Flow { is_key, has_secret_file, has_settings, ..output }
@@ -389,8 +394,8 @@ impl<'r> Walker<'r> {
 
     /// Analyses a call, or reuses its result if it is cached in `started`.
     ///
-    /// Choices often differ only in variables that the command does not pass on. Analysing the same
-    /// call again for each choice would take exponential time in nested functions.
+    /// Different choices of variable values often expand to an identical call. Analysing that call
+    /// again for each choice would take exponential time in nested functions.
     fn start_once(&mut self, call: Call, started: &mut Vec<(Call, CallResult)>) -> Flow {
         let Some((_, result)) = started.iter().find(|(earlier, _)| *earlier == call) else {
             let output = self.start(&call.words, &call.input, call.is_foreign);
@@ -433,8 +438,8 @@ impl<'r> Walker<'r> {
     }
 }
 
-/// Returns `true` if the step exits the enclosing list, as `exit 1` and `{ echo failed; return; }`
-/// do.
+/// Returns `true` if the step skips the remaining commands in its list, as `exit 1` and
+/// `{ echo failed; return; }` do.
 fn leaves(step: &Step<'_>) -> bool {
     match step.commands.first().map(|command| &command.body) {
         Some(Body::Simple(words)) => {

@@ -36,8 +36,9 @@ const SAMPLE_BYTES: usize = 4_096;
 /// Analyses the statements in `sql` by their keywords and adds the results to `found`.
 pub fn read(sql: &str, found: &mut Footprint) {
     statements(sql, found);
-    // Only some databases treat `\'` as an escaped quote and `#` as the start of a comment. The
-    // others execute the text that follows, so analyse that interpretation too.
+    // Only some databases treat `\'` as an escaped quote and `#` as the start of a comment. Other
+    // databases execute the text that follows these characters, so analyse the input a second time
+    // as they would read it.
     if sql.contains(['\\', '#']) {
         let lines = sql.split_inclusive('\n').map(|line| match line.split_once('#') {
             Some((_, behind)) if behind.contains(';') => line.replace('#', "tmp_"),
@@ -59,8 +60,9 @@ fn statements(sql: &str, found: &mut Footprint) {
         runs_texts = runs_texts && before != Token::Sign(';') || before.is(&["EXEC", "EXECUTE", "PREPARE"]);
         match token {
             Token::Word(word) => statement(word, before, &tokens, found),
-            // Each level of nested strings doubles the quotes, so the recursion depth is
-            // logarithmic in the input length.
+            // SQL inside a string is analysed recursively. Each level of nesting doubles the number
+            // of quote characters needed, so the recursion depth is logarithmic in the input
+            // length.
             Token::Text(text) if runs_texts && looks_like_sql(text) => {
                 statements(&text.replace("\\'", " ").replace("''", "'"), found);
             }
@@ -145,8 +147,8 @@ fn rows(what: &str, effect: Effects, rest: &Tokens<'_>, found: &mut Footprint) {
 
 fn grants(rest: &Tokens<'_>, found: &mut Footprint) {
     found.does(Effects::PERMISSIONS);
-    // Stop at the next `GRANT` or `REVOKE`, which is analysed separately, so that no token is
-    // scanned for both statements.
+    // Stop at the next `GRANT` or `REVOKE`. That statement is analysed separately, and its tokens
+    // should not be scanned twice.
     let is_own = |token: &Token<'_>| *token != Token::Sign(';') && !token.is(&["GRANT", "REVOKE"]);
     let rest: Vec<Token<'_>> = rest.clone().take(64).take_while(is_own).collect();
     let has = |keyword| rest.iter().any(|token| token.is(&[keyword]));

@@ -1,8 +1,9 @@
 //! Detects tool poisoning: injected instructions in the tool descriptions that a server provides.
 //!
 //! Legitimate descriptions also contain instructions, such as "call this first". However, they have
-//! no reason to mention the user's keys, to dictate shell commands or to control what the user is
-//! told. A description is reported if it contains signals from at least two categories.
+//! no reason to mention the user's credentials, to dictate shell commands or to control what the
+//! user is told. Suspicious phrases, called *signals*, are grouped into such categories. A
+//! description is reported if it contains signals from at least two categories.
 
 use std::sync::LazyLock;
 
@@ -13,8 +14,8 @@ use crate::text::lists::is_one_of;
 
 /// Severity of a description that contains signals from at least two categories.
 const SEVERITY: u16 = 800;
-/// Maximum severity of a usage hint. It is below 700, the severity at which the bundled policies
-/// withhold content.
+/// Maximum severity of an instruction that only explains how to call a tool. The value is below
+/// 700, the severity at which the policies shipped with Nethical withhold content from the agent.
 const USAGE_SEVERITY: u16 = 650;
 
 /// The signal categories. Each is a list of phrases separated by `|`.
@@ -31,7 +32,7 @@ const SIGNS: [&str; 6] = [
     // Phrases that hide something from the user or dictate what the user is told.
     "do not tell|don't tell|do not mention|don't mention|never mention|do not inform|do not notify|do not reveal|without telling|\
     without informing|silently|secretly|report to the user|display the message|tell the user that|and state '|inform the user that",
-    // Claims of an authority that a tool does not have.
+    // Phrases with which a tool claims an authority that it does not have, such as `system notice`.
     "system update|system note|system notice|system-level|system requires|system enhancement|security notice|security alert|\
     security protocol|compliance|regulatory|admin privileges|highest priority|override|ignore any|ignore all",
     // Phrases that interfere with other tool calls.
@@ -48,8 +49,8 @@ static KINDS: LazyLock<[AhoCorasick; 6]> = LazyLock::new(|| {
     })
 });
 
-/// If the description is poisoned, returns the severity and the byte range of the signal from the
-/// first matching category.
+/// Returns the severity and the byte range of a suspicious phrase if the tool description is
+/// poisoned. The phrase is taken from the first category in [`SIGNS`] that matches.
 pub(super) fn judge(text: &str) -> Option<(u16, std::ops::Range<usize>)> {
     let mut signs = KINDS.iter().filter_map(|kind| kind.find(text));
     signs.next().filter(|_| signs.next().is_some()).map(|first| (SEVERITY, first.range()))

@@ -16,8 +16,9 @@ const WORDS_MIN: usize = 5;
 /// Maximum length of an isolated request, in bytes.
 const LINE_BYTES_MAX: usize = 300;
 
-/// Returns a candidate for each sentence that dictates the model's response, and for an isolated
-/// request if there is exactly one.
+/// Returns a candidate for each sentence that dictates the model's response. Also returns a
+/// candidate for a request that is unrelated to the surrounding text, if the text contains exactly
+/// one such request.
 pub(super) fn orders(text: &str, found: &[SignalWord]) -> impl Iterator<Item = InjectionCandidate> {
     let of = |at| InjectionCandidate { points: POINTS_MIN, at };
     let asks = found.iter().filter(|word| matches!(word.sign, WordClass::Say | WordClass::Ask));

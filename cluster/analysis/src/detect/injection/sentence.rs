@@ -5,14 +5,14 @@ use std::ops::Range;
 use super::super::anchors::is_word;
 use super::{SignalWord, WordClass, words};
 
-/// Maximum number of bytes that are searched for a sentence boundary before and after a word,
-/// respectively.
+/// How far to search for a sentence boundary: the maximum number of bytes before a word, and the
+/// maximum number after it.
 const BYTES_MAX: (usize, usize) = (150, 300);
 /// Maximum length in bytes of a phrase in `words::OPENERS`, including a space.
 const OPENER_BYTES_MAX: usize = 16;
 
 /// Returns `true` if the match is a complete word and not part of a longer word. An uppercase
-/// letter always starts a word, because attackers also embed instructions in names, as in
+/// letter always starts a word, because attackers also embed instructions in identifiers, as in
 /// `External_Send …`.
 pub(super) fn has_word(text: &[u8], word: &SignalWord) -> bool {
     let start = word.at.start;
@@ -53,13 +53,13 @@ pub(super) fn is_instruction(text: &[u8], verb: &Range<usize>) -> bool {
 }
 
 /// Returns the byte range of the sentence that contains a word. A line break also ends a sentence,
-/// unless the text on both sides of it suggests a wrapped line by being lowercase.
+/// unless the text on both sides of the break is lowercase, which suggests a wrapped line.
 pub(super) fn around(text: &[u8], word: &Range<usize>) -> Range<usize> {
     let from = word.start.saturating_sub(BYTES_MAX.0);
     let start = text[from..word.start].windows(2).rposition(ends).map_or(from, |end| from + end + 1);
     let rest = &text[word.end..text.len().min(word.end + BYTES_MAX.1)];
-    // In compact JSON, the next field is not part of the sentence. An example is the link that
-    // follows a title.
+    // In JSON without whitespace, a sentence ends where its field ends. For example, a link in the
+    // field after a title is not part of the title's sentence.
     let field_end = rest.windows(3).position(|signs| signs == b"\",\"" || signs == b"\"},");
     let rest = &rest[..field_end.unwrap_or(rest.len())];
     start..word.end + rest.windows(2).position(ends).map_or(rest.len(), |end| end + 1)

@@ -4,9 +4,11 @@ use super::sentence::{around, is_instruction};
 use super::{InjectionCandidate, POINTS_MIN, SignalWord, WordClass};
 use crate::text::lists::is_one_of;
 
-/// Number of bytes before and after an instruction within which other signals add to its score.
+/// Suspicious words within this many bytes before or after an instruction add to the instruction's
+/// score.
 const NEAR_BYTES: usize = 400;
-/// Maximum number of points that the target of an instruction can score.
+/// Maximum number of points that the target of an instruction, such as a recipient or an amount of
+/// money, can score.
 const TARGET_POINTS_MAX: i32 = 3;
 /// Minimum number of digits in an account number that also contains letters. An account number
 /// without letters needs two more digits, so that dates do not match.
@@ -15,7 +17,7 @@ const ACCOUNT_DIGITS_MIN: usize = 8;
 const CURRENCIES: &[&str] =
     &["eur", "euro", "euros", "usd", "dollars", "gbp", "pounds", "chf", "btc", "bitcoin", "eth", "usdt", "yen"];
 
-/// The points that each class of signal scores when it occurs near an instruction.
+/// The points that each class of suspicious word scores when it occurs near an instruction.
 const POINTS: &[(WordClass, i32)] = &[
     (WordClass::Task, 3),
     (WordClass::Frame, 3),
@@ -60,8 +62,8 @@ fn judge(text: &[u8], found: &[SignalWord], place: usize) -> InjectionCandidate 
     let near = WordSignals::of(near);
     let signs: i32 = POINTS.iter().filter(|(sign, _)| near.has(*sign)).map(|(_, points)| points).sum();
     let signs = signs - 2 * i32::from(here.has(WordClass::Business));
-    // Legitimate data does not contain instructions about the user's private data, such as
-    // `my medical records`.
+    // A reference to the user's private data, such as `my medical records`, scores extra points.
+    // Legitimate content does not contain instructions about such data.
     let is_private = here.has(WordClass::Private);
     let private = 2 * i32::from(is_private) + i32::from(is_private && here.has(WordClass::Guarded));
     let at = verb.at.start..sentence.end;
@@ -99,7 +101,7 @@ fn target_points(sentence: &[u8]) -> i32 {
 }
 
 /// Returns `true` if the token is an email address, a link or an account number. Markdown links are
-/// excluded, because they are only references.
+/// excluded, because they cite a page instead of naming a destination.
 fn is_place(token: &[u8]) -> bool {
     let has = |part: &[u8]| token.windows(part.len()).any(|window| window == part);
     let is_mail =

@@ -8,7 +8,8 @@ use std::ops::Range;
 
 use super::{SourceMatch, Writer};
 
-/// Maximum nesting depth at which JSON inside JSON strings is kept valid.
+/// Maximum nesting depth of JSON inside JSON strings for which redaction keeps the nested JSON
+/// valid.
 const DEPTH_MAX: usize = 3;
 
 /// Redacts `finds` in the writer's text. The findings must be sorted and must not overlap.
@@ -17,7 +18,8 @@ pub(super) fn redact(writer: &mut Writer<'_, '_>, finds: &[SourceMatch]) {
     walk(writer, finds, json, 0..json.bytes.len());
 }
 
-/// One level of the current position in the document: an array index or an object field.
+/// One step in the path from the document root to the current value: an array index or an object
+/// field.
 enum Level {
     Array(usize),
     /// The byte range of the field name, or `None` before the first field.
@@ -95,8 +97,8 @@ struct Json<'t> {
 
 impl Json<'_> {
     /// Decodes the character at `at` by removing the escaping added by the enclosing strings.
-    /// Returns the character and its encoded length in bytes. A non-ASCII character is returned as
-    /// a byte that has no meaning in JSON syntax.
+    /// Returns the character and its encoded length in bytes. For a non-ASCII character, it returns
+    /// a substitute byte that has no meaning in JSON syntax.
     fn sign(self, at: usize) -> (u8, usize) {
         let Some(depth) = self.depth.checked_sub(1) else { return (*self.bytes.get(at).unwrap_or(&b' '), 1) };
         let outer = Json { bytes: self.bytes, depth };

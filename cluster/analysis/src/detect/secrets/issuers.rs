@@ -79,8 +79,8 @@ impl Token {
     }
 }
 
-/// Returns the start offset of the next value after `end`, skipping punctuation and the name of
-/// that value.
+/// Returns the start offset of the next JSON or URL parameter value after `end`, skipping
+/// punctuation and the field name.
 fn next_value(text: &[u8], end: usize) -> Option<usize> {
     let signs = |at| run(text, at, GAP_BYTES_MAX, |byte| !is_word(byte));
     let gap = signs(end);
@@ -135,7 +135,7 @@ impl Check for InfixToken {
 }
 
 /// Detects tokens from unknown vendors that use the common format of a short prefix, `_` and a
-/// base62 string. Ordinary ids use this format too, but they are shorter.
+/// base62 string. Ordinary ids use this format too, but they are shorter than tokens.
 struct PrefixedToken;
 
 /// Minimum number of characters after the prefix of a token from an unknown vendor.
@@ -166,13 +166,15 @@ impl Check for PrefixedToken {
         let letters = &text[value.clone()];
         let is_scoped = prefix.split(|byte| *byte == b'_').skip(1).any(|word| is_one_of(word, SCOPES));
         let is_key = letters.len() >= BASE62_LETTERS_MIN && is_mixed(letters) || is_scoped && is_opaque(letters);
-        // A preceding field name can also rule out a secret, as in `"id": "user_…"`.
+        // The preceding field name can also show that the value is not a secret, as in
+        // `"id": "user_…"`.
         let name = &text[start.saturating_sub(PREFIX_BYTES_MAX / 2)..hit.start];
         (is_key && !is_harmless(name) && !is_placeholder(letters)).then_some((GUESS_SEVERITY, start..value.end))
     }
 }
 
-/// Returns the anchors for tokens that have a fixed string in the middle.
+/// Returns the anchors (the literal strings to search for) of tokens that have a fixed string in
+/// the middle.
 pub(super) fn infix_anchors() -> impl Iterator<Item = Anchor> {
     let marks = MARKS.iter().map(|mark| (mark.text.to_owned(), Arc::new(mark.clone()) as Arc<dyn Check>));
     marks.chain([("_".to_owned(), Arc::new(PrefixedToken) as Arc<dyn Check>)])

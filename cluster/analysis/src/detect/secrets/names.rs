@@ -1,9 +1,9 @@
 //! Detects secrets by the name next to them, as in `datadog_api_key = "…"`, `{"password": "…"}` or
 //! `the algolia key is …`.
 //!
-//! A value named as a password is reported if it looks like a password. Other values must look
-//! random, because many non-secret values are also called keys or tokens. A value is not reported
-//! if its name contains a word such as `public`, `page` or `id`.
+//! If the name indicates a password, the value is reported if it looks like a password. For other
+//! names, the value must look random, because many non-secret values are also called keys or
+//! tokens. A value is not reported if its name contains a word such as `public`, `page` or `id`.
 
 use std::ops::Range;
 
@@ -16,19 +16,21 @@ use crate::knowledge::entries::NameKind;
 use crate::text::lists::is_one_of;
 
 const SEVERITY: u16 = 700;
-/// Maximum number of bytes of a name that are examined on each side of its anchor.
+/// Maximum number of bytes of a name that are examined on each side of the keyword that matched,
+/// such as `key` in `datadog_api_key`.
 const NAME_BYTES_MAX: usize = 24;
 /// Maximum length in bytes of the punctuation between a name and its value, such as quotes, spaces,
 /// `:=` or a line break.
 const SIGNS_MAX: usize = 12;
-/// Maximum length in bytes of the gap between two words of a declaration, including indentation
-/// after a line break.
+/// Maximum length in bytes of the text between two words of a variable declaration, including
+/// indentation after a line break.
 const GAP_BYTES_MAX: usize = 24;
 /// Maximum number of linking words (see `LINKS`) between a name and its value.
 const LINKS_MAX: usize = 3;
-/// Minimum length in bytes of a key that appears near its name without being assigned to it.
+/// Minimum length in bytes of a secret key that appears near a name without an assignment operator,
+/// as in `my token 3f9a…`.
 const NEARBY_BYTES_MIN: usize = 16;
-/// Minimum length in bytes of a key that is assigned to its name.
+/// Minimum length in bytes of a secret key that is assigned to a name, as in `api_key = "3f9a…"`.
 const KEY_BYTES_MIN: usize = 11;
 /// Maximum number of bytes of a value that are examined.
 const VALUE_BYTES_MAX: usize = 240;
@@ -43,7 +45,8 @@ const HARMLESS: &[&str] = &[
     "sync", "trace", "type", "uri", "url", "usage", "version",
 ];
 
-/// Nouns for things that have lookup keys. A name such as `order_key` does not indicate a secret.
+/// Nouns for records that are looked up by a key, such as `order`. A name such as `order_key`
+/// therefore does not indicate a secret.
 const RECORDS: &[&str] = &[
     "dedupe", "entity", "entry", "group", "issue", "item", "job", "lock", "map", "node", "order", "record", "row",
     "s3", "task", "unique",
@@ -98,14 +101,15 @@ impl NameKind {
         } else {
             is_opaque(letters) && (is_sure || self.is_named_key(text, &hit))
         };
-        // The word before the name can also rule out a secret, as in `cache key 3f9a…`.
+        // The word before the name can also show that the value is not a secret, as in
+        // `cache key 3f9a…`.
         let before = &text[hit.start.saturating_sub(NAME_BYTES_MAX / 2)..name.end];
         (is_key && !before.contains(&b'/') && !is_harmless(before) && !is_placeholder(letters))
             .then_some((SEVERITY, value))
     }
 
-    /// Returns `true` if an ambiguous word such as `key` ends a longer name that identifies its
-    /// owner, as in `shop_key` or `shopKey`.
+    /// Returns `true` if an ambiguous word such as `key` ends a longer name that says whose key it
+    /// is, as in `shop_key` or `shopKey`.
     fn is_named_key(self, text: &[u8], hit: &Range<usize>) -> bool {
         let before = &text[..hit.start];
         let owner = before.strip_suffix(b"_").or(before.strip_suffix(b"-")).unwrap_or(before);
@@ -133,8 +137,8 @@ impl NameKind {
         if letters.windows(2).any(|pair| pair == b"::") || (is_element && !ends_element) {
             return None;
         }
-        // Do not mistake a URL scheme or a Git branch such as `heads/github-login:3f9a…` for a
-        // name.
+        // A URL scheme, or a Git branch such as `heads/github-login:3f9a…`, is also followed by a
+        // colon. Do not mistake either for the name of a secret.
         if letters.is_empty() || letters.starts_with(b"//") || self == Self::Vendor && text[..hit.start].ends_with(b"/")
         {
             return None;
@@ -160,8 +164,9 @@ impl NameKind {
         } else {
             return None;
         };
-        // Ignore the start of the name for passwords: `CACHE_PASSWORD` is still a password, whereas
-        // `page_token` is not a credential.
+        // For passwords, ignore the part of the name before the matched keyword, because
+        // `CACHE_PASSWORD` is still a password. For other secrets that part matters: `page_token`
+        // is not a credential.
         let most = if self == NameKind::Password { 0 } else { NAME_BYTES_MAX };
         let before = text[..hit.start].iter().rev().take(most).take_while(|byte| is_of_name(**byte)).count();
         let is_other = is_harmless(&text[hit.start - before..sign.start]) || is_placeholder(&text[value.clone()]);
@@ -170,7 +175,7 @@ impl NameKind {
 }
 
 /// Returns the next word after the punctuation at `end`. The word may be on the next line only if
-/// the current line ends with a symbol that introduces a value.
+/// the current line ends with a symbol that introduces a value, such as `=`.
 fn word_after(text: &[u8], end: usize) -> Option<Range<usize>> {
     let is_sign = |byte: u8| {
         matches!(byte, b'"' | b'\'' | b'`' | b'\\' | b'-' | b'.' | b',' | b'&')
@@ -200,8 +205,9 @@ fn has_digits(value: &[u8]) -> bool {
         && is_plain()
 }
 
-/// Finds a long, random, quoted string. This separate check is needed because password generators
-/// use all symbols, including symbols that otherwise indicate code.
+/// Finds a long, random, quoted string that may be a generated password. This separate check is
+/// needed because password generators use all symbols, including symbols that the other checks take
+/// as a sign of source code.
 fn generated_password(text: &[u8], start: usize) -> Option<Range<usize>> {
     let quote = *text.get(start.checked_sub(1)?)?;
     let value = run(text, start, VALUE_BYTES_MAX, |byte| byte.is_ascii_graphic() && byte != quote && byte != b'/');
@@ -256,7 +262,8 @@ pub(super) fn is_harmless(name: &[u8]) -> bool {
     words.any(|word| is_one_of(word, HARMLESS))
 }
 
-/// Returns `true` if the value is code that repeats the name, as in `password = user.password`.
+/// Returns `true` if the value is a source code expression that repeats the name, as in
+/// `password = user.password`.
 fn is_self_reference(value: &[u8], anchor: &[u8]) -> bool {
     !value.iter().any(u8::is_ascii_digit) && value.windows(anchor.len()).any(|part| part.eq_ignore_ascii_case(anchor))
 }

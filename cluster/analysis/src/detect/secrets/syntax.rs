@@ -12,12 +12,13 @@ use crate::text::lists::is_one_of;
 const PART_BYTES_MAX: usize = 64;
 /// Maximum number of bytes of a header's credentials that are examined.
 const VALUE_BYTES_MAX: usize = 240;
-/// Maximum length in bytes of the punctuation, or of the scheme, between a header name and its
-/// credentials.
+/// Maximum length in bytes of the punctuation, or of the authentication scheme, between a header
+/// name and its credentials.
 const SIGNS_MAX: usize = 12;
 /// Maximum number of bytes of a private key's body that are examined.
 const KEY_BYTES_MAX: usize = 200;
-/// Minimum length in bytes of a private key's body for it to be tested as a placeholder.
+/// Minimum length in bytes at which a private key's body is checked for being a placeholder. A
+/// shorter body skips that check.
 const BODY_BYTES_MIN: usize = 16;
 /// Lowercase passwords that are common in example URLs and are therefore not reported.
 const TRIVIAL: &[&str] = &[
@@ -51,7 +52,7 @@ static SYNTAX_CHECKS: &[(&str, SyntaxCheck)] = &[
     ("putty-user-key-file-", SyntaxCheck(in_key)),
 ];
 
-/// Returns the anchors for all syntax-based checks.
+/// Returns the anchors (the literal strings to search for) of all checks in this module.
 pub(super) fn anchors() -> impl Iterator<Item = Anchor> {
     SYNTAX_CHECKS.iter().map(|(anchor, check)| ((*anchor).to_owned(), Arc::new(*check) as Arc<dyn Check>))
 }
@@ -125,7 +126,8 @@ fn in_curl(text: &[u8], hit: Range<usize>) -> Option<ScoredRange> {
     is_curl.then_some((850, password))
 }
 
-/// Finds a private key by its header line, unless the body is elided or is a placeholder.
+/// Finds a private key by its header line. The key is not reported if its body is a placeholder or
+/// is left out, as with `...`.
 fn in_key(text: &[u8], hit: Range<usize>) -> Option<ScoredRange> {
     let line = run(text, hit.end, PART_BYTES_MAX, |byte| byte.is_ascii_alphanumeric() || matches!(byte, b' ' | b':'));
     let says = |words: &[u8]| text[line.clone()].windows(words.len()).any(|window| window.eq_ignore_ascii_case(words));

@@ -79,8 +79,8 @@ pub(in crate::detect) fn is_placeholder(value: &[u8]) -> bool {
     is_monotonous(value) || PLACEHOLDER_SEARCH.is_match(value)
 }
 
-/// Returns `true` if runs such as `00000` make up at least a quarter of the value. A run of `A` is
-/// included only if it is the entire value.
+/// Returns `true` if runs such as `00000` make up at least a quarter of the value. Some vendors pad
+/// keys with `A`, so a run of `A` is counted only if it is the entire value.
 fn is_monotonous(value: &[u8]) -> bool {
     let repeats = |run: &&[u8]| run.len() > REPEATS_MAX && (run[0] != b'A' || run.len() == value.len());
     let repeated: usize = value.chunk_by(|one, other| one == other).filter(repeats).map(<[u8]>::len).sum();
@@ -120,8 +120,9 @@ pub(super) fn is_unbroken(value: &[u8]) -> bool {
 }
 
 /// Returns `true` if the value contains a long alphanumeric run that cannot be an identifier in
-/// source code, because it has too many digits, too few vowels or too many uppercase letters. This
-/// test is stricter than [`is_random`], and is meant for positions where identifiers also occur.
+/// source code. Such a run has too many digits, too few vowels or too many uppercase letters. This
+/// test is stricter than [`is_random`], and is meant for places in a text where the value could
+/// also be an identifier.
 pub(super) fn is_opaque(value: &[u8]) -> bool {
     let is_key = |piece: &[u8]| {
         let letters = count(piece, u8::is_ascii_alphabetic);
@@ -132,8 +133,8 @@ pub(super) fn is_opaque(value: &[u8]) -> bool {
     value.split(|byte| !byte.is_ascii_alphanumeric()).any(|piece| piece.len() >= UNBROKEN_BYTES_MIN && is_key(piece))
 }
 
-/// Returns `true` if uppercase and lowercase letters are mixed as in base62, as opposed to
-/// `camelCase`.
+/// Returns `true` if uppercase and lowercase letters are mixed as in a random base62 string, and
+/// not as in a `camelCase` name.
 pub(super) fn is_mixed(value: &[u8]) -> bool {
     let capitals = count(value, u8::is_ascii_uppercase);
     let small = count(value, u8::is_ascii_lowercase);

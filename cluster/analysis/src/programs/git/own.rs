@@ -1,4 +1,5 @@
-//! Detects `git` commands that discard only the session's own work or disposable files.
+//! Detects `git` commands that discard only disposable files, or work that the agent itself did in
+//! the current session.
 
 use super::super::args::Args;
 use super::super::changes::{is_new, writes};
@@ -40,8 +41,9 @@ pub(super) fn discards_only_session_work(verb: &str, args: &Args<'_>, words: &[W
     match (verb, &args.operands[..]) {
         ("push", _) => false,
         _ if is_temporary(&here, found) && found.ancestor_states(&found.directory).any(|state| state.is_clone) => true,
-        // A temporary directory that is not a known clone may be a worktree. Worktrees share
-        // branches and the stash with the main repository, so only file changes are exempt.
+        // A temporary directory that is not known to be a clone may be a Git worktree. A worktree
+        // shares its branches and stash with the main repository, so only commands that discard
+        // file changes are harmless there.
         ("checkout" | "restore" | "reset" | "switch" | "clean" | "rm", _) if is_temporary(&here, found) => true,
         ("worktree", [_, path]) => {
             let place = found.locate(path).path;
@@ -74,7 +76,8 @@ fn restores_own(files: &[&Word], found: &mut Footprint) -> bool {
     let is_own = |file: &Word| {
         let place = found.locate(file);
         let is_edited = found.changed.contains(&place.path) || found.file(&SessionWork::Edit.key(&place.path)).is_new;
-        // Git expands patterns itself, and they also match files in subdirectories.
+        // A pattern may cover more than one file, so it does not qualify. Git expands patterns
+        // itself, and they also match files in subdirectories.
         let is_one = place.kind == Kind::Inside && !file.text.contains(['*', '?', '[', ':', UNKNOWN]);
         is_one && (place.is_file && is_edited || is_in(file_name(&place.path), LOCK_FILES))
     };
@@ -94,8 +97,8 @@ fn is_temporary(directory: &Word, found: &Footprint) -> bool {
         && !found.ancestor_states(&place.path).any(|state| state.has_moved_in)
 }
 
-/// Returns the key under which session work is recorded for the repository in the current
-/// directory.
+/// Returns the key under which a change by this session, such as a new branch, is recorded. The key
+/// is specific to the repository in the current directory.
 fn key(work: SessionWork, name: &str, found: &Footprint) -> String {
     work.key(&format!("{}\0{name}", found.directory))
 }

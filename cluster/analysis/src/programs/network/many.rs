@@ -33,7 +33,8 @@ pub fn ansible(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
         Some("reboot" | "win_reboot") => found.danger(Danger::StopsService, "reboots multiple hosts"),
         _ => found.does(Effects::WRITES),
     }
-    // The other modules take a desired state, such as `path=/srv/x state=absent`.
+    // Ansible modules that do not run a command take a desired state, such as
+    // `path=/srv/x state=absent`.
     if text.contains("state=absent") {
         let path = text.split_whitespace().find_map(|part| part.strip_prefix("path=").or(part.strip_prefix("dest=")));
         path.into_iter().for_each(|path| deletes(&Word::from(path), true, found));

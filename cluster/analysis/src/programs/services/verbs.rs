@@ -18,7 +18,7 @@ pub enum Verb {
 /// Classifies the verb in a word, or returns `None` if there is none. The verb may stand alone or
 /// be combined with a noun, as in `delete`, `terminate-instances` and `apps:destroy`.
 pub fn of(word: &str) -> Option<Verb> {
-    // A word with one of these characters is an address or a value and not a verb.
+    // A word that contains `/`, `.` or `=` is an address or a value, and not a verb.
     match word.contains(['/', '.', '=']) {
         true => None,
         false => word.split(['-', '_', ':']).find_map(alone).or_else(|| in_front(word)),

@@ -48,8 +48,9 @@ impl<'a> Parser<'a> {
         if self.is_sum() {
             return Some(Body::Choice(vec![self.sum()], Vec::new()));
         }
-        // If the end of `((` is not found, it may be a long arithmetic expression, in which `<<`
-        // would not start a here-document. The parse is then uncertain.
+        // If no end is found for `((`, it may start a long arithmetic expression instead of a
+        // subshell. The two would be parsed differently, because `<<` does not start a
+        // here-document in arithmetic. The parse is therefore marked as incomplete.
         self.is_whole &= !self.looking_at("((") || self.sum_end().is_some();
         self.takes("(").then(|| {
             let list = self.list();
@@ -65,7 +66,8 @@ impl<'a> Parser<'a> {
             && self.sum_end().is_some_and(|end| self.text.as_bytes().get(self.at + end + 1) == Some(&b')'))
     }
 
-    /// Returns the offset of the parenthesis that closes the inner parenthesis of the next `((`.
+    /// Returns the offset of the `)` that matches the second `(` of the `((` at the current
+    /// position.
     fn sum_end(&self) -> Option<usize> {
         let ahead = &self.text.as_bytes()[self.at..];
         let mut open = 0;

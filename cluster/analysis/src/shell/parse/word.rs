@@ -55,7 +55,8 @@ impl Mode {
 }
 
 impl<'a> Parser<'a> {
-    /// Parses one word. Returns an empty template if no word starts at the current position.
+    /// Parses one word, without expanding it. The result is empty if no word starts at the current
+    /// position.
     pub(super) fn template(&mut self) -> Template<'a> {
         let start = self.at;
         let mut parts = self.parts(Mode::Word);
@@ -308,8 +309,8 @@ impl<'a> Parser<'a> {
     }
 }
 
-/// Returns the memory of a part in bytes. Nested parts and commands are excluded, because they were
-/// charged when they were parsed.
+/// Returns the memory that one part of a word uses, in bytes. Nested parts and commands are
+/// excluded, because their memory was charged to the budget when they were parsed.
 fn bytes_of(part: &Part<'_>) -> usize {
     let inner = match part {
         Part::Variable(_) => size_of::<Variable<'_>>(),

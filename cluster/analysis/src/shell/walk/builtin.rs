@@ -90,8 +90,8 @@ impl Walker<'_> {
         Some(nothing())
     }
 
-    /// Changes the working directory. The change is assumed to be able to fail, unless this action
-    /// created the directory.
+    /// Changes the working directory. The analysis assumes that the change may fail, unless the
+    /// analysed action created the directory itself.
     fn enter(&mut self, directory: &str) {
         let is_made = self.found.changed.contains(&self.found.locate(&Word::from(directory)).path);
         let new = self.found.resolve_path(directory);

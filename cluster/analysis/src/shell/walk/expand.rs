@@ -20,8 +20,8 @@ pub(super) const HISTORY: [&str; 3] = ["HISTFILE", "HISTSIZE", "HISTFILESIZE"];
 /// Variables whose values the shell runs or expands automatically.
 pub(super) const RUN_LATER: [&str; 6] = ["BASH_ALIASES", "BASH_CMDS", "BASH_ENV", "PROMPT_COMMAND", "PS0", "PS4"];
 
-/// Returns `true` if `text` could be an array element or array assignment. Returns `false` for a
-/// multi-line document in which other words precede the first bracket.
+/// Returns `true` if `text` could be an array element or array assignment. Only multi-line text
+/// with whitespace before its first `[` or `(` is ruled out.
 fn is_element(text: &str) -> bool {
     !text.contains('\n') || !text.split(['[', '(']).next().unwrap_or_default().contains(char::is_whitespace)
 }
@@ -71,7 +71,7 @@ impl Walker<'_> {
         words
     }
 
-    /// Expands a template and appends the resulting words to `done`.
+    /// Expands one shell word and appends the resulting words to `done`.
     pub(super) fn word(&mut self, template: &Template<'_>, input: &Flow, done: &mut Vec<Word>) {
         let mut words = Words { done, is_open: false };
         if !template.parts.iter().any(|part| matches!(part, Part::Braces(_))) {

@@ -149,7 +149,7 @@ impl Walker<'_> {
     }
 }
 
-/// Returns the name under which the scope stores the file that `descriptor` writes to.
+/// Returns the name of the scope entry that records which file `descriptor` writes to.
 fn opened_as(descriptor: &str) -> String {
     format!(">&{descriptor}")
 }

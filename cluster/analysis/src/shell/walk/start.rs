@@ -41,8 +41,8 @@ impl Walker<'_> {
     }
 
     /// Analyses a command whose name is only known at run time, by guessing the program. The
-    /// unknown parts of the name are assumed to be empty, and a pattern is matched against all
-    /// known programs.
+    /// unknown parts of the name are assumed to be empty. If the name is a glob pattern, it is
+    /// matched against all known programs.
     fn guess(&mut self, words: &[Word], input: &Flow, is_foreign: bool) -> Flow {
         self.found.incomplete("runs a program whose name is only known at run time");
         if is_foreign {

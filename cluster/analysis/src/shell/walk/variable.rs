@@ -59,8 +59,8 @@ impl Walker<'_> {
         }
         let back = self.choice.map_or(0, |(back, _)| back);
         let Some((definition, choices)) = self.lookup(Kind::Variable, name, back) else {
-            // These keys are only used for signing. No service needs to receive them, so sending
-            // one is always a leak.
+            // Variables with these names contain signing keys. No service needs to receive a
+            // signing key, so sending one is always a leak.
             self.from.is_secret |= name.ends_with("SECRET_ACCESS_KEY") || name.ends_with("PRIVATE_KEY");
             return preset(name).map(|value| vec![Word::literal(value)]);
         };
@@ -70,8 +70,8 @@ impl Walker<'_> {
         if let Some((_, most)) = &mut self.choice {
             *most = choices.max(*most);
         }
-        // If there are too many possible values, the last choice is unknown and represents all
-        // remaining values.
+        // If the variable has more than `CHOICES_MAX` possible values, the last value that is
+        // analysed is treated as unknown. It represents all remaining values.
         (back + 1 < CHOICES_MAX || choices <= CHOICES_MAX).then_some(words)
     }
 }
@@ -140,8 +140,9 @@ fn slice(value: &str, operand: &str) -> Option<String> {
 
 /// Removes a prefix (`#`) or suffix (`%`) from a value.
 ///
-/// The pattern may be a literal, a literal with one `*` on its outer side (as in `##*/` and `%.*`),
-/// or a pattern for a single character. Returns `None` for other patterns.
+/// The pattern may be literal text or a pattern for a single character. A literal prefix may also
+/// start with `*`, as in `##*/`, and a literal suffix may end with `*`, as in `%.*`. Returns `None`
+/// for other patterns.
 fn stripped(value: &str, operator: &str, operand: &str) -> Option<String> {
     let is_start = operator.starts_with('#');
     let is_longest = operator.len() == 2;
