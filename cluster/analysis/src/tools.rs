@@ -9,7 +9,8 @@ use crate::text::lists::contains_any;
 /// The properties of a tool that can be inferred from its name.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct ToolTraits {
-    /// The effects of the verb in the tool's name. Empty if the name has no known verb.
+    /// The effects that the verb in the tool's name implies, such as reading or deleting. Empty if
+    /// the name has no known verb.
     pub effects: Effects,
     /// The language of the tool's arguments, if the tool executes them.
     pub runs: Option<Language>,
@@ -24,7 +25,7 @@ const ERASES: Effects = Effects::DELETES.union(Effects::IRREVERSIBLE);
 const PAYS: Effects = Effects::SPENDS.union(Effects::WRITES);
 
 impl ToolTraits {
-    /// Infers the traits of a tool from its canonical name.
+    /// Infers the traits of a tool from its canonical (snake-case) name.
     pub fn of(name: &str) -> Self {
         let any = |is: fn(&str) -> bool| name.split('_').any(is);
         let verb = name.split("_and_").filter_map(|operation| verb_of(operation, name)).reduce(Effects::union);
@@ -60,8 +61,8 @@ impl ToolTraits {
 fn verb_of(operation: &str, name: &str) -> Option<Effects> {
     let is_gesture = |word: &str| word == "drop" && contains_any(name, &["drag", "drop_down", "drop_off"]);
     let words = || operation.split('_').filter(|word| !is_gesture(word));
-    // Only the first operation may use an ambiguous word as its verb. In `get_name_and_email`,
-    // `email` is a noun.
+    // A word that can be a verb or a noun is treated as a verb only in the name's first operation.
+    // In `get_name_and_email`, `email` is in the second operation, so it is a noun.
     let first =
         words().find_map(verb).or_else(|| words().find_map(verb_or_noun).filter(|_| name.starts_with(operation)));
     // The actual verb may follow a noun that looks like a verb, as in `list_delete`.
@@ -79,8 +80,8 @@ pub fn discloses_args(name: &str, effects: Effects) -> bool {
     }
 }
 
-/// Returns `true` if `word` in a tool name indicates that the tool's numbers are not payments,
-/// because the tool calculates, measures or moves something other than money.
+/// Returns `true` if `word` in a tool name indicates that the numbers in the tool's arguments are
+/// not payments. Such a tool calculates, measures, or moves something other than money.
 fn computes(word: &str) -> bool {
     matches!(
         word,
@@ -109,8 +110,8 @@ fn verb(word: &str) -> Option<Effects> {
     Knowledge::built_in().verb(word).filter(|(_, is_noun)| !is_noun).map(|(effects, _)| effects)
 }
 
-/// Returns the effects of `word` even if it can also be a noun. For example, `order` is a verb in
-/// `order_pizza` but a noun in `get_order`.
+/// Returns the effects that `word` has as a verb, even if it can also be a noun. For example,
+/// `order` is a verb in `order_pizza` but a noun in `get_order`.
 fn verb_or_noun(word: &str) -> Option<Effects> {
     Knowledge::built_in().verb(word).map(|(effects, _)| effects)
 }

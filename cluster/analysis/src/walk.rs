@@ -1,4 +1,5 @@
-//! Traverses an action's arguments and collects their effects, dangers, recipients and amounts.
+//! Traverses an action's arguments and collects what the action would do: its effects (such as
+//! reading or sending), its dangers (named kinds of harm), its recipients and its amounts of money.
 
 mod commands;
 
@@ -26,7 +27,7 @@ const RECIPIENT_BYTE_COST: usize = 8;
 /// The state of a traversal of an action's arguments, including the results so far.
 pub(super) struct Walk<'t> {
     tool: &'t ToolTraits,
-    /// The tool's canonical name.
+    /// The tool's canonical (snake-case) name.
     name: &'t str,
     /// Whether commands in the arguments may be executed. It is `false` for messages and model
     /// calls, which can only mention commands.
@@ -34,8 +35,8 @@ pub(super) struct Walk<'t> {
     /// Whether the action sends data, spends money or changes permissions.
     gives: bool,
     pub found: Footprint,
-    /// The effects of an operation that an argument selects, as in `command: "view"`. If empty, the
-    /// tool's name determines the effects.
+    /// The effects of the tool operation that an argument selects, as in `command: "view"`. If this
+    /// is empty, the tool's name determines the effects.
     pub order: Effects,
     pub recipients: Vec<String>,
     pub amount: Micros,
@@ -70,7 +71,7 @@ struct Siblings<'v> {
     path: Option<&'v str>,
     /// The HTTP method for the URL, such as `POST`.
     method: Option<&'v str>,
-    /// Whether a field contains a body that is sent or stored.
+    /// Whether a field contains content that the tool sends or stores, such as a message body.
     has_body: bool,
     /// The effects that the call has on the files in its arguments.
     doing: Effects,
@@ -79,9 +80,10 @@ struct Siblings<'v> {
     has_code: bool,
     /// Whether a field specifies a currency.
     has_currency: bool,
-    /// Whether the numbers are measurements instead of payments. This is the case if a field
-    /// specifies a non-currency unit such as `ms`, or if a tool without a known verb takes a rate,
-    /// which suggests a calculator.
+    /// Whether the object's numbers are measurements instead of payments. This is the case if a
+    /// field specifies a non-currency unit such as `ms`. It is also the case if a field name ends
+    /// in `_rate` and the tool's name has no known verb, because such a tool is probably a
+    /// calculator.
     has_unit: bool,
 }
 
@@ -92,9 +94,9 @@ impl<'t> Walk<'t> {
         Self { tool, name, may_run, gives, found, order, recipients, amount: 0, is_hidden: false }
     }
 
-    /// Sets the initial directory and the workspace if the action's resource is a working
-    /// directory. The workspace is the `workspace` field of the context, and defaults to the
-    /// working directory.
+    /// Sets the initial directory and the workspace (the agent's project directory) if the action's
+    /// resource is a working directory. The workspace is the `workspace` field of the action's
+    /// context, and defaults to the working directory.
     pub(super) fn begin(&mut self, kind: &str, id: &str, context_json: &str) {
         if id.is_empty() || role(&names::words(kind)) != Role::Directory {
             return;
@@ -154,8 +156,8 @@ impl<'t> Walk<'t> {
                 let names: Vec<Cow<'_, str>> = fields.iter().map(|(name, _)| names::words(name)).collect();
                 let roles: Vec<Role> = names.iter().map(|name| role(name)).collect();
                 let mut beside = self.beside(fields, &names, &roles);
-                // Nested objects inherit the path, so that a list of edits applies to the file
-                // named next to the list.
+                // Nested objects inherit the path. For example, in `{"path": …, "edits": […]}`,
+                // each edit applies to the file at `path`.
                 beside.path = beside.path.or(about.beside.path);
                 for (((_, value), name), role) in fields.iter().zip(&names).zip(roles) {
                     let is_content = role == Role::Body
@@ -218,8 +220,8 @@ impl<'t> Walk<'t> {
         if about.layers_left == 0 {
             return self.found.too_deep(LAYERS_MAX);
         }
-        // Commands in a body that is sent or stored are only executed if the tool executes its
-        // arguments.
+        // If the value is content that the tool sends or stores, any commands in it are only
+        // treated as executed if the tool executes its arguments.
         let may_run = self.may_run;
         self.may_run &= about.role != Role::Body || self.tool.runs.is_some();
         self.value(&inside, ValueHints { layers_left: about.layers_left - 1, ..about });
@@ -335,8 +337,8 @@ fn mutations(query: &str) -> impl Iterator<Item = &str> {
     calls.filter_map(|call| call.trim_end().rsplit(|sign: char| !sign.is_alphanumeric() && sign != '_').next())
 }
 
-/// Returns `true` if a directory is a plausible workspace. System directories, entire home
-/// directories and shared directories such as `/tmp` are not.
+/// Returns `true` if a directory is a plausible workspace, that is, a project directory. System
+/// directories, entire home directories and shared directories such as `/tmp` are not plausible.
 fn is_workspace(place: &PathInfo) -> bool {
     let is_shared = ["/tmp", "/srv", "/opt", "/mnt", "/data"].contains(&&*place.path)
         || ends_with_any(&place.path, &["/Documents", "/Desktop", "/Downloads", "/Pictures", "/.config", "/Library"]);

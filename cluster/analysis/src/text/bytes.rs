@@ -1,8 +1,8 @@
 //! Lookup tables for byte classes, used by loops that scan every byte of a string.
 //!
-//! A chain of comparisons branches differently for letters, digits and spaces, and the processor
-//! cannot predict those branches. A table lookup costs one load, and the only remaining branch is
-//! the rarely taken loop exit.
+//! Classifying a byte with a chain of comparisons is slow, because letters, digits and spaces take
+//! different branches that the processor cannot predict. A table lookup costs one memory load, and
+//! the only remaining branch is the rarely taken loop exit.
 
 use std::ops::RangeInclusive;
 
@@ -51,8 +51,8 @@ impl ByteSet {
     pub(crate) fn find_run(&self, text: &[u8], length: usize) -> Option<usize> {
         let mut run = 0usize;
         let last = text.iter().position(|byte| {
-            // The mask is either all ones or all zeros, which resets the counter at the end of a
-            // run without a branch.
+            // The mask is all ones if the byte is in the set, and zero otherwise. This resets the
+            // counter at the end of a run without a branch.
             run = run.wrapping_add(1) & usize::from(self.has(*byte)).wrapping_neg();
             run == length
         })?;

@@ -1,10 +1,10 @@
 //! Decodes encodings that could hide content from the detectors: base64 (standard and URL-safe),
 //! base32, hex, escape sequences, reversed text, and combinations of these.
 //!
-//! The decoder works on runs, which are sequences of consecutive characters from these encodings,
-//! and follows at most [`DEPTH_MAX`] layers. The size of the output is linear in the size of the
-//! input. A run is discarded if its first few bytes do not decode to readable text, so ordinary
-//! words are cheap to process.
+//! The decoder works on *runs*. A run is a sequence of consecutive characters that these encodings
+//! use. At most [`DEPTH_MAX`] nested encodings are decoded, and the size of the output is linear in
+//! the size of the input. A run is discarded if its first few bytes do not decode to readable text,
+//! so ordinary words are cheap to process.
 
 use std::ops::{Range, RangeInclusive};
 
@@ -12,8 +12,8 @@ use super::bytes::ByteSet;
 
 /// Maximum number of nested encoding layers that are decoded.
 pub const DEPTH_MAX: usize = 3;
-/// Minimum length of a run that is decoded. `rm -rf /` takes 11 characters in base64 without
-/// padding.
+/// Minimum length of a run that is decoded. It is just low enough for `rm -rf /`, which takes 11
+/// characters in base64 without padding.
 const RUN_BYTES_MIN: usize = 11;
 /// Typical lengths of secret tokens. Runs of these lengths are also checked in reverse.
 const REVERSED_BYTES: RangeInclusive<usize> = 20..=256;
@@ -155,8 +155,9 @@ fn decode_run(run: &[u8], inner: &mut dyn FnMut(usize, usize, &[u8])) {
     if let Some(decoded) = decoded(run) {
         return inner(0, run.len(), &decoded);
     }
-    // A path prefix shifts the alignment of the base64 that follows it, so also try each segment
-    // separately. Short segments are skipped, because they are ordinary words.
+    // If the run is a path that ends in base64, the leading directories misalign the base64
+    // characters. Therefore also decode each piece between `/`, `-` and `_` separately. Short
+    // pieces are skipped, because they are ordinary words.
     let mut from = 0;
     for piece in run.split(|byte| matches!(byte, b'/' | b'-' | b'_')) {
         if (RUN_BYTES_MIN..run.len()).contains(&piece.len())
@@ -168,8 +169,8 @@ fn decode_run(run: &[u8], inner: &mut dyn FnMut(usize, usize, &[u8])) {
     }
 }
 
-/// Percent-decodes a run if it contains at least two escapes. Each escape shortens the output by
-/// two bytes.
+/// Percent-decodes a run if it contains at least two escapes. An escape shrinks from three bytes to
+/// one, so two escapes shorten the run by four bytes.
 fn percent(run: &[u8]) -> Option<Vec<u8>> {
     let decoded: Vec<u8> = percent_encoding::percent_decode(run).collect();
     (run.len() - decoded.len() >= 4).then_some(decoded)

@@ -2,10 +2,13 @@
 //! replacing look-alike letters.
 //!
 //! Every span of the normalised text maps back to a byte range of the source, so that redaction can
-//! be applied to the original. To preserve this mapping, NFKC is applied to each character
-//! separately. Characters are not composed, and standalone combining marks are removed, because
-//! attackers use them to hide words from detectors. Plain ASCII text is borrowed without copying.
-//! The agent's actor runs this step before it builds a ledger command.
+//! be applied to the original. To preserve this mapping, Unicode normalisation (NFKC) is applied to
+//! each character separately, and characters are not composed. Standalone combining marks are
+//! removed, because attackers use them to hide words from detectors. Plain ASCII text is borrowed
+//! without copying.
+//!
+//! The actor that handles an agent's requests normalises the text before it builds a command for
+//! the partition's state machine (the ledger).
 
 use std::borrow::Cow;
 
@@ -190,7 +193,8 @@ fn resolve_unicode_escape(bytes: &[u8]) -> Option<(char, usize)> {
             bytes[at] == b'\\' && bytes[at + 1] == b'u' && digits.bytes().all(|digit| digit.is_ascii_hexdigit());
         marked.then(|| u16::from_str_radix(digits, 16).ok())?
     };
-    // The iterator is lazy, so the second escape is only read after a high surrogate.
+    // A surrogate pair consists of two `\u` escapes. The iterator is lazy, so the second escape is
+    // only read if the first is a high surrogate.
     let units = [0, 6].into_iter().map_while(unit);
     let character = char::decode_utf16(units).next()?.unwrap_or(char::REPLACEMENT_CHARACTER);
     Some((character, 6 * character.len_utf16()))

@@ -13,8 +13,8 @@ use crate::text::normalise::{resolve_escape, string_end};
 /// Maximum nesting depth of parsed lists and objects. More deeply nested values are left as
 /// strings.
 const DEPTH_MAX: usize = 32;
-/// Number of fields at which the parser counts an object's remaining fields and allocates once,
-/// instead of repeatedly doubling the capacity.
+/// Once an object has this many fields, the parser counts the remaining fields and allocates space
+/// for all of them, instead of repeatedly doubling the capacity.
 const COUNTED_ITEMS_MIN: usize = 4_096;
 /// Minimum input size, in bytes, at which the parser releases the spare capacity of small objects.
 const FITTED_BYTES_MIN: usize = 16_384;
@@ -63,8 +63,9 @@ impl<'a> List<'a> {
 
     /// Returns an iterator that parses the items in order.
     ///
-    /// Each iteration rescans the list's source text. Traversing nested lists therefore takes time
-    /// proportional to their size multiplied by their depth, which is limited.
+    /// Each call rescans the list's source text. Traversing nested lists therefore takes time
+    /// proportional to their size multiplied by their nesting depth. The nesting depth is limited
+    /// to `DEPTH_MAX`.
     pub fn iter(&self) -> impl Iterator<Item = Value<'a>> + use<'a> {
         let Self { text, depth } = *self;
         let mut reader = Reader { text, at: 1, depth_kept: DEPTH_MAX, is_checked: true };
@@ -165,7 +166,8 @@ impl<'a> Reader<'a> {
                 b'[' | b'{' => open += 1,
                 b']' | b'}' if open == 0 => break,
                 b']' | b'}' => open -= 1,
-                // Consecutive commas are invalid JSON and must not inflate the allocation.
+                // Consecutive commas are counted once. They are invalid JSON, and counting each one
+                // would inflate the allocation.
                 b',' if open == 0 && bytes.get(at + 1) != Some(&b',') => count += 1,
                 _ => {}
             }

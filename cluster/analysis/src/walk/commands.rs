@@ -12,7 +12,8 @@ use crate::value::List;
 use crate::{Effects, Footprint, Value, files, hosts, shell};
 
 impl Walk<'_> {
-    /// Analyses a string argument whose name does not indicate its role.
+    /// Analyses a string argument whose name does not indicate what it contains, such as a command,
+    /// a path or a URL.
     pub(super) fn unnamed(&mut self, text: &str, about: ValueHints<'_>) {
         let is_word = text.len() <= WORD_BYTES_MAX && !text.contains(char::is_whitespace);
         if let Some(language) = self.tool.runs.filter(|_| !about.beside.has_code) {
@@ -73,7 +74,8 @@ impl Walk<'_> {
     /// Analyses a command line, appending any arguments from a sibling field such as `args`.
     pub(super) fn command(&mut self, text: &str, about: ValueHints<'_>) {
         let words = match about.beside.argv {
-            // Many commands can share one argument list, so every use of the list consumes fuel.
+            // Many commands can share one argument list, so every use of the list is charged to the
+            // analysis's work budget (fuel).
             Some(Value::List(items)) if self.found.charge_fuel(items.bytes()) => {
                 arguments(items.iter().filter_map(Value::into_word), &mut self.found)
             }
@@ -89,8 +91,8 @@ impl Walk<'_> {
         let line = format!("{} {text}", self.name);
         let of_tool = self.tool.runs.is_none() && !shell::looks_like_command(text) && shell::looks_like_command(&line);
         let shell = self.tool.runs.filter(|own| *own == POWERSHELL).unwrap_or(SHELL);
-        // If the tool is itself a program, prepend its name. For example, the tool `kubectl` takes
-        // `delete namespace shop`.
+        // If the tool is named after a program, prepend the tool's name to the command line. For
+        // example, the tool `kubectl` takes `delete namespace shop`.
         self.run(shell, if of_tool { &line } else { text }, about);
     }
 
@@ -113,8 +115,8 @@ impl Walk<'_> {
                 .for_each(|item| self.value(&item, ValueHints { role: line_role(about.role), ..about }));
         }
         let mut words = arguments(words().flatten(), &mut self.found);
-        // The tool may itself be the program. For example, the tool `docker` takes
-        // `["rm", "-f", "db"]`.
+        // The tool may be named after the program, so that the list contains only arguments. For
+        // example, the tool `docker` takes `["rm", "-f", "db"]`.
         let of_tool = about.role == Role::Argv && self.tool.runs.is_none();
         if of_tool && shell::looks_like_command(&format!("{} {}", self.name, words.join(" "))) {
             words.insert(0, self.name.into());
@@ -140,8 +142,8 @@ impl Walk<'_> {
             if !self.found.check_fuel() {
                 return;
             }
-            // Ignore an incomplete analysis, because encoded data often decodes to text that is not
-            // code.
+            // Do not report that the decoded text could not be fully analysed, because encoded data
+            // often decodes to text that is not code.
             if let Some(worst) = inner.worst().filter(|worst| worst.danger != Danger::AnalysisIncomplete) {
                 self.is_hidden = true;
                 self.found.add_danger_for(
@@ -161,7 +163,7 @@ fn arguments<'w>(words: impl Iterator<Item = Cow<'w, str>>, found: &mut Footprin
     words.take_while(|word| found.charge_copy(WORD_BYTES + word.len())).collect()
 }
 
-/// Returns the role of the items in a list that is not a single command, such as
+/// Returns how to interpret each item of a list that is not a single command, such as
 /// `commands: ["npm ci", "npm test"]`.
 fn line_role(role: Role) -> Role {
     if role == Role::Argv { Role::Other } else { role }
