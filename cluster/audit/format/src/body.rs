@@ -1,11 +1,12 @@
-//! Encryption of audit record bodies. A body contains the personal data of an action, and is
-//! encrypted before it is proposed to Raft.
+//! Encryption of audit record bodies. The *body* is the erasable part of an audit record, and the
+//! *leaf* is the permanent part. A body contains the personal data of an action, and is encrypted
+//! before it is proposed to Raft.
 //!
-//! Replicas, logs, snapshots and segments store only the output of [`seal`], and the leaf stores a
-//! hash commitment to the plaintext. Destroying the key of the agent, or of the person that the
-//! action concerns, makes the body unreadable (crypto-shredding). The commitment's salt is lost
-//! with the key, so guesses of the plaintext can no longer be tested against the commitment. All
-//! proofs remain valid.
+//! Replicas, logs, snapshots and segment files store only the output of [`seal`]. The leaf stores a
+//! *commitment*, which is a salted hash of the plaintext. Destroying the key of the agent, or of
+//! the person that the action concerns, makes the body unreadable (crypto-shredding). The salt is
+//! derived from the key and is lost with it, so guesses of the plaintext can no longer be tested
+//! against the commitment. All proofs remain valid.
 //!
 //! ```text
 //! 0   form        1   0 = plaintext, 1 = about an agent, 2 = about an agent and a person
@@ -18,16 +19,18 @@
 //! ```
 //!
 //! A plaintext body is stored as form ‖ codec ‖ body. An empty value means that the record never
-//! had a body. Form 3 is the placeholder for a dropped body ([`mod@dropped`]).
+//! had a body. Form 3 is the placeholder for a body that was erased or has expired
+//! ([`mod@dropped`]).
 //!
-//! The key and the commitment are computed as follows:
+//! The data key, which encrypts one body, and the commitment are computed as follows. The *subject
+//! keys* are the agent's key and, in form 2, the person's key.
 //!
 //! - data key = HKDF(subject keys, "nethical body key 1" ‖ command id)
 //! - salt = HKDF(subject keys, "nethical body salt 1" ‖ command id)
 //! - commitment = SHA-256(salt ‖ body), or SHA-256(body) for a plaintext body
 //!
-//! The codec byte identifies the compression ([`pack`]). The commitment does not cover it, so a
-//! body can be recompressed without changing its leaf.
+//! The codec byte identifies the compression ([`pack`]). The commitment does not cover this byte,
+//! so a body can be recompressed without changing its leaf.
 //!
 //! **The nonce is fixed, and this is safe.** AES-GCM is insecure if two plaintexts are encrypted
 //! with the same key and nonce. Here each data key is derived from one command id, and each command
@@ -52,7 +55,8 @@ use crate::reader::Reader;
 
 /// Length of a command id in bytes.
 pub const COMMAND_ID_BYTES: usize = 24;
-/// Number of bytes that encryption adds to a body that does not concern a person.
+/// Number of bytes that encryption adds to a body that is encrypted only with an agent's key, and
+/// not also with a person's key.
 pub const OVERHEAD_BYTES: usize = AGENT_HEAD_BYTES + 1 + TAG_BYTES;
 
 const FORM_PLAIN: u8 = 0;
@@ -72,7 +76,7 @@ pub enum BodyError {
     /// The bytes are not in the format of a stored body.
     #[error("the stored body is malformed")]
     Malformed,
-    /// Decryption failed, because the subject keys are wrong or the bytes were modified.
+    /// Decryption failed, because the agent's or person's key is wrong or the bytes were modified.
     #[error("cannot decrypt the body: the subject keys are wrong or the data was modified")]
     Sealed,
     /// This release does not support the compression codec.
@@ -80,8 +84,9 @@ pub enum BodyError {
     Codec(u8),
 }
 
-/// Builds a unique command id from the id of the proposing node (which is never reused), 64 random
-/// bits chosen by its process, and a counter that never repeats within that process.
+/// Builds a unique command id, from which a body's encryption key is derived. It consists of three
+/// parts: the id of the proposing node (which is never reused), 64 random bits chosen by that
+/// node's process, and a counter that never repeats within that process.
 pub fn command_id(node: u64, process_random: u64, counter: u64) -> [u8; COMMAND_ID_BYTES] {
     let mut id = [0; COMMAND_ID_BYTES];
     id[..8].copy_from_slice(&node.to_le_bytes());
@@ -93,10 +98,10 @@ pub fn command_id(node: u64, process_random: u64, counter: u64) -> [u8; COMMAND_
 /// Identifies the keys that encrypt a body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BodyKeyIds {
-    /// Generation of the agent's key.
+    /// Generation (version number) of the agent's key.
     pub generation: u32,
-    /// The keyed id of the person that the body concerns, and the generation of that person's key.
-    /// This is `None` for most bodies.
+    /// The keyed id (pseudonym) of the person that the body concerns, and the generation of that
+    /// person's key. This is `None` for most bodies.
     pub person: Option<(KeyedId, u32)>,
 }
 
@@ -135,10 +140,11 @@ impl<'a> Head<'a> {
     }
 }
 
-/// Compresses and encrypts a body. Returns the bytes to store and the commitment for the leaf.
+/// Compresses and encrypts a body. Returns the bytes to store and the commitment (a salted hash of
+/// the body) for the audit leaf.
 ///
 /// `command_id` must never be reused, because the nonce is fixed (see the module documentation).
-/// Apart from compression, a 500-byte body takes about 2 µs and two allocations.
+/// Encrypting a 500-byte body takes about 2 µs and two allocations, not counting compression.
 pub fn seal(
     keys: &BodyKeys,
     sealed_for: BodyKeyIds,

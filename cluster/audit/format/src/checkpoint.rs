@@ -1,9 +1,11 @@
-//! C2SP checkpoints (c2sp.org/tlog-checkpoint v1.0.0). A checkpoint is a signed note that contains
-//! the origin (name), size and root hash of a log.
+//! Checkpoints in the C2SP transparency log format (c2sp.org/tlog-checkpoint v1.0.0). A checkpoint
+//! is a signed text (a *note*) that contains the origin (name), size and root hash of a log.
 //!
 //! Any replica may sign a checkpoint for a prefix of the log that it has applied. The caller must
-//! ensure that the prefix has been applied. This module writes no extension lines, and rejects
-//! checkpoints that have them, because their content would not be audited.
+//! ensure that the prefix has been applied.
+//!
+//! The format allows optional extension lines after the root hash. This module writes none, and
+//! rejects checkpoints that have them, because their content would not be audited.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -14,7 +16,8 @@ use crate::tree::Hash;
 /// The size and root hash of a log at one point in its history.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Checkpoint {
-    /// Name of the log: `<cluster>/p/<partition>/<era>`, see `LogId::origin`.
+    /// Name of the log: `<cluster>/p/<partition>/<era>`, see `LogId::origin`. Each restore from a
+    /// backup starts a new era.
     pub origin: String,
     /// Number of leaves that the checkpoint covers.
     pub size: u64,
@@ -77,7 +80,7 @@ impl Checkpoint {
     }
 
     /// Parses and verifies a signed checkpoint of the log named `origin`. The checkpoint must be
-    /// signed by one of the `keys` whose name is `origin`.
+    /// signed by a key that is in `keys` and is also named `origin`.
     pub fn open(note: &str, origin: &str, keys: &[VerifierKey]) -> Result<Self, CheckpointError> {
         let note = Note::parse(note)?;
         let own: Vec<VerifierKey> =
@@ -111,8 +114,8 @@ fn parse_hash(text: &str) -> Option<Hash> {
 /// Maximum number of hashes in a proof. This is enough for a tree of 2^63 leaves.
 pub const HASHES_MAX: usize = 63;
 
-/// Appends the remainder of a proof to its header lines in `text`: one hash per line, an empty
-/// line, and the signed checkpoint.
+/// Completes the text of a proof. `text` contains the header lines, and this function appends one
+/// hash per line, an empty line, and the signed checkpoint.
 pub(crate) fn proof_text(mut text: String, hashes: &[Hash], checkpoint: &str) -> String {
     for hash in hashes {
         text += &STANDARD.encode(hash);

@@ -1,8 +1,10 @@
 //! Leaves of the cluster log, which records the checkpoints of all partitions. Each leaf is a
-//! verbatim checkpoint of one partition's log, with only that log's own signature line.
+//! verbatim checkpoint of one partition's audit log. It is signed only with that log's key, and has
+//! no cosignatures from replicas or witnesses.
 //!
-//! Decoding validates the format and identifies the partition's log. Verifying the signature also
-//! requires that log's key, and verifying the root requires the log itself.
+//! Decoding validates the format and identifies the partition's log, but verifies nothing else.
+//! Verifying the signature requires that log's key, and verifying the root hash requires the log
+//! itself.
 
 use nethical_protocol::ids::LogId;
 use nethical_protocol::limits::LEAF_BYTES_MAX;
@@ -36,7 +38,7 @@ pub enum ClusterLeafError {
     /// The checkpoint covers no leaves.
     #[error("the checkpoint covers no leaves")]
     Empty,
-    /// The note has signature lines other than the log's own signature.
+    /// The checkpoint has signature lines other than the one from its log's key.
     #[error("the checkpoint must have exactly one signature line, from its own log")]
     Lines,
 }
@@ -58,14 +60,16 @@ impl ClusterLeaf {
             return Err(ClusterLeafError::Empty);
         }
         let [signature] = note.signatures() else { return Err(ClusterLeafError::Lines) };
-        // Re-encoding must reproduce the input, so that a checkpoint has only one valid leaf.
+        // Re-encoding must reproduce the input, so that each checkpoint has only one valid encoding
+        // as a leaf.
         let is_own = signature.name == checkpoint.origin
             && text.strip_prefix(note.text_unverified()).and_then(|rest| rest.strip_prefix('\n'))
                 == Some(signature.line().as_str());
         if is_own { Ok(Self { log, checkpoint, key_id: signature.key_id }) } else { Err(ClusterLeafError::Lines) }
     }
 
-    /// Parses a leaf and verifies that it is signed by one of the `keys` named after its log.
+    /// Parses a leaf and verifies its signature. The signing key must be in `keys`, and must have
+    /// the same name as the log that the checkpoint belongs to.
     ///
     /// # Errors
     /// Returns the errors of [`Self::decode`], or an error if no known key signed the leaf.

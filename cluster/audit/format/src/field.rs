@@ -1,6 +1,7 @@
 //! Little-endian encoding of the fields of stored records, without padding.
 //!
-//! A record lists its fields once, in `layout!`, so that its encoder and decoder cannot disagree.
+//! Each record type lists its fields once, in the `layout!` macro, so that its encoder and decoder
+//! cannot disagree.
 
 use nethical_protocol::ids::KeyedId;
 

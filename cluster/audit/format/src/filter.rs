@@ -1,7 +1,8 @@
-//! Search filters for audit records. A filter is evaluated exactly against the decoded leaf; search
-//! indexes only narrow down the candidates.
+//! Search filters for audit records. Search indexes only narrow down the candidates. Whether a
+//! record matches is decided by checking its decoded leaf against the filter.
 //!
-//! This module performs no I/O. Callers must first convert names to keyed ids and hashes.
+//! This module performs no I/O. Leaves contain no names, so callers must first convert names to
+//! keyed ids (HMAC pseudonyms) and hashes.
 
 use nethical_protocol::ids::KeyedId;
 
@@ -22,13 +23,15 @@ pub struct Filter {
     pub session: Option<KeyedId>,
     /// Keyed id of a decision's action name.
     pub tool: Option<KeyedId>,
-    /// Keyed id of a decision's cohort. This field is not indexed.
+    /// Keyed id of a decision's cohort, which is a label for a group of agents. This field is not
+    /// indexed.
     pub cohort: Option<KeyedId>,
     /// Keyed id of a decision's region. This field is not indexed.
     pub region: Option<KeyedId>,
-    /// Start of the log time range (inclusive), in nanoseconds since the Unix epoch.
+    /// Earliest record timestamp that matches (inclusive), in nanoseconds since the Unix epoch.
     pub from_ns: Option<u64>,
-    /// End of the log time range (exclusive), in nanoseconds since the Unix epoch.
+    /// End of the range of record timestamps that match (exclusive), in nanoseconds since the Unix
+    /// epoch.
     pub to_ns: Option<u64>,
     /// Final verdict of a decision, as an index into `Verdict::ALL`.
     pub verdict: Option<u8>,
@@ -36,8 +39,8 @@ pub struct Filter {
     pub risk_min: Option<u16>,
     /// Maximum risk score of a decision (inclusive).
     pub risk_max: Option<u16>,
-    /// A rule that the decision must list, given as the first 8 bytes of the SHA-256 of the rule's
-    /// id.
+    /// A policy rule that must be among those recorded in the decision. It is given as the first 8
+    /// bytes of the SHA-256 of the rule's id.
     pub rule: Option<[u8; 8]>,
     /// The kind of leaf, as its encoded kind byte.
     pub kind: Option<u8>,
@@ -70,7 +73,7 @@ impl Filter {
         (self.risk_min.unwrap_or(0), self.risk_max.unwrap_or(RISK_MAX))
     }
 
-    /// Returns the inclusive range of matching log times, or `None` if the range is empty.
+    /// Returns the inclusive range of matching record timestamps, or `None` if the range is empty.
     pub fn times(&self) -> Option<(u64, u64)> {
         let first = self.from_ns.unwrap_or(0);
         let last = self.to_ns.map_or(Some(u64::MAX), |to| to.checked_sub(1))?;

@@ -1,10 +1,12 @@
-//! Tenant keys, which turn names into keyed ids (HMAC pseudonyms) for use in leaves and state. A
-//! tenant key is transmitted only in encrypted ("wrapped") form.
+//! Tenant keys, which turn names into *keyed ids* (HMAC pseudonyms). Audit leaves and replicated
+//! state store these ids instead of names.
 //!
-//! A tenant key is a 32-byte secret. Logs contain it only wrapped with the cluster's key-encryption
-//! key (KEK). The KEK is stored in the [`keyring::Keyring`] file and never in a log. Bodies are
-//! encrypted with the keys of their data subjects instead ([`subject`]), which are wrapped with
-//! separate KEKs.
+//! A tenant key is a 32-byte secret. Whenever it is transmitted or written to a log, it is
+//! *wrapped* (encrypted) with the cluster's key-encryption key (KEK). The KEK is stored in the
+//! [`keyring::Keyring`] file and never in a log.
+//!
+//! Tenant keys do not encrypt the bodies of audit records. A body is encrypted with the keys of the
+//! agent and person that it concerns ([`subject`]), and those keys are wrapped with separate KEKs.
 //!
 //! This module generates no random numbers. The caller passes in all keys and nonces.
 
@@ -38,7 +40,7 @@ pub type NonceBytes = [u8; NONCE_LEN];
 const CONTENT_PURPOSE: &str = "request content";
 /// Prefix of the associated data of every wrapped key. The id of the key-encryption key follows it.
 const WRAP_LABEL: &[u8] = b"nethical tenant key 1";
-/// Salt of the HKDF-Extract step whose output [`TenantKeys::derive`] expands.
+/// Salt for HKDF-Extract. [`TenantKeys::derive`] passes the extracted key to HKDF-Expand.
 const DERIVE_LABEL: &[u8] = b"nethical subject key 1";
 
 /// A tenant key with precomputed HMAC and HKDF state. Computing a keyed id takes one HMAC, and
@@ -67,7 +69,7 @@ impl TenantKeys {
         Self { mac: hmac::Key::new(hmac::HMAC_SHA256, tenant_key), prk }
     }
 
-    /// Computes the pseudonym that replaces `name` in leaves and state.
+    /// Computes the pseudonym that replaces `name` in audit leaves and in replicated state.
     ///
     /// The id is the HMAC-SHA-256 of the length-prefixed purpose and the name, truncated to 16
     /// bytes. The same name therefore has unrelated ids for different purposes. An empty name

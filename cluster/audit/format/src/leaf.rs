@@ -1,11 +1,12 @@
-//! Leaves of the audit log. A leaf is the permanent part of an audit record: a header and the
-//! outcome of a command's first execution. The encoding is canonical, so that independent verifiers
-//! can reproduce it.
+//! Leaves of the audit log's Merkle tree. A *leaf* is the permanent part of an audit record,
+//! whereas the record's *body* can be erased. A leaf consists of a header and the outcome of a
+//! state machine command, as it was when the command first ran. The encoding is canonical, so that
+//! independent verifiers can reproduce it.
 //!
 //! Fields are encoded in a fixed order without padding, and integers are little endian. Each list
-//! starts with a `u8` count. A leaf is at most 1 KiB long. It contains only keyed ids (HMAC
-//! pseudonyms) and numbers, never names or text. The layout is frozen, so any change requires a new
-//! version byte.
+//! starts with a `u8` count. A leaf is at most 1 KiB long. It contains only *keyed ids* (HMAC
+//! pseudonyms of names) and numbers, never names or text. The layout of version 1 must not change,
+//! so any new layout requires a new version byte.
 
 use bitflags::bitflags;
 
@@ -24,7 +25,8 @@ pub struct LeafV1 {
     pub era: u32,
     /// Zero-based index of the leaf in the log.
     pub leaf_index: u64,
-    /// Log time in nanoseconds since the Unix epoch.
+    /// The timestamp that the leader wrote into the Raft log entry, in nanoseconds since the Unix
+    /// epoch.
     pub now_ns: u64,
     /// Term of the Raft log entry that produced the leaf.
     pub term: u64,
@@ -41,32 +43,34 @@ pub struct LeafV1 {
 pub enum LeafEvent {
     /// A decision was made on an action.
     Decision(Box<DecisionLeaf>),
-    /// The partition applied updates to the control state.
+    /// The partition applied changes to the cluster's configuration (control state), such as
+    /// policies and limits.
     Control {
-        /// Control revision before the change.
+        /// Revision number of the configuration before the change.
         from_rev: u64,
-        /// Control revision after the change.
+        /// Revision number of the configuration after the change.
         to_rev: u64,
     },
-    /// An agent-scoped hold was placed.
+    /// A hold (kill switch) was placed on one agent.
     HoldPlaced(HoldLeaf),
-    /// An agent-scoped hold was lifted.
+    /// A hold (kill switch) on one agent was lifted.
     HoldLifted(HoldLeaf),
-    /// A new era started. This is the first leaf that is written after a restore.
+    /// The cluster was restored from a backup, which starts a new era. This is the first leaf that
+    /// is written after a restore.
     EraOpened {
-        /// Size of the log that this era continues; 0 for the first era.
+        /// Number of leaves in the log before this era started. It is 0 for the first era.
         old_size: u64,
-        /// Root hash of the log that this era continues.
+        /// Root hash of the log before this era started.
         old_root: [u8; 32],
     },
-    /// A reservation was settled or has expired.
+    /// A cost that was reserved for an action was settled, or the reservation expired.
     ReservationEnded(Box<ReservationLeaf>),
     /// An approval was granted, denied or closed, or has expired.
     ApprovalDecided(ApprovalLeaf),
-    /// An agent repeated a denied action, and the leader responded from its cache.
+    /// An agent repeated a denied action, and the leader returned the cached denial.
     DenialsRepeated(RepeatedDenialsLeaf),
-    /// Subject keys were destroyed, so data that was encrypted with them can no longer be
-    /// decrypted.
+    /// The encryption keys of agents or persons were destroyed, so data that was encrypted with
+    /// these keys can no longer be decrypted.
     SubjectsErased(Vec<ErasedLeaf>),
     /// An event that users are notified of and that no other leaf records, such as a budget
     /// warning.
@@ -74,8 +78,8 @@ pub enum LeafEvent {
 }
 
 impl LeafEvent {
-    /// Returns `(slot, tenant, agent)` if the event concerns one agent. The event's body is
-    /// encrypted with that agent's key.
+    /// Returns the agent's hash slot, the tenant and the agent, if the event concerns one agent.
+    /// The event's body is encrypted with that agent's key.
     pub fn agent(&self) -> Option<(u16, KeyedId, KeyedId)> {
         match self {
             Self::Decision(found) => Some((found.slot, found.tenant, found.agent)),
@@ -102,14 +106,14 @@ pub struct DecisionLeaf {
     pub client_chosen: bool,
     /// The agent's hash slot.
     pub slot: u16,
-    /// Keyed id of the tenant. In this and the following ids, [`KeyedId::NONE`] means that there is
-    /// no name.
+    /// Keyed id (HMAC pseudonym) of the tenant. This and the following ids are [`KeyedId::NONE`] if
+    /// the corresponding name is absent.
     pub tenant: KeyedId,
     /// Keyed id of the agent.
     pub agent: KeyedId,
     /// Keyed id of the session.
     pub session: KeyedId,
-    /// Keyed id of the cohort.
+    /// Keyed id of the cohort, which is a label for a group of agents.
     pub cohort: KeyedId,
     /// Keyed id of the action's name.
     pub tool: KeyedId,
@@ -119,9 +123,10 @@ pub struct DecisionLeaf {
     pub resource: KeyedId,
     /// The kind of action, as an index into `ActionKind::ALL`.
     pub action_kind: u8,
-    /// Control revision that set the active policy, including its canary bundle.
+    /// Revision of the cluster's configuration that set the active policy, including any canary
+    /// version of the policy.
     pub policy_rev: u64,
-    /// Latest control revision that the group had applied.
+    /// Latest revision of the cluster's configuration that the Raft group had applied.
     pub control_rev: u64,
     /// The policy's verdict, as an index into `Verdict::ALL`.
     pub policy_verdict: u8,
@@ -129,7 +134,8 @@ pub struct DecisionLeaf {
     pub verdict: u8,
     /// The agent's status after the decision, as an index into `AgentStatus::ALL`.
     pub status: u8,
-    /// The agent's epoch after the decision.
+    /// The agent's epoch after the decision. The epoch is a counter that increases whenever the
+    /// agent's status or hold changes.
     pub epoch: u64,
     /// Properties of the action and of its evaluation.
     pub flags: DecisionFlags,
@@ -143,7 +149,8 @@ pub struct DecisionLeaf {
     pub retry_after_ns: u64,
     /// Lifetime of the reservation in seconds, or 0 if nothing was reserved.
     pub reserve_ttl_s: u32,
-    /// Bit mask of the reserved costs. Bit n is set if `costs[n]` is reserved.
+    /// Bit mask of the costs that were reserved, to be settled after the action. Bit n is set if
+    /// `costs[n]` is reserved.
     pub reserved: u16,
     /// The rules that determined the policy's verdict, each as the first 8 bytes of the SHA-256 of
     /// its id.
@@ -164,18 +171,21 @@ pub struct DecisionLeaf {
 }
 
 bitflags! {
-    /// The flags of a [`DecisionLeaf`]. Bit 5 of their encoding is [`codec::FLAG_ENTROPY`].
+    /// The flags of a [`DecisionLeaf`]. Bit 5 is not defined here, because the encoding uses it for
+    /// [`codec::FLAG_ENTROPY`].
     #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
     pub struct DecisionFlags: u8 {
-        /// The action was privileged.
+        /// The action was privileged: it runs code, acts on the system or updates a model.
         const PRIVILEGED = 1;
-        /// The action was automated.
+        /// The agent ran without human supervision.
         const AUTOMATED = 1 << 1;
         /// More limits matched than the leaf lists. Set by `encode`.
         const QUOTA_CUT = 1 << 2;
-        /// The policy verdict came from the canary bundle instead of the active one.
+        /// The policy verdict came from the canary version of the policy instead of the active
+        /// version.
         const CANARY = 1 << 3;
-        /// The action was critical, so it was allowed to use the reserved capacity of limits.
+        /// The action was critical, so it was allowed to use the part of each limit that is set
+        /// aside for critical actions.
         const CRITICAL = 1 << 4;
     }
 }
@@ -191,8 +201,8 @@ impl DecisionLeaf {
         self.costs.iter().enumerate().map(|(at, (unit, amount))| (*unit, *amount, self.reserved >> at & 1 == 1))
     }
 
-    /// Returns the amount that this decision charges for each unit. Reserved costs are excluded,
-    /// because they are charged when the reservation ends.
+    /// Returns the amount that this decision charges for each cost unit. Reserved costs are
+    /// excluded, because they are charged when the reservation ends.
     pub fn charged(&self) -> impl Iterator<Item = (KeyedId, i128)> {
         let at_once = self.each_cost().filter(|(_, _, is_reserved)| self.is_allowed() && !is_reserved);
         at_once.map(|(unit, amount, _)| (unit, i128::from(amount)))
@@ -211,9 +221,10 @@ pub mod reason {
     pub const POLICY: u8 = 1;
     /// The agent's status affected the verdict. The value is the status.
     pub const AGENT_STATE: u8 = 2;
-    /// A hold on the agent applies. The value is 0.
+    /// A hold (kill switch) that was placed on this one agent applies. The value is 0.
     pub const AGENT_HOLD: u8 = 3;
-    /// A hold in the control state applies. The value is the hold's control revision.
+    /// A hold (kill switch) in the cluster's configuration applies. The value is the configuration
+    /// revision that placed the hold.
     pub const HOLD: u8 = 4;
     /// A limit was exceeded. The value is the limit's number.
     pub const QUOTA_EXCEEDED: u8 = 5;
@@ -221,29 +232,35 @@ pub mod reason {
     pub const COST_ABOVE_CAP: u8 = 6;
     /// The risk tier affected the verdict. The value is the tier.
     pub const RISK_TIER: u8 = 7;
-    /// There are too many open reservations. The value is 0.
+    /// Too many cost reservations have not been settled yet. The value is 0.
     pub const RESERVATIONS_FULL: u8 = 8;
-    /// A quarantine rule placed a hold. The lowest byte of the value is the rule's position in its
-    /// set, starting at 1. The higher bytes are the control revision that set the rule.
+    /// A quarantine rule automatically placed a hold on the agent. The lowest byte of the value is
+    /// the rule's position among the quarantine rules, starting at 1. The higher bytes are the
+    /// configuration revision that set the rule.
     pub const AUTOMATIC_HOLD: u8 = 12;
-    /// The leaf's risk score is a blend of two scores. The lowest two bytes of the value are the
-    /// score from the caller's model, and the higher bytes are the rule-based score.
+    /// The leaf's risk score is a blend of a score from the caller's model and Nethical's
+    /// rule-based score. The lowest two bytes of the value are the model's score, and the higher
+    /// bytes are the rule-based score.
     pub const BLENDED: u8 = 13;
-    /// The agent keeps repeating the same calls. The value is the number of consecutive calls at
-    /// which an agent is considered stuck.
+    /// The agent keeps repeating the same calls. The value is the threshold: the number of
+    /// consecutive repeated calls at which an agent is considered stuck.
     pub const REPETITION: u8 = 14;
-    /// There is no capacity for another counter. The value is the limit's number.
+    /// A limit needs a new usage counter, but there is no capacity for more counters. The value is
+    /// the limit's number.
     pub const COUNTERS_FULL: u8 = 15;
-    /// An approval was created. The value is the log time at which it expires.
+    /// An approval request was created. The value is the time at which the request expires, in
+    /// nanoseconds since the Unix epoch.
     pub const APPROVAL_OPENED: u8 = 16;
-    /// There are too many approvals. The value is 0.
+    /// The agent or its tenant has too many approval requests. The value is 0.
     pub const APPROVALS_FULL: u8 = 17;
     /// The decision used an approval. The value is the approval's leaf index.
     pub const APPROVED: u8 = 18;
-    /// A monetary limit applies, but the model has no price. The value is the limit's number.
+    /// A monetary limit applies, but no price is known for the AI model that the action calls. The
+    /// value is the limit's number.
     pub const UNPRICED: u8 = 19;
-    /// The first of seven consecutive kinds for an invalid approval: unknown, pending, denied,
-    /// expired, used, mismatch and invalidated. The value is the approval's leaf index.
+    /// The action presented an approval that was not accepted. This code and the next six give the
+    /// cause, in this order: unknown, pending, denied, expired, already used, for a different
+    /// action, and invalidated by a policy change. The value is the approval's leaf index.
     pub const UNAPPROVED: u8 = 20;
 }
 
@@ -256,14 +273,15 @@ pub struct QuotaLeaf {
     pub cap: u64,
     /// Units left after the decision.
     pub remaining: u64,
-    /// Nanoseconds until the full amount is available again.
+    /// Nanoseconds until the limit's full capacity is available again.
     pub reset_ns: u64,
-    /// Bit 0 is set if the limit was violated. Bits 1 and 2 are the mode: 0 enforce, 1 shadow, 2
-    /// soft.
+    /// Bit 0 is set if the limit was violated. Bits 1 and 2 are the limit's mode: 0 enforce, 1
+    /// shadow, 2 soft. In shadow and soft mode, a limit reports violations but never denies an
+    /// action.
     pub flags: u8,
 }
 
-/// The record of placing or lifting a hold on one agent.
+/// The record of placing or lifting a hold (kill switch) on one agent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HoldLeaf {
     /// Keyed hash of the request id.
@@ -280,12 +298,13 @@ pub struct HoldLeaf {
     pub ttl_ns: u64,
     /// The agent's status after the event.
     pub status: u8,
-    /// The agent's epoch after the event.
+    /// The agent's epoch after the event. The epoch is a counter that increases whenever the
+    /// agent's status or hold changes.
     pub epoch: u64,
-    /// Number of additional approvers who must confirm the release after this event. It is 0 if no
-    /// more are needed.
+    /// Number of approvers who must still confirm before the hold is lifted. It is 0 if no more are
+    /// needed.
     pub missing: u8,
-    /// Keyed id of the person who requested the release, or [`KeyedId::NONE`].
+    /// Keyed id of the person who asked to lift the hold, or [`KeyedId::NONE`].
     pub approver: KeyedId,
 }
 
@@ -300,12 +319,13 @@ pub struct RepeatedDenialsLeaf {
     pub agent: KeyedId,
     /// Leaf index of the original denial.
     pub decision: u64,
-    /// A lower bound on the number of repetitions since they were last recorded.
+    /// A lower bound on how often the agent repeated the action since its repetitions were last
+    /// recorded.
     pub count: u64,
 }
 
-/// The record of a notice: an approval is about to expire, a budget is nearly or fully exhausted,
-/// or an alarm was raised.
+/// The record of a notice, which reports that an approval is about to expire, that a budget is
+/// nearly or fully exhausted, or that an alarm about suspicious activity was raised.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct NoticeLeaf {
     /// The agent's hash slot.
@@ -321,11 +341,14 @@ pub struct NoticeLeaf {
     /// The kind of notice: 0 approval about to expire, 1 limit at 80%, 2 limit at 95%, 3 limit
     /// exhausted, 4 alarm, or [`NoticeLeaf::REVEALED`].
     pub kind: u8,
-    /// The limit's number or, for an alarm, the index of the alarm's pattern.
+    /// The limit's number. For an alarm, this is instead the index of the suspicious pattern that
+    /// was detected.
     pub number: u32,
-    /// The units spent or, for an alarm, the number of agents counted.
+    /// The units spent against the limit. For an alarm, this is instead the number of agents that
+    /// the alarm counted.
     pub amount: u64,
-    /// The limit's cap or, for an alarm, the baseline number of agents.
+    /// The limit's cap. For an alarm, this is instead the usual (baseline) number of agents, for
+    /// comparison with `amount`.
     pub bound: u64,
 }
 
@@ -335,18 +358,20 @@ impl NoticeLeaf {
     pub const REVEALED: u8 = 5;
 }
 
-/// A data subject whose keys were destroyed.
+/// An agent or person whose encryption keys were destroyed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ErasedLeaf {
     /// Keyed id of the tenant.
     pub tenant: KeyedId,
     /// Keyed id of the agent or person.
     pub subject: KeyedId,
-    /// The keys of all generations lower than this number were destroyed. It is at least 1.
+    /// The subject's keys were destroyed for all generations (key versions) below this number. The
+    /// number is at least 1.
     pub below: u32,
 }
 
-/// The record of a reservation's settlement or expiry.
+/// The record of how a cost reservation ended. A reservation sets aside cost before an action, and
+/// is either settled with the actual usage or expires.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReservationLeaf {
     /// The agent's hash slot.
@@ -360,21 +385,24 @@ pub struct ReservationLeaf {
     /// How the reservation ended: 0 committed, 1 released, 2 expired, or 3 settled after its expiry
     /// had already charged the full amount.
     pub end: u8,
-    /// MAC of the settlement's content, or the bytes `expired.` if there was no settlement.
+    /// MAC of the content of the settlement request, or the ASCII bytes `expired.` if the
+    /// reservation expired without a settlement.
     pub content: [u8; 8],
     /// The costs, as `(unit, reserved amount, used amount)`.
     pub costs: Vec<(KeyedId, u64, u64)>,
-    /// The limits that the reservation counted against. Each is paired with the number of units
-    /// that were used beyond the reservation and that the limit's overrun policy does not charge.
+    /// The limits that the reservation counted against, each with a number of uncharged units.
+    /// These units were used in excess of the reservation, but the limit's `overrun` setting
+    /// exempts them from being charged.
     pub quota: Vec<(QuotaLeaf, u64)>,
 }
 
 impl ReservationLeaf {
-    /// The value of `end` for a settlement after an expiry.
+    /// The value of `end` for a reservation that was settled after it had expired.
     pub const LATE: u8 = 3;
 
-    /// Returns the amount that this leaf charges for each unit. A late settlement refunds the
-    /// amount that was charged at expiry, so its amounts are usually negative.
+    /// Returns the amount that this leaf charges for each cost unit. An expiry charges the full
+    /// reserved amount, and a settlement after the expiry refunds the unused part. The amounts of
+    /// such a late settlement are therefore usually negative.
     pub fn charged(&self) -> impl Iterator<Item = (KeyedId, i128)> {
         let before = |reserved: u64| if self.end == Self::LATE { i128::from(reserved) } else { 0 };
         self.costs.iter().map(move |(unit, reserved, used)| (*unit, i128::from(*used) - before(*reserved)))

@@ -1,11 +1,12 @@
 //! Data formats of the audit trail, which is a transparency log: leaves, the RFC 6962 Merkle tree,
-//! signed C2SP checkpoints, proofs, encrypted bodies, segment files and offline verification.
+//! signed checkpoints (as specified at c2sp.org), proofs, encrypted bodies, segment files and
+//! offline verification.
 //!
 //! This crate performs no I/O. It encodes and decodes bytes, and its callers read and write the
 //! files.
 //!
 //! An audit record consists of a permanent *leaf* and an erasable *body*. The leaf contains only a
-//! hash commitment to the body, so a body can be erased without invalidating any proof.
+//! hash of the body (its *commitment*), so a body can be erased without invalidating any proof.
 
 pub mod body;
 pub mod checkpoint;

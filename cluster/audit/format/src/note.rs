@@ -1,10 +1,12 @@
 //! C2SP signed notes (c2sp.org/signed-note v1.0.0) with Ed25519. A note consists of text, a blank
 //! line and one or more signature lines.
 //!
-//! A log's key is named after the log's origin, and each cosigner has its own name ([`cosign`]).
-//! Signatures from unknown keys are ignored, so that lines can be added for cosigners and new
-//! algorithms. A single invalid signature from a known key invalidates the whole note. Do not trust
-//! a note's text before it is verified.
+//! Every key has a name. A log's key has the same name as the log (its *origin*). A *cosigner* is a
+//! replica or an independent witness that adds its signature under its own name ([`cosign`]).
+//!
+//! Signatures from unknown keys are ignored, so that signature lines can be added for cosigners and
+//! new algorithms. A single invalid signature from a known key invalidates the whole note. Do not
+//! trust a note's text before it is verified.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -155,7 +157,7 @@ impl VerifierKey {
         if key.id == u32::from_be_bytes(id) { Ok(key) } else { Err(refuse("the id does not match name and key")) }
     }
 
-    /// Returns the key's name, which is a log's origin or a cosigner's name.
+    /// Returns the key's name, which is the name of a log (its origin) or of a cosigner.
     pub fn name(&self) -> &str {
         &self.name
     }
@@ -246,7 +248,8 @@ impl Note {
         Some(format!("{}\n{}", self.text, own.line()))
     }
 
-    /// Returns the text without verification. Use it only to choose keys or for display.
+    /// Returns the text without verifying it. Use it only for display, or to select the keys with
+    /// which to verify the note.
     pub fn text_unverified(&self) -> &str {
         &self.text
     }

@@ -22,8 +22,8 @@ pub const FORMAT: &str = "c2sp.org/tlog-proof@v1";
 /// A parsed proof.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Proof {
-    /// Opaque application data. It is not authenticated and must not be trusted. A proof that is
-    /// saved to a file stores its leaf here.
+    /// Opaque application data. It is not authenticated and must not be trusted. When a proof is
+    /// saved to a file, this field contains the leaf that is being proved.
     pub extra: Option<Vec<u8>>,
     /// Zero-based index of the leaf in the log.
     pub index: u64,

@@ -1,9 +1,10 @@
-//! The resources that a log publishes (c2sp.org/tlog-tiles): their paths, and the encoding of entry
-//! bundles. This module computes no hashes.
+//! The resources that an audit log publishes (c2sp.org/tlog-tiles): their paths, and the encoding
+//! of entry bundles. This module computes no hashes.
 //!
-//! A tile contains 256 hashes of one tree level. An entry bundle contains the leaves of one level-0
-//! tile. A partial tile is published at a path that includes its width, so the content of a tile or
-//! bundle path never changes.
+//! A *tile* contains 256 hashes from one level of the Merkle tree. An *entry bundle* contains the
+//! leaves whose hashes form one tile at level 0. A *partial tile* has fewer than 256 hashes, and
+//! its path includes their number (its *width*). The content at the path of a tile or bundle
+//! therefore never changes.
 
 use nethical_protocol::limits::LEAF_BYTES_MAX;
 

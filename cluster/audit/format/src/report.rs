@@ -17,9 +17,9 @@
 //! Every byte before the note belongs to a section. The note contains no angle brackets, so it
 //! cannot terminate the HTML comment.
 //!
-//! Manifests and checkpoints cannot be mistaken for each other. The second line of a manifest is
-//! not a number, so a manifest is never a valid checkpoint. An origin contains no spaces, so a
-//! checkpoint is never a valid manifest.
+//! Audit checkpoints are also signed notes, but the two cannot be mistaken for each other. A
+//! checkpoint's second line is a number, and a manifest's second line is not. A manifest's first
+//! line contains spaces, and a checkpoint's first line (the name of its log) never does.
 
 use sha2::{Digest, Sha256};
 
@@ -96,8 +96,9 @@ pub fn sign(content: &str, facts: &[String], signers: &[Signer]) -> String {
     format!("{content}{NOTE_START}{text}\n{signatures}{NOTE_END}")
 }
 
-/// Returns copies of the log keys in `keys`, renamed to `name`. This works because all logs of a
-/// cluster share the same public key.
+/// Returns copies of the log keys in `keys`, renamed to `name`. The copies can verify signatures
+/// made under that name, because a cluster signs all of its logs and its reports with the same key
+/// pair.
 pub fn renamed(keys: &[VerifierKey], name: &str) -> Vec<VerifierKey> {
     let of_logs = keys.iter().filter(|key| key.kind() == KeyKind::Log);
     of_logs.filter_map(|key| VerifierKey::new(name, KeyKind::Log, *key.public()).ok()).collect()

@@ -1,5 +1,6 @@
-//! Determines the retention class of a body. The class depends only on the leaf, so any reader of
-//! the log can recompute it (FORMATS.md, section 3a).
+//! Determines the retention class of an audit record's body: routine, notable or administrative.
+//! The class determines how long the body is kept. It depends only on the record's leaf, so any
+//! reader of the log can recompute it (FORMATS.md, section 3a).
 //!
 //! The retention period of each class is a tenant setting, which this module does not use.
 
@@ -8,7 +9,8 @@ use nethical_protocol::settings::retention::RetentionClass;
 
 use crate::leaf::{DecisionLeaf, LeafEvent, NoticeLeaf, reason};
 
-/// The lowest risk tier that makes a decision notable instead of routine, as encoded in leaves.
+/// The risk tier `high`, as encoded in leaves. Decisions with this or a higher tier have the
+/// retention class "notable" instead of "routine".
 pub const TIER_HIGH: u8 = 2;
 /// The bit in a limit's flags that is set if the limit was violated.
 const VIOLATED: u8 = 1;
@@ -33,7 +35,7 @@ pub fn class_of(event: &LeafEvent) -> Option<RetentionClass> {
 }
 
 /// Returns `true` if the action was allowed without conditions, had low or normal risk, and
-/// violated no limit (including shadow and soft limits).
+/// violated no limit. This includes limits in shadow or soft mode, which only report violations.
 fn is_routine(found: &DecisionLeaf) -> bool {
     let is_quiet = found.verdict == Verdict::Allow as u8 && found.tier < TIER_HIGH;
     let is_within = found.quota.iter().all(|quota| quota.flags & VIOLATED == 0);

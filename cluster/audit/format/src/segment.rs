@@ -1,12 +1,14 @@
-//! The file format of audit segments. A segment stores consecutive leaves of one log, each with its
-//! stored body.
+//! The file format of audit segments. A *segment* is a file that stores consecutive records of one
+//! audit log. Each record consists of a leaf and its stored body.
 //!
 //! A segment is an append-only byte stream. It consists of a header, the records, a search index
-//! and a footer. Records are grouped into *frames*, and each frame is followed by an end marker.
+//! and a footer. Records are grouped into *frames*, and each frame is followed by an end marker. A
+//! segment is *closed* once it is full and its footer has been written.
+//!
 //! The header and the records determine all other bytes, so a closed segment is an identical file
-//! on all replicas. Flushing early does not change the contents, and no byte is ever overwritten.
-//! Each record has its own checksum, so a torn write at the end of the file does not affect earlier
-//! records.
+//! on all replicas. The contents do not depend on when the writer flushes, and no byte is ever
+//! overwritten. Each record has its own checksum, so a torn write at the end of the file does not
+//! affect earlier records.
 //!
 //! This module performs no I/O:
 //!
@@ -75,10 +77,11 @@ const FIRST_INDEX_MAX: u64 = 1 << 62;
 pub struct SegmentRules {
     /// A frame ends once its records total at least this many bytes.
     pub frame_raw_bytes: u32,
-    /// A segment ends whenever the size of the log reaches a multiple of this number of leaves.
+    /// A segment ends whenever the total number of leaves in the log reaches a multiple of this
+    /// value.
     pub segment_leaves: u32,
-    /// Once a segment's records total at least this many bytes, the segment also ends at the next
-    /// multiple of 256 leaves.
+    /// Once a segment's records total at least this many bytes, the segment ends early, when the
+    /// number of leaves next reaches a multiple of 256.
     pub segment_raw_bytes: u64,
 }
 
@@ -90,8 +93,8 @@ impl SegmentRules {
         segment_raw_bytes: SEGMENT_RAW_BYTES_MAX,
     };
 
-    /// Returns [`SegmentRules::RELEASED`], except that the simulator may configure fewer leaves per
-    /// segment.
+    /// Returns the production thresholds, [`SegmentRules::RELEASED`]. In simulation tests, the
+    /// number of leaves per segment may be configured to be lower.
     fn in_force() -> Self {
         let released = u64::from(Self::RELEASED.segment_leaves);
         Self { segment_leaves: probe::knob("seal.leaves", released) as u32, ..Self::RELEASED }
@@ -203,8 +206,10 @@ pub enum Damage {
 
 impl SegmentMeta {
     /// Returns the metadata for the segment of `log` that starts at `first_index`, with the default
-    /// size thresholds. A segment may contain leaves of several eras, so its header always
-    /// specifies the log's first era.
+    /// size thresholds.
+    ///
+    /// Each restore from a backup starts a new era of the log, and one segment may contain leaves
+    /// of several eras. The header therefore always specifies the log's first era.
     pub fn new(cluster: &str, log: LogId, first_index: u64) -> Self {
         let log = log.first_era();
         Self { cluster_hash: Sha256::digest(cluster).into(), log, first_index, rules: SegmentRules::in_force() }
@@ -265,8 +270,8 @@ impl SegmentMeta {
     }
 }
 
-/// Appends a record to `out`: the leaf length, the body length, a CRC-32C of both lengths, the leaf
-/// and the body, and then the leaf and the body themselves.
+/// Appends a record to `out`. The record consists of the leaf's length, the body's length, a
+/// CRC-32C checksum, the leaf and the body. The checksum covers the other four fields.
 fn put_record(out: &mut Vec<u8>, leaf: &[u8], body: &[u8]) {
     assert!(record_fits(leaf, body), "a leaf's encoding is bounded by its lists, and a body by its entry");
     let start = out.len();

@@ -1,9 +1,11 @@
 //! Generations of the cluster's signing key. Each generation is one Ed25519 key that signs the
-//! checkpoints of all logs, and is valid for a range of leaves in the cluster log.
+//! checkpoints of all audit logs.
 //!
-//! Checkpoints have no timestamps, so validity is defined by position in the cluster log. The
-//! control group activates or retires a key between two leaves of the cluster log, which determines
-//! exactly for which leaves the generation was active. This module handles only public keys.
+//! Checkpoints have no timestamps, so a key's validity period cannot be a range of time. It is
+//! instead a range of leaves in the *cluster log*, the audit log that collects the checkpoints of
+//! all partitions. The Raft group that manages the cluster (the *control group*) activates or
+//! retires a key between two leaves of that log. It is therefore known exactly for which leaves
+//! each generation was active. This module handles only public keys.
 
 use nethical_protocol::api::{ClusterKeyView, VerifierKeys};
 
@@ -47,7 +49,7 @@ impl Generation {
 }
 
 /// All generations of the cluster's signing key, oldest first. An empty list means that the
-/// generations are unknown, and disables the check that a signature's key was active.
+/// generations are unknown. Verification then does not check that a key was active when it signed.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Generations(pub Vec<Generation>);
 

@@ -71,7 +71,8 @@ pub fn verify_consistency(old_size: u64, new_size: u64, proof: &[Hash], old_root
     if old_size > new_size {
         return false;
     }
-    // If the old tree is one complete subtree, the proof omits its root.
+    // If the old tree's size is a power of two, the old tree is a complete subtree of the new tree.
+    // The proof then omits the old root.
     let (first, rest) = match (old_size.is_power_of_two(), proof.split_first()) {
         (true, _) => (*old_root, proof),
         (false, Some((first, rest))) => (*first, rest),

@@ -1,4 +1,5 @@
-//! Decompresses zstd frames with a prepared dictionary. Each thread reuses one context.
+//! Decompresses zstd frames with a prepared dictionary. Each thread reuses one zstd decompression
+//! context.
 //!
 //! Creating a context allocates about 160 KB from the system. With a new context for each frame,
 //! decompressing a 1 KB body would be several times slower, and decompressing 16 KiB of leaves

@@ -1,17 +1,18 @@
 //! Offline verification of the audit trail. The verifier rebuilds each log from its segments and
 //! reports the first invalid entry.
 //!
-//! It trusts only the verifier keys and the caller's list of logs, each given as a [`GroupLog`].
-//! [`Verifier::verify`] reads one segment at a time. Besides that segment, it needs 32 bytes of
-//! memory per leaf (for the leaf hash, which can be compared with other replicas), and 24 bytes per
-//! decision with a client-chosen request id (to detect a second decision for the same id).
+//! The verifier trusts only the public keys that it is given and the caller's list of logs, each
+//! given as a [`GroupLog`]. [`Verifier::verify`] reads one segment at a time. It also keeps the
+//! hash of each leaf (32 bytes) in memory, so that the log can be compared with other replicas. It
+//! keeps another 24 bytes for each decision with a client-chosen request id, to detect a second
+//! decision for the same id.
 //!
 //! Three kinds of tampering are not detected:
 //!
-//! 1. Truncating a log, if no checkpoint covers the removed leaves. Checkpoints that are stored
-//!    externally close this gap.
+//! 1. Truncating a log, if no checkpoint covers the removed leaves. To detect this, store
+//!    checkpoints outside the cluster.
 //! 2. Modifying a body and recomputing all checksums, if the verifier does not have the body's key.
-//!    Providing the keys closes this gap.
+//!    To detect this, give the verifier the keys.
 //! 3. Removing a body and recomputing all checksums. The result looks like an erased body, and is
 //!    counted in `bodies_closed`.
 
@@ -54,17 +55,18 @@ pub struct GroupLog<S> {
 
 /// Verifies audit logs. Its fields are the inputs that the verification trusts.
 pub struct Verifier<'a> {
-    /// The cluster's name, which is the first component of every log's origin.
+    /// The cluster's name. It is the first component of every log's *origin*, the name that
+    /// identifies the log in its checkpoints.
     pub cluster: &'a str,
-    /// The verifier keys of the logs, each named after its log's origin. If this is empty, roots
-    /// are compared but signatures are not verified. Verifying the cluster log also requires the
-    /// keys of the partition logs whose checkpoints it contains.
+    /// The public keys that verify checkpoints. Each key has the same name as its log. If this is
+    /// empty, roots are compared but signatures are not verified. The cluster log contains the
+    /// checkpoints of partition logs, so verifying it also requires the keys of those logs.
     pub keys: &'a [VerifierKey],
-    /// The range of the cluster log in which each key was active. It is empty if the ranges are
-    /// unknown.
+    /// For each signing key, the range of leaves in the cluster log during which the key was
+    /// active. The list is empty if the ranges are unknown.
     pub generations: &'a Generations,
-    /// The source of body keys. If it is set, encrypted bodies are decrypted and checked against
-    /// their commitments.
+    /// The source of body keys. If it is set, each encrypted body is decrypted and checked against
+    /// the hash commitment in its leaf.
     pub body_keys: Option<KeySource<'a>>,
 }
 
@@ -80,7 +82,7 @@ pub struct Report {
     pub groups: u64,
     /// Number of checkpoints whose root matched and, if keys were given, whose signature was valid.
     pub checkpoints: u64,
-    /// Number of bodies that were read and that matched their commitment.
+    /// Number of bodies that were read and that matched the hash commitment in their leaf.
     pub bodies_opened: u64,
     /// Number of entries whose body was not checked, because its key was unavailable or the entry
     /// has no body.
@@ -129,7 +131,8 @@ pub struct LogVerification {
     pub report: Report,
     /// Hashes of the valid leaves, in order. They take 32 bytes of memory per leaf.
     pub hashes: Vec<Hash>,
-    /// The eras that the valid leaves belong to. Leaves of the cluster log do not record an era.
+    /// The eras (periods between restores from a backup) that the valid leaves belong to. Leaves of
+    /// the cluster log do not record an era.
     pub eras: Eras,
 }
 
@@ -139,7 +142,7 @@ pub struct BadEntry {
     /// The Raft group whose log contains the entry.
     #[serde(rename = "partition")]
     pub group: u32,
-    /// The log's era.
+    /// The log's era, which is the number of the period between two restores from a backup.
     pub era: u32,
     /// Index of the entry. If the problem can only be narrowed down to a range of entries, this is
     /// the start of the range, and `reason` describes the range.
@@ -185,7 +188,8 @@ impl Verifier<'_> {
     }
 
     /// Verifies the checkpoints and returns their roots by tree size. Two different roots for the
-    /// same size indicate a split view and are an error.
+    /// same size are an error, because they show that two different histories of the log were
+    /// signed.
     fn open_checkpoints(&self, log: LogId, notes: &[String]) -> Result<BTreeMap<u64, [u8; 32]>, BadEntry> {
         let bad = |leaf_index, reason: String| BadEntry {
             group: log.group.0,
@@ -196,8 +200,8 @@ impl Verifier<'_> {
         };
         let mut roots = BTreeMap::new();
         for note in notes {
-            // The tree continues across restores, so a checkpoint from any era may belong to this
-            // log.
+            // A restore from a backup starts a new era, which changes the log's name but continues
+            // the same Merkle tree. A checkpoint from any era may therefore belong to this log.
             let claimed = Checkpoint::parse_unverified(note).ok();
             let claimed = claimed.and_then(|claimed| LogId::of_origin(self.cluster, &claimed.origin));
             let origin = claimed.filter(|claimed| claimed.group == log.group).unwrap_or(log).origin(self.cluster);

@@ -1,5 +1,6 @@
-//! The witness protocol (c2sp.org/tlog-witness): the request that a log submits, the checks that
-//! the witness performs, and the witness's response.
+//! The witness protocol (c2sp.org/tlog-witness). A *witness* is an independent party that cosigns a
+//! log's checkpoint after checking that the log has only grown. This module defines the request
+//! that a log submits, the checks that the witness performs, and the witness's response.
 //!
 //! This module performs no I/O. The caller must ensure that a witness durably stores the result of
 //! [`judge`] *before* it signs, and that it handles only one submission per log at a time.
@@ -80,8 +81,9 @@ pub enum Refusal {
     /// The checkpoint is not signed by a trusted key of its log.
     #[error("the checkpoint is not signed by a trusted key of its log")]
     NotSigned,
-    /// The submission's old size is not the size that the witness last signed, or the checkpoint
-    /// has that size but a different root.
+    /// The submission conflicts with the tree that the witness last signed. Either its old size
+    /// differs from that tree's size, or its checkpoint has the same size as that tree but a
+    /// different root.
     #[error("the submission conflicts with the last cosigned checkpoint, which has {size} leaves")]
     Conflict {
         /// Size of the tree that the witness last signed.
@@ -146,8 +148,8 @@ pub fn judge(submission: &Submission, checkpoint: &Checkpoint, seen: CosignedTre
     }
 }
 
-/// Extracts from a witness's response the line that is a valid cosignature of `checkpoint` by
-/// `key`. All other lines are ignored.
+/// Searches a witness's response for a line that is a valid cosignature of `checkpoint` by `key`,
+/// and returns that line. All other lines are ignored.
 pub fn lines_of(answer: &[u8], checkpoint: &str, key: &VerifierKey) -> Option<String> {
     let lines = std::str::from_utf8(answer).ok().filter(|lines| lines.len() <= ANSWER_BYTES_MAX)?;
     let whole = Note::parse(&format!("{checkpoint}{lines}")).ok()?;

@@ -1,5 +1,6 @@
-//! Appends leaves to an audit log. Each leaf updates the Merkle frontier and is queued in the
-//! in-memory tail, from which the segment writer writes it to disk.
+//! Appends leaves to an audit log. Each leaf updates the *frontier*, which is the right edge of the
+//! log's Merkle tree. The leaf is then added to the *tail*, an in-memory queue from which the
+//! segment writer writes records to disk.
 //!
 //! Partition logs and the cluster log both use this module, which treats leaves as opaque.
 
@@ -16,14 +17,15 @@ use crate::tail::Record;
 pub struct LogAppender {
     frontier: Frontier,
     store: Arc<AuditStore>,
-    /// Size and Merkle root of the segments already on disk. When Raft log replay reaches that
-    /// size, it must produce the same root.
+    /// Number of leaves and Merkle root of the segments already on disk. Replaying the Raft log
+    /// appends these leaves again, and must produce the same root when it reaches this number of
+    /// leaves.
     stored: Option<(u64, Hash)>,
 }
 
 impl LogAppender {
-    /// Creates an appender with an empty tree. The leaves that are replayed into it must match the
-    /// segments already in `store`.
+    /// Creates an appender with an empty tree. The leaves that are appended while the Raft log is
+    /// replayed must match the segments already in `store`.
     pub fn new(store: Arc<AuditStore>) -> Self {
         let stored = Some(store.stored()).filter(|(size, _)| *size > 0);
         Self { frontier: Frontier::default(), store, stored }
@@ -55,8 +57,8 @@ impl LogAppender {
     pub fn restore(&mut self, leaves: u64, hashes: Vec<Hash>) -> Option<()> {
         self.frontier = Frontier::from_hashes(leaves, hashes)?;
         if self.store.trail.end() < leaves {
-            // This replica never applied the leaves between its tail and the snapshot. The segment
-            // writer fetches them from other replicas and verifies them against the snapshot's
+            // The snapshot covers leaves that this replica never applied. The segment writer
+            // fetches these leaves from other replicas and verifies them against the snapshot's
             // root.
             self.store.trail.reset(leaves);
             self.store.expect(leaves, self.frontier.root());
@@ -68,14 +70,14 @@ impl LogAppender {
         Some(())
     }
 
-    /// Returns `true` once the replayed tree has been compared with the stored segments, or if no
-    /// leaves were stored.
+    /// Returns `true` once the tree built by replaying the Raft log has been compared with the
+    /// stored segments, or if no leaves were stored.
     pub fn has_passed_stored(&self) -> bool {
         self.stored.is_none()
     }
 
-    /// Compares the root of the replayed tree with the root of the stored segments. Does nothing
-    /// unless the two have the same size.
+    /// Compares the root of the tree built by replaying the Raft log with the root of the stored
+    /// segments. Does nothing unless both contain the same number of leaves.
     ///
     /// # Errors
     /// Fails if the roots differ.

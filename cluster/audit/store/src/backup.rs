@@ -13,14 +13,15 @@ use super::segment_writer::copy::digest_of;
 use super::*;
 use crate::drop_rule::Rule;
 
-/// Identifies the file of a closed segment, without the hashes of its tiles.
+/// Identifies the file of a closed segment. Unlike the segment's seal, it does not include the
+/// hashes of the leaves and bodies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ClosedFile {
     /// Index of the first leaf.
     pub first: u64,
     /// Index one past the last leaf.
     pub next: u64,
-    /// Seal of the warm file, if the segment is in the warm tier.
+    /// Digest of the file and counts of its dropped bodies, if the segment is in the warm tier.
     pub warm: Option<WarmSeal>,
 }
 
@@ -36,9 +37,9 @@ pub struct Seed {
 /// Returns the seal against which a segment file from another replica must be verified.
 ///
 /// The leaf and body hashes come from `own`, the local seal. For a warm file, the file digests come
-/// from the file's own header and footer, because they differ between replicas if one replica
-/// received the records after some bodies had been dropped. If this replica has lost the body root
-/// of a tile, the root from the file is used.
+/// from the file's own header and footer. These digests can differ between replicas, if one replica
+/// received the records after some bodies had been dropped. If this replica has lost the body hash
+/// of a tile (256 leaves), the hash in the file's footer is used.
 pub(super) fn seal_for(file: &[u8], mut own: SegmentSeal) -> SegmentSeal {
     let header = file.get(..WARM_HEADER_BYTES).and_then(|header| WarmHeader::decode(header).ok());
     match header.zip(WarmFooter::decode_end(file).ok()) {
@@ -152,8 +153,8 @@ impl AuditStore {
         let _alone = self.begin_rewrite().await?;
         let Some(target) = self.target(first) else { return Ok(false) };
         let seal = seal_for(&bytes, target.seal.clone());
-        // A hot file cannot replace a warm file, because the manifest has no record type for
-        // leaving the warm tier.
+        // A file in the original (hot) format cannot replace a warm file, because the manifest
+        // cannot record that a segment has left the warm tier.
         if seal.warm.is_none() && target.seal.warm.is_some() {
             return Ok(false);
         }
@@ -174,8 +175,8 @@ impl AuditStore {
         self.append_to_manifest(seal.encode()).await?;
         self.finish_move(first, clock).await?;
         self.clear_damage(first);
-        // The file may contain bodies that this replica had already dropped, so it must be swept
-        // again.
+        // The file may contain bodies that this replica had already dropped, so the segment must be
+        // checked again for erased and expired bodies.
         self.moves.lock().swept.remove(&first);
         Ok(true)
     }

@@ -1,5 +1,5 @@
 //! The plaintext of an audit record's encrypted body: an action with its evaluation, or the details
-//! of a hold or an approval.
+//! of a hold (kill switch) or an approval.
 //!
 //! A body is encoded with rkyv inside a protocol frame. The frame's kind and version are checked
 //! before decoding, so that bodies written by older releases remain readable.
@@ -37,7 +37,8 @@ pub enum BodyV1 {
         evaluation: EvaluationV1,
         /// The inputs to policy evaluation other than the action.
         seen: PolicyFactsV1,
-        /// Result of the shadow policy, or `None` if no shadow policy was configured.
+        /// Result of the shadow policy, which is evaluated but not enforced. It is `None` if no
+        /// shadow policy was configured.
         shadow: Option<ShadowV1>,
         /// Version of the detectors that scanned the action.
         detectors: u16,
@@ -46,7 +47,7 @@ pub enum BodyV1 {
         /// The price at which a model call is charged.
         price: Option<Box<Price>>,
     },
-    /// A hold with its reason.
+    /// A hold (kill switch) with the reason that was given for it.
     Hold(HoldSpec),
     /// An approver's answer to an approval request.
     Word(ApprovalBodyV1),
@@ -77,9 +78,10 @@ pub struct ApprovalBodyV1 {
     pub scope: Option<ApprovalScope>,
 }
 
-/// The inputs to policy evaluation other than the action: the agent's state, its quota levels, the
-/// time, and the analysis of the action. A replay uses these recorded values, even if a later
-/// release would analyse the action differently.
+/// The inputs to policy evaluation other than the action: the agent's state, how close the agent is
+/// to its limits, the time, and the analysis of the action. When the decision is re-evaluated
+/// against another policy, these recorded values are used, even if a later release would analyse
+/// the action differently.
 #[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct PolicyFactsV1 {
     /// Status of the agent.
@@ -90,14 +92,15 @@ pub struct PolicyFactsV1 {
     pub epoch: u64,
     /// The time in the tenant's time zone.
     pub time: LocalTime,
-    /// Quota level, by limit id, of each limit that the active, canary or shadow bundle refers to.
+    /// How much was left of each limit (its quota level), by limit id. The list covers the limits
+    /// that the active, canary or shadow policy bundle refers to.
     pub bands: Vec<(String, QuotaLevel)>,
-    /// First 8 bytes of the digest of the bundle that made the decision.
+    /// First 8 bytes of the digest of the policy bundle that made the decision.
     pub bundle: [u8; 8],
     /// Result of the static analysis of the action.
     pub read: AnalysisFactsV1,
-    /// If the action's target is tainted, the index of the leaf in this log that recorded the
-    /// content from which the target came.
+    /// Set if the action's target, such as a recipient, came from untrusted content. It is the
+    /// index of the leaf in this log that recorded that content.
     pub tainted_by: Option<u64>,
 }
 
@@ -111,8 +114,8 @@ pub struct AnalysisFactsV1 {
     pub places: [Vec<String>; 5],
     /// The dangers that the analysis found, each with the object that it affects.
     pub findings: Vec<Finding>,
-    /// The tools for which a policy's condition on the session (`context.recipients_from` or
-    /// `context.called`) was true.
+    /// The tools for which a policy's condition on the session's history (`context.recipients_from`
+    /// or `context.called`) was true.
     pub answers: QueriedTools,
 }
 
@@ -149,8 +152,8 @@ impl AnalysisFactsV1 {
 }
 
 impl PolicyFactsV1 {
-    /// Returns the first limit that `bundle` refers to whose quota level was not recorded with the
-    /// decision.
+    /// Checks that a quota level was recorded for every limit that `bundle` refers to. Returns the
+    /// first limit without a recorded level.
     pub fn lacks<'b>(&self, bundle: &'b Bundle) -> Option<&'b String> {
         bundle.limits_named().iter().find(|limit| self.band(limit).is_none())
     }

@@ -23,7 +23,7 @@ pub struct PublishedCheckpoint {
 /// A public key.
 pub type Public = [u8; KEY_BYTES];
 
-/// The signers of one log, newest first.
+/// The keys that sign one log's checkpoints, with the newest key generation first.
 pub struct Signers {
     /// Public keys of the signers.
     pub by: Vec<Public>,

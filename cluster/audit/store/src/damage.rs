@@ -47,8 +47,9 @@ impl AuditStore {
         self.inner.lock().damages.values().cloned().collect()
     }
 
-    /// Returns the half-open range of leaves that a snapshot covers but that are not yet stored on
-    /// this node. The segment writer is fetching these leaves from other replicas.
+    /// Returns the half-open range of leaves that an installed Raft snapshot covers but that are
+    /// not yet stored on this node. The segment writer is fetching these leaves from other
+    /// replicas.
     pub fn gap(&self) -> Option<(u64, u64)> {
         let stored = self.stored().0;
         let expected = self.trail.first();
@@ -85,8 +86,8 @@ impl AuditStore {
         let segment = {
             let inner = self.inner.lock();
             match inner.closed_with(index) {
-                // Evict the cached copy of the offloaded segment, so that the next reader fetches
-                // it again.
+                // This segment is stored only in the backup. Evict its cached copy, so that the
+                // next reader fetches it again.
                 Some(closed) if closed.offloaded.is_some() => return self.fetches.forget(closed.first()),
                 Some(closed) => (closed.next <= durable).then_some(closed.first()),
                 None => inner.writer_of(index).filter(|_| index < durable).map(|writer| writer.meta().first_index),

@@ -1,9 +1,11 @@
-//! Decides which record bodies may be dropped from a log's segments, based on the state that this
-//! replica has applied. This is the only module that makes this decision.
+//! Decides which record bodies may be *dropped* from a log's segments, which means replaced with a
+//! small placeholder. The decision is based on the state that this replica has applied from the
+//! Raft log, and is made only in this module.
 //!
 //! An *erased* body may be dropped once the log records that one of its encryption keys was
-//! destroyed, because it can no longer be decrypted. An *expired* body may be dropped some time
-//! after it stops being available to readers, unless it is under a legal hold.
+//! destroyed, because it can no longer be decrypted. An *expired* body is past its retention period
+//! and is no longer shown to readers. It may be dropped some time later, unless it is under a legal
+//! hold.
 //!
 //! [`Rule::stamp`] changes whenever the set of droppable bodies may have changed, and at least once
 //! a day. Each change causes the segments to be checked again.
@@ -23,12 +25,13 @@ use nethical_protocol::probe;
 
 use crate::expiry::facts_of;
 
-/// Interval in seconds of log time between checks for expired bodies.
+/// Interval between checks for expired bodies, in seconds. It is measured in log time, the clock
+/// that the leader writes into Raft entries.
 const SWEEP_INTERVAL_S: u64 = 24 * 3_600;
 
-/// Returns the interval between checks for expired bodies, in nanoseconds of log time. An idle
-/// group must advance its log time at least this often, or its expired bodies would never be
-/// dropped.
+/// Returns the interval between checks for expired bodies, in nanoseconds of log time. Log time
+/// advances only with new Raft entries. An idle Raft group must therefore advance its log time at
+/// least this often, or its expired bodies would never be dropped.
 pub fn sweep_interval_ns() -> u64 {
     probe::knob("retention.look-s", SWEEP_INTERVAL_S).saturating_mul(1_000_000_000).max(1)
 }
@@ -36,8 +39,8 @@ pub fn sweep_interval_ns() -> u64 {
 /// Determines which bodies may be dropped, based on a replica's state at one point in time.
 #[derive(Debug, Clone, Default)]
 pub struct Rule {
-    /// Maps each erased data subject to a key generation. The subject's keys of all lower
-    /// generations have been destroyed.
+    /// Maps each erased data subject (an agent or a person) to a key generation. The subject's keys
+    /// of all lower generations have been destroyed.
     gone: BTreeMap<SubjectId, u32>,
     /// The retention periods, which are evaluated at log time `now_ns`.
     retention: Retention,
@@ -46,16 +49,17 @@ pub struct Rule {
 }
 
 impl Rule {
-    /// Builds the rule from a group's applied state. Set `is_current` if that state has caught up
-    /// with the segments stored on this node.
+    /// Builds the rule from the state that a replica has applied from its Raft log. Pass `true` for
+    /// `is_current` if that state reflects all records in the segments on this node.
     pub fn new(ledger: &Ledger, is_current: bool) -> Self {
         let retention = ledger.retention().clone();
         let now_ns = ledger.now_ns();
         Self { gone: ledger.subjects().gone(), retention, now_ns, is_current }
     }
 
-    /// Returns `true` if the applied state has caught up with the segments stored on this node.
-    /// Until then, the rule cannot tell whether a missing body was dropped legitimately.
+    /// Returns `true` if the state that the rule was built from reflects all records in the
+    /// segments on this node. An older state may lack an erasure, so it cannot tell whether a
+    /// missing body was dropped legitimately.
     pub fn is_current(&self) -> bool {
         self.is_current
     }
@@ -83,8 +87,9 @@ impl Rule {
         self.has_expired(leaf, sealed_for).then_some(Reason::Expired)
     }
 
-    /// Returns `true` if `reason` is a valid explanation for a missing body, even if
-    /// [`Rule::may_drop`] would not give that reason now.
+    /// Returns `true` if `reason` is a valid explanation for a missing body. A body can be both
+    /// erased and expired, so a valid reason may differ from the one that [`Rule::may_drop`]
+    /// returns now.
     pub fn permits(&self, leaf: &LeafV1, sealed_for: Option<BodyKeyIds>, reason: Reason) -> bool {
         match reason {
             Reason::Erased => sealed_for.is_some_and(|sealed_for| self.is_gone(leaf, sealed_for)),

@@ -1,8 +1,8 @@
-//! Extracts the attributes that determine how long a record is retained: its data subject,
-//! retention class and timestamp.
+//! Extracts the attributes that determine how long a record is retained: its data subject (the
+//! agent or person that it concerns), retention class and timestamp.
 //!
-//! The ledger uses these attributes to decide whether a body has expired.
-//! `nethical_cluster::audit::storage::warm_tier` then drops the expired bodies.
+//! The ledger (a partition's state machine) uses these attributes to decide whether a body has
+//! expired. `nethical_cluster::audit::storage::warm_tier` then drops the expired bodies.
 
 use nethical_audit::body::{self, BodyKeyIds};
 use nethical_audit::leaf::LeafV1;
@@ -20,8 +20,8 @@ pub fn facts_of(leaf: &LeafV1, sealed_for: Option<BodyKeyIds>) -> Option<BodyFac
     Some(BodyFacts { tenant, agent, person, class, at_ns: leaf.now_ns })
 }
 
-/// Returns `true` if the record's body has expired and must no longer be shown to readers,
-/// according to the group's applied state.
+/// Returns `true` if, according to `ledger`, the record's body has expired and must no longer be
+/// shown to readers.
 pub fn is_expired(ledger: &Ledger, leaf: &LeafV1, stored: &[u8]) -> bool {
     facts_of(leaf, body::sealed_for(stored)).is_some_and(|body| ledger.retention().is_expired(&body, ledger.now_ns()))
 }

@@ -1,8 +1,9 @@
-//! Locates and reads frames (batches of records) in segment files.
+//! Locates and reads frames (batches of records) in segment files. A segment is first written in
+//! the *hot* format, and is later rewritten in the compressed *warm* format.
 //!
-//! A hot frame is always read in full. For a large warm frame, only the leaves and the requested
-//! bodies are read. Unreadable records are omitted from the result, and the caller decides how to
-//! handle them.
+//! A frame of a hot segment is always read in full. For a large frame of a warm segment, only the
+//! leaves and the requested bodies are read. Unreadable records are omitted from the result, and
+//! the caller decides how to handle them.
 
 use std::borrow::Cow;
 use std::io;
@@ -53,7 +54,8 @@ impl SegmentLayout {
         self.location(self.index.frame_of(leaf_index)?)
     }
 
-    /// Converts a span from this segment's frame index into a frame location.
+    /// Converts a frame's byte range, as listed in this segment's frame index, into a
+    /// [`FrameLocation`].
     pub(super) fn location(&self, span: FrameSpan) -> Option<FrameLocation> {
         let Some(warm) = &self.warm else { return Some(FrameLocation::hot(span)) };
         let frames = &warm.footer.frames;

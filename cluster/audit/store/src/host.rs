@@ -20,19 +20,19 @@ use crate::tail::Record;
 /// A leaf and its stored body, as bytes.
 pub type Pair = (Vec<u8>, Vec<u8>);
 
-/// Describes a closed segment that another replica can provide. Like every message between nodes,
-/// its fields must not change.
+/// Describes a closed segment that another replica can provide. Nodes send this type to each other,
+/// so its fields must not change.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct SegmentOffer {
-    /// The segment's seal, encoded as in the manifest.
+    /// The segment's seal (its hashes), in the same encoding as in the manifest file.
     pub seal: Vec<u8>,
-    /// Consistency proof from the tree that ends with this segment to the tree of the requested
-    /// size.
+    /// Consistency proof between two sizes of the log's Merkle tree: the size at the end of this
+    /// segment, and the size that the requesting replica specified.
     pub proof: Vec<Hash>,
     /// Length of the segment file in bytes.
     pub file_bytes: u64,
-    /// The segment's stub, if the segment is offloaded. In that case the replica cannot provide the
-    /// file.
+    /// The segment's stub (its metadata), if the segment's file exists only in the backup. In that
+    /// case the replica cannot provide the file.
     pub stub: Option<Vec<u8>>,
 }
 
@@ -52,8 +52,9 @@ pub trait Replicas: Send + Sync {
 pub trait Host: Replicas {
     /// Returns the node's clock.
     fn clock(&self) -> &dyn Clock;
-    /// Fetches the hashes of the closed segment that starts at leaf `first` from another replica,
-    /// together with a consistency proof to the tree of the first `size` leaves.
+    /// Fetches the hashes of the closed segment that starts at leaf `first` from another replica.
+    /// The response includes a proof that the segment is part of the Merkle tree of the first
+    /// `size` leaves.
     fn segment(&self, node: NodeId, log: LogId, first: u64, size: u64) -> BoxFuture<'_, Option<SegmentOffer>>;
     /// Fetches a chunk of a segment file, starting at byte offset `at`. Returns `None` if the node
     /// has no file with this digest or does not respond.

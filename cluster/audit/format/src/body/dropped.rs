@@ -1,11 +1,11 @@
 //! Placeholders that replace erased or expired bodies. A placeholder records why the body was
-//! dropped, its original length, and enough data to recompute its hash.
+//! dropped, the body's original length, and enough data to recompute the body's hash.
 //!
 //! A stored body consists of a *head*, which identifies its encryption keys, and the *rest*, which
-//! is all remaining bytes. Its *stored hash* is SHA-256(head ‖ SHA-256(rest)). The placeholder
-//! retains the head and SHA-256(rest), so it has the same stored hash as the body. The body roots
-//! of a segment therefore remain valid, and a placeholder cannot be passed off as the placeholder
-//! of a different body.
+//! is all remaining bytes. The body's *stored hash* is SHA-256(head ‖ SHA-256(rest)). The
+//! placeholder retains the head and SHA-256(rest), so it has the same stored hash as the body. A
+//! segment's *body roots* are computed from the stored hashes, and therefore remain valid when a
+//! body is dropped. A placeholder also cannot be passed off as the placeholder of a different body.
 //!
 //! This module does not decide which bodies to drop.
 
@@ -18,14 +18,16 @@ use crate::tree::Hash;
 
 /// First byte of a placeholder.
 const FORM_DROPPED: u8 = 3;
-/// Total length of the fixed-size fields: form, reason, original length and hash of the body's
-/// rest. The body's head follows these fields.
+/// Total length of a placeholder's fixed-size fields: the form byte, the reason, the body's
+/// original length, and the hash of the body without its header. The body's header follows these
+/// fields.
 const FIXED_BYTES: usize = 1 + 1 + 4 + 32;
 
 /// The reason why a body was dropped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Reason {
-    /// The data subject was erased, so the body's key no longer exists.
+    /// The data of the agent or person that the body concerns was erased, so the body's key no
+    /// longer exists.
     Erased = 1,
     /// The body's retention period has expired.
     Expired = 2,
@@ -89,8 +91,9 @@ pub fn drop_body(stored: &[u8], reason: Reason) -> Option<Vec<u8>> {
     Some(out)
 }
 
-/// Splits a stored body into its head and the remaining bytes. A placeholder is returned entirely
-/// as the head, and a plaintext body has an empty head.
+/// Splits a stored body into its head (the header that identifies its encryption keys) and the
+/// remaining bytes. For a placeholder, the head is the entire input. For a plaintext body, the head
+/// is empty.
 pub fn split(stored: &[u8]) -> (&[u8], &[u8]) {
     match Head::read(stored) {
         Some(head) => (head.bytes, head.sealed),
@@ -99,8 +102,9 @@ pub fn split(stored: &[u8]) -> (&[u8], &[u8]) {
     }
 }
 
-/// Returns the stored hash of a body, SHA-256(head ‖ SHA-256(rest)). A body and its placeholder
-/// have the same stored hash.
+/// Returns SHA-256(head ‖ SHA-256(rest)), where the head and the rest are the two parts that
+/// [`split`] returns for the original body. This *stored hash* is the same for a body and for its
+/// placeholder.
 pub fn stored_hash(stored: &[u8]) -> Hash {
     let (head, rest_hash) = match dropped(stored) {
         Some(dropped) => (dropped.head, dropped.rest_hash),

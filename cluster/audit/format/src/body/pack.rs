@@ -1,8 +1,10 @@
-//! Compresses bodies before they are encrypted, using zstd (RFC 8878) with a fixed dictionary.
+//! Compresses audit record bodies before they are encrypted, using zstd (RFC 8878) with a fixed
+//! dictionary.
 //!
-//! Every release must be able to read every dictionary. A stored body refers to its dictionary by
-//! number, and a test in this module checks the dictionary's digest. An improved dictionary must
-//! get a new number. The dictionaries were trained only on synthetic actions.
+//! Every release must be able to decompress bodies that use any earlier dictionary. A stored body
+//! refers to its dictionary by number, so a dictionary must never change, and an improved
+//! dictionary must get a new number. A test in this module checks the dictionary's digest. The
+//! dictionaries were trained only on synthetic actions.
 //!
 //! A body that does not get smaller is stored uncompressed. Note that the compressed size leaks a
 //! small amount of information about the content.
@@ -22,14 +24,14 @@ pub(super) const RAW: u8 = 0;
 /// Codec byte of a body that is compressed with zstd and dictionary 1.
 pub(super) const ZSTD_1: u8 = 1;
 // Codec 2 is retired. It was zstd with a dictionary supplied by the tenant.
-/// Maximum size of an uncompressed body in bytes. It allows for an action and all data that is
-/// stored with it.
+/// Maximum size of an uncompressed body in bytes. This is large enough for an action and all data
+/// that is stored with it.
 pub const UNPACKED_BYTES_MAX: usize = 2 * BODY_BYTES_MAX;
 /// The default compression level of zstd. Compressing a 1 KB body takes a few microseconds.
 const LEVEL: i32 = 3;
 /// Compression level for long bodies. For 20 KB of source code, it takes 55% of the time of
-/// [`LEVEL`] and produces 5% more output. It is not used for short bodies, which would be 12%
-/// larger.
+/// [`LEVEL`] and produces 5% more output. It is not used for short bodies, because their output
+/// would be 12% larger.
 const LEVEL_OF_LONG: i32 = 1;
 /// Minimum size in bytes of a body that is compressed at `LEVEL_OF_LONG`.
 const LONG_BYTES_MIN: usize = 4_096;

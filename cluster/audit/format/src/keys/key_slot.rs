@@ -1,8 +1,9 @@
-//! A slot is one encrypted copy of a key file's contents, with a sequence number and a checksum. A
-//! partially written slot is detected as invalid.
+//! Encoding of the slots in which key files are stored. A *slot* is one encrypted copy of a key
+//! file's contents, with a sequence number and a checksum. A partially written slot is detected as
+//! invalid.
 //!
-//! The caller maintains two slots and writes each change to both, so that neither slot retains a
-//! destroyed key.
+//! The caller maintains two slots and writes each change to both, so that a destroyed key does not
+//! survive in either slot.
 
 use super::{KEY_BYTES, NonceBytes, open_copy, seal_file};
 use crate::field::{Field, put};
@@ -28,8 +29,9 @@ pub fn seal(kind: Kind, sequence: u64, at_rest: &[u8; KEY_BYTES], nonce: NonceBy
 
 /// Decrypts a slot and returns its contents and sequence number.
 ///
-/// Returns `None` if the slot was only partially written, has a different layout, or belongs to
-/// another node. Trailing bytes are ignored, because the slot may have overwritten a longer one.
+/// Returns `None` if the slot was only partially written, is of a different type or version than
+/// `kind`, or was encrypted with another node's key. Trailing bytes are ignored, because they may
+/// be left over from a longer slot that this one overwrote.
 pub fn open(kind: Kind, bytes: &[u8], at_rest: &[u8; KEY_BYTES]) -> Option<(Vec<u8>, u64)> {
     let (head, rest) = bytes.split_at_checked(HEAD_BYTES)?;
     let mut reader = Reader::new(head);

@@ -1,14 +1,15 @@
-//! The file of key-encryption keys (KEKs) that wrap each Raft group's subject keys. These KEKs are
-//! never written to logs or snapshots, so that they can be destroyed.
+//! The file of key-encryption keys (KEKs) that wrap (encrypt) each Raft group's subject keys. A
+//! subject key encrypts the audit data of one agent or person. The KEKs are never written to logs
+//! or snapshots, so that they can be destroyed.
 //!
-//! The file has two slots ([`super::key_slot`]). Each change is written to both, so that neither
-//! slot retains a destroyed key.
+//! The file is stored as two copies, called slots ([`super::key_slot`]). Each change is written to
+//! both, so that a destroyed key does not survive in either slot.
 //!
 //! The encrypted contents are two lists, each preceded by a `u32` count:
 //!
-//! - The KEKs, each as group (`u32`), sequence number (`u64`) and key (32 bytes).
-//! - The lowest KEK sequence number that the node still accepts for each group, as group (`u32`)
-//!   and sequence number (`u64`).
+//! - The KEKs, each as Raft group (`u32`), sequence number (`u64`) and key (32 bytes).
+//! - The lowest KEK sequence number that the node still accepts for each Raft group, as Raft group
+//!   (`u32`) and sequence number (`u64`).
 
 use std::collections::BTreeMap;
 
@@ -25,7 +26,7 @@ pub const KEKS_MAX: usize = 65_536;
 /// A key-encryption key of one Raft group.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct KeyEncryptionKey {
-    /// The Raft group whose subject keys this key wraps.
+    /// The Raft group that uses this key to encrypt the keys of its agents and persons.
     pub group: u32,
     /// Sequence number of the key, one higher than the number of the key that it replaces. If
     /// several keys have the same sequence number, at most one of them is ever used.
@@ -42,13 +43,14 @@ impl std::fmt::Debug for KeyEncryptionKey {
     }
 }
 
-/// A node's key-encryption keys, and its durable commitments not to store older keys again.
+/// A node's key-encryption keys, together with the minimum sequence numbers that prevent the node
+/// from storing older keys again.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct KekSet {
     /// The key-encryption keys that the node stores.
     pub keys: Vec<KeyEncryptionKey>,
-    /// The minimum sequence number for each group. The node has committed never to store a key with
-    /// a lower sequence number again.
+    /// The minimum key sequence number for each Raft group. The node guarantees that it will never
+    /// store a key with a lower sequence number again.
     pub promised: BTreeMap<u32, u64>,
 }
 

@@ -1,9 +1,11 @@
-//! The seeds file, which stores a node's Ed25519 seeds (private keys) and the public keys of all
-//! generations of the cluster's signing key.
+//! The seeds file, which stores a node's Ed25519 seeds (private keys). It also stores the public
+//! key of every generation (version) of the cluster's signing key.
 //!
-//! The file has two slots ([`super::key_slot`]). Each change is written to both, so that neither
-//! slot retains a destroyed seed. The seed of the node's first cosigning key is stored in the
-//! keyring instead of this file.
+//! The file is stored as two copies, called slots ([`super::key_slot`]). Each change is written to
+//! both, so that a destroyed seed does not survive in either slot.
+//!
+//! Each node also has its own key, with which it cosigns audit checkpoints. The first seed of that
+//! key is stored in the keyring instead of this file.
 //!
 //! ```text
 //! u8   count of cluster seeds    {generation u32, term u64, seed 32} each
@@ -21,12 +23,13 @@ use crate::signing_keys::{GENERATIONS_MAX, Generation, Generations};
 
 /// Magic bytes and version of the file's slots.
 pub const KIND: Kind = Kind { magic: *b"NTHLSEED", version: 1 };
-/// Directory that contains the slots, relative to the node's data directory.
+/// Directory that contains the two copies (slots) of the seeds file, relative to the node's data
+/// directory.
 pub const DIR: &str = "keys";
-/// File names of the slots.
+/// File names of the two copies (slots) of the seeds file.
 pub const SLOTS: [&str; 2] = ["seeds-0", "seeds-1"];
-/// Maximum number of seeds of each kind in one file. This allows for two active seeds, one new
-/// seed, and seeds that are being destroyed.
+/// Maximum number of cluster seeds, and of cosigning seeds, in one file. This leaves room for two
+/// active seeds, one new seed, and seeds that are being destroyed.
 pub const SEEDS_MAX: usize = 8;
 /// HKDF purpose string for deriving the key that encrypts the file.
 const AT_REST: &[u8] = b"nethical seeds at rest 1";
@@ -37,7 +40,8 @@ const IN_FORCE: u64 = u64::MAX;
 pub struct ClusterSeed {
     /// The generation of the signing key that this seed belongs to.
     pub generation: u32,
-    /// The control group's Raft term in which the seed was generated.
+    /// The Raft term of the control group (the Raft group that stores the cluster's configuration)
+    /// when the seed was generated.
     pub term: u64,
     /// The secret Ed25519 seed.
     pub seed: [u8; KEY_BYTES],
@@ -62,11 +66,11 @@ pub struct Seeds {
     pub cluster: Vec<ClusterSeed>,
     /// Seeds of this node's cosigning key.
     pub own: Vec<CosignerSeed>,
-    /// The most recent list of the cluster key's generations that this node has received. It is
+    /// The generations of the cluster's signing key, as last reported to this node. The list is
     /// empty until the node learns of the first generation.
     pub published: Generations,
-    /// The minimum generation of the cluster's signing key. The node has committed never to store a
-    /// seed of an earlier generation again.
+    /// The minimum generation of the cluster's signing key. The node guarantees that it will never
+    /// store a seed of an earlier generation again.
     pub least: u32,
 }
 

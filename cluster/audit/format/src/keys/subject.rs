@@ -1,10 +1,10 @@
 //! Subject keys, which encrypt the audit record bodies of one data subject (an agent or a person).
-//! Destroying a subject's key erases its bodies (crypto-shredding).
+//! Destroying a subject's key makes the bodies about that subject unreadable (crypto-shredding).
 //!
-//! A subject's first key is derived from a seed of its Raft group ([`descend`]), and later keys are
-//! random. All keys are 32 bytes long. Logs and state contain seeds and keys only wrapped with the
-//! group's key-encryption key (KEK). KEKs are stored in a separate file and are replaced after an
-//! erasure.
+//! A subject's first key is derived from a secret seed that belongs to the subject's Raft group
+//! ([`descend`]). Later keys are random. All keys are 32 bytes long. In logs and replicated state,
+//! seeds and keys are always wrapped (encrypted) with the Raft group's key-encryption key (KEK).
+//! KEKs are stored in a separate file and are replaced after an erasure.
 //!
 //! This module generates no random numbers and stores no keys.
 
@@ -19,9 +19,9 @@ pub const WRAPPED_SUBJECT_BYTES: usize = 12 + KEY_BYTES + TAG_BYTES;
 
 /// Prefix of the associated data of every wrapped key. The id of the key-encryption key follows it.
 const WRAP_LABEL: &[u8] = b"nethical subject wrap 1";
-/// Salt of the HKDF-Extract step whose output [`BodyKeys::derive`] expands.
+/// Salt for HKDF-Extract. [`BodyKeys::derive`] passes the extracted key to HKDF-Expand.
 const EXTRACT_LABEL: &[u8] = b"nethical body keys 1";
-/// Domain separation label for the secrets in a group's key derivation tree.
+/// Domain separation label for the secrets that [`descend`] derives from a Raft group's seed.
 const SEED_LABEL: &[u8] = b"nethical seed 1";
 /// Domain separation label for the ids of key-encryption keys.
 const KEK_LABEL: &[u8] = b"nethical ring key 1";
@@ -56,12 +56,12 @@ pub fn unwrap_subject(ring_key: &[u8; KEY_BYTES], wrapped: &[u8; WRAPPED_SUBJECT
     open_copy(ring_key, *nonce, &label(ring_key), sealed)?.try_into().ok()
 }
 
-/// Derives the secret of a descendant node in a group's binary key derivation tree, starting at
-/// `seed` and following `path_bits`.
+/// Derives a secret in a Raft group's binary key derivation tree. It starts at the tree node whose
+/// secret is `seed`, and descends one level for each bit in `path_bits`.
 ///
-/// For each bit, the secret becomes SHA-256(label ‖ bit ‖ secret). A node's secret does not reveal
-/// the secret of its parent or its sibling. An empty path returns `seed`. Deriving a subject's key
-/// from the root takes about 5 µs.
+/// For each bit, the secret becomes SHA-256(label ‖ bit ‖ secret). A tree node's secret does not
+/// reveal the secret of its parent or its sibling. An empty path returns `seed`. Deriving a
+/// subject's key from the root takes about 5 µs.
 pub fn descend(seed: [u8; KEY_BYTES], path_bits: impl Iterator<Item = bool>) -> [u8; KEY_BYTES] {
     path_bits.fold(seed, |secret, bit| {
         Sha256::new_with_prefix(SEED_LABEL).chain_update([u8::from(bit)]).chain_update(secret).finalize().into()
@@ -73,8 +73,8 @@ fn label(ring_key: &[u8; KEY_BYTES]) -> Vec<u8> {
 }
 
 /// Key material for encrypting the bodies that concern an agent, or an agent and a person. It is
-/// derived from the keys of all these subjects, and cannot be recovered if any one of them is
-/// destroyed.
+/// derived from the agent's key and the person's key, if any, and cannot be recovered if either key
+/// is destroyed.
 #[derive(Clone)]
 pub struct BodyKeys(hkdf::Prk);
 

@@ -39,16 +39,16 @@ pub const KINDS: [&str; 10] = [
 pub const RULES_MAX: usize = REASONS_MAX;
 /// Maximum number of detector findings in a leaf.
 pub const DETECTIONS_MAX: usize = 16;
-/// Maximum number of costs in a leaf: the costs that the action declares, plus the implicit
-/// `requests` cost.
+/// Maximum number of costs in a leaf: the costs that the action declares, plus one for the
+/// `requests` cost that is added automatically.
 pub const COSTS_MAX: usize = COSTS_PER_ACTION_MAX + 1;
 /// Maximum number of limits in a leaf.
 ///
-/// This many limits fit unless all other lists are nearly full. In that case the last limits are
-/// omitted and [`DecisionFlags::QUOTA_CUT`] is set, but at least [`QUOTA_FIT_MIN`] limits remain.
-/// Violated limits are also listed in the decision's reasons.
+/// This many limits fit into the leaf's maximum size unless all of its other lists are nearly full.
+/// In that case the last limits are omitted and [`DecisionFlags::QUOTA_CUT`] is set, but at least
+/// [`QUOTA_FIT_MIN`] limits remain. Violated limits are also listed in the decision's reasons.
 pub const QUOTA_MAX: usize = LIMITS_MATCHING_MAX;
-/// Maximum number of erased subjects in a leaf.
+/// Maximum number of agents and persons whose erasure one leaf can record.
 pub const ERASED_MAX: usize = 16;
 /// Number of limits that are guaranteed to fit into any leaf.
 pub const QUOTA_FIT_MIN: usize = 12;
@@ -69,7 +69,7 @@ const COST_BYTES: usize = 24;
 const QUOTA_BYTES: usize = 29;
 const ENTROPY_BYTES: usize = 1;
 /// Total length in bytes of the fixed-size fields of a `ReservationLeaf`. The next two constants
-/// are the lengths of each of its costs and limits.
+/// are the length of one item in its list of costs and in its list of limits.
 const END_BYTES: usize = 51;
 const END_COST_BYTES: usize = 32;
 const END_QUOTA_BYTES: usize = QUOTA_BYTES + 8;
@@ -119,7 +119,8 @@ pub enum LeafError {
     /// A list has more items than the format allows.
     #[error("the leaf's list `{0}` has an invalid number of items")]
     List(&'static str),
-    /// A number is outside its range. Accepting it could give one value two encodings.
+    /// A number is outside its valid range. Such a number is rejected so that no value has two
+    /// encodings.
     #[error("the leaf's field `{0}` has an invalid value")]
     Range(&'static str),
 }
@@ -221,7 +222,8 @@ impl LeafEvent {
     }
 }
 
-/// Returns how many of the decision's limits fit into the space that its other fields leave.
+/// Returns how many of the decision's limits fit into a leaf together with the decision's other
+/// fields.
 fn quota_fitting(decision: &DecisionLeaf) -> usize {
     let other = HEAD_BYTES
         + DECISION_BYTES

@@ -1,10 +1,10 @@
-//! Cosignatures (c2sp.org/tlog-cosignature, type 0x04), with which a replica or witness confirms a
-//! checkpoint at a given time.
+//! Cosignatures (c2sp.org/tlog-cosignature, type 0x04), with which a replica or an independent
+//! witness confirms a checkpoint at a given time.
 //!
-//! According to the specification, a cosignature states that the checkpoint is the largest tree of
-//! the log that the signer has seen, and that it is consistent with all earlier trees. A replica's
-//! cosignature also states that the replica has durably stored all of the tree's leaves. The caller
-//! must ensure that both statements are true before it signs.
+//! According to the specification, a cosignature states that the checkpoint is the latest state of
+//! the log that the signer has seen, and that it is consistent with all earlier checkpoints. A
+//! replica's cosignature also states that the replica has durably stored all leaves that the
+//! checkpoint covers. The caller must ensure that these statements are true before it signs.
 //!
 //! The signed message does not include the cosigner's name, so two cosigners must never share a
 //! key.

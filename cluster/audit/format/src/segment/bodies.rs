@@ -1,9 +1,11 @@
 //! Body roots, which are hashes of a segment's stored bodies. They must not change when the segment
 //! is rewritten for another storage tier.
 //!
-//! Each tile (256 consecutive leaves) has one *body root*: the SHA-256 of the concatenated stored
-//! hashes of its bodies. Dropping a body preserves its stored hash ([`mod@crate::body::dropped`]),
-//! so all replicas have the same body roots.
+//! Each *tile* (256 consecutive leaves) has one *body root*. It is computed by concatenating the
+//! hashes of the tile's stored bodies and hashing the result with SHA-256. The placeholder that
+//! replaces an erased or expired body has the same hash as that body
+//! ([`mod@crate::body::dropped`]). All replicas therefore have the same body roots, even if they
+//! have dropped different bodies.
 
 use sha2::{Digest, Sha256};
 
@@ -28,7 +30,7 @@ impl BodyRoots {
         }
     }
 
-    /// Returns the body root of each complete tile, in order.
+    /// Returns the body root of each complete tile (256 bodies), in order.
     pub fn roots(&self) -> &[Hash] {
         &self.roots
     }

@@ -1,10 +1,11 @@
 //! Checks the integrity of a closed segment file. The file's contents are compared with the bytes
 //! that a writer would produce, with the log's Merkle tree, and with the digest in the segment's
-//! seal. The check needs memory for one frame and for the segment's leaf hashes.
+//! *seal*. The seal contains the hashes that were recorded outside the file when the segment was
+//! closed. The check needs memory for one frame of records and for the segment's leaf hashes.
 //!
-//! The check trusts the tree and the seal instead of the file, so it also detects modifications
-//! whose checksums were recomputed. It reports defects and their positions, but performs no I/O and
-//! repairs nothing.
+//! The check trusts the tree and the seal instead of the file, so it detects a modification even if
+//! the file's checksums were recomputed afterwards. It reports defects and their positions, but
+//! performs no I/O and repairs nothing.
 
 use super::{Damage, FrameSpan, HEADER_BYTES, SegmentFooter, SegmentIndex, SegmentSeal, SegmentWriter};
 use crate::tree::{Hash, TILE_LEAVES, leaf_hash, root_of};
@@ -21,11 +22,12 @@ pub enum DefectKind {
     /// All checksums match, but the leaves do not match the log's tree.
     #[error("the leaves do not match the log's Merkle tree, although their checksums are valid")]
     Leaves,
-    /// All checksums and leaves match, but the content digest differs from the seal. This means
-    /// that a body was modified.
+    /// All checksums and leaves match, but the file's digest differs from the digest that was
+    /// recorded when the segment was closed. This means that a body was modified.
     #[error("a body has changed since the segment was sealed, although all checksums are valid")]
     Content,
-    /// A body was dropped, but no erasure or expiry that would permit this is known.
+    /// A body was replaced by a placeholder, although it is not known to have been erased or to
+    /// have expired.
     #[error("a body was dropped, but this replica has no record that it was erased or has expired")]
     Dropped,
 }
@@ -41,7 +43,8 @@ pub struct SegmentDefect {
     pub flaw: DefectKind,
 }
 
-/// The leaf hashes and defects that the check of a hot or warm segment file has collected so far.
+/// The leaf hashes and defects that a check has collected so far. It is used for segment files in
+/// both the hot and the warm storage tier.
 pub(super) struct Findings<'a> {
     pub(super) seal: &'a SegmentSeal,
     /// The hash of each leaf, or `None` for a leaf that could not be read.
@@ -54,8 +57,8 @@ impl<'a> Findings<'a> {
         Self { seal, hashes: Vec::new(), fault: None }
     }
 
-    /// Records a defect. The result keeps the kind of the first defect, and its range of leaves is
-    /// extended to cover all later defects.
+    /// Records a defect. All defects are merged into one, which has the kind of the first defect
+    /// and a range of leaves that covers all of them.
     pub(super) fn note(&mut self, defect: SegmentDefect) {
         let held = self.fault.get_or_insert(defect);
         held.first = held.first.min(defect.first);
@@ -70,8 +73,9 @@ impl<'a> Findings<'a> {
         self.note(SegmentDefect { first, last: next_index - 1, flaw: DefectKind::Bytes(damage) });
     }
 
-    /// Checks each tile (256 leaves) that was read completely. Its leaf hashes must produce the
-    /// tile's root in the seal, and `bodies_fit` must return `true` for the tile's index.
+    /// Checks each tile (256 leaves) that was read completely. The root that is computed from the
+    /// tile's leaf hashes must equal the root in the seal, and `bodies_fit` must return `true` for
+    /// the tile's index.
     pub(super) fn check_tiles(&mut self, bodies_fit: impl Fn(usize) -> bool) {
         let seal = self.seal;
         for (tile, root) in seal.tile_hashes.iter().enumerate() {
@@ -81,8 +85,8 @@ impl<'a> Findings<'a> {
             let flaw = if root_of(&read) != *root {
                 DefectKind::Leaves
             } else if self.fault.is_none() && !bodies_fit(tile) {
-                // Bodies are checked only if there is no other defect, because after an unreadable
-                // record they are no longer aligned with their tiles.
+                // Bodies are checked only if there is no other defect. After an unreadable record,
+                // the following bodies would be counted towards the wrong tiles.
                 DefectKind::Content
             } else {
                 continue;
@@ -156,8 +160,8 @@ impl<'a> SegmentCheck<'a> {
         if ending != behind {
             findings.note(in_footer);
         }
-        // Report modified content only if there is no other defect. Any other defect that reaches
-        // this point has left the records unchanged.
+        // A different digest is reported as modified content only if no other defect was found. All
+        // records were readable, or the function would have returned above.
         if wanted.content_digest != seal.content_digest && findings.fault.is_none() {
             findings.note(seal.defect(DefectKind::Content));
         }

@@ -10,7 +10,7 @@ const RULES: SegmentRules = SegmentRules { frame_raw_bytes: 4_000, segment_leave
 const FIRST: u64 = 512;
 
 /// Builds a closed segment whose bodies are filled with the byte `body`. Returns the file, its seal
-/// and its frame index.
+/// (the hashes to verify it against) and its frame index.
 fn closed(body: u8) -> (Vec<u8>, SegmentSeal, SegmentIndex) {
     let meta = SegmentMeta { rules: RULES, ..SegmentMeta::new("demo", LogId { group: GroupId(2), era: 1 }, FIRST) };
     let (mut writer, header) = SegmentWriter::create(meta);
@@ -44,7 +44,8 @@ fn an_intact_file_passes_and_a_modified_byte_is_detected_anywhere() {
     let (file, seal, index) = closed(7);
     assert_eq!(examine(&file, &seal, &index), Ok(()));
     assert_eq!(check_file(&seal, &file), Ok(()));
-    // Records are 60 bytes long. Steps of 13 bytes therefore hit every position in a record.
+    // Records are 60 bytes long, and 13 and 60 are coprime. Across several records, steps of 13
+    // bytes therefore hit every offset within a record.
     for at in (0..file.len()).step_by(13) {
         let mut bad = file.clone();
         bad[at] ^= 0x40;

@@ -1,6 +1,6 @@
-//! Maps a leaf index to the frame that contains it, so that any record of a segment can be fetched
-//! with a single read. The frame positions come from the footer of a closed segment, or from the
-//! writer of an open segment.
+//! Maps a leaf index to the frame (group of consecutive records) that contains the leaf, so that
+//! any record of a segment can be fetched with a single read. The frame positions come from the
+//! footer of a closed segment, or from the writer of an open segment.
 
 use super::footer::FrameStart;
 use super::{Record, SegmentFooter, read_record};

@@ -75,8 +75,9 @@ impl<'a> SegmentScan<'a> {
 
     /// Returns `true` if the scan stopped at invalid bytes that are followed by an intact record.
     ///
-    /// An interrupted write leaves no intact record after the invalid bytes. The storage device has
-    /// therefore either corrupted these bytes or lost sectors out of order.
+    /// An interrupted write cannot explain this, because it leaves no intact record after the
+    /// invalid bytes. The storage device has either corrupted these bytes, or lost earlier sectors
+    /// while keeping later ones.
     pub fn is_damaged_inside(&self) -> bool {
         let Some(ScanEnd::Damaged { damage, .. }) = self.end else { return false };
         let rest = self.rest();
@@ -89,7 +90,8 @@ impl<'a> SegmentScan<'a> {
         search::encode(&self.state.rows, self.state.meta.first_index, &self.state.frames)
     }
 
-    /// Returns the body root of each complete tile scanned so far.
+    /// Returns one hash of the stored bodies (a body root) for each complete tile of 256 records
+    /// scanned so far.
     pub fn body_roots(&self) -> &[tree::Hash] {
         self.state.bodies.roots()
     }

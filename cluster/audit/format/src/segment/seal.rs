@@ -1,9 +1,10 @@
 //! Seals and the manifest that stores them. A *seal* contains the hashes of a closed segment and is
-//! stored outside the segment's file. It is sufficient to rebuild the log's Merkle tree without the
-//! file, and to verify the file.
+//! stored outside the segment's file. The seal is sufficient to rebuild the log's Merkle tree
+//! without the file, and to verify the file.
 //!
 //! A log's *manifest* is a journal of seals and of later changes to segments (FORMATS.md, section
-//! 4). The last record for a segment takes precedence.
+//! 4). One such change is the move to the *warm* storage tier, in which an old segment is rewritten
+//! as a *warm file*. The last manifest record for a segment takes precedence.
 //!
 //! This module only encodes and decodes bytes. A seal describes the segment at the time when it was
 //! closed, and does not indicate whether the file is still intact.
@@ -21,7 +22,8 @@ const WARM_MAGIC: [u8; 4] = *b"WAR2";
 /// Length in bytes of a seal's fixed-size fields: magic bytes, leaf count, segment header, digest
 /// and checksum.
 const FIXED_BYTES: usize = 4 + 4 + HEADER_BYTES + 32 + 4;
-/// Number of bytes that a seal stores per tile: the root of the tile's leaves and its body root.
+/// Number of bytes that a seal stores per tile (256 leaves): the root hash of the tile's leaves and
+/// the hash of its bodies.
 const TILE_BYTES: usize = 64;
 /// Length in bytes of a warm-tier record: magic bytes, first leaf index, digest, two counts of
 /// dropped bodies and checksum.
@@ -36,14 +38,15 @@ pub struct SegmentSeal {
     pub content_digest: Hash,
     /// Root hash of each tile of 256 leaves, in order. The tiles cover all leaves of the segment.
     pub tile_hashes: Vec<Hash>,
-    /// Body root of each tile of 256 leaves, in order.
+    /// Hash of the stored bodies (the body root) of each tile of 256 leaves, in order.
     pub body_hashes: Vec<Hash>,
-    /// The seal of the segment's warm file, if the segment has moved to the warm tier.
+    /// The seal of the rewritten file, if the segment has moved to the warm storage tier.
     pub warm: Option<WarmSeal>,
 }
 
-/// The digest of a warm segment file, and the number of bodies that were dropped from it. It can
-/// differ between replicas, because they may have dropped different bodies.
+/// The digest of a segment file in the warm storage tier, and the number of erased or expired
+/// bodies that were dropped from the file. These values can differ between replicas, because the
+/// replicas may have dropped different bodies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct WarmSeal {
     /// SHA-256 of all bytes before the warm file's footer.
@@ -62,8 +65,9 @@ impl WarmSeal {
         u64::from(self.erased) + u64::from(self.expired)
     }
 
-    /// Encodes the manifest record for the move to the warm tier. In the manifest, this record
-    /// comes after the seal of the segment that starts at `first_index`.
+    /// Encodes the manifest record which states that the segment starting at `first_index` has
+    /// moved to the warm storage tier. In the manifest, this record comes after that segment's
+    /// seal.
     pub fn encode(&self, first_index: u64) -> Vec<u8> {
         let mut out = Vec::with_capacity(WARM_BYTES);
         put!(&mut out, WARM_MAGIC, first_index, self, crc32c::crc32c(&out));
@@ -76,9 +80,9 @@ impl WarmSeal {
 }
 
 impl SegmentSeal {
-    /// Builds a seal from a segment's footer and body roots. Returns `None` unless the segment
-    /// consists of complete tiles, as a closed segment always does, and there is one body root per
-    /// tile.
+    /// Builds a seal from a segment's footer and the hashes of its bodies. Returns `None` unless
+    /// the segment consists of complete tiles (256 leaves each) and `body_hashes` has one hash per
+    /// tile. A closed segment always consists of complete tiles.
     pub fn of(meta: SegmentMeta, footer: &SegmentFooter, body_hashes: Vec<Hash>) -> Option<Self> {
         let leaves = footer.leaf_hashes.len() as u64;
         let is_full = leaves > 0 && leaves == footer.tile_hashes.len() as u64 * TILE_LEAVES;
@@ -104,8 +108,8 @@ impl SegmentSeal {
     }
 
     /// Decodes all valid seals in a manifest, each with its most recent warm-tier record. Invalid
-    /// seals and a partially written last record are skipped, because the footers of the segment
-    /// files contain the same hashes.
+    /// seals and a partially written last record are skipped. Skipping them is safe, because the
+    /// footers of the segment files contain the same hashes.
     pub fn decode_all(mut bytes: &[u8]) -> Vec<Self> {
         let mut found: Vec<Self> = Vec::new();
         while let Some(length) = length_of(bytes).filter(|length| *length <= bytes.len()) {

@@ -1,10 +1,14 @@
-//! The search index of a closed segment. It finds the leaves that may match a filter, without
-//! reading the leaves.
+//! The search index of a closed audit segment. It finds the audit leaves that may match a filter,
+//! without reading the leaves.
+//!
+//! A *dimension* is a searchable property of leaves, such as the agent or the verdict. Its
+//! *postings* map each value to the leaves that have that value. A *zone map* stores the range of
+//! log times and risk scores in one frame (a batch of consecutive records).
 //!
 //! The index is determined by the segment's leaves, so segment files remain identical on all
 //! replicas. The index header, the zone maps and the postings of each dimension have separate
-//! checksums, so each part can be read on its own. A corrupt index is not treated as a corrupt
-//! segment.
+//! checksums, so each part can be read on its own. A corrupt index can be rebuilt from the leaves,
+//! and is not treated as a corrupt segment.
 //!
 //! The index only yields candidates, which the caller must check with [`Filter::matches`].
 //! FORMATS.md specifies the byte layout.
@@ -202,16 +206,16 @@ pub fn wanted(filter: &Filter) -> Vec<(Dimension, Vec<u64>)> {
         let (least, most) = filter.risks();
         all.push((Dimension::Risk, (bucket_of(least)..=bucket_of(most)).map(u64::from).collect()));
     }
-    // An agent's index key already implies its tenant, so the tenant is looked up only without an
-    // agent.
+    // An agent's index key already implies its tenant, so the tenant is looked up only if the
+    // filter does not specify an agent.
     all.extend(id(Dimension::Tenant, filter.tenant.filter(|_| filter.agent.is_none())));
     all.extend(filter.kind.map(|kind| (Dimension::Kind, vec![u64::from(kind)])));
     all
 }
 
 /// Returns the index keys of all tenants that have leaves in a segment, in ascending order.
-/// `postings` must be the tenant dimension. Returns `None` if the postings use the hashed encoding,
-/// which does not store full keys.
+/// `postings` must be the posting lists of [`Dimension::Tenant`]. Returns `None` if the postings
+/// use the hashed encoding, which does not store full keys.
 pub fn tenants(postings: &Postings) -> Option<Vec<u64>> {
     Some(postings.keys()?.into_iter().filter(|key| *key != key_of(KeyedId::NONE)).collect())
 }

@@ -70,8 +70,9 @@ impl State {
         self.frame.count += 1;
         self.frame.raw_bytes += record.len() as u32;
         self.frame.checksum = crc32c::crc32c_append(self.frame.checksum, record);
-        // A placeholder is counted with the size of its original body, so that all replicas end the
-        // segment at the same leaf.
+        // A dropped body is stored as a small placeholder, and replicas may have dropped different
+        // bodies. Count the size of the original body, so that all replicas end the segment at the
+        // same leaf.
         let body_bytes = dropped(new.body).map_or(new.body.len() as u64, |gone| u64::from(gone.bytes));
         self.raw_bytes += (record.len() - new.body.len()) as u64 + body_bytes;
         self.leaf_hashes.push(new.hash);
@@ -83,8 +84,8 @@ impl State {
         self.take_bytes(record);
     }
 
-    /// Returns `true` if the segment has reached a size threshold and must end with its last
-    /// record.
+    /// Returns `true` if the segment has reached a size threshold, so that no further record may be
+    /// added.
     pub(super) fn is_full(&self) -> bool {
         let next = self.next_index();
         let rules = &self.meta.rules;

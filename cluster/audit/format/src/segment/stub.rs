@@ -1,7 +1,9 @@
-//! A stub is the small file that a replica retains after it offloads a segment, so that the
-//! segment's file exists only in the backup (FORMATS.md, section 4). The stub is sufficient to
-//! rebuild the log's Merkle tree, to verify the file when it is fetched, and to determine when
-//! fetching it is unnecessary.
+//! Stubs of offloaded segments (FORMATS.md, section 4). To *offload* a segment, a replica deletes
+//! its local file, which then exists only in the backup. The *stub* is a small file that the
+//! replica retains instead.
+//!
+//! The stub is sufficient to rebuild the log's Merkle tree, to verify the segment file when it is
+//! fetched from the backup, and to determine when that fetch is unnecessary.
 
 use nethical_protocol::ids::KeyedId;
 use nethical_protocol::settings::retention::RetentionClass;
@@ -10,7 +12,8 @@ use super::SegmentSeal;
 use crate::field::{Field, put};
 use crate::reader::Reader;
 
-/// File name extension of a stub. It follows the index of the segment's first leaf.
+/// File name extension of a stub. The file name is the index of the segment's first leaf, followed
+/// by this extension.
 pub const STUB_ENDING: &str = ".stub";
 /// Magic bytes at the start of a stub.
 const MAGIC: [u8; 4] = *b"STB1";
@@ -22,7 +25,8 @@ pub struct SegmentStub {
     pub seal: SegmentSeal,
     /// The encoded header of the segment's search index.
     pub search_head: Vec<u8>,
-    /// The oldest record for each combination of tenant, retention class and presence of a body.
+    /// The segment's oldest record for each combination of tenant and retention class. Records with
+    /// and without a body are listed separately.
     pub oldest: Vec<OldestRecord>,
 }
 

@@ -1,20 +1,22 @@
-//! The file format of warm segments, into which old closed segments are rewritten. Leaves are
-//! compressed in batches, bodies remain encrypted, and dropped bodies are replaced with
-//! placeholders.
+//! The file format of warm audit segments. A segment is first written in the *hot* format. Once it
+//! is closed and old, it is rewritten in the smaller *warm* format, which compresses the leaves in
+//! batches called *frames*. The bodies remain encrypted. An erased or expired body may be
+//! *dropped*, which means that it is replaced with a small placeholder.
 //!
 //! ```text
 //! header     cluster, log and first leaf; digests of the original segment and of the dictionary
-//! frames     each: compressed leaves and body heads ‖ the remaining bytes of these bodies
+//! frames     each: compressed leaves and body headers ‖ the remaining bytes of these bodies
 //! index      the search index for these frames
 //! footer     statistics, digest, frame positions, leaf root and body root of each 256 leaves
 //! ```
 //!
 //! A frame ends once its leaves total at least 32 KiB. Leaf hashes are not stored. Readers
-//! recompute them and verify them against the root of their tile (256 leaves).
+//! recompute them and verify them against the Merkle root of their *tile* (256 consecutive leaves).
+//! Each tile also has a *body root*, which is a hash over its bodies.
 //!
 //! This module performs no I/O. [`WarmWriter`] produces the bytes to append, [`WarmFooter`] locates
-//! the frames, and [`WarmCheck`] verifies a file against its seal. FORMATS.md specifies the byte
-//! layout.
+//! the frames, and [`WarmCheck`] verifies a file against its *seal* (the hashes recorded when the
+//! segment was closed). FORMATS.md specifies the byte layout.
 
 use super::{HEADER_BYTES, SegmentMeta};
 use crate::field::{Field, put};
@@ -41,8 +43,8 @@ pub const WARM_HEADER_BYTES: usize = 8 + 4 + HEADER_BYTES + 32 + 32 + 4;
 /// A frame ends once its uncompressed leaves total at least this many bytes.
 ///
 /// Reading one leaf requires decompressing its whole frame, which has about 50 leaves. Frames four
-/// times as large would save 10 of 120 bytes per leaf, but searches in old segments would take 50%
-/// longer. Readers also accept files with larger frames.
+/// times as large would reduce the stored size of a leaf from 120 to 110 bytes, but searches in old
+/// segments would take 50% longer. Readers also accept files with larger frames.
 const FRAME_LEAF_BYTES: usize = 32 * 1024;
 
 /// An error from decoding a warm segment.

@@ -104,7 +104,8 @@ impl SegmentWriter {
         &self.state.leaf_hashes
     }
 
-    /// Returns the body root of each complete tile in this segment, in order.
+    /// Returns the hash over the bodies of each complete tile (256 leaves) in this segment, in
+    /// order.
     pub fn body_roots(&self) -> &[Hash] {
         self.state.bodies.roots()
     }

@@ -1,9 +1,11 @@
-//! Computes audit paths (inclusion proofs) for a batch of newly appended leaves, using only their
-//! hashes and the tree's frontier from before the batch.
+//! Computes audit paths (inclusion proofs) for a batch of newly appended leaves. It uses only their
+//! hashes and the tree's *frontier* from before the batch. The frontier consists of the roots of
+//! the largest complete subtrees that make up the tree.
 //!
 //! A proof that is returned with a decision must not wait for disk I/O, so it cannot use stored
-//! data. The frontier is sufficient, because every node of such a path that lies to the left of the
-//! batch is one of the frontier's subtrees: its parent was still incomplete before the batch.
+//! data. The frontier is sufficient for the following reason. If a node in the proof lies to the
+//! left of the batch, its subtree was complete before the batch, but its parent's subtree was not.
+//! Every such node is part of the frontier.
 
 use super::{Frontier, Hash, node_hash, split_at};
 

@@ -1,8 +1,8 @@
-//! A Merkle tree that can build proofs while it keeps only every eighth level in memory, which
-//! takes 0.126 bytes per leaf.
+//! A Merkle tree that can build proofs although it keeps only every eighth level in memory. These
+//! levels take 0.126 bytes per leaf.
 //!
-//! Leaf hashes are stored in the segments. To build a proof, the tree reads at most a few tiles of
-//! 256 leaf hashes through a callback.
+//! The leaf hashes are stored in the segments. A *tile* is a block of 256 consecutive leaf hashes.
+//! To build a proof, the tree reads at most a few tiles through a callback.
 
 use super::{Frontier, Hash, node_hash, root_of};
 
@@ -26,7 +26,7 @@ pub enum TreeError {
         /// Size of the tree.
         size: u64,
     },
-    /// The callback did not return a tile.
+    /// The callback did not return the leaf hashes of the tile with this index.
     #[error("the leaf hashes of tile {0} are unavailable")]
     TileMissing(u64),
 }
@@ -165,8 +165,8 @@ impl TileTree {
         }
     }
 
-    /// Returns the Merkle tree hash of the leaves `from..to`. `from` must be a multiple of the
-    /// number of leaves, rounded up to a power of two.
+    /// Returns the Merkle tree hash of the leaves `from..to`. `from` must be a multiple of
+    /// `(to - from).next_power_of_two()`.
     fn range(&self, tiles: &mut Tiles<'_>, from: u64, to: u64) -> Result<Hash, TreeError> {
         let leaves = to - from;
         if leaves.is_power_of_two() {

@@ -1,5 +1,6 @@
-//! Compares the cluster log with the logs of the partitions. Each leaf of the cluster log makes a
-//! *claim*: that a partition's log had a certain root at a certain size.
+//! Compares the *cluster log*, which collects the checkpoints of all partitions, with the logs of
+//! those partitions. Each leaf of the cluster log makes a *claim*: that a partition's log had a
+//! certain root at a certain size.
 //!
 //! If verifier keys are given, a leaf is accepted only if it is signed with the key of the
 //! partition's log.
@@ -90,7 +91,7 @@ impl Claims {
     }
 
     /// Checks the claims about a log against the log's leaf hashes. Returns the claims that could
-    /// not be checked because their size exceeds the number of hashes.
+    /// not be checked because they cover more leaves than `hashes` contains.
     ///
     /// # Errors
     /// Returns the first claim whose root does not match.

@@ -1,9 +1,10 @@
-//! Tracks the eras of a log while its leaves are verified. An era is the period between two
-//! restores.
+//! Tracks the eras of a log while its leaves are verified. An *era* is the period between two
+//! restores from a backup.
 //!
-//! After a restore, the Merkle tree continues under a new origin. The first leaf of the new era
-//! records the size and root of the restored tree. Checkpoints from an earlier era that exceed this
-//! size cover leaves that were lost.
+//! After a restore, the Merkle tree continues, but the log has a new name (*origin*) in its
+//! checkpoints. The first leaf of the new era records the size and root of the restored tree. If a
+//! checkpoint from an earlier era has a larger size, it covers leaves that were lost in the
+//! restore.
 
 use crate::leaf::{LeafEvent, LeafV1};
 use crate::tree::Frontier;
@@ -18,8 +19,8 @@ impl Eras {
         self.0.last().map_or(1, |(era, _)| *era)
     }
 
-    /// Returns the number of leaves that the log retained when `era` ended, or `None` if the era
-    /// has not ended.
+    /// Returns the number of leaves that survived the restore that ended `era`, or `None` if the
+    /// era has not ended.
     pub fn end_of(&self, era: u32) -> Option<u64> {
         self.0.iter().find(|(later, _)| *later > era).map(|(_, first)| *first)
     }

@@ -1,6 +1,7 @@
-//! Counts the encrypted bodies that have been erased according to the log. The log records an
-//! erasure after the bodies that it affects, so bodies are tallied by key until an erasure of that
-//! key appears.
+//! Counts the encrypted bodies that have been erased according to the log. A body is erased by
+//! destroying one of its encryption keys. The record of an erasure comes later in the log than the
+//! bodies that it affects. This module therefore counts the bodies of each key, and treats them as
+//! erased when it reaches the record of that key's erasure.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +10,8 @@ use nethical_protocol::ids::KeyedId;
 use crate::body::{self, BodyKeyIds, Reason};
 use crate::leaf::{ErasedLeaf, LeafEvent, LeafV1};
 
-/// Identifies a subject key as `(tenant, agent or person, key generation)`.
+/// Identifies the encryption key of a data subject (an agent or a person) as
+/// `(tenant, subject, key generation)`.
 type Key = (KeyedId, KeyedId, u32);
 
 /// Tracks encrypted bodies by the keys that are needed to decrypt them. It takes about 100 bytes
@@ -19,8 +21,9 @@ pub struct Erased {
     /// Number of encrypted bodies that are not yet erased, by agent key and person key. For a body
     /// that does not concern a person, both keys are the agent's key.
     closed: BTreeMap<(Key, Key), u64>,
-    /// For each pair of keys, the index of the first leaf whose body was dropped as erased although
-    /// the log has not yet recorded the erasure.
+    /// Tracks bodies that were removed from their segment and marked as erased, although no
+    /// matching erasure has appeared in the log yet. Maps each pair of keys to the leaf index of
+    /// the first such body.
     dropped: BTreeMap<(Key, Key), u64>,
     count: u64,
 }
@@ -63,9 +66,9 @@ impl Erased {
         });
     }
 
-    /// Returns the index of the first leaf whose body was dropped as erased although the log
-    /// records no such erasure. This is expected in a copy of the log that ends before the erasure
-    /// record.
+    /// Returns the index of the first leaf whose body was removed and marked as erased, although
+    /// the log records no matching erasure. This is expected in a copy of the log that ends before
+    /// the erasure record.
     pub fn unexplained(&self) -> Option<u64> {
         self.dropped.values().min().copied()
     }

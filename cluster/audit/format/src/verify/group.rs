@@ -32,8 +32,8 @@ pub(super) struct GroupCheck<'a> {
     segments: Vec<(u64, String)>,
     /// Whether the previous segment was closed. This is also `true` before the first segment.
     last_is_closed: bool,
-    /// Each client-chosen request id with its timestamp, and the index of the leaf that decided it.
-    /// The list is sorted once at the end to find duplicates.
+    /// Each client-chosen request id with its timestamp, and the index of the leaf that records the
+    /// request's decision. The list is sorted once at the end to find duplicates.
     requests: Vec<((KeyedId, u64), u64)>,
     erased: Erased,
     eras: Eras,
@@ -69,8 +69,8 @@ impl<'a> GroupCheck<'a> {
 
     /// Returns the final result. `bad` is the invalid entry that stopped the verification, if any.
     pub(super) fn into_checked(mut self, bad: Option<BadEntry>) -> LogVerification {
-        // A duplicate decision is among the entries that were read, so it precedes `bad` and is
-        // reported first.
+        // Verification stopped at `bad`, so any duplicate decision that was read comes earlier in
+        // the log. Report the duplicate first.
         let first_bad = self.decided_twice().or(bad);
         let report = Report {
             ok: first_bad.is_none(),
@@ -206,8 +206,8 @@ impl<'a> GroupCheck<'a> {
         self.append(hash)
     }
 
-    /// Checks a leaf of the cluster log. It must have no body, and must be a checkpoint that is
-    /// larger than the previous checkpoint of the same partition log.
+    /// Checks a leaf of the cluster log. The leaf must have no body. It must be a checkpoint that
+    /// covers more leaves than the previous checkpoint of the same partition log.
     fn check_cluster_leaf(&mut self, record: &Record<'_>) -> Result<(), BadEntry> {
         if !record.body.is_empty() {
             return Err(self.bad(record.leaf_index, "a leaf of the cluster log must not have a body"));
@@ -228,9 +228,9 @@ impl<'a> GroupCheck<'a> {
         self.eras.admit(leaf, &self.tree).map_err(|reason| self.bad(at, reason))
     }
 
-    /// Records a client-chosen request id for the duplicate check. Ids without a timestamp, or with
-    /// a timestamp too far in the future, are skipped. Such an id is treated as issued at the time
-    /// of its decision, so it may later be reused for a new request.
+    /// Records a client-chosen request id for the duplicate check. An id is skipped if it has no
+    /// timestamp, or a timestamp too far in the future. The cluster treats such an id as issued at
+    /// the time of its decision, so the same id can legitimately get another decision later.
     fn note_request(&mut self, at: u64, leaf: &LeafV1) {
         if let LeafEvent::Decision(decision) = &leaf.event
             && decision.client_chosen

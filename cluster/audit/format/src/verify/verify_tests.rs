@@ -37,8 +37,8 @@ fn signer(group: u32) -> Signer {
     Signer::from_seed(&log(group).origin(CLUSTER), &[7; 32]).expect("a good name")
 }
 
-/// Builds a record. Every tenth record is a control leaf with a plaintext body, and the others are
-/// decisions.
+/// Builds a record. Every tenth record is a change to the cluster's configuration with a plaintext
+/// body, and the others are decisions.
 fn record(group: u32, index: u64) -> (Vec<u8>, Vec<u8>) {
     let text = format!("body {index} of group {group}");
     let (event, (stored, body_commitment)) = if index % 10 == 9 {
@@ -139,7 +139,7 @@ fn an_unmodified_log_verifies() {
     assert_eq!((json["ok"].as_bool(), json.get("first_bad")), (Some(true), None));
 }
 
-/// Verifies the records as the log of group 2, without any keys.
+/// Verifies the records as the log of Raft group 2, without any keys.
 fn without_keys(records: &Stored) -> Report {
     let verifier = Verifier { cluster: CLUSTER, keys: &[], generations: &Generations::default(), body_keys: None };
     verifier.verify([group_log(2, records)])

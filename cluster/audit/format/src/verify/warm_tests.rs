@@ -1,5 +1,5 @@
-//! Tests that warm segments verify like the original segments, and that a dropped body without a
-//! recorded erasure is reported.
+//! Tests that warm segments give the same verification result as the original segments. Also tests
+//! that the verifier reports a body that was dropped although the log records no erasure.
 
 use nethical_protocol::ids::{GroupId, KeyedId};
 

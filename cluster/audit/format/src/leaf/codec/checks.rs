@@ -29,8 +29,8 @@ pub(super) fn check_ended(ended: &ReservationLeaf) -> Result<(), LeafError> {
 }
 
 pub(super) fn check_approval(decided: &ApprovalLeaf) -> Result<(), LeafError> {
-    // The valid states are approved, denied, expired and closed. The use of an approval is recorded
-    // by the decision that uses it.
+    // The valid states are approved, denied, expired and closed. The state "used" is not valid
+    // here, because the decision that uses an approval records that use in its own leaf.
     range("state", matches!(decided.state, 1..=3 | 5))
 }
 

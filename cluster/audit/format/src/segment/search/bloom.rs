@@ -2,8 +2,9 @@
 //! most 2 KiB.
 //!
 //! The filter stays in memory, so that a search for a rarely active agent can skip whole segments
-//! without reading them. It has no false negatives. Sessions are not included, because they are
-//! numerous and short-lived, and searches for them usually specify a time range.
+//! without reading them. The filter has no false negatives. Sessions are not included, because they
+//! are numerous and short-lived. A search for a session also usually specifies a time range, which
+//! already limits the segments to read.
 
 use super::posting::Dimension;
 
@@ -14,8 +15,8 @@ const PROBES: usize = 4;
 const BYTES_MIN: usize = 64;
 /// Maximum size of a filter in bytes.
 pub const BYTES_MAX: usize = 2_048;
-/// The dimensions that the filter covers. They are searched often enough that the saved reads
-/// justify the space.
+/// The dimensions (searchable leaf properties) that the filter covers. Searches use them so often
+/// that the disk reads saved by the filter justify the memory that it takes.
 const DIMENSIONS: [Dimension; 4] = [Dimension::Tenant, Dimension::Agent, Dimension::Tool, Dimension::Rule];
 
 /// The Bloom filter of a segment.
@@ -56,7 +57,8 @@ impl SegmentBloomFilter {
     }
 
     /// Selects the bits for a key by double hashing (Kirsch, Mitzenmacher 2006). Keys are already
-    /// uniformly random, so the mixing step only serves to separate the dimensions.
+    /// uniformly random. They are mixed with the dimension only so that equal keys in different
+    /// dimensions select different bits.
     fn bits(&self, dimension: Dimension, key: u64) -> [usize; PROBES] {
         let mixed = (key ^ (dimension as u64 + 1)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         let start = mixed >> 32;

@@ -1,14 +1,16 @@
-//! The posting lists for one dimension of a search index. They map each key to the positions of the
-//! leaves that have that key.
+//! The posting lists for one dimension of a search index. A *dimension* is a searchable property of
+//! audit leaves, such as the agent, and a *key* is a number that stands for one value of that
+//! property. The posting lists map each key to the positions of the leaves that have that key.
 //!
 //! There are two encodings, and the writer chooses the smaller one:
 //!
 //! - *Keyed*: a sorted table of keys, followed by the positions for each key. The positions are
 //!   stored as a `u16` array, or as a roaring bitmap (RoaringFormatSpec, with run containers) if
 //!   that is smaller.
-//! - *Hashed*: a sorted list of 24-bit key prefixes and positions, for dimensions with many
-//!   distinct keys, such as one for every second leaf. It takes 4 bytes per leaf regardless of what
-//!   clients send. A lookup of an absent key gives a false positive in about one of 256 segments.
+//! - *Hashed*: a sorted list of 24-bit key prefixes and positions. It suits dimensions with many
+//!   distinct keys, for example half as many keys as leaves. It takes 4 bytes per leaf, however
+//!   many distinct values clients send. A lookup of an absent key gives a false positive in about
+//!   one of 256 segments.
 //!
 //! The positions are only candidates, so the caller must check the leaves themselves.
 
@@ -39,7 +41,7 @@ pub enum Dimension {
 }
 
 impl Dimension {
-    /// All dimensions in stored order.
+    /// All dimensions, in the order in which the index stores them.
     pub const ALL: [Self; 8] =
         [Self::Tenant, Self::Agent, Self::Session, Self::Tool, Self::Verdict, Self::Risk, Self::Rule, Self::Kind];
 }
@@ -52,13 +54,14 @@ const HEAD_BYTES: usize = 8;
 const KEY_BYTES: usize = 12;
 /// The bit that is set in a key's offset if its positions are stored as a roaring bitmap.
 const IS_ROARING: u32 = 1 << 31;
-/// For up to this many positions, a bitmap is never smaller than a `u16` array.
+/// If a key has at most this many positions, a roaring bitmap of them is never smaller than a `u16`
+/// array.
 const PLAIN_MAX: usize = 7;
 /// Number of buckets in the hashed encoding. The highest byte of a key selects its bucket.
 const BUCKETS: usize = 256;
 const DIRECTORY_BYTES: usize = (BUCKETS + 1) * 4;
 
-/// Encodes one dimension from sorted pairs of key and position.
+/// Encodes the posting lists of one dimension from sorted `(key, position)` pairs.
 pub(super) fn encode(pairs: &[(u64, u16)]) -> Vec<u8> {
     let hashed_bytes = HEAD_BYTES + DIRECTORY_BYTES + 4 * pairs.len();
     encode_keyed(pairs, hashed_bytes).unwrap_or_else(|| encode_hashed(pairs))
@@ -111,8 +114,8 @@ fn encode_hashed(pairs: &[(u64, u16)]) -> Vec<u8> {
     out
 }
 
-/// Returns the highest 24 bits of a key. These bits are uniformly random in every dimension that
-/// needs the hashed encoding.
+/// Returns the highest 24 bits of a key, for the hashed encoding. No further hashing is needed,
+/// because the dimensions that use this encoding have uniformly random keys.
 fn hash_of(key: u64) -> u32 {
     (key >> 40) as u32
 }
@@ -127,8 +130,9 @@ pub struct Postings {
 }
 
 impl Postings {
-    /// Decodes a dimension whose checksum has already been verified. Returns `None` if its header
-    /// is inconsistent with its length.
+    /// Decodes the posting lists of one dimension. The caller must already have verified their
+    /// checksum. Returns `None` if the header in `bytes` is inconsistent with the length of
+    /// `bytes`.
     pub(super) fn decode(bytes: Vec<u8>) -> Option<Self> {
         let mut reader = Reader::new(&bytes);
         let form = reader.u32()?;

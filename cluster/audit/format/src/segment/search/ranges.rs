@@ -1,5 +1,5 @@
-//! Zone maps, which store the minimum and maximum log time and risk score of each frame. A search
-//! uses them to skip whole frames.
+//! Zone maps, which store the minimum and maximum log time and risk score of each frame (a batch of
+//! consecutive records in a segment). A search uses them to skip whole frames.
 
 use crate::field::{Field, layout};
 use crate::filter::Filter;

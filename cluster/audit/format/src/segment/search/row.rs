@@ -18,7 +18,8 @@ pub const RISK_BUCKETS: u16 = 32;
 const NO_VERDICT: u8 = u8::MAX;
 const NO_RISK: u16 = u16::MAX;
 
-/// The searchable fields of one leaf. An index key is 0 if the leaf does not have that id.
+/// The searchable fields of one leaf. Ids are stored as index keys (see [`key_of`]). If the leaf
+/// lacks an id, for example a session id, that key is 0.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct Row {
     at_ns: u64,
@@ -39,8 +40,9 @@ pub struct Rows {
     rules: Vec<(u32, u64)>,
 }
 
-/// Returns the index key of a keyed id. The key is the id's first 8 bytes, which are effectively
-/// random. The key 0 is reserved for an absent id.
+/// Returns the number that represents a keyed id (a pseudonymized name) in the search index. This
+/// *index key* is the id's first 8 bytes, which are effectively random. The index key 0 is reserved
+/// for an absent id.
 pub fn key_of(id: KeyedId) -> u64 {
     if id.is_none() { 0 } else { rule_key(*id.0.first_chunk().expect("16 bytes begin with 8")) }
 }
@@ -120,9 +122,9 @@ impl Rows {
         zone
     }
 
-    /// Returns, in order, the positions within `positions` of the leaves that may match the filter.
-    /// False positives are possible only because ids are compared by their first 8 bytes, and
-    /// because cohorts and regions are not indexed.
+    /// Searches the leaves in the range `positions`, and returns the positions of those that may
+    /// match the filter, in order. False positives have only two causes: ids are compared by their
+    /// first 8 bytes, and cohorts and regions are not indexed.
     pub fn find(&self, filter: &Filter, positions: std::ops::Range<usize>) -> Vec<u32> {
         let Some((first, last)) = filter.times() else { return Vec::new() };
         let (least, most) = filter.risks();

@@ -1,5 +1,5 @@
 //! Tests that search indexes find every matching leaf, that their encoding is stable, and that
-//! corruption is detected in each part.
+//! corruption is detected in each part of an index.
 
 use proptest::prelude::*;
 

@@ -1,10 +1,11 @@
-//! Checks the integrity of a warm segment file. The leaves and bodies in the frames are verified
-//! against their roots, and the search index and footer are compared with the bytes that a writer
-//! would produce.
+//! Checks the integrity of a warm segment file. The leaves and bodies are verified against the
+//! segment's *seal*, which contains the hashes that were recorded when the segment was closed. The
+//! search index and footer are compared with the bytes that a writer would produce.
 //!
-//! The check trusts the seal instead of the file. Dropping a body does not change any root, so the
-//! check passes dropped bodies on to the caller, which must decide whether they were allowed to be
-//! dropped. The check performs no I/O and repairs nothing.
+//! The check trusts the seal instead of the file. Replacing a body with a placeholder (*dropping*
+//! it) does not change the hashes of the leaves or bodies. The check therefore passes each
+//! placeholder on to the caller, which must decide whether that body was allowed to be dropped. The
+//! check performs no I/O and repairs nothing.
 
 use sha2::{Digest, Sha256};
 

@@ -1,6 +1,6 @@
 //! The footer of a warm segment. It contains statistics, the positions of the frames and the search
-//! index, and the roots of the leaves and bodies. The footer is fully determined by the bytes
-//! before it, and readers must not trust it without verification.
+//! index, and hashes of the leaves and bodies of each tile (256 consecutive leaves). The footer is
+//! fully determined by the bytes before it. Readers must not trust it without verification.
 
 use sha2::{Digest, Sha256};
 
@@ -37,8 +37,8 @@ pub struct WarmSums {
     pub packed_bytes: u64,
 }
 
-/// Accumulates the data from a warm segment's records that is needed to build its search index and
-/// footer. Both the writer and the integrity check use it.
+/// Accumulates the data that is needed to build a warm segment's search index and footer, one
+/// record at a time. Both the writer and the integrity check use this type.
 #[derive(Default)]
 pub(super) struct Summary {
     /// Digest of the file's bytes so far.
@@ -89,8 +89,9 @@ pub struct WarmSpan {
     pub offset: u64,
     /// Index of the frame's first leaf.
     pub first_index: u64,
-    /// Length of the compressed part in bytes. The ciphertext and other remaining bytes of the
-    /// bodies follow it.
+    /// Length in bytes of the frame's compressed part, which contains the leaves and body headers.
+    /// The remaining bytes of the bodies, including their ciphertext, follow that part
+    /// uncompressed.
     pub packed_bytes: u32,
     /// CRC-32C of the compressed part.
     pub checksum: u32,
@@ -114,7 +115,7 @@ pub struct WarmFooter {
     pub frames: Vec<WarmSpan>,
     /// Root hash of each tile of 256 leaves, in order.
     pub tile_hashes: Vec<Hash>,
-    /// Body root of each tile of 256 leaves, in order.
+    /// Hash over the bodies of each tile of 256 leaves (the tile's *body root*), in order.
     pub body_hashes: Vec<Hash>,
 }
 
@@ -174,7 +175,8 @@ impl WarmFooter {
 }
 
 impl WarmSeal {
-    /// Builds a warm seal from the digest and the counts of dropped bodies in a warm file's footer.
+    /// Builds the seal of a warm file, which consists of the file's digest and its counts of
+    /// dropped bodies. The values are taken from the file's footer.
     pub fn of(footer: &WarmFooter) -> Self {
         let WarmSums { erased, expired, .. } = footer.sums;
         Self { digest: footer.content_digest, erased, expired }
@@ -183,7 +185,8 @@ impl WarmSeal {
 
 impl SegmentSeal {
     /// Builds a seal from a warm file's own header and footer, without verifying them. If the
-    /// caller has an independent seal for the segment, it must compare the two.
+    /// caller has a seal for this segment from another source, it must compare that seal with the
+    /// result.
     pub fn of_warm(header: &WarmHeader, footer: &WarmFooter) -> Self {
         Self {
             meta: header.meta,

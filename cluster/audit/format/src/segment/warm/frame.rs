@@ -1,21 +1,21 @@
-//! One frame of a warm segment.
+//! One frame (a batch of consecutive records) of a warm segment.
 //!
-//! Each stored body is split into its *head*, which identifies its encryption keys, and the *rest*.
-//! A frame starts with the leaves and body heads, which are compressed together. The rest of each
-//! body follows uncompressed.
+//! Each stored body is split into its *head*, which identifies the body's encryption keys, and its
+//! *rest*, which is all the bytes after the head. A frame starts with the leaves and body heads,
+//! which are compressed together. The rest of each body follows uncompressed.
 //!
-//! Reading leaves requires only the compressed part, and the rest of a single body can be read on
-//! its own. The checksum of each rest is stored in the compressed part, whose own checksum is
-//! stored in the footer.
+//! Reading leaves requires only the compressed part. The uncompressed bytes of a single body can be
+//! read without reading the other bodies. The checksum of those bytes is stored in the compressed
+//! part, and the checksum of the compressed part is stored in the segment's footer.
 //!
 //! The compressed part is stored by column. It contains, in order:
 //!
 //! - the number of records (`u32`)
 //! - the length of each leaf (`u16`)
 //! - the length of each body's head (`u8`)
-//! - the length of each body's rest (`u32`)
-//! - the CRC-32C of each body's rest (`u32`)
-//! - all heads
+//! - the length of the rest of each body (`u32`)
+//! - the CRC-32C of the rest of each body (`u32`)
+//! - all body heads
 //! - all leaves
 
 use std::ops::Range;
@@ -35,7 +35,7 @@ use crate::unpack;
 /// Number of bytes that one record occupies in the length and checksum columns.
 const ROW_BYTES: usize = 2 + 1 + 4 + 4;
 /// Maximum size in bytes of a frame's compressed part after decompression. It allows for a full
-/// frame of leaves, plus the column entries and body head of each leaf.
+/// frame of leaves, plus the lengths, checksum and body header that are stored for each leaf.
 const UNPACKED_BYTES_MAX: usize =
     4 + FRAME_LEAF_BYTES + LEAF_BYTES_MAX + SEGMENT_LEAVES_MAX as usize * (ROW_BYTES + u8::MAX as usize);
 
@@ -84,7 +84,7 @@ impl FrameBuilder {
     }
 }
 
-/// The decompressed leaves of a frame, with the head of each leaf's body.
+/// The decompressed leaves of a frame, with the header of each leaf's body.
 #[derive(Debug, Clone)]
 pub struct WarmLeaves {
     raw: Vec<u8>,
@@ -123,7 +123,7 @@ impl WarmLeaves {
         self.first_index.saturating_add(self.records.len() as u64)
     }
 
-    /// Returns the leaf with this index, the head of its body, and the length in bytes of the
+    /// Returns the leaf with this index, the header of its body, and the length in bytes of the
     /// remainder of its body.
     pub fn get(&self, leaf_index: u64) -> Option<(&[u8], &[u8], u64)> {
         let record = self.records.get(self.place(leaf_index)?)?;
@@ -131,7 +131,7 @@ impl WarmLeaves {
         Some((self.raw.get(record.leaf.clone())?, self.raw.get(record.head.clone())?, rest_bytes))
     }
 
-    /// Returns the byte range that contains the bodies of `leaves`, excluding their heads. The
+    /// Returns the byte range that contains the bodies of `leaves`, excluding their headers. The
     /// range is relative to the end of the frame's compressed part.
     pub fn rests(&self, leaves: Range<u64>) -> Range<u64> {
         let at = |index: u64| self.records.get(index.saturating_sub(self.first_index) as usize).map(|it| it.rest.start);
@@ -139,7 +139,7 @@ impl WarmLeaves {
         at(leaves.start).unwrap_or(end)..at(leaves.end).unwrap_or(end)
     }
 
-    /// Returns the bytes of a leaf's body after its head, if their checksum matches. The buffer
+    /// Returns the bytes of a leaf's body after its header, if their checksum matches. The buffer
     /// `rests` starts `from` bytes after the end of the frame's compressed part.
     fn rest<'a>(&self, leaf_index: u64, from: u64, rests: &'a [u8]) -> Option<&'a [u8]> {
         let record = self.records.get(self.place(leaf_index)?)?;
@@ -190,7 +190,7 @@ pub struct WarmFrame<B> {
     pub leaves: WarmLeaves,
     /// Byte offset of `rests`, relative to the end of the frame's compressed part.
     pub from: u64,
-    /// The body data that was read, excluding the body heads.
+    /// The body data that was read, excluding the header of each body.
     pub rests: B,
 }
 

@@ -49,7 +49,7 @@ fn body(index: u64) -> Vec<u8> {
 /// Leaves with their bodies.
 type Records = Vec<(Vec<u8>, Vec<u8>)>;
 
-/// Builds a closed segment of two tiles, and returns its seal and its records.
+/// Builds a closed segment of two tiles (512 leaves), and returns its seal and its records.
 fn hot() -> (SegmentSeal, Records) {
     let rules = SegmentRules { segment_leaves: 512, ..SegmentRules::RELEASED };
     let meta = SegmentMeta { rules, ..SegmentMeta::new("demo", LogId { group: GroupId(2), era: 1 }, FIRST) };

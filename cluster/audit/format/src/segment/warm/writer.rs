@@ -9,11 +9,12 @@ use super::{WARM_HEADER_BYTES, WarmHeader};
 use crate::segment::SegmentSeal;
 use crate::tree::{Hash, TILE_LEAVES, leaf_hash, root_of};
 
-/// A writer for one warm segment. It needs memory for one frame, the leaf hashes of one tile, and
-/// the segment's search data.
+/// A writer for one warm segment. It needs memory for one frame, the hashes of up to 256 leaves,
+/// and the data for the segment's search index.
 pub struct WarmWriter {
-    /// The seal of the original segment, except that its tile hashes are recomputed from the leaves
-    /// added so far. The body roots are reused, because dropping a body does not change them.
+    /// The seal of the original segment, except that the Merkle root of each tile (256 leaves) is
+    /// recomputed from the leaves added so far. The hashes of the bodies are reused, because
+    /// replacing a body with a placeholder does not change them.
     seal: SegmentSeal,
     /// Number of bytes returned so far.
     bytes: u64,
@@ -41,9 +42,9 @@ impl WarmWriter {
         (writer, header)
     }
 
-    /// Adds a leaf with its stored body or placeholder. If this completes a frame, returns the
-    /// bytes to append. Panics if the length of the leaf or body is invalid for a record, so the
-    /// caller must validate both.
+    /// Adds a leaf with its stored body, or with the placeholder of a dropped body. If this
+    /// completes a frame, returns the bytes to append. Panics if the length of the leaf or body is
+    /// invalid for a record, so the caller must validate both lengths.
     pub fn push(&mut self, leaf: &[u8], stored: &[u8]) -> Option<Vec<u8>> {
         self.frame.push(leaf, stored);
         self.summary.push(leaf, stored);
