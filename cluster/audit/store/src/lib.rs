@@ -1,11 +1,13 @@
 //! Stores the audit log of one Raft group on this node: the segment files and the Merkle tree over
-//! their leaves.
+//! their leaves. Each audit record consists of a *leaf*, which is permanent, and a *body*, which is
+//! encrypted and can be erased. A *segment* is a file of consecutive records.
 //!
 //! The [`segment_writer`] writes each committed record once, in leaf order. Readers look up records
 //! by index or with a [`search`]. Segments are append-only, and all replicas write identical
-//! segments. A file is rewritten only to repair corruption ([`repair`]) or to move an old segment
-//! to the warm tier ([`warm`]). Later, once the backup contains the file, it is removed from the
-//! local disk ([`offload`]).
+//! segments. A file is rewritten only to repair corruption ([`repair`]) or to convert an old
+//! segment from the original *hot* format to the compressed *warm* format ([`warm`]). Later, once
+//! the backup contains the file, it is *offloaded*, which removes it from the local disk
+//! ([`offload`]).
 //!
 //! When a segment is closed, its hashes (its *seal*) are appended to a file called the *manifest*.
 //! The Merkle tree can be rebuilt from the seals, so a store opens even if segments are corrupt or
@@ -69,7 +71,7 @@ pub struct AuditStore {
     pub trail: Arc<AuditTail>,
     inner: Mutex<Inner>,
     sealed: watch::Sender<Sealed>,
-    /// Wakes the segment writer when a caller is waiting for it.
+    /// Wakes the segment writer when a caller is waiting for records to become durable.
     demand: Notify,
     wanted: Mutex<u64>,
     expected: Mutex<Option<(u64, Hash)>>,
@@ -88,20 +90,21 @@ pub struct AuditStore {
     files: tokio::sync::RwLock<()>,
     /// Serializes appends to the manifest.
     manifest: tokio::sync::Mutex<()>,
-    /// Held during each round of the segment writer, including the signing of the round's
-    /// checkpoint.
+    /// Held during each iteration of the segment writer's loop, which writes the pending records
+    /// and may sign a checkpoint.
     round: tokio::sync::Mutex<()>,
     /// Held while a closed segment is rewritten, repaired or copied.
     rewriting: tokio::sync::Mutex<()>,
-    /// The hourly aggregates. `None` until their files are listed on first use.
+    /// Hourly statistics of the log's decisions. This is `None` until first use, when their files
+    /// are listed.
     sums: tokio::sync::Mutex<Option<sums::Sums>>,
     /// Tracks the migration of segments to the warm tier.
     moves: Mutex<warm::Moves>,
     /// Tracks reads of offloaded segments from the object store.
     fetches: offload::Fetches,
-    /// Largest log size that this replica has cosigned. The replica never cosigns a smaller size.
-    /// Only durable leaves are cosigned, so the log recovered after a restart is at least this
-    /// long.
+    /// Size of the largest checkpoint that this replica has cosigned. The replica never cosigns a
+    /// smaller checkpoint. It cosigns only leaves that are durable, so after a restart the
+    /// recovered log has at least this many leaves.
     pub vouched: Mutex<u64>,
 }
 
@@ -136,7 +139,8 @@ struct Closed {
     digest: Hash,
     /// Root hashes over the record bodies, one for each tile of 256 leaves.
     bodies: Arc<[Hash]>,
-    /// Seal of the warm file, if the segment was moved to the warm tier.
+    /// Digest of the file and counts of its dropped bodies, if the segment was moved to the warm
+    /// tier.
     warm: Option<WarmSeal>,
     /// Number of times the file has been rewritten since the store was opened. Cache keys include
     /// this number so that data cached from an older file is not reused.
@@ -359,7 +363,8 @@ impl AuditStore {
     /// Fails on a disk I/O error, in which case some files may remain.
     pub async fn delete(&self) -> io::Result<()> {
         self.retire();
-        // Take every lock, to wait for all tasks that may still be writing.
+        // Acquire all of the store's locks, in order to wait for any task that may still be
+        // writing.
         let _sums = self.sums.lock().await;
         let _round = self.round.lock().await;
         let _rewriting = self.rewriting.lock().await;
@@ -369,8 +374,8 @@ impl AuditStore {
     }
 
     /// Acquires the lock for rewriting a closed segment. [`AuditStore::delete`] waits for this
-    /// lock. Fails once the store is retired, because a file written after the deletion would be
-    /// left behind.
+    /// lock. Fails after [`AuditStore::retire`] has been called, because the store's files may
+    /// already be deleted, and a new file would never be cleaned up.
     async fn begin_rewrite(&self) -> io::Result<tokio::sync::MutexGuard<'_, ()>> {
         let turn = self.rewriting.lock().await;
         if self.retired.load(Ordering::SeqCst) { Err(io::Error::other("the replica was stopped")) } else { Ok(turn) }
@@ -488,8 +493,8 @@ impl AuditStore {
         Ok(Some((name, frame_span)))
     }
 
-    /// Opens the file of a closed segment. Returns `None` if the segment is offloaded or has been
-    /// rewritten since it was looked up.
+    /// Opens the file of a closed segment. Returns `None` if the file exists only in the backup, or
+    /// has been rewritten since `segment` was looked up.
     async fn open_closed(&self, segment: &Arc<Closed>) -> io::Result<Option<Arc<dyn File>>> {
         let _held = self.files.read().await;
         if segment.offloaded.is_some() || !self.inner.lock().is_current(segment) {
@@ -503,14 +508,14 @@ fn damaged(name: &str, index: u64) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, format!("leaf {index} in {name} is damaged"))
 }
 
-/// Returns the directory that contains a log's segments. The path stays the same when a restore
-/// starts a new era.
+/// Returns the directory that contains a log's segments. A restore from a backup changes the era
+/// number in the log's id, but does not change this path.
 pub fn dir_of(log: LogId) -> String {
     format!("audit/{:05}-{}", log.group.0, log.first_era().era)
 }
 
-/// Deletes all segments of a log that has moved to other nodes. The log's store must already be
-/// retired.
+/// Deletes all segments of a log that has moved to other nodes. The log's store must already have
+/// been stopped with [`AuditStore::retire`].
 ///
 /// # Errors
 /// Fails on a disk I/O error, in which case some files may remain.

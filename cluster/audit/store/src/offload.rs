@@ -1,11 +1,12 @@
-//! The cold and archive tiers. These tiers contain old warm segments whose files are stored only in
-//! the object store, as part of the backup. For each such *offloaded* segment, a replica keeps a
-//! small local *stub* with the segment's metadata, and fetches the full file on demand.
+//! The cold and archive storage tiers. These tiers contain old segments, in the compressed warm
+//! format, whose files are stored only in the object store as part of the backup. For each such
+//! *offloaded* segment, a replica keeps a small local *stub* with the segment's metadata, and
+//! fetches the full file on demand.
 //!
 //! A local file is removed only after the backup's copy has been read and verified against the
-//! segment's seal. The stub is made durable before the file is removed. If recovery finds both, it
-//! keeps the file. The backup is not trusted, so every fetched file is verified against the seal
-//! again.
+//! segment's *seal* (its recorded hashes). The stub is made durable before the file is removed. If
+//! startup recovery finds both the stub and the file, it keeps the file. The backup is not trusted,
+//! so every fetched file is verified against the seal again.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{OnceLock, Weak};
@@ -31,7 +32,7 @@ pub const OFFLOADED_TOTAL: &str = "nethical_audit_offloaded_total";
 pub const FETCHED_TOTAL: &str = "nethical_audit_offload_fetched_total";
 /// Metric: number of failed attempts to move segments to the object store since the node started.
 pub const FAILED_TOTAL: &str = "nethical_audit_offload_failed_total";
-/// The error kind returned when a read needs the backup's object store and the store is
+/// The error kind returned when a read needs a file from the backup, but the object store is
 /// unavailable.
 pub const AWAY: io::ErrorKind = io::ErrorKind::NotConnected;
 
@@ -60,12 +61,12 @@ pub(super) struct Summary {
     pub(super) file_bytes: u64,
 }
 
-/// A verified segment file from the backup. The file is unlinked, so its disk space is freed when
-/// the last reader drops it.
+/// A verified segment file from the backup. The local copy is open but already unlinked from its
+/// directory, so its disk space is freed when the last reader closes it.
 #[derive(Clone)]
 pub(super) struct Fetched {
-    /// The segment metadata according to this file. The copies that the replicas stored may have
-    /// differed from it.
+    /// The segment's metadata, as read from the fetched file. It may differ from the metadata of
+    /// the files that the replicas stored before they offloaded the segment.
     pub(super) segment: Arc<Closed>,
     pub(super) layout: Arc<SegmentLayout>,
     pub(super) file: Arc<dyn File>,
@@ -77,8 +78,9 @@ pub(super) struct Fetches {
     source: OnceLock<(Weak<AuditStore>, Arc<dyn SegmentSource>)>,
     /// Held during a fetch, so that only one fetch runs at a time.
     turn: Arc<tokio::sync::Mutex<()>>,
-    /// The cached files, most recently used first. Each use sets the file's flag, which keeps the
-    /// file cached through the next call to `release_fetched`.
+    /// The cached files, most recently used first. Each file has a flag that is set whenever the
+    /// file is read. `release_fetched` evicts the files whose flag is not set, and clears the other
+    /// flags.
     recent: Mutex<VecDeque<(Fetched, bool)>>,
     count: AtomicU64,
 }
@@ -117,7 +119,8 @@ impl Closed {
 }
 
 impl Summary {
-    /// Returns the stub's oldest-record entries whose retention period has ended.
+    /// The stub lists the segment's oldest record for each tenant and retention class. This returns
+    /// those records whose retention period has ended.
     fn outlived(&self, rule: &Rule) -> impl Iterator<Item = &OldestRecord> {
         self.oldest.iter().filter(|oldest| rule.is_past_retention(oldest))
     }
@@ -148,7 +151,7 @@ impl AuditStore {
         summary.is_some_and(|summary| summary.outlived(rule).next().is_none())
     }
 
-    /// Warm segments on this disk whose newest leaf is older than `before_ns`.
+    /// Lists the warm segments on this disk whose newest leaf is older than `before_ns`.
     pub fn offloadable_before(&self, before_ns: u64) -> Vec<SegmentAge> {
         let inner = self.inner.lock();
         let warm = self.undamaged(&inner).filter(|segment| segment.warm.is_some());
@@ -164,8 +167,8 @@ impl AuditStore {
         self.inner.lock().closed.iter().filter_map(age_of).collect()
     }
 
-    /// Records why a segment could not be offloaded, or recalled to drop its expired bodies. The
-    /// failure is reported in the status until the segment has been offloaded or is no longer due.
+    /// Records why a segment could not be offloaded. The failure is reported in the storage status
+    /// until the segment has been offloaded.
     pub fn record_failed_move(&self, first: u64, why: String) {
         self.moves.lock().failed_offloads.insert(first, why);
     }
@@ -289,8 +292,8 @@ impl AuditStore {
         let checked = checked.await;
         let _held = self.files.read().await;
         self.disk.remove(&path).await?;
-        // Give each fetched file a unique generation, so that no two files share keys in the index
-        // cache.
+        // The `generation` field is part of the keys in the search index cache. Give each fetched
+        // file a unique value, so that two files never share cache entries.
         let segment = Arc::new(Closed { generation: u64::MAX - number, ..checked?.ok_or_else(wrong)? });
         Ok(Fetched { layout: segment.layout.clone().ok_or_else(wrong)?, segment, file })
     }

@@ -1,10 +1,10 @@
 //! Recovers a log's directory at startup. Recovery handles intact segments, corrupt or missing
 //! segments, and the open segment.
 //!
-//! The manifest stores a seal (the hashes) of each closed segment, so the Merkle tree can be
-//! rebuilt even if a segment is corrupt. The same tree hashes are in the segment's footer, and
-//! either source is sufficient. If both are lost, the segments after the gap are renamed to
-//! `*.aside` and fetched again from other replicas.
+//! The manifest file stores a seal (the hashes) of each closed segment, so the Merkle tree can be
+//! rebuilt even if a segment is corrupt. The segment's footer also contains these tree hashes, and
+//! either source is sufficient. If a segment has lost both its seal and its footer, all later
+//! segments are renamed to `*.aside` and fetched again from other replicas.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -49,7 +49,8 @@ pub(super) async fn recover(disk: &dyn Disk, cluster: &str, log: LogId, inner: I
     let mut stubs = BTreeSet::new();
     for name in disk.list(&dir).await? {
         if [ENDING, WARM_ENDING, STUB_ENDING].iter().any(|ending| name.ends_with(&format!("{ending}.tmp"))) {
-            // This file was left behind by an interrupted repair or tier migration.
+            // This file was left behind by an interrupted repair or an interrupted move to another
+            // storage tier.
             disk.remove(&format!("{dir}/{name}")).await?;
         } else if name.ends_with(PART_ENDING) {
             parts.push(name);
@@ -69,7 +70,8 @@ pub(super) async fn recover(disk: &dyn Disk, cluster: &str, log: LogId, inner: I
     }
     start.take_open().await?;
     let mut inner = start.inner;
-    // A partial copy can be resumed only if its segment starts at the current end of the log.
+    // An interrupted download of a segment from another replica can be resumed only if that segment
+    // starts at the current end of the log.
     let next = format!("{:020}-", inner.tree.size());
     for name in parts.iter().filter(|name| !name.starts_with(&next)) {
         disk.remove(&format!("{}/{name}", dir_of(log))).await?;
@@ -82,8 +84,8 @@ pub(super) async fn recover(disk: &dyn Disk, cluster: &str, log: LogId, inner: I
     Ok(inner)
 }
 
-/// Placeholder for the body roots of a segment whose file is corrupt and whose seal is missing from
-/// the manifest.
+/// Stands in for the hashes of a segment's bodies when they are unknown. This happens if the
+/// segment's file is corrupt and its seal is missing from the manifest.
 pub(super) const BODIES_UNKNOWN: Hash = [0; 32];
 
 type Seals = BTreeMap<u64, SegmentSeal>;
@@ -112,15 +114,16 @@ struct Start<'a> {
     files: BTreeMap<u64, String>,
     /// First leaf index of each warm file.
     warm: BTreeSet<u64>,
-    /// First leaf index of each stub that recovery has not used.
+    /// First leaf index of each stub file (the metadata of an offloaded segment) that recovery has
+    /// not used.
     stubs: BTreeSet<u64>,
     seals: Seals,
     inner: Inner,
 }
 
 impl Start<'_> {
-    /// Adds closed segments in order, whether intact or corrupt, until it reaches one whose tree
-    /// hashes are unknown.
+    /// Adds closed segments to the store in order, whether they are intact or corrupt. Stops at the
+    /// first segment whose Merkle tree hashes are unknown.
     async fn take_closed(&mut self) -> io::Result<()> {
         let firsts: BTreeSet<u64> = self.files.keys().chain(&self.warm).chain(self.seals.keys()).copied().collect();
         loop {
@@ -195,9 +198,10 @@ impl Start<'_> {
     /// Reads the seal and layout from a hot segment file. Returns `None` unless the header and
     /// footer are valid and match the segment's position in the log.
     ///
-    /// A segment is synced before its successor is created and before its seal is written to the
-    /// manifest, so its footer can be trusted if either exists. The last segment may not have been
-    /// synced, in which case its footer can be on disk while some frames are not.
+    /// A segment is synced before the next segment is created and before its seal is written to the
+    /// manifest. Its footer can therefore be trusted if the next segment or the seal exists. The
+    /// last segment may not have been synced, in which case its footer can be on disk while some
+    /// frames are not.
     async fn read_closed(
         &self,
         first: u64,
@@ -215,8 +219,8 @@ impl Start<'_> {
         let sealed = self.seals.get(&first).filter(|seal| seal.content_digest == footer.content_digest);
         let bodies = match sealed.filter(|_| is_synced) {
             Some(seal) => seal.body_hashes.clone(),
-            // Without a seal, scan the whole file to compute its body roots and confirm that it is
-            // complete.
+            // The manifest has no seal for this file. Scan the whole file to compute the hashes of
+            // its bodies and to confirm that it is complete.
             None => match body_roots(self.disk, &path).await? {
                 Some(bodies) => bodies,
                 None if is_synced => vec![BODIES_UNKNOWN; footer.tile_hashes.len()],
@@ -252,8 +256,9 @@ impl Start<'_> {
             self.warm.remove(&first);
             return Ok(false);
         }
-        // The warm file is corrupt. If the manifest does not record the move to the warm tier, the
-        // segment is repaired in its earlier form.
+        // The warm file is corrupt, and the original hot file no longer exists. Add the segment as
+        // a damaged warm segment. If the manifest does not record the move to the warm tier, the
+        // warm file's digest is unknown and is set to zeros.
         let Some(mut seal) = self.seals.remove(&first) else { return Ok(false) };
         let nothing = WarmSeal { digest: [0; 32], erased: 0, expired: 0 };
         seal.warm = Some(seal.warm.unwrap_or(nothing));
@@ -354,9 +359,9 @@ impl Start<'_> {
         Ok(Some(Open { writer, file }))
     }
 
-    /// Renames a file to `*.aside` so that it is no longer used. Once a segment has lost both its
-    /// footer and its seal, later files cannot be placed reliably in the Merkle tree. Their records
-    /// are available from other replicas.
+    /// Renames a file to `*.aside` so that it is no longer used. If a segment has lost both its
+    /// footer and its seal, the Merkle tree cannot be rebuilt past that segment, so the later files
+    /// are unusable. Their records are available from other replicas.
     async fn quarantine_file(&self, name: &str) -> io::Result<()> {
         tracing::error!(
             name,
@@ -379,8 +384,8 @@ impl Start<'_> {
     }
 }
 
-/// Computes the body roots of a segment file. Returns `None` unless the entire file is valid,
-/// including the footer.
+/// Computes the hash over the bodies of each tile (256 leaves) in a segment file. Returns `None`
+/// unless the entire file is valid, including the footer.
 async fn body_roots(disk: &dyn Disk, path: &str) -> io::Result<Option<Vec<Hash>>> {
     let bytes = nethical_env::read_all(disk, path).await?;
     Ok(scanned(&bytes).filter(|scan| scan.end() == Some(ScanEnd::Closed)).map(|scan| scan.body_roots().to_vec()))

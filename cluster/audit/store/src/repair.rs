@@ -1,10 +1,11 @@
 //! Rebuilds a corrupt segment from its readable records and from other replicas.
 //!
-//! Every record is verified, wherever it comes from. The leaves of each tile must match this
-//! replica's Merkle tree, and the complete file must match the digest in the segment's seal, which
-//! also covers the bodies. Both hashes are known locally before any replica is contacted, so a
-//! repaired file is identical to the original. The new file replaces the corrupt file atomically. A
-//! warm segment is rebuilt in the warm format ([`super::warm`]).
+//! Every record is verified, wherever it comes from. The leaves of each *tile* (256 consecutive
+//! leaves) must match this replica's Merkle tree. The complete file, including the bodies, must
+//! match the digest that was recorded when the segment was closed. This replica knows the tree and
+//! the digest before it contacts any other replica, so a repaired file is identical to the
+//! original. The new file replaces the corrupt file atomically. A warm segment is rebuilt in the
+//! warm format ([`super::warm`]).
 
 use std::collections::BTreeMap;
 
@@ -39,7 +40,8 @@ impl AuditStore {
         let is_forged = self.inner.lock().damages.get(&first).map(|damage| damage.is_forged);
         let (Some(is_forged), Some(target)) = (is_forged, self.target(first)) else { return Ok(0) };
         let others = Peers { replicas, nodes: replicas.nodes(self.log) };
-        // A rewrite builds a warm file from all readable records, both local and remote.
+        // `rewrite` builds a file in the warm format from all readable records, both local and
+        // remote.
         let how = Rewrite { rule, rate_limit, others: Some(&others) };
         let after_repair = if target.seal.warm.is_some() {
             self.rewrite(&target, how).await.map(|moved| moved.fetched)
@@ -48,7 +50,8 @@ impl AuditStore {
             match self.try_peers(&others, &target, own.as_ref(), rate_limit).await {
                 Ok(fetched) => Ok(fetched),
                 // If other replicas have dropped bodies, the original hot file cannot be
-                // reproduced. It may still be possible to build a warm file.
+                // reproduced. The warm format allows dropped bodies, so it may still be possible to
+                // build a warm file.
                 Err(why) => self.rewrite(&target, how).await.map(|moved| moved.fetched).map_err(|_| why),
             }
         };
@@ -62,7 +65,7 @@ impl AuditStore {
                 tracing::warn!(partition = %group, segment, fetched, "repaired a damaged audit segment");
                 self.clear_damage(first);
                 // The fetched records may include a body that this replica had already dropped, so
-                // the segment must be swept again.
+                // the segment must be checked again for erased and expired bodies.
                 self.moves.lock().swept.remove(&first);
             }
             Err(why) => self.record_failed_repair(first, why),
@@ -70,9 +73,9 @@ impl AuditStore {
         after_repair
     }
 
-    /// Rebuilds a hot segment, preferring a different replica on each attempt. Several attempts may
-    /// be needed because a body altered by one replica is detected only by the digest of the
-    /// complete file.
+    /// Rebuilds a hot segment, preferring a different replica on each attempt. If a replica sends
+    /// an altered body, this is detected only at the end, when the digest of the complete file does
+    /// not match. Several attempts may therefore be needed.
     async fn try_peers(
         &self,
         others: &Peers<'_>,
@@ -112,8 +115,8 @@ impl AuditStore {
         let header = target.seal.meta.encode();
         bytes.get_mut(..header.len())?.copy_from_slice(&header);
         let scan = SegmentScan::new(&bytes).ok()?;
-        // A writer that resumes after the last valid record has the offsets of all frames up to
-        // that point.
+        // Convert the scan into a segment writer only to obtain its index, which has the offsets of
+        // all frames up to the last valid record.
         scan.into_writer().map(|writer| writer.index())
     }
 
@@ -172,9 +175,9 @@ impl AuditStore {
         Ok(())
     }
 
-    /// Collects the records of one tile for a warm file, and also returns how many were fetched
-    /// from other replicas. The leaves and bodies must match the tile's roots. A body may be
-    /// missing only if this replica's state permits dropping it.
+    /// Collects the records of one tile (256 leaves) for a warm file, and also returns how many
+    /// were fetched from other replicas. The leaves and bodies must match the hashes that the seal
+    /// stores for the tile. A body may be missing only if this replica's state permits dropping it.
     pub(super) async fn tile_to_move(
         &self,
         target: &Target,
@@ -205,8 +208,9 @@ impl AuditStore {
         self.complete(others, &here, from, fits).await.ok_or_else(nowhere)
     }
 
-    /// Collects the records of one tile for a hot file, and also returns how many were fetched from
-    /// other replicas. The local records are used if they match the tile's root.
+    /// Collects the records of one tile (256 leaves) for a hot file, and also returns how many were
+    /// fetched from other replicas. The local records are used if they match the tile's Merkle
+    /// root.
     async fn tile_of(
         &self,
         others: &Peers<'_>,
@@ -232,9 +236,9 @@ impl AuditStore {
         })
     }
 
-    /// Completes a tile from other replicas, trying them in order until `fits` accepts the result.
-    /// Each replica is asked first for the missing records only, and then for the entire tile. Also
-    /// returns the number of fetched records.
+    /// Fetches the missing records of a tile (256 leaves) from other replicas, trying one replica
+    /// after another until `fits` accepts the result. Each replica is asked first for the missing
+    /// records only, and then for the entire tile. Also returns the number of fetched records.
     async fn complete(
         &self,
         others: &Peers<'_>,

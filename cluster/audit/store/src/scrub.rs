@@ -74,7 +74,8 @@ pub(super) async fn check_file(
 }
 
 /// Calls `each` with every frame and the index one past the frame's last leaf. Returns the number
-/// of bytes read and the bytes that follow the last frame. A failed read is treated as empty.
+/// of bytes read and the bytes that follow the last frame. A failed read is treated as if it had
+/// returned no bytes.
 async fn read_frames(
     file: &dyn File,
     layout: &SegmentLayout,
@@ -148,8 +149,9 @@ impl AuditStore {
         Some((bytes, found.is_ok()))
     }
 
-    /// Works like [`AuditStore::scrub`] for an offloaded segment. If the stub is corrupt, the
-    /// segment is repaired as if its file were missing.
+    /// Works like [`AuditStore::scrub`] for an offloaded segment, of which only a stub with its
+    /// metadata is stored locally. If the stub is corrupt, the segment is repaired as if its file
+    /// were missing.
     async fn scrub_stub(&self, target: &Target) -> Option<(u64, bool)> {
         let _turn = self.begin_rewrite().await.ok()?;
         if let Some(bytes) = self.read_stub(target).await {
@@ -182,8 +184,7 @@ impl AuditStore {
     }
 }
 
-/// Returns `false` if the body has been dropped although the applied state requires it to be
-/// retained.
+/// Returns `false` if the body has been dropped although `rule` requires it to be retained.
 pub(super) fn may_be_stored(rule: &Rule, leaf: &[u8], stored: &[u8]) -> bool {
     let Some(gone) = dropped(stored) else { return true };
     LeafV1::decode(leaf).is_ok_and(|leaf| rule.permits(&leaf, gone.sealed_for(), gone.reason))

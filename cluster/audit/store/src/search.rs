@@ -1,9 +1,10 @@
-//! Finds the audit records that match a filter in the in-memory tail, the open segment and the
-//! closed segments.
+//! Finds the audit records that match a filter. The search covers the closed segments, the open
+//! segment, and the in-memory *tail* of records that are not yet written to a segment.
 //!
 //! Each segment's search index yields candidate records, and a segment is skipped entirely if its
-//! index header rules out a match. Every candidate is then checked against its decoded leaf. A
-//! corrupt index is rebuilt from the leaves, which is slower but gives the same results.
+//! index header rules out a match. The leaf of every candidate is then decoded and checked against
+//! the filter. A corrupt index is rebuilt from the leaves, which is slower but gives the same
+//! results.
 //!
 //! A search reads a limited number of frames, segments and bytes. It returns a cursor from which
 //! the next search can continue.
@@ -88,8 +89,8 @@ pub struct SearchResult {
     pub hits: Vec<Hit>,
     /// Cursor for the next page. Pass it as [`Search::from`] to continue the search.
     pub reached: u64,
-    /// Log time at `reached`. The records that have not been checked yet are no older than this in
-    /// an ascending search, and no newer in a descending search.
+    /// Log time at the cursor `reached`. In an ascending search, no unchecked record is older than
+    /// this time. In a descending search, no unchecked record is newer.
     pub reached_ns: u64,
     /// `true` if the search reached the end of the log.
     pub is_end: bool,
@@ -151,8 +152,8 @@ pub struct TextFilter<'a> {
     pub tenant: KeyedId,
     /// Words to search for.
     pub query: &'a TextQuery,
-    /// A clock and a deadline on that clock's monotonic time. No further text index is loaded after
-    /// the deadline.
+    /// The deadline for loading text indexes, given as a clock and a monotonic time on that clock.
+    /// No further text index is loaded after the deadline.
     pub until: (&'a dyn Clock, Duration),
 }
 
@@ -240,7 +241,8 @@ impl AuditStore {
             None => (segment, None),
         };
         walk.has_asked |= fetched.is_some();
-        // A segment whose footer is lost must be searched on another replica.
+        // Without its footer, the segment cannot be searched locally. Return an error, so that the
+        // search can be retried on another replica.
         let at = segment.layout.clone().ok_or_else(|| damaged(&name, segment.first()))?;
         if at.search.head.get().is_none_or(|head| head.admits(&filter)) {
             let file = if fetched.is_some() { fetched } else { self.open_closed(&segment).await? };
@@ -289,8 +291,9 @@ impl AuditStore {
         inner.closed_with(index).map_or(LeafSource::Missing, |segment| LeafSource::Closed(segment.clone()))
     }
 
-    /// Returns the indexes of the unchecked candidate leaves in a closed segment, in ascending
-    /// order, and the zone maps of the segment's frames.
+    /// Looks up the candidates in the part of a closed segment that has not been searched yet.
+    /// Returns their leaf indexes in ascending order, and the zone maps (time and risk ranges) of
+    /// the segment's frames.
     async fn candidates(
         &self,
         cache: &IndexCache,
@@ -345,7 +348,8 @@ impl AuditStore {
             return positions;
         }
         let found = match text_filter.texts.load(key).await {
-            // If the index was replaced during the load, it may now cover different tenants.
+            // If the text index was replaced during the load, it may now cover different tenants.
+            // Use it only if its coverage is unchanged.
             Ok(Some(index)) if text_filter.texts.covers(key) == covers => {
                 let (clock, until) = text_filter.until;
                 walk.text_bytes += index.bytes().len();
@@ -515,8 +519,9 @@ impl<'a> Walk<'a> {
         self.pass(if self.is_ascending() { self.size } else { first }, None);
     }
 
-    /// Advances the cursor to `reached`, unless the search has already finished. The cursor's
-    /// timestamp can be taken from `zone` because log time never decreases within a log.
+    /// Advances the cursor to `reached`, unless the search has already finished. `zone` contains
+    /// the time range of the leaves that the cursor passes. Log time never decreases within a log,
+    /// so one end of that range is the cursor's new timestamp.
     fn pass(&mut self, reached: u64, zone: Option<ZoneMap>) {
         if !self.is_over() {
             self.found.reached = reached;

@@ -1,11 +1,15 @@
 //! The segment writer: a background task, one per Raft group, that writes each applied record to
 //! the segments exactly once, in leaf order.
 //!
-//! Acknowledgements never wait for the segment writer. After a snapshot from the leader is
-//! installed, the writer first fetches the leaves that this replica never applied and verifies them
-//! against the snapshot's Merkle root. Closed segments are copied as files ([`copy`]), and the
-//! remaining leaves are fetched as individual records. A replica may restart from a snapshot only
-//! if the segment writer has synced all leaves that the snapshot covers.
+//! Responses to clients never wait for the segment writer.
+//!
+//! A Raft snapshot from the leader can cover leaves that this replica never applied. The writer
+//! then first fetches those leaves from other replicas and verifies them against the snapshot's
+//! Merkle root. Closed segments are copied as files ([`copy`]), and the remaining leaves are
+//! fetched as individual records.
+//!
+//! Leaves that a snapshot covers cannot be recovered by replaying the Raft log. A replica may
+//! therefore restart from a snapshot only if the segment writer has synced all of these leaves.
 
 use std::io;
 use std::sync::Arc;
@@ -28,7 +32,8 @@ pub mod copy;
 
 /// Maximum number of bytes taken from the in-memory tail in one batch.
 const TAKE_BYTES_MAX: u64 = 4 * 1024 * 1024;
-/// Delay after each round, which lets records accumulate so that they are written in batches.
+/// Delay before the writer starts its next write, which lets records accumulate so that they are
+/// written in batches.
 const LINGER: Duration = Duration::from_millis(40);
 /// Maximum time until new records are synced and covered by a signed checkpoint.
 const SYNC_EVERY_MS: u64 = 5_000;
@@ -88,8 +93,9 @@ impl AuditStore {
         Ok(())
     }
 
-    /// Acquires the lock for one round, which makes [`AuditStore::delete`] wait. Returns `None` if
-    /// the store is retired, because its files may already be deleted.
+    /// Acquires the lock for one iteration of the writer's loop. [`AuditStore::delete`] waits for
+    /// this lock. Returns `None` if the store has been stopped with [`AuditStore::retire`], because
+    /// its files may already be deleted.
     async fn begin_round(&self) -> Option<tokio::sync::MutexGuard<'_, ()>> {
         Some(self.round.lock().await).filter(|_| !self.retired.load(Ordering::SeqCst))
     }
@@ -210,13 +216,14 @@ impl AuditStore {
     /// graceful shutdown.
     pub async fn finish(&self) -> io::Result<()> {
         self.barrier(self.trail.end()).await?;
-        // Leaves become durable shortly before their checkpoint is signed, so wait for the current
-        // round to finish.
+        // Leaves become durable shortly before their checkpoint is signed, so wait for the writer's
+        // current iteration to finish.
         drop(self.round.lock().await);
         Ok(())
     }
 
-    /// Fetches the leaves between the stored segments and the tail from other replicas.
+    /// Fetches from other replicas the leaves that are missing between the end of the stored
+    /// segments and the first record in memory.
     async fn fill_gap(&self, host: &dyn Host) -> io::Result<()> {
         let has_gap = self.gap().is_some();
         while self.next_index() < self.trail.first() && !self.retired.load(Ordering::SeqCst) {
@@ -243,15 +250,16 @@ impl AuditStore {
         self.check_expected()
     }
 
-    /// Appends fetched records, stopping when the open segment is full. The next segment may then
-    /// be copied as a whole file, and the remaining records are discarded.
+    /// Appends fetched records until the open segment is full, and discards the remaining records.
+    /// Stopping there allows the next segment to be copied as a whole file.
     async fn write_fetched(&self, found: &[Pair], clock: &dyn Clock) -> io::Result<()> {
         let pairs: Vec<(&[u8], &[u8])> = found.iter().map(|(leaf, body)| (&leaf[..], &body[..])).collect();
         let first = || self.inner.lock().open.as_ref().map(|open| open.writer.meta().first_index);
         let segment = first();
         let mut rest = &pairs[..];
         while !rest.is_empty() && first() == segment {
-            // A segment can end only at a tile boundary, so write one tile at a time.
+            // A segment can end only at a multiple of 256 leaves (one tile), so write one tile at a
+            // time.
             let left = (TILE_LEAVES - self.next_index() % TILE_LEAVES) as usize;
             let (tile, later) = rest.split_at(left.min(rest.len()));
             self.write_pairs(tile, clock).await?;

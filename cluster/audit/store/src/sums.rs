@@ -1,13 +1,14 @@
-//! Hourly aggregates of a log. They count decisions, approvals and spending by tenant, agent, tool,
-//! region, verdict, rule and classification of findings.
+//! Hourly aggregates of an audit log. They count decisions, approvals and spending by tenant,
+//! agent, tool, region, verdict, rule and classification of detector findings.
 //!
-//! The aggregates are computed from the leaves alone, so they contain keyed ids instead of names.
-//! Log time does not decrease (except after a restore), so each hour corresponds to one contiguous
-//! range of leaves. The current, *open* hour is kept in memory. Each completed, *closed* hour is
-//! stored in a file, and so is each closed day, which makes queries over long periods cheap.
+//! The aggregates are computed from the leaves alone, so they contain keyed ids (pseudonyms)
+//! instead of names. The timestamps in a log do not decrease (except after a restore), so each hour
+//! corresponds to one contiguous range of leaves. The current, *open* hour is kept in memory. Each
+//! completed, *closed* hour is stored in a file. Each completed day also gets a file, so that a
+//! query over a long period reads few files.
 //!
-//! A missing or corrupt file is rebuilt from its leaves. For hours whose leaves are offloaded, a
-//! new replica copies the files from another replica.
+//! A missing or corrupt file is rebuilt from its leaves. If the leaves of an hour exist only in the
+//! backup, a new replica copies that hour's file from another replica instead.
 
 use std::io;
 use std::ops::Range;
@@ -38,7 +39,8 @@ pub(crate) struct Sums {
     hours: Vec<Block>,
     /// Closed days that have a file.
     days: Vec<Block>,
-    /// Hours that start before this leaf index have already been considered for a daily file.
+    /// The leaf index from which to continue building daily files. The hours that start before this
+    /// index have already been processed.
     days_from: u64,
     /// The open hour and the range of its leaves that have been aggregated so far.
     open: Block,
@@ -69,8 +71,8 @@ impl AuditStore {
         Ok(tokio::sync::MutexGuard::map(guard, |sums| sums.as_mut().expect("they are loaded")))
     }
 
-    /// Returns the first leaf index of the open hour if the next leaf to aggregate is offloaded,
-    /// and `None` otherwise.
+    /// Checks whether the next leaf to aggregate exists only in the backup. If so, returns the
+    /// first leaf index of the hour that is being aggregated. Otherwise, returns `None`.
     pub async fn offloaded_hour(&self) -> Option<u64> {
         let leaves = self.lock_sums().await.ok()?.open.leaves.clone();
         self.is_offloaded(leaves.end).then_some(leaves.start)
@@ -84,8 +86,9 @@ impl AuditStore {
         Some(HourFile { hour: block.hours.start, leaves: (first, block.leaves.end), bytes })
     }
 
-    /// Closes the open hour using a file from another replica. Returns `false` if the file's leaf
-    /// range does not start at the open hour or is not within the local log.
+    /// Completes the hour that is being aggregated by adopting another replica's file for that
+    /// hour. Returns `false` if the file does not start at that hour's first leaf, or covers leaves
+    /// that are not in the local log.
     ///
     /// # Errors
     /// Fails on a disk I/O error or if this replica has been stopped.
@@ -113,7 +116,8 @@ impl AuditStore {
         let end = self.trail.end();
         for leaf in self.leaves_in(sums.open.leaves.end..end).await? {
             let hour = leaf.now_ns / HOUR_NS;
-            // A restore can set log time back, so the same hour can occur in several blocks.
+            // A restore from a backup can set log time back, so the same hour can occur in several
+            // separate ranges of leaves.
             if hour != sums.open.hours.start && !sums.open.leaves.is_empty() {
                 files::write(self, pool, &sums.open, sums.table.rows()).await?;
                 sums.hours.push(sums.open.clone());
@@ -223,8 +227,8 @@ impl AuditStore {
         Ok(files::encode(&table.rows()))
     }
 
-    /// Adds a leaf to a table. A leaf that refers to an earlier decision, such as a settlement, is
-    /// counted under that decision's key.
+    /// Adds a leaf to a table. A leaf that refers to an earlier decision, such as a report of the
+    /// action's actual cost, is counted in that decision's row.
     async fn add_to_sums(&self, table: &mut Table, leaf: &LeafV1) -> io::Result<()> {
         let decision = match &leaf.event {
             LeafEvent::Decision(_) => leaf.leaf_index,

@@ -1,4 +1,4 @@
-//! The in-memory tail of a group's audit log: the records that have been applied but not yet
+//! The in-memory tail of a Raft group's audit log: the records that have been applied but not yet
 //! written to a segment.
 //!
 //! The state machine appends records, the segment writer removes them once they are written, and
@@ -26,7 +26,7 @@ pub struct Record {
     /// Index of the leaf in the log.
     pub index: u64,
     /// The decoded leaf, for a partition's log. It is `None` for the cluster log, whose leaves are
-    /// signed notes.
+    /// the signed checkpoints of the partitions.
     pub leaf: Option<Arc<LeafV1>>,
     /// Canonical bytes of the leaf.
     pub bytes: Bytes,

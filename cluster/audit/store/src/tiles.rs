@@ -1,5 +1,7 @@
-//! Read-only access to a replica's log for publication: tiles, entry bundles, proofs, and the
-//! Merkle root of the durable leaves.
+//! Reads the public parts of an audit log: tiles, entry bundles, proofs and Merkle roots.
+//!
+//! A *tile* contains up to 256 consecutive hashes from one level of the log's Merkle tree. An
+//! *entry bundle* contains up to 256 consecutive audit leaves.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -80,8 +82,9 @@ impl AuditStore {
         self.with_tiles(|tree, tiles| tree.consistency_proof(old, new, tiles)).await
     }
 
-    /// Computes a root or a proof from the in-memory tree, loading leaf tiles from disk on demand.
-    /// At most two tiles are needed. Returns `None` if an index or size is out of range.
+    /// Computes a root or a proof from the in-memory Merkle tree. Tiles of leaf hashes are loaded
+    /// from disk on demand, and one computation needs at most two of them. Returns `None` if an
+    /// index or size is out of range.
     async fn with_tiles<T>(
         &self,
         compute: impl Fn(&TileTree, TileSource<'_>) -> Result<T, TreeError>,
@@ -101,9 +104,10 @@ impl AuditStore {
 
     /// Returns the first `width` leaf hashes of a tile, or `None` if the tile has fewer.
     ///
-    /// A tile never spans two segments. For a closed segment, only this tile's hashes are read, and
-    /// they are verified against the tile's root in the tree. A warm segment does not store leaf
-    /// hashes, so they are computed from its leaves.
+    /// A tile never spans two segment files. If the segment is closed, only this tile's hashes are
+    /// read from the file, and they are verified against the tile's root hash in the in-memory
+    /// tree. A segment in the warm tier does not store leaf hashes, so they are computed from its
+    /// leaves.
     async fn leaf_hashes(&self, tile: u64, width: usize) -> io::Result<Option<Vec<Hash>>> {
         let Some(first) = tile.checked_mul(TILE_LEAVES) else { return Ok(None) };
         let held = self.files.read().await;
@@ -140,7 +144,7 @@ impl AuditStore {
     }
 }
 
-/// Reads the leaf hashes of a tile from a hot segment's footer.
+/// Reads the leaf hashes of a tile from the footer of a segment in the hot tier.
 async fn stored_hashes(file: &dyn File, segment: &Closed, layout: &SegmentLayout, first: u64) -> io::Result<Vec<Hash>> {
     let inside = (first - segment.first()) / TILE_LEAVES;
     let at = tile_offset(layout.footer_at, layout.index.frames().len(), inside);
@@ -148,7 +152,7 @@ async fn stored_hashes(file: &dyn File, segment: &Closed, layout: &SegmentLayout
     Ok(bytes.chunks_exact(size_of::<Hash>()).filter_map(|hash| hash.try_into().ok()).collect())
 }
 
-/// Computes the hashes of a range of leaves in a warm segment.
+/// Computes the hashes of a range of leaves in a segment in the warm tier.
 async fn computed_hashes(file: &dyn File, layout: &SegmentLayout, leaves: Range<u64>) -> io::Result<Vec<Hash>> {
     let mut hashes = Vec::with_capacity(TILE_LEAVES as usize);
     for span in layout.frames_over(leaves.clone()) {

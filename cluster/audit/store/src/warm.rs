@@ -1,15 +1,18 @@
-//! Moves closed segments to the warm tier, and rewrites warm segments to remove erased or expired
-//! bodies. Segments are processed one at a time, at a limited rate. After a crash, either the old
-//! file or the new file is intact.
+//! Moves closed segments (files of audit records) from the hot tier to the warm tier. A *hot*
+//! segment is still in the format in which it was written, and a *warm* segment has been rewritten
+//! in a more compact format. This module also rewrites warm segments to remove record bodies that
+//! have been erased or have expired. Segments are processed one at a time, at a limited rate.
 //!
-//! The new file is written under a temporary name, synced, read back and verified against the
-//! segment's seal. It is then renamed and recorded in the manifest, and only after that is the old
-//! file removed. If startup recovery finds both files, it completes the move if the new file is
-//! intact and rolls the move back otherwise.
+//! After a crash, either the old file or the new file is intact. The new file is written under a
+//! temporary name, synced and read back. It is verified against the segment's *seal*, which
+//! consists of the hashes that were recorded when the segment was closed. The file is then renamed,
+//! and the move is recorded in the *manifest*, the file that stores the seals. Only after that is
+//! the old file removed. If startup recovery finds both files, it completes the move if the new
+//! file is intact and rolls the move back otherwise.
 //!
-//! [`crate::drop_rule::Rule`] decides which bodies may be dropped. A move that hits a full or
-//! failing disk loses no data. Readers do not wait for a move, because a reader that has opened the
-//! old file can keep reading it.
+//! [`crate::drop_rule::Rule`] decides which bodies may be dropped. No data is lost if the disk is
+//! full or fails during a move. Readers do not wait for a move, because a reader that has opened
+//! the old file can keep reading it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -38,8 +41,8 @@ pub const MOVES_FAILED_TOTAL: &str = "nethical_audit_warm_moves_failed_total";
 /// Metric: number of bodies dropped from this node's segments since the node started.
 pub const DROPPED_TOTAL: &str = "nethical_audit_bodies_dropped_total";
 
-/// Maximum time to wait for the newest leaves to become durable. If the wait times out, the move is
-/// postponed.
+/// Maximum time that a segment move waits for the log's newest records to be synced to disk. If the
+/// wait times out, the move is postponed.
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Tracks the moves of segments between tiers. Its size is bounded by the number of segments.
@@ -54,8 +57,8 @@ pub(super) struct Moves {
     /// Segments whose new file is already in use, but whose move still has to be recorded in the
     /// manifest or whose old file still has to be removed.
     pub(super) unfinished: BTreeSet<u64>,
-    /// For each warm segment, the [`Rule::stamp`] with which it was last checked for droppable
-    /// bodies.
+    /// For each warm segment, the value of [`Rule::stamp`] when the segment was last checked for
+    /// bodies that may be dropped. The segment is checked again when that value changes.
     pub(super) swept: BTreeMap<u64, u64>,
 }
 
@@ -79,17 +82,17 @@ pub struct Moved {
     pub dropped: u64,
 }
 
-/// Storage statistics per tier for a set of logs. The caller adds any information that is available
-/// only at the node level.
+/// Storage statistics for each tier, summed over several audit logs. The caller adds any
+/// information that applies to the node as a whole.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Tiers {
     /// Segments that are still in the format in which they were written.
     pub hot: TierView,
     /// Segments in the warm tier.
     pub warm: TierView,
-    /// Segments in the object store that have not reached the archive age.
+    /// Segments in the object store that are not yet old enough for the archive tier.
     pub cold: TierView,
-    /// Segments in the object store that have reached the archive age.
+    /// Segments in the object store that are old enough for the archive tier.
     pub archive: TierView,
     /// Number of segments being moved.
     pub under_way: u64,
@@ -108,8 +111,8 @@ impl Tiers {
 }
 
 impl AuditStore {
-    /// Lists the hot segments whose newest leaf is older than `before_ns`. Damaged segments are
-    /// excluded until the scrubber has repaired them.
+    /// Lists the hot segments whose newest leaf is older than `before_ns`. A corrupt segment is
+    /// left out until the background scrubber has repaired it.
     pub fn hot_before(&self, before_ns: u64) -> Vec<SegmentAge> {
         let inner = self.inner.lock();
         let hot = self.undamaged(&inner).filter(|segment| segment.warm.is_none());
@@ -154,8 +157,8 @@ impl AuditStore {
             self.compute_body_roots(&target).await.map_err(to_message)?;
             return Ok(None);
         }
-        // The log entries that allow bodies to be dropped must be durable before any body is
-        // removed.
+        // A body may be dropped because of an earlier log record, such as an erasure. That record
+        // must be durable before the body is removed.
         let durable = nethical_env::timeout(rate_limit.clock, BARRIER_TIMEOUT, self.barrier(self.trail.end())).await;
         durable.ok_or("timed out waiting for the newest records to be synced")?.map_err(to_message)?;
         self.moves.lock().under_way = Some(first);
@@ -222,7 +225,7 @@ impl AuditStore {
     }
 
     /// Writes the warm segment durably to a temporary file, reads it back and verifies it against
-    /// the seal.
+    /// the hashes in the segment's seal.
     async fn write_temp(&self, target: &Target, how: Rewrite<'_>) -> io::Result<(Closed, Moved)> {
         let rate_limit = how.rate_limit;
         let path = format!("{}.tmp", self.warm_path(target));
@@ -264,8 +267,8 @@ impl AuditStore {
         ))
     }
 
-    /// Reads the new file back from disk and verifies the roots of its leaves and bodies against
-    /// the seal.
+    /// Reads the new file back from disk, and checks that its leaves and bodies match the hashes in
+    /// the segment's seal.
     async fn verify_temp(
         &self,
         target: &Target,
@@ -312,8 +315,9 @@ impl AuditStore {
         Ok(())
     }
 
-    /// Completes a move by making the rename durable, recording it in the manifest and removing the
-    /// old file. This is retried if it fails.
+    /// Completes a move by making the rename durable, recording the move in the manifest and
+    /// removing the old file. If a step fails, the next maintenance of the segment calls this
+    /// function again.
     pub(super) async fn finish_move(&self, first: u64, clock: &dyn Clock) -> io::Result<()> {
         if self.retired.load(Ordering::SeqCst) {
             return Err(io::Error::other("this audit store was replaced by another instance"));
@@ -325,8 +329,8 @@ impl AuditStore {
         let Some((warm, hot)) = warm else { return Ok(()) };
         self.append_to_manifest(warm.encode(first)).await?;
         nethical_env::pass(clock, "warm.noted").await;
-        // Briefly taking the write lock ensures that every reader that looked up the old file has
-        // opened it.
+        // A reader holds the read lock from looking up a file until it has opened the file. Waiting
+        // for the write lock therefore ensures that no reader is about to open the old file.
         drop(self.files.write().await);
         if self.disk.list(&dir).await?.contains(&hot) {
             self.disk.remove(&format!("{dir}/{hot}")).await?;
@@ -336,8 +340,9 @@ impl AuditStore {
         Ok(())
     }
 
-    /// Recomputes the body roots of a hot segment whose seal was lost from the manifest and
-    /// recovered from the footer, which does not store them.
+    /// Recomputes the hashes of the record bodies in a hot segment, and adds them to the segment's
+    /// seal. This is needed if the seal was lost from the manifest and rebuilt from the segment's
+    /// footer, because the footer does not store these hashes.
     async fn compute_body_roots(&self, target: &Target) -> io::Result<()> {
         let Some(file) = self.open_closed(&target.segment).await? else { return Ok(()) };
         let bytes = file.read_at(0, file.len().await? as usize).await?;

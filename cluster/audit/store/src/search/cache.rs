@@ -18,7 +18,7 @@ pub(super) type PartKey = (LogId, u64, u64, IndexSection);
 /// An index section that has been decoded and validated.
 #[derive(Debug, Clone)]
 pub(super) enum Loaded {
-    /// Zone maps, one per frame.
+    /// The zone map of each frame, which stores the frame's range of log times and risk scores.
     Zones(Arc<Vec<ZoneMap>>),
     /// The posting lists of one dimension, such as tenant or agent.
     Postings(Arc<Postings>),

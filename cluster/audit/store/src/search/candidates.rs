@@ -35,7 +35,7 @@ impl Files<'_> {
 }
 
 /// Reads the candidates frame by frame in the requested order and collects the matches. A frame is
-/// skipped if its zone map rules out a match.
+/// skipped if its zone map (its range of times and risk scores) rules out a match.
 pub(super) async fn check_candidates(
     walk: &mut Walk<'_>,
     files: &Files<'_>,
@@ -45,8 +45,9 @@ pub(super) async fn check_candidates(
     let filter = &walk.search.filter;
     let mut frames = Frames { index: files.index, zones, filter, ascending: walk.is_ascending(), rest: positions };
     while !walk.is_over() {
-        // Every frame in a batch contains a candidate, so few reads are wasted. When the data is
-        // not cached, reading several frames concurrently takes about as long as reading one.
+        // Read several frames concurrently. When the data is not cached, this takes about as long
+        // as reading one frame. Few of these reads are wasted, because every frame in the batch
+        // contains a candidate.
         let at_once = FRAMES_AT_ONCE.min(walk.search.limit - walk.found.hits.len());
         let unplaced = || damaged(files.name, positions.first().copied().unwrap_or_default());
         let batch = frames.take(at_once).ok_or_else(unplaced)?;

@@ -1,13 +1,15 @@
 //! Copies closed segments from other replicas as whole files. This is how a new replica obtains its
 //! audit trail. Only the records after the last closed segment are fetched individually.
 //!
-//! The source replica is not trusted. Its segment must start where this replica's Merkle tree ends,
-//! and a consistency proof must connect the extended tree to the snapshot's root. Only then is the
-//! file fetched, in chunks called *parts*, and verified against the proven hashes. Bodies that the
-//! source has dropped are missing from the copy as well. The scrubber later checks whether they
+//! The source replica is not trusted, so it first sends an *offer* with the segment's hashes. The
+//! segment must start where this replica's Merkle tree ends. A consistency proof must also show
+//! that the segment is part of the tree whose root is in this replica's Raft snapshot. Only then is
+//! the file fetched, in chunks called *parts*, and verified against the proven hashes. Bodies that
+//! the source has dropped are missing from the copy as well. The scrubber later checks whether they
 //! were allowed to be dropped.
 //!
-//! For an offloaded segment, only the stub is copied.
+//! If a segment is offloaded (stored only in the backup), only the small stub with its metadata is
+//! copied.
 //!
 //! An interrupted copy resumes where it stopped. It can resume from a different replica if that
 //! replica has an identical file.
@@ -53,9 +55,10 @@ pub(crate) fn digest_of(seal: &SegmentSeal) -> Hash {
 }
 
 impl AuditStore {
-    /// Builds an offer of the closed segment that starts at leaf `first`, for a replica that trusts
-    /// the tree of the first `size` leaves. Returns `None` if the segment does not exist or is
-    /// damaged.
+    /// Describes the closed segment that starts at leaf `first`, so that another replica can copy
+    /// it. That replica trusts the Merkle tree of the first `size` leaves, so the result includes a
+    /// proof that the segment is part of this tree. Returns `None` if the segment does not exist or
+    /// is damaged.
     ///
     /// # Errors
     /// Fails if a segment cannot be read.
@@ -118,8 +121,9 @@ impl AuditStore {
         Ok(false)
     }
 
-    /// Validates an offer and returns its seal. Returns `None` unless the offered leaves start
-    /// where this replica's tree ends and are proven to be part of the trusted tree.
+    /// Validates another replica's offer of a segment, and returns the segment's seal. Returns
+    /// `None` unless the offered leaves start where this replica's tree ends and are proven to be
+    /// part of the tree with the trusted `size` and `root`.
     fn judge(&self, offer: &SegmentOffer, first: u64, size: u64, root: Hash) -> Option<SegmentSeal> {
         let seal = SegmentSeal::decode_all(&offer.seal).pop()?;
         let is_next = seal.meta.is_same_segment(&SegmentMeta::new(&self.cluster, self.log, first));
@@ -184,8 +188,9 @@ impl AuditStore {
         Ok(closed.map(|closed| (path, closed)))
     }
 
-    /// Verifies a copied file against the hashes in its seal. Returns `None` if they differ, or if
-    /// `rule` is up to date and the file is missing a body that must be retained.
+    /// Verifies a copied file against the hashes in its seal. Returns `None` if the file does not
+    /// match them. If `rule` is up to date, also returns `None` if the file is missing a body that
+    /// must be retained.
     pub(crate) async fn check_copy(
         &self,
         file: &dyn File,

@@ -27,12 +27,12 @@ const SOURCE: NodeId = NodeId(1);
 struct Peer {
     clock: RealClock,
     source: Arc<AuditStore>,
-    /// Number of parts that the source sends before it stops responding.
+    /// Number of file chunks that the source sends before it stops responding.
     parts_left: AtomicUsize,
-    /// If `true`, the source corrupts one byte of each part.
+    /// If `true`, the source corrupts one byte of each file chunk.
     is_faulty: AtomicBool,
-    /// The offsets of all requested parts, and the index of the first record that was requested
-    /// individually.
+    /// The offsets of all requested file chunks, and the index of the first record that was
+    /// requested individually.
     asked: Mutex<(Vec<u64>, Option<u64>)>,
 }
 
@@ -151,7 +151,8 @@ async fn an_offloaded_segment_is_copied_as_a_stub_without_reading_the_backup() {
     assert_eq!(again.read(0, 700).await.expect("it reads"), source.read(0, 700).await.expect("it reads"));
 }
 
-/// Creates a log with one closed segment that spans several parts, followed by one more leaf.
+/// Creates a log with one closed segment, followed by one more leaf. The segment is large enough to
+/// be transferred in several chunks.
 async fn long_log() -> Arc<AuditStore> {
     let disk = Arc::new(MemoryDisk::new());
     disk.create_dir(&dir_of(LOG)).await.expect("a directory");

@@ -11,8 +11,9 @@ use nethical_protocol::taxonomy::{Category, Classification, OwaspId};
 
 use super::table::{ArchivedCounts, ArchivedKey, Id, Rows, VerdictCause, add_spend};
 
-/// Maximum number of example decisions stored per group. Each example is from a different agent, in
-/// case some of the bodies cannot be read.
+/// Maximum number of example decisions stored for each result group. The examples are used to look
+/// up the names behind keyed ids. Each example is from a different agent, in case some of the
+/// bodies cannot be read.
 const EXAMPLES_MAX: usize = 3;
 
 /// A query over the hourly aggregates of a log.
@@ -31,12 +32,13 @@ pub struct SumsQuery {
     /// The properties to group rows by. Grouping by `Model` excludes all actions other than model
     /// calls.
     pub by: Vec<StatsBy>,
-    /// Width of each time bucket in hours: 1, 24, or 0 for a single bucket that spans the whole
-    /// period.
+    /// Width of each time bucket in hours, either 1 or 24. The value 0 selects a single bucket that
+    /// spans the whole period.
     pub step_hours: u64,
     /// The sort order of the groups.
     pub sort: StatsSort,
-    /// The monetary units that are added up when sorting by spending. The list must be sorted.
+    /// The keyed ids of the units that represent money. When groups are sorted by spending, the
+    /// amounts in these units are added up. The list must be sorted.
     pub money: Vec<Id>,
 }
 
@@ -101,7 +103,7 @@ impl Totals {
         other.spend.iter().for_each(|(unit, amount)| add_spend(&mut self.spend, *unit, *amount));
     }
 
-    /// Returns the value by which `query` sorts groups, in descending order.
+    /// Returns the value by which `query` sorts this group. Groups with higher values come first.
     pub fn rank(&self, query: &SumsQuery) -> i128 {
         let sum = |counts: &[u64]| counts.iter().map(|count| i128::from(*count)).sum();
         match query.sort {
@@ -135,7 +137,7 @@ impl Grouped {
         Self { query, groups: BTreeMap::new(), totals: BTreeMap::new(), has_overflowed: false }
     }
 
-    /// Adds the encoded rows of the block that starts at `hour`.
+    /// Adds the encoded rows of one hourly or daily table, whose period starts at `hour`.
     pub(super) fn add(&mut self, hour: u64, bytes: &[u8]) -> io::Result<()> {
         let Self { query, groups, totals, has_overflowed } = self;
         let rows = rkyv::access::<rkyv::Archived<Rows>, Error>(bytes).map_err(io::Error::other)?;
@@ -191,9 +193,10 @@ impl Grouped {
     }
 }
 
-/// Fills `split` with the groups in which a row is counted. If the query groups by category or
-/// OWASP id, there is one group for each of the row's categories and OWASP ids. Otherwise, the only
-/// group is `group`. The caller reuses the buffer for all rows.
+/// Fills `split` with the result groups in which a row is counted. If the query groups by the
+/// ethical category or OWASP id of findings, there is one result group for each of the row's
+/// categories and OWASP ids. Otherwise, `split` contains only `group`. The caller reuses `split`
+/// for all rows.
 fn split_by_taxonomy(group: GroupKey, key: &ArchivedKey, by: &[StatsBy], split: &mut Vec<GroupKey>) {
     split.clear();
     for archived in key.classifications.iter() {

@@ -1,5 +1,5 @@
-//! The table of aggregates for one hour or day. This module defines the key under which each leaf
-//! is counted and what the leaf adds to that row.
+//! The table of aggregates for one hour or day. This module defines the row in which each audit
+//! leaf is counted, and what the leaf adds to that row.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -14,8 +14,8 @@ use nethical_protocol::taxonomy::Classification;
 /// Maximum number of rows per tenant and in total. Once a limit is reached, leaves that would need
 /// a new row are counted only by tenant, action kind and verdict.
 const ROWS_MAX: (usize, usize) = (131_072, 524_288);
-/// Maximum number of recent decisions whose keys are cached for later leaves that refer to them,
-/// such as settlements.
+/// Maximum number of recent decisions whose row keys are cached. A later leaf that refers to a
+/// decision, such as a report of the actual cost, needs that key to be counted in the same row.
 const REMEMBERED_MAX: usize = 16_384;
 
 /// The raw bytes of a keyed id.
@@ -28,7 +28,7 @@ pub enum VerdictCause {
     Rule([u8; 8]),
     /// A limit, identified by its number.
     Limit(u32),
-    /// A hold or the agent's status.
+    /// A hold (kill switch) or the agent's status.
     Hold,
     /// Any other cause, such as reaching the maximum number of reservations or approvals.
     Other,

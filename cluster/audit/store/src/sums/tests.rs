@@ -70,7 +70,7 @@ impl Traffic {
     }
 
     /// Asserts that the aggregates match the naive count. The queried periods have different
-    /// alignments to day boundaries, and each is queried as a whole, by hour and by day.
+    /// alignments to day boundaries. Each period is queried as a whole, by hour and by day.
     async fn assert_counted(&self, store: &AuditStore, when: &str) {
         while !store.advance_sums(&InlinePool).await.expect("it sums up") {}
         let periods = [(0, u64::MAX), (FIRST_HOUR + 7, FIRST_HOUR + 70), (FIRST_HOUR + 19, FIRST_HOUR + 43)];

@@ -1,15 +1,18 @@
-//! Stores text indexes on disk, as one encrypted file per segment. Each file has its own encryption
-//! key, which is destroyed before the file is removed.
+//! Stores text indexes on disk, as one encrypted file per segment. The files can be deleted at any
+//! time, because they are rebuilt from the record bodies.
 //!
-//! The files can be deleted at any time, because they are rebuilt from the record bodies. The words
-//! in an index must not remain recoverable after their bodies are erased. Each file therefore
-//! starts with a header that contains the file's key, encrypted under a node key derived from the
-//! keyring. The header is overwritten before the file is replaced or removed. Some file systems and
-//! drives keep old copies of overwritten blocks, and this module cannot erase those copies.
+//! The words in an index must not remain recoverable after the bodies that contained them are
+//! erased. Each file therefore has its own encryption key, which is stored in the file's header.
+//! The header is encrypted under a node key derived from the keyring. Before a file is replaced or
+//! removed, its header is overwritten, which destroys the file's key. Some file systems and drives
+//! keep old copies of overwritten blocks, and this module cannot erase those copies.
+//!
+//! In the layout below, sizes are in bytes. A *slot* is the encrypted container that
+//! `nethical_audit::keys::key_slot` defines.
 //!
 //! ```text
 //! 0   length of the header   4
-//! 4   header  an encrypted slot (`nethical_audit::keys::key_slot`):
+//! 4   header  an encrypted slot:
 //!             file key 32, next leaf index 8, number of tenants 4, tenants 16 each
 //! ..  index   a slot encrypted under the file key: [`super::index::TextIndex::bytes`]
 //! ```
@@ -68,7 +71,7 @@ pub struct TextIndexes {
     scope: Scope,
     heavy: Arc<dyn BlockingPool>,
     at_rest: [u8; 32],
-    /// Coverage and size of every file on disk.
+    /// For every index file on disk, the records that it covers and its size in bytes.
     known: Mutex<BTreeMap<FileKey, (IndexCoverage, u64)>>,
     /// LRU cache of decrypted indexes. Their combined size is limited, but their number is not.
     opened: Mutex<LruCache<FileKey, Arc<TextIndex>>>,
@@ -78,7 +81,8 @@ pub struct TextIndexes {
     files: tokio::sync::RwLock<()>,
 }
 
-/// The decrypted header of an index file, which contains the file's encryption key and coverage.
+/// The decrypted header of an index file. It contains the file's encryption key and describes which
+/// records the file covers.
 struct Head {
     key: [u8; 32],
     covers: IndexCoverage,
@@ -112,8 +116,8 @@ impl TextIndexes {
         Ok(texts)
     }
 
-    /// Registers an unusable file with empty coverage. Searches then skip the file, and the next
-    /// erasure tries again to remove it.
+    /// Registers an unusable file as covering no records. Searches then skip the file, and the next
+    /// erasure of a data subject triggers another attempt to remove it.
     fn note_lost(&self, key: Option<FileKey>) {
         let nothing = IndexCoverage { next: 0, tenants: BTreeSet::new() };
         self.known.lock().extend(key.map(|key| (key, (nothing, 0))));
@@ -139,7 +143,8 @@ impl TextIndexes {
         self.states.lock().entry(log).or_default().clone()
     }
 
-    /// Returns the coverage of a segment's index file, or `None` if the segment has no index file.
+    /// Returns which records a segment's index file covers, or `None` if the segment has no index
+    /// file.
     pub fn covers(&self, key: FileKey) -> Option<IndexCoverage> {
         self.known.lock().get(&key).map(|(covers, _)| covers.clone())
     }
@@ -221,8 +226,8 @@ impl TextIndexes {
     ) -> io::Result<()> {
         let came = self.write(clock, key, covers, index).await;
         if came.is_err() {
-            // This cleanup is best effort. If it fails, it is retried at the next erasure and the
-            // next startup.
+            // This cleanup is best effort. If it fails, it is retried when a data subject is next
+            // erased, and at the next startup.
             let _ = self.discard_unknown(key.0).await;
         }
         came
@@ -337,8 +342,9 @@ impl TextIndexes {
         Ok(open_head(&bytes, &self.at_rest))
     }
 
-    /// Lists the data subject keys that are referenced by any readable index file on `disk`, each
-    /// with its log. This is used to verify that erased data has been removed.
+    /// Lists the encryption keys of data subjects (agents or persons) that any readable index file
+    /// on `disk` refers to, each with its log. This is used to verify that erased data has been
+    /// removed.
     ///
     /// # Errors
     /// Fails on a disk I/O error or if the keyring has no key-encryption key.
@@ -402,14 +408,15 @@ fn open_all(bytes: &[u8], at_rest: &[u8; 32]) -> Option<TextIndex> {
     TextIndex::decode(contents).ok()
 }
 
-/// The in-memory indexing state of one log. It is shared by all replicas of the log on this node,
-/// and is lost when the node restarts.
+/// The in-memory indexing state of one log. If the node replaces its replica of the log, the old
+/// and new replicas share this state. The state is lost when the node restarts.
 #[derive(Default)]
 pub struct TextState {
     /// Held while an index is built or modified.
     pub alone: tokio::sync::Mutex<()>,
-    /// The control revision up to which all erasures have been applied to the index files. It is
-    /// `None` before the first check.
+    /// The revision of the cluster's configuration up to which all erasures have been applied to
+    /// the index files. It is `None` until the files have been checked for erased data for the
+    /// first time.
     pub clean: Mutex<Option<ControlRevision>>,
     /// Records which indexes have already been cleared of words from expired bodies.
     pub swept: Stamps,

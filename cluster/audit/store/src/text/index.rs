@@ -1,11 +1,15 @@
-//! The inverted index of one segment. It maps each word, tenant and data subject key to the
-//! positions of the bodies that it occurs in or applies to. A position is a leaf's offset from the
-//! start of the segment.
+//! The inverted index of one segment. It maps *terms* to the positions of record bodies. A position
+//! is a leaf's offset from the start of the segment. There are three kinds of terms:
 //!
-//! All three kinds of terms are stored in one sorted, prefix-compressed list. Bodies can be removed
-//! from the index without reading any other body. This module works on bytes in memory, and
-//! [`super::file`] stores them on disk. The index only yields candidates, so [`super::words`]
-//! checks each candidate's body.
+//! - A word maps to the bodies that contain it.
+//! - A tenant maps to the bodies that it owns.
+//! - The id of a data subject's key maps to the bodies that are encrypted with that key. A data
+//!   subject is an agent or a person.
+//!
+//! All terms are stored in one sorted, prefix-compressed list. Bodies can be removed from the index
+//! without reading any other body. This module works on bytes in memory, and [`super::file`] stores
+//! them on disk. The index only yields candidates, so [`super::words`] checks each candidate's
+//! body.
 //!
 //! ```text
 //! 0   length of the bitmap      4
@@ -147,8 +151,8 @@ impl Writer {
         positions.optimize();
         let gaps = gaps(&positions);
         let roaring = positions.serialized_size();
-        // A bitmap of a segment's positions takes at most slightly more than 8 KiB, so the length
-        // of the smaller encoding always fits in 15 bits.
+        // A bitmap of a segment's positions never takes much more than 8 KiB. The smaller of the
+        // two encodings is stored, so its length always fits in 15 bits.
         let length = if roaring < gaps.len() { roaring as u16 | IS_ROARING } else { gaps.len() as u16 };
         self.bytes.extend([shared as u8, (term.len() - shared) as u8]);
         self.bytes.extend(length.to_le_bytes());

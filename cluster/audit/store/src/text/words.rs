@@ -1,10 +1,12 @@
-//! Splits text into words and checks whether a body matches a text query.
+//! Splits text into words, and checks whether the body of an audit record matches a full-text
+//! query.
 //!
-//! This module alone decides what matches. An index only yields candidates, and the decrypted body
-//! of each candidate is checked here. A word is a run of letters and digits of up to
-//! [`WORD_BYTES_MAX`] bytes, converted to lower case and stripped of accents. If you change this
-//! definition, increase the version of the index files ([`super::file`]), because an old index
-//! would miss matching records.
+//! This module alone decides what matches. The text index only yields candidate records, and this
+//! module then checks the decrypted body of each candidate.
+//!
+//! A word is a run of letters and digits of up to [`WORD_BYTES_MAX`] bytes, converted to lower case
+//! and stripped of accents. If you change this definition, increase the version of the index files
+//! ([`super::file`]), because an old index would miss matching records.
 
 use std::collections::BTreeSet;
 
@@ -51,7 +53,8 @@ pub struct TextQuery {
     pub words: BTreeSet<String>,
     /// Prefixes that must each match the start of at least one word.
     pub prefixes: BTreeSet<String>,
-    /// Phrases that must occur. The words of a phrase must be consecutive within a single value.
+    /// Phrases that must occur. The words of a phrase must be consecutive within a single string of
+    /// the body, such as one argument.
     pub phrases: Vec<Vec<String>>,
 }
 
@@ -85,8 +88,8 @@ impl TextQuery {
         }
     }
 
-    /// Adds the words of `piece` to the query. Multiple words must match as a phrase. If
-    /// `is_prefix` is set, the last word is added as a prefix instead.
+    /// Adds the words of `piece` to the query. If `piece` contains several words, they are added as
+    /// a phrase. If `is_prefix` is set, the last word is added as a prefix instead.
     fn take(&mut self, piece: &str, is_prefix: bool) {
         let mut words = words_of(piece);
         if is_prefix {
@@ -139,7 +142,8 @@ fn plain(letter: char) -> String {
 
 /// Returns the searchable strings of a body: the action's name and resource, all values in its
 /// arguments and context, and the names and reasons that people entered. Field names are excluded.
-/// The agent, session and request ids are also excluded, because they have dedicated filters.
+/// The agent, session and request ids are also excluded, because a search has separate filters for
+/// them.
 fn values_of(body: &BodyV1) -> Vec<String> {
     match body {
         BodyV1::Hold(HoldSpec { reason, approver, .. }) => vec![reason.clone(), approver.clone()],

@@ -19,7 +19,7 @@ use crate::search::{Order, Search};
 
 const LOG: LogId = LogId { group: GroupId(7), era: 1 };
 const LEAVES: u64 = 700;
-/// Agent whose key is destroyed in some tests.
+/// The agent whose encryption key is destroyed in some tests.
 const GONE: u8 = 3;
 
 fn leaf(index: u64) -> Vec<u8> {
@@ -37,8 +37,8 @@ pub(crate) fn stored(index: u64) -> Vec<u8> {
         seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         (seed >> 40) as u8
     };
-    // The first segment has long bodies, so that its warm frames are too large to be fetched in a
-    // single read.
+    // The first segment has long bodies. In the warm tier, its frames (blocks of records) are then
+    // too large to be fetched in a single read.
     let bytes = if index < 256 { 1_500 } else { 300 };
     let text: Vec<u8> = (0..bytes).map(|_| byte()).collect();
     body::seal(&BodyKeys::new(&[1; 32], None), sealed_for, &command_id(1, 2, index), &text).0
