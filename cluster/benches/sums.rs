@@ -1,11 +1,11 @@
 //! Benchmarks the hourly aggregates on one month of decisions, spread over three logs in a
 //! temporary directory.
 //!
-//! `just bench sums` prints the time taken to aggregate all leaves, to rank agents, and to run the
-//! queries of a monthly report. Set `NETHICAL_BENCH_DECISIONS` to change the number of decisions
-//! from the default of ten million. Agents and tools are drawn uniformly, which produces the
-//! largest number of rows. Resolving keyed ids to names is not measured. The benchmark makes no
-//! assertions about timing.
+//! `just bench sums` prints the time taken to aggregate all decisions, to rank agents, and to run
+//! the queries of a monthly report. Set `NETHICAL_BENCH_DECISIONS` to change the number of
+//! decisions from the default of ten million. Agents and tools are drawn uniformly, which is the
+//! worst case because it produces the most aggregate rows. The time to translate keyed ids
+//! (pseudonyms) back into names is not measured. The benchmark makes no assertions about timing.
 #![allow(clippy::disallowed_methods, reason = "a bench is the outermost layer: it measures time and writes files")]
 
 use std::fs::File;
@@ -33,11 +33,12 @@ const CLUSTER: &str = "bench";
 const LOGS: [LogId; 3] = [log(2), log(3), log(4)];
 const AGENTS_PER_LOG: u32 = 334;
 const TOOLS: u32 = 20;
-/// Number of tools that represent model calls. They are the tools with the lowest numbers.
+/// Number of generated tools that stand for model calls. Tools are numbered, and the lowest numbers
+/// are used for models.
 const MODELS: u32 = 4;
 const TENANT: KeyedId = KeyedId([1; 16]);
-/// First hour of the month. It starts at 05:00 UTC, so that queries need hourly files for the
-/// partial days at both ends.
+/// First hour of the benchmark's month, counted from the Unix epoch. It is at 05:00 UTC, so the
+/// first and last days are partial, and queries must read hourly aggregates for those days.
 const FIRST_HOUR: u64 = 490_901;
 const HOURS: u64 = 30 * 24;
 

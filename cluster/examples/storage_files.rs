@@ -27,7 +27,8 @@ const USAGE: &str = "usage: storage_files body-dictionary|leaf-dictionary FILE";
 /// compression tests use.
 const TRAINING_DOCUMENTS: [&str; 5] =
     ["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md", "docs/reference/errors.md", "docs/how-to/policies.md"];
-/// Size of the leaf dictionary in bytes. It is small compared with a 64 KiB frame.
+/// Size of the dictionary for audit leaves, in bytes. It is small compared with the 64 KiB frames
+/// in which leaves are compressed.
 const LEAF_DICTIONARY_BYTES: usize = 16 * 1024;
 
 fn main() -> Result<()> {

@@ -1,4 +1,5 @@
-//! Handles the operations that list and inspect agents, and assigns homes to new agents.
+//! Handles the operations that list and inspect agents. Also assigns new agents to homes (named
+//! sets of partitions).
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
-//! The interface between the cluster and its listeners. A listener holds an `Arc<dyn Service>` and
-//! does not use the cluster's internals directly.
+//! The interface between the cluster and its listeners (the HTTP, gRPC and QUIC servers). A
+//! listener holds an `Arc<dyn Service>` and does not use the cluster's internals directly.
 //!
 //! Every call has a deadline, which is either built in or passed as an argument. Every call returns
 //! either a result or an error with a stable code.
@@ -31,8 +31,8 @@ use crate::runtime::topology::{TopologyWatch, check_joined};
 /// The future returned by an asynchronous [`Service`] call.
 pub type Answer<'a, T> = BoxFuture<'a, Result<T, Problem>>;
 
-/// The cluster operations that are available to listeners. These methods do not authorize the
-/// caller. For operations of the administration API, use `call`, which does.
+/// The cluster operations that are available to listeners. These methods do not check the caller's
+/// permissions. For operations of the administration API, use `call`, which does check them.
 pub trait Service: Send + Sync + 'static {
     /// Decides a batch of actions and returns one result per action, in order. Some actions may
     /// fail while others succeed. The actions must already have been validated with `check_bounds`.
@@ -44,8 +44,8 @@ pub trait Service: Send + Sync + 'static {
     /// records nothing, charges no limits, creates no approvals and does not affect later
     /// decisions.
     fn dry_run(&self, actions: Vec<Action>, deadline: Duration) -> BoxFuture<'_, Vec<DryRunAnswer>>;
-    /// Reports the actual usage of an action that has a reservation. Repeating the call returns the
-    /// original settlement.
+    /// Reports the actual usage of an action whose cost was reserved in advance, which settles the
+    /// reservation. Repeating the call returns the result of the first call.
     fn settle(&self, decision: DecisionId, outcome: ActionOutcome) -> Answer<'_, Settlement>;
     /// Records statistics for a response that a listener sent to a tenant. Never blocks.
     fn answered(&self, answered: &Answered);
@@ -57,7 +57,8 @@ pub trait Service: Send + Sync + 'static {
     /// # Errors
     /// Returns `approval-conflict` or `approval-expired` if the approval is no longer pending.
     fn close_approval(&self, id: DecisionId) -> Answer<'_, ()>;
-    /// Raises the `hook-bypassed` alarm on this node. Never blocks.
+    /// Raises the `hook-bypassed` alarm on this node, which reports that an agent's hook has
+    /// stopped requesting decisions. Never blocks.
     fn report_missing_hook(&self, tenant: &str, agent: &str);
     /// Returns the results of this node's readiness checks. The node is ready if all of them pass.
     fn ready(&self) -> Vec<ReadyCheck>;
@@ -66,8 +67,8 @@ pub trait Service: Send + Sync + 'static {
     ///
     /// # Errors
     /// Returns `unauthenticated` if the credential is unknown, revoked or expired. Returns
-    /// `control-group-unreachable` if this node has been without contact to the control group for
-    /// so long that it may have missed revocations and rejects all callers.
+    /// `control-group-unreachable` if this node has had no contact with the control group for too
+    /// long. The node may then have missed revocations, so it rejects all callers.
     fn identify(&self, proof: &Proof) -> Result<Caller, Problem>;
     /// Like [`Service::identify`], but uses this node's last known credentials even if they are
     /// stale. A recently revoked credential may be accepted, so use this only for routes for which
@@ -100,9 +101,9 @@ pub trait Service: Send + Sync + 'static {
     fn check_address(&self, address: IpAddr) -> Result<(), Problem>;
 
     /// Checks that data residency allows this node to accept an agent's actions. If `agent` is
-    /// `None`, checks that the node may accept actions for at least one of the tenant's homes.
-    /// Listeners use this to refuse requests early; [`Service::decide`] checks each action
-    /// regardless.
+    /// `None`, checks that the node may accept actions for at least one of the homes (sets of
+    /// partitions) that the tenant uses. Listeners use this to refuse requests early;
+    /// [`Service::decide`] checks each action regardless.
     ///
     /// # Errors
     /// Returns `residency-redirect` if the actions must be sent to another node.
@@ -116,10 +117,11 @@ pub trait Service: Send + Sync + 'static {
     /// Returns the action stored in a decision record. Returns `None` if the record is not a
     /// decision or its body is no longer available.
     fn action_of(&self, id: DecisionId) -> Answer<'_, Option<Action>>;
-    /// Returns the latest checkpoint of a group's audit log, as a C2SP signed note.
+    /// Returns the latest checkpoint of a Raft group's audit log, in the signed note format
+    /// (c2sp.org/signed-note).
     fn checkpoint(&self, group: GroupId) -> Answer<'_, String>;
-    /// Returns a published resource of a group's audit log (c2sp.org/tlog-tiles), fetched from any
-    /// node that has it.
+    /// Returns a checkpoint, tile or entry bundle of a Raft group's audit log
+    /// (c2sp.org/tlog-tiles), fetched from any node that has it.
     fn published(&self, group: GroupId, resource: Resource) -> Answer<'_, Bytes>;
 
     /// Returns the handlers of the administration API.
@@ -134,8 +136,8 @@ pub fn is_served_in_outage(route: &Route) -> bool {
 }
 
 impl dyn Service {
-    /// Authorizes an operation according to its declaration, then executes it on behalf of
-    /// `caller`.
+    /// Checks that `caller` has the permission that the operation declares, then executes the
+    /// operation on behalf of `caller`.
     ///
     /// # Errors
     /// Returns `unauthenticated` or `forbidden` if the caller may not perform the operation, and
@@ -153,7 +155,8 @@ impl dyn Service {
     }
 
     /// Fails if the caller's credential has been revoked since it was presented. This check is
-    /// needed because streams, such as audit tails, can outlive a credential.
+    /// needed because a stream, such as a live stream of audit records, can stay open after its
+    /// credential is revoked.
     ///
     /// # Errors
     /// Returns the same errors as [`Service::identify`].
@@ -186,10 +189,13 @@ pub struct Handlers {
 }
 
 impl Handlers {
-    /// Creates a handler table that refuses operations with `not-ready` until the topology has
-    /// partitions. Without this check, an empty partition list could be mistaken for "no agents",
-    /// "no holds" or "erased everywhere". Only the operations that show what the node is waiting
-    /// for are served earlier.
+    /// Creates a handler table that refuses operations with `not-ready` until this node knows the
+    /// cluster's partitions. Without this check, an operation would query zero partitions and could
+    /// wrongly report that there are no agents, that there are no holds, or that an erasure is
+    /// complete.
+    ///
+    /// Only the operations that return the node's status, the member list or the caller's identity
+    /// are served before then. They help to find out what the node is waiting for.
     pub fn once_joined(topology: Arc<TopologyWatch>) -> Self {
         Self { by_name: BTreeMap::new(), topology: Some(topology) }
     }

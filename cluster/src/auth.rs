@@ -28,8 +28,8 @@ pub mod tickets;
 pub mod tokens;
 
 /// Maximum number of attempts to commit a change that revokes access. Each attempt waits for
-/// several seconds. Together they outlast a leader election plus the time after which a node
-/// without contact to the control group rejects all callers.
+/// several seconds. The total must cover a leader election, plus the time until a node that is cut
+/// off from the control group starts to reject all callers.
 const ATTEMPTS: usize = 7;
 
 /// Authenticates callers and manages their credentials.
@@ -57,8 +57,9 @@ pub fn register(auth: &Arc<Auth>, handlers: &mut Handlers) {
         .on(async |auth, _, ListKeys { query }| Ok(credentials::list(&auth, query.tenant.as_deref())))
         .on(async |auth, caller, CreateKey { body }| {
             check_role(&caller, body.role)?;
-            // All tenants share the same certificate authorities, so a tenant administrator could
-            // otherwise claim the certificate of another tenant's workload.
+            // A tenant administrator may not register a client certificate. All tenants share the
+            // same certificate authorities, so the administrator could otherwise claim the
+            // certificate of another tenant's workload.
             if body.certificate.is_some() && caller.tenant.is_some() {
                 return Err(forbidden("only a cluster_admin can assign a certificate to a tenant"));
             }
@@ -69,8 +70,9 @@ pub fn register(auth: &Arc<Auth>, handlers: &mut Handlers) {
             credentials::rotate(auth, &caller.credential, id, body).await
         })
         .on(async |auth, caller, RevokeKey { id, query: RevokeSpec { keep_children } }| {
-            // When a revocation is repeated, the credential is no longer listed. Only a caller that
-            // is not restricted to a tenant may continue in that case.
+            // If the client is repeating a revocation, the credential no longer exists, so its
+            // tenant and role cannot be checked. Only a caller that is not restricted to a tenant
+            // may continue in that case.
             match role_of(&auth, &caller, &id) {
                 Ok(role) => check_role(&caller, role)?,
                 Err(problem) if caller.tenant.is_some() => return Err(problem),
@@ -127,8 +129,9 @@ fn check_role(caller: &Caller, role: Role) -> Result<(), Problem> {
     }
 }
 
-/// Retries a change that revokes access until it is acknowledged. The server retries because a
-/// tenant administrator cannot: after the first attempt, the credential is no longer found.
+/// Retries a change that revokes access until all partitions enforce it. The server has to retry
+/// because a tenant administrator cannot repeat the request: after the first attempt, the
+/// credential is no longer found.
 async fn enforce(auth: &Arc<Auth>, caller: &Arc<Caller>, change: ControlCommandV1) -> Result<ControlAck, Problem> {
     until_acknowledged(|| commit(auth.control.clone(), caller.clone(), change.clone())).await
 }

@@ -1,7 +1,7 @@
 //! Continuous backup to object stores, and restore from that backup.
 //!
-//! - [`repository`] defines the stored objects. [`source`] converts a replica's state to and from
-//!   these objects.
+//! - [`repository`] defines the stored objects, and explains the terms *head*, *base*, *catalog*
+//!   and *era*. [`source`] converts a replica's state to and from these objects.
 //! - On a running node, [`writer`] uploads the objects, `clearance` checks that the data directory
 //!   is not older than the backup, and [`fetch`] downloads data that the node is missing.
 //!   [`offload`] removes old audit segments from the local disk once they are in the backup.
@@ -39,8 +39,8 @@ pub mod status;
 mod term;
 pub mod writer;
 
-/// How often a starting node polls for a restored bootstrap record and for its peers' backup check
-/// results.
+/// How often a starting node polls the backup for the bootstrap record of a restored cluster, and
+/// polls its peers for the results of their startup checks against the backup.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Delay before the next attempt if some missing segments could not be fetched from the backup.
 const FETCH_AGAIN: Duration = Duration::from_secs(30);
@@ -84,7 +84,8 @@ rpcs! {
     181: ProgressRequestV1 => ProgressResponseV1;
 }
 
-/// Registers the API handlers for the backup status and for confirming disks.
+/// Registers the API handlers that return the backup status and that let an operator confirm that
+/// the nodes' disks were not rolled back.
 pub fn register(backups: &Arc<Backups>, handlers: &mut Handlers) {
     handlers
         .of(backups)
@@ -92,7 +93,8 @@ pub fn register(backups: &Arc<Backups>, handlers: &mut Handlers) {
         .on(async |backups, _, ConfirmDisks {}| Ok(Confirmed { partitions: clearance::confirm(&backups).await? }));
 }
 
-/// Runs the backup work that is not tied to a leader's term, until the node stops.
+/// Runs the backup work that every node does whether or not it leads a Raft group. Runs until the
+/// node stops.
 ///
 /// Each activity has its own loop, because any of them may block on an object store for a long
 /// time.

@@ -36,7 +36,7 @@ use write::{PARTS, Written};
 const CLUSTER: &str = "bench";
 /// Seed of the key that signs checkpoints.
 const SEED: [u8; 32] = [5; 32];
-/// The logs to write. Two threads each write and verify half of them.
+/// The logs that the benchmark writes. Two threads share the work of writing and verifying them.
 const LOGS: [LogId; 4] = [log(2), log(3), log(4), log(5)];
 /// Free disk space required per record, in bytes. A record uses about two thirds of this amount.
 const CAPACITY_BYTES: u64 = 1_500;

@@ -2,8 +2,8 @@
 //! logs concurrently, in the same way as a node queries its partitions.
 //!
 //! In this benchmark every agent appears in every log, whereas in a cluster an agent appears in
-//! only one. The process starts with no log data in its own memory, but the OS page cache contains
-//! all segments that have not been moved to the warm tier.
+//! only one log. The process starts with no log data in its own memory, but the OS page cache
+//! contains all segments that have not been moved to the warm tier.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -80,8 +80,8 @@ async fn make_warm(stores: &[Arc<AuditStore>]) {
     let hot = Tiers::of(stores).hot;
     let started = Instant::now();
     for store in stores {
-        // All written records are already durable. Advance the tail manually, because no segment
-        // writer is running.
+        // Tell the log's in-memory buffer that all records are already on disk. The segment writer
+        // normally does this, but it does not run in this benchmark.
         store.trail.release(store.stored().0);
         for first in store.closed_segments() {
             store.maintain(first, &Rule::default(), &rate_limit).await.expect("it moves");
@@ -114,8 +114,9 @@ async fn open(directory: &Path, logs: &[LogId], what: &str) -> Vec<Arc<AuditStor
 }
 
 pub async fn measure(directory: &Path, logs: &[LogId], mut traffic: Traffic, records: u64) {
-    // The first startup finds no manifest, so it reads every body to compute the seals and then
-    // writes a manifest.
+    // The first startup finds no manifest, which is the file that stores the hashes of each
+    // segment. It therefore reads every record body to compute those hashes, and then writes the
+    // manifest.
     drop(open(directory, logs, "start without manifests").await);
     let stores = open(directory, logs, "start").await;
     let span = traffic.now_ns - START_NS;

@@ -32,8 +32,8 @@ fn records(directory: &Path, log: LogId) -> Vec<Record> {
     scan.map(|record| Record { leaf: record.leaf.to_vec(), plaintext: decrypt(record.body) }).collect()
 }
 
-/// Converts records into documents for indexing. The agent is the only data subject of each
-/// document.
+/// Converts records into documents for indexing. Each document belongs to a single data subject (an
+/// agent or person whose data can be erased), which is the record's agent.
 fn docs(records: &[Record]) -> Vec<Doc> {
     let doc = |(position, record): (usize, &Record)| {
         let leaf = LeafV1::decode(&record.leaf).ok()?;

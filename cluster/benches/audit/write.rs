@@ -1,5 +1,6 @@
-//! Writes logs in the same way as a node. It compresses and encrypts the bodies, writes full
-//! frames, and syncs each segment before counting it as closed.
+//! Writes audit logs in the same way as a node does. The record bodies are compressed and
+//! encrypted, records are written in full frames (blocks of records), and each segment file is
+//! synced before it is counted as closed.
 
 use std::fs::File;
 use std::io::Write;
@@ -38,7 +39,8 @@ pub struct Written {
     pub part_bytes: [u64; PARTS.len()],
     /// Number of records in closed segments.
     pub closed: u64,
-    /// Time spent building search indexes, tile roots and footers.
+    /// Time spent closing segments, that is, building their search indexes, Merkle tile hashes and
+    /// footers.
     pub closing: Duration,
 }
 

@@ -1,9 +1,10 @@
-//! Temporary bans of client addresses, enforced by the listeners of all nodes.
+//! Temporary bans of client IP addresses. Every node enforces the bans on its client connections.
 //!
 //! Each ban of an address lasts twice as long as the previous one, up to an hour. Bans spread by
 //! gossip ([`crate::admission::gossip`]). They are not written to a replicated log, because
-//! unauthenticated clients could then fill that log. The bans of each address are numbered, so that
-//! a ban does not restart when another node gossips it back.
+//! unauthenticated clients could then fill that log. The bans of each address are numbered. A node
+//! can therefore recognise a ban that another node gossips back to it, and does not start that ban
+//! again.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
@@ -14,14 +15,16 @@ use tokio::sync::Notify;
 
 use crate::runtime::message::message;
 
-/// Number of bad requests within one minute that triggers a ban.
+/// Number of bad requests within one minute that triggers a ban. Examples are malformed requests
+/// and requests with an invalid credential.
 pub const BAD_MAX: u32 = 20;
 const MINUTE: Duration = Duration::from_secs(60);
 /// Maximum duration of a ban. The first ban of an address lasts one minute.
 const BAN_MAX: Duration = Duration::from_secs(3_600);
-/// Time without bad requests after which an address's earlier bans no longer lengthen the next one.
+/// If an address sends no bad requests for this long, its earlier bans are forgotten and no longer
+/// lengthen its next ban.
 const RECORD_TTL: Duration = Duration::from_secs(86_400);
-/// How long after a ban has expired locally another node may still be reporting the same ban.
+/// Time after a ban expires on this node during which other nodes may still be reporting that ban.
 const GOSSIP_GRACE: Duration = Duration::from_secs(10);
 /// Maximum number of tracked addresses (about 100 bytes each). While the table is full, new
 /// addresses cannot be banned.
@@ -160,8 +163,9 @@ impl Record {
     }
 
     fn merge_gossip(&mut self, ban: &BanV1, now: Duration) {
-        // Accept a ban with a lower number too if the last ban expired a while ago. The sender may
-        // have lost its history, for example in a restart, and be numbering from 1 again.
+        // Normally only a ban with a higher number is new. However, accept any ban if the last one
+        // expired more than `GOSSIP_GRACE` ago. The sender may have lost its history, for example
+        // in a restart, and be numbering bans from 1 again.
         if ban.number > self.bans || now > self.until + GOSSIP_GRACE {
             let left = Duration::from_millis(ban.left_ms).min(BAN_MAX);
             *self = Self { bad: 0, since: now, bans: ban.number.max(self.bans), until: self.until.max(now + left) };

@@ -1,5 +1,6 @@
-//! The background task that re-evaluates tenant throttling once per round. A node requests load
-//! reports from its peers only while it needs them, such as when one of its tenants is heavy.
+//! The background task that decides which tenants to throttle. It repeats the decision at a fixed
+//! interval, called a *round*. A node requests load reports from its peers only while it needs
+//! them, such as when one of its tenants may be overloading the cluster.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,11 +12,12 @@ use crate::admission::AdmissionState;
 use crate::admission::floods::{LoadReportV1, ROUND};
 use crate::runtime::message::message;
 
-/// Timeout for a node's load report. The most distant regions are 300 ms apart.
+/// Timeout for a node's load report. It allows for the 300 ms round trip between the most distant
+/// regions.
 const TIMEOUT: Duration = Duration::from_millis(400);
 /// A node is saturated if its threads are running or waiting for a CPU for at least this percentage
-/// of a round. The threshold is below 50% because a flood from a single agent keeps only one of a
-/// small node's two threads busy.
+/// of a round. The threshold is below 50% because a small node has two threads, and an overload
+/// from a single agent keeps only one of them busy.
 const SATURATED_PERCENT: u32 = 40;
 
 message! {
@@ -29,9 +31,9 @@ impl LoadReportRequestV1 {
     }
 }
 
-/// Detects and throttles flooding tenants until the node stops. A flooding tenant keeps `percent`
-/// of its throughput. `busy` returns the cumulative busy time of the node's threads, averaged over
-/// the threads.
+/// Detects and throttles tenants that overload the cluster, until the node stops. A throttled
+/// tenant is limited to `percent` percent of its throughput. `busy` returns the cumulative busy
+/// time of the node's threads, averaged over the threads.
 pub async fn judge(admission: Arc<AdmissionState>, percent: u64, busy: impl Fn() -> Duration) {
     let clock = &admission.env.clock;
     let floods = &admission.floods;

@@ -44,7 +44,8 @@ message! {
     struct LoadReportV1 {
         /// Whether the node's threads were busy for a large part of the last round.
         pub is_saturated: bool,
-        /// The highest mean in-flight weight of any unthrottled tenant in the last round.
+        /// The load of the heaviest unthrottled tenant in the last round, measured as the mean
+        /// total weight of its actions in flight.
         pub heaviest: u64,
         /// The tenants that are flooding the node.
         pub floods: Vec<FloodV1>,
@@ -72,8 +73,9 @@ pub struct Floods(Mutex<FloodsState>);
 struct FloodsState {
     loads: BTreeMap<Arc<str>, Load>,
     is_saturated: bool,
-    /// Up to two active, non-flooding tenants from the latest reports of all nodes. Two are enough
-    /// to find a neighbour for any tenant, because at least one of them is a different tenant.
+    /// The names of up to two active, non-flooding tenants, taken from the latest load reports of
+    /// all nodes. Two names are enough to find a neighbour for any tenant, because at least one of
+    /// the two is not that tenant.
     neighbours: Vec<String>,
     /// Time until which this node keeps collecting load reports from other nodes.
     reports_until: Duration,
@@ -88,8 +90,9 @@ impl Floods {
         has_capacity.then(|| loads.entry(tenant.clone()).or_default().open(weight, now)).is_some()
     }
 
-    /// Records that actions passed to [`Floods::open`] have been answered. Only the `decided` part
-    /// of their weight counts towards the tenant's throughput, because refused requests are cheap.
+    /// Records that actions passed to [`Floods::open`] have been answered. `weight` is their total
+    /// weight, and `decided` is the weight of the actions that received a decision. Only `decided`
+    /// counts towards the tenant's throughput, because refusing a request takes little work.
     pub fn close(&self, tenant: &str, weight: u64, decided: u64, now: Duration) {
         if let Some(load) = self.0.lock().loads.get_mut(tenant) {
             load.close(weight, decided, now);
@@ -140,8 +143,8 @@ impl Floods {
     }
 
     /// Decides which tenants to throttle, based on the load reports of all nodes for the last
-    /// round. A flooding tenant keeps `percent` of its throughput. Returns the throttled tenants
-    /// with their rates, in weight per second.
+    /// round. A flooding tenant is throttled to `percent` percent of its previous throughput.
+    /// Returns the throttled tenants with their rates, in weight per second.
     pub fn judge(&self, load_reports: &[LoadReportV1], percent: u64, now: Duration) -> BTreeMap<Arc<str>, u64> {
         let floods = || load_reports.iter().flat_map(|load_report| &load_report.floods);
         let flood = |tenant: &str| floods().filter(|flood| flood.tenant == tenant).max_by_key(|flood| flood.slowed_ms);

@@ -1,4 +1,4 @@
-//! Spreads address bans to all nodes by gossip.
+//! Spreads bans of client IP addresses to all nodes by gossip.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,14 +1,17 @@
-//! Adds home assignment rules to an existing tenant. An agent that already has state in a partition
-//! must keep its home, because its holds and counters would otherwise be left behind (guarantees G4
-//! to G6 in ARCHITECTURE.md).
+//! Adds home assignment rules to an existing tenant. A *home* is a named set of partitions, and the
+//! rules assign agents to homes by agent name.
+//!
+//! An agent that already has state in a partition must keep its home. Otherwise its holds (kill
+//! switches) and limit counters would stay behind in the old partition, which would violate
+//! guarantees G4 to G6 in ARCHITECTURE.md. New rules are therefore added in three steps:
 //!
 //! 1. The rules are recorded as pending. While they are pending, agents whose home would change are
-//!    not routed to any partition. A partition that has applied the pending rules rejects commands
-//!    that were built before them.
+//!    not routed to any partition. Once a partition has applied the pending rules, it rejects
+//!    commands that were built before the rules were recorded.
 //! 2. The leader of each of the tenant's partitions reports whether it has state for an agent whose
 //!    home would change.
-//! 3. The rules are activated. They are dropped instead if there is such an agent, or if a leader
-//!    cannot rule one out.
+//! 3. If every leader reports that it has no such agent, the rules are activated. If a leader has
+//!    such an agent or cannot be sure, the rules are dropped.
 //!
 //! The node that received the request performs these steps. The control group's leader also
 //! performs steps 2 and 3 for all pending rules, so that a crash cannot leave rules pending.
@@ -46,13 +49,13 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(8);
 ///
 /// # Errors
 /// Returns `invalid-change` if an existing agent conflicts with the rules; the message identifies
-/// the agent. After `outcome-unknown`, the rules may still become active.
+/// the agent. If the error is `outcome-unknown`, the rules may still become active later.
 pub async fn put_tenant(agents: &Agents, caller: Arc<Caller>, spec: TenantSpec) -> Result<ControlAck, Problem> {
     let tenant = spec.tenant.clone();
     let asked = spec.agent_homes.clone().unwrap_or_default();
     let view = agents.rules.view();
-    // Check before recording the rules as pending. Most conflicts are found here, without
-    // interrupting any agent.
+    // Look for conflicting agents before recording the rules as pending, because pending rules
+    // interrupt the agents that they would move. This early check finds most conflicts.
     if let Some(old) = view.tenant(&tenant).filter(|_| !asked.is_empty()) {
         let mut planned = spec.clone();
         homes::merge(&mut planned, Some(&old.spec))?;
@@ -195,8 +198,8 @@ fn obstacle(
 ) -> Option<ConflictingAgent> {
     let is_new = |rule: &&AgentHome| !spec.agent_homes.iter().flatten().any(|old| old == *rule);
     let leaving = spec.pending_agent_homes.iter().flatten().filter(is_new).filter(|rule| rule.home != home);
-    // A pattern without `*` is an exact name, so it can be compared with an unnamed agent by keyed
-    // id.
+    // A pattern without `*` matches exactly one name. Hashing that name gives a keyed id, which can
+    // be compared even with an agent whose name is unknown.
     let exact: Vec<Option<AgentKey>> =
         leaving.map(|rule| (!rule.agents.contains('*')).then(|| key_of(&rule.agents))).collect();
     let may_fit = |key: &AgentKey| {
@@ -220,7 +223,7 @@ mod tests {
 
     use super::*;
 
-    /// Returns a fake agent key. Names of equal length share a slot.
+    /// Returns a fake agent key. Names of equal length map to the same hash slot.
     fn key_of(name: &str) -> AgentKey {
         AgentKey { slot: Slot(name.len() as u16), tenant: KeyedId([1; 16]), agent: KeyedId([name.as_bytes()[0]; 16]) }
     }

@@ -1,9 +1,9 @@
 //! Lists agents by requesting a sorted page from every partition leader and merging the responses.
 //!
-//! Listing is read-only. Status, risk score and counts come from the leaders' ledgers, and names
-//! come from their name directories ([`crate::agents::names`]). An agent whose name is unknown is
-//! shown by its keyed id. Risk scores and counts can change between page requests, so an agent may
-//! appear twice or be skipped.
+//! Listing is read-only. Each leader reads an agent's status, risk score and counts from its
+//! ledger, and the agent's name from its name directory ([`crate::agents::names`]). An agent whose
+//! name is unknown is shown by its keyed id (the HMAC of its name). Risk scores and counts can
+//! change between page requests, so a list that is sorted by them may repeat or skip an agent.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -23,8 +23,10 @@ message! {
     struct AgentsRequestV1 {
         /// The partition to query.
         pub group: GroupId,
-        /// The sender knows that every handoff in the partition's home with an id below this value
-        /// has finished.
+        /// The sender knows that all handoffs (migrations of agents between partitions) with an id
+        /// below this value have finished in the partition's home. The request fails if the
+        /// partition has given up agents in a later handoff, because the sender could miss those
+        /// agents.
         pub ended_below: u64,
         /// Returns only agents of this tenant.
         pub tenant: Option<KeyedId>,
@@ -47,11 +49,13 @@ message! {
         pub group: GroupId,
         /// The tenant's settings, including the pending rules.
         pub spec: TenantSpec,
-        /// The control revision that the partition must have applied before it responds.
+        /// The revision of the cluster's configuration (control state) that the partition must have
+        /// applied before it responds.
         pub revision: ControlRevision,
     }
 
-    /// Requests the names of agents from the partition that owned them before a handoff.
+    /// Requests the names of agents that have moved to another partition. The request is sent to
+    /// the partition that owned the agents before the move.
     struct NamesRequestV1 {
         /// The partition that previously owned the agents.
         pub group: GroupId,
@@ -98,13 +102,15 @@ message! {
 }
 
 leader_responses! {
-    /// An agent's applied state, read after a quorum has confirmed the leader.
+    /// An agent's state in the ledger. It is read after a quorum has confirmed that the responding
+    /// node is the leader.
     AgentResponseV1 = AgentFacts;
-    /// Agents in the requested order, read after a quorum has confirmed the leader.
+    /// Agents in the requested order. They are read after a quorum has confirmed that the
+    /// responding node is the leader.
     AgentsResponseV1 = Vec<ListedAgentV1>;
     /// A human-readable description of an agent that conflicts with the pending rules, if there is
-    /// one. The agent's name is included only if the requesting node is within the residency of the
-    /// agent's home.
+    /// one. The agent's name is included only if data residency allows the requesting node to see
+    /// the agent's data.
     CheckHomesResponseV1 = Option<String>;
     /// The requested names that the leader still stores and that have not been erased or expired.
     NamesResponseV1 = Vec<NameV1>;

@@ -1,10 +1,12 @@
 //! Maintains the directory that maps keyed ids to agent names, and removes names that have been
-//! erased or have expired.
+//! erased or have expired. A *keyed id* is the HMAC of a name. The directory is needed because a
+//! partition's ledger stores only keyed ids.
 //!
-//! A partition leader learns names from its actors. If names are missing, for example after an
-//! election or when the directory is empty, the leader reads them from the newest record bodies in
-//! the partition's audit trail. It also searches the directories and audit trails of partitions
-//! that have handed agents off to this one.
+//! A partition leader learns names from the actors that process each agent's actions. Names may be
+//! missing, for example after an election or when the directory is empty. The leader then reads
+//! them from the bodies of the newest records in the partition's audit trail. If agents have moved
+//! here from other partitions, the leader also searches the directories and audit trails of those
+//! partitions.
 //!
 //! Each name is encrypted with its agent's key, so it cannot be read once that key is destroyed.
 //! The directory only keeps names of agents that are in the ledger, which bounds its size. A stored
@@ -36,17 +38,18 @@ use crate::replicas::leaders::{call_leader, confirmed_local_leader};
 use crate::rules::view::Tenant;
 use crate::runtime::rpc::REQUEST_TIMEOUT;
 
-/// Interval between checks of a replica.
+/// Interval between checks of whether a partition's name directory needs to be filled or swept.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
-/// Interval between the first two audit trail scans of a Raft term. The interval doubles after each
-/// scan for as long as queries find names missing.
+/// Interval between a new leader's first and second scan of the audit trail for missing names. The
+/// interval doubles after each scan, for as long as queries find that names are missing.
 const FILL_AGAIN: Duration = Duration::from_secs(4);
 /// Maximum interval between audit trail scans while names are missing.
 const FILL_EVERY: Duration = Duration::from_secs(60);
 /// Interval between sweeps that remove erased and expired names.
 const FORGET_EVERY: Duration = Duration::from_secs(3_600);
-/// Age in log time at which a name is stored again, so that the name does not expire before the
-/// agent's newer records do.
+/// When an agent acts, its name is stored again if the stored copy is at least this old, in
+/// nanoseconds of log time. A stored name expires with the audit record that it came from, so it
+/// would otherwise expire before the agent's newer records.
 const RENEW_AFTER_NS: u64 = 3_600_000_000_000;
 /// Maximum number of audit leaves, counted back from the end of a log, that are searched for names.
 const LEAVES_MAX: u64 = 65_536;
@@ -94,8 +97,8 @@ fn subject(key: &AgentKey) -> SubjectId {
     SubjectId { tenant: key.tenant, subject: key.agent }
 }
 
-/// Returns the generation of an agent's encryption key, and the key itself. Returns `None` from an
-/// erasure until the agent acts again.
+/// Returns the generation of an agent's encryption key, and the key itself. Returns `None` if the
+/// agent's data was erased and the agent has not acted since.
 fn keys_of(agents: &Agents, replica: &PartitionReplica, key: &AgentKey) -> Option<(u32, BodyKeys)> {
     let (generation, held) = replica.machine.lock().ledger.subjects().key(&subject(key));
     let opened = seal::open_held(&agents.keys, replica.group.id(), &held?).ok()?;
@@ -170,7 +173,7 @@ impl Names {
 }
 
 /// Fills the name directory when the replica becomes leader, and whenever a query finds names
-/// missing. Runs until the replica is retired.
+/// missing. Runs until the replica is retired (stopped on this node).
 pub async fn run(agents: Arc<Agents>, replica: Arc<PartitionReplica>) {
     let clock = agents.env.clock.clone();
     let mut filled = 0;
@@ -205,9 +208,9 @@ pub(super) async fn fill(agents: &Arc<Agents>, replica: &Arc<PartitionReplica>) 
         let machine = replica.machine.lock();
         (machine.ledger.ownership().predecessors.clone(), machine.ledger.control_revision())
     };
-    // Skip agents with an erasure in progress, because another partition may still have a name that
-    // this partition has already erased. Later erasures are safe: they destroy the key that
-    // encrypts the copied name.
+    // Skip agents whose data is being erased, because another partition may still have a name that
+    // this partition has already erased. An erasure that starts after this check is not a problem,
+    // because it destroys the key that encrypts the copied name.
     let view = agents.rules.view();
     let erased: BTreeSet<KeyedId> = view.open_erasures().values().map(|erasure| erasure.subject).collect();
     lacking.retain(|key| view.revision() >= applied && !erased.contains(&key.agent));
@@ -224,8 +227,8 @@ pub(super) async fn fill(agents: &Arc<Agents>, replica: &Arc<PartitionReplica>) 
 }
 
 /// Copies names from the directory of the leader of partition `from`, and removes those agents from
-/// `lacking`. The audit trail alone is not enough, because in a busy partition an idle agent's
-/// records soon fall outside the searched range.
+/// `lacking`. Searching the audit trail is not enough, because only the newest records are
+/// searched. In a busy partition, an idle agent's records are soon too old to be found.
 async fn take_over(agents: &Arc<Agents>, replica: &PartitionReplica, from: GroupId, lacking: &mut BTreeSet<AgentKey>) {
     let group: GroupId = replica.group.id();
     let asked: Vec<AgentKey> = lacking.iter().copied().collect();
@@ -313,7 +316,8 @@ async fn named_in(
     named.filter_map(|((leaf, _), opened)| NameSighting::of(leaf, name_in(opened)?)).collect()
 }
 
-/// Returns the agent name contained in the body of a decision record or hold record.
+/// Returns the agent name contained in the body of an audit record for a decision or a hold (kill
+/// switch).
 fn name_in(opened: Opened) -> Option<String> {
     match opened.body()? {
         BodyV1::Decision { action, .. } => Some(action.agent),

@@ -1,9 +1,10 @@
 //! The partition leader's side of approvals: it records approvers' decisions and lists the
 //! partition's approvals.
 //!
-//! The leaf of the escalated decision contains only keyed ids. The action itself is in the
-//! encrypted body, so only nodes with the tenant's key can display it. The apply stage checks
-//! whether an approver's decision is valid.
+//! An approval is created by a decision with the verdict `escalate`. The permanent part of that
+//! decision's audit record (the *leaf*) contains keyed ids instead of names. The action itself is
+//! in the record's encrypted *body*, so only nodes with the tenant's key can display it. Whether an
+//! approver's decision is valid is checked later, when the state machine applies it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -67,8 +68,9 @@ async fn resolve_as_leader(
     Ok((known, replayed))
 }
 
-/// Converts the requested scope of an approval to keyed ids. To widen an approval beyond the exact
-/// action, the original action must still be readable.
+/// Converts the requested scope of an approval (the actions that it covers) to keyed ids. An
+/// approval can cover more than the exact action only if the original action can still be read from
+/// the audit trail.
 async fn reach_of(
     approvals: &Arc<Approvals>,
     tenant: &Tenant,
@@ -107,11 +109,12 @@ async fn reach_of(
     Ok(ApprovalScopeV1 { common, ..exact })
 }
 
-/// Refuses to widen an approval if its leaf may not list all the rules that matched.
+/// Refuses to widen an approval to other actions if the audit leaf of the escalated decision may
+/// not list all the rules that matched.
 ///
-/// A widened approval covers actions with the same list of recorded rules. If the list is full, an
-/// action that is escalated by an additional rule could have the same list and would be covered by
-/// mistake.
+/// A widened approval covers actions with the same list of recorded rules, and that list has a
+/// maximum length. If the list is full, an action that also matches an additional rule could have
+/// the same list, and the approval would cover it by mistake.
 fn check_rules_complete(escalated: &DecisionLeaf) -> Result<(), Problem> {
     if escalated.rules.len() < REASONS_MAX {
         return Ok(());
@@ -123,8 +126,8 @@ fn check_rules_complete(escalated: &DecisionLeaf) -> Result<(), Problem> {
     Err(Problem::new(Code::InvalidChange, detail))
 }
 
-/// Builds the command that records an approver's decision. Also returns its encrypted body, which
-/// contains the approver's name and reason.
+/// Builds the command that records an approver's decision. Also returns the encrypted body of the
+/// audit record, which contains the approver's name and reason.
 fn review_command(
     leader_state: &LeaderState,
     tenant: &Tenant,

@@ -15,11 +15,13 @@ message! {
         pub approval: DecisionId,
         /// `true` to approve, `false` to deny.
         pub approves: bool,
-        /// Name of the approver. A denial with an empty name only closes the approval.
+        /// Name of the approver. If the name is empty and `approves` is `false`, the approval is
+        /// closed instead of denied.
         pub approver: String,
         /// The reason that the approver gave.
         pub reason: String,
-        /// Which actions the approval covers, how often and for how long. Ignored for a denial.
+        /// Which actions the approval covers, how many times it can be used, and for how long.
+        /// Ignored for a denial.
         pub scope: ApprovalScope,
     }
 
@@ -27,9 +29,10 @@ message! {
     struct ApprovalsRequestV1 {
         /// The partition to query.
         pub group: GroupId,
-        /// Only approvals with a leaf index above this value are returned.
+        /// Returns only approvals whose escalated decision has an audit leaf index above this
+        /// value.
         pub after: u64,
-        /// If set, only the approval with this leaf index is returned.
+        /// If set, returns only the approval whose escalated decision has this audit leaf index.
         pub only: Option<u64>,
         /// If set, only this tenant's approvals are returned.
         pub tenant: Option<KeyedId>,

@@ -94,9 +94,10 @@ pub async fn decide(
     Ok(ApprovalView { replayed, ..approval_view(&approvals, id, approval.policy_rev, &approval).await })
 }
 
-/// Checks that the caller is a member of at least one approver group of every escalating rule that
-/// names groups. If this node no longer stores the rules, the check passes, because the approval
-/// has been invalidated anyway.
+/// Checks that the caller may decide this approval. Each rule that escalated the action can name
+/// approver groups, and the caller must belong to at least one group from each such rule. If this
+/// node no longer stores the rules, the check passes, because the approval has been invalidated
+/// anyway.
 async fn check_approver(approvals: &Approvals, caller: &Caller, id: DecisionId) -> Result<(), Problem> {
     let found = approvals.reader.record(id.log.group, id.leaf_index).await?;
     let leaf = found.records.first().and_then(|(bytes, _)| LeafV1::decode(bytes).ok());
@@ -109,9 +110,9 @@ async fn check_approver(approvals: &Approvals, caller: &Caller, id: DecisionId) 
             Problem::new(Code::NotReady, "this node has not received the approval's policy yet").retry_after_ms(200)
         );
     }
-    // Ignore the groups of an API key that the tenant created after the escalation. Otherwise a
-    // tenant's administrator could create a key in the required group and approve the pending
-    // request.
+    // Ignore the approver groups of an API key that the tenant created after the escalation.
+    // Otherwise a tenant's administrator could create a key in the required group and approve the
+    // pending request.
     let is_older = caller.minted_at.0 <= escalated.control_rev;
     let is_member = |group: &Arc<str>| is_older && caller.groups.iter().any(|own| **own == **group);
     match view

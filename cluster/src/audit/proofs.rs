@@ -1,5 +1,5 @@
 //! Proofs about the audit trail: signed checkpoints, receipts (inclusion proofs), the cluster log
-//! and external witnesses.
+//! (a log of all partitions' checkpoints) and external witnesses.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

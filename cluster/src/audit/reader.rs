@@ -45,14 +45,15 @@ const LEAVES_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of leaves in one response.
 const LEAVES_MAX: u64 = 2_048;
 /// Maximum total size of the leaves and bodies in one response, in bytes. The first record is
-/// returned even if it is larger. The other half of the frame is left for encoding overhead.
+/// returned even if it is larger. The limit is half of the maximum RPC frame size, which leaves
+/// room for encoding overhead.
 const LEAVES_BYTES_MAX: usize = FRAME_BYTES_MAX / 2;
 
 /// Maximum number of leaves that one `GetRawLeaves` request returns.
 const RAW_LEAVES_MAX: u64 = 1_024;
 const RAW_LEAVES_DEFAULT: u64 = 256;
 
-/// Reads and searches the records of all groups.
+/// Reads and searches the audit records of all Raft groups.
 pub struct AuditReader {
     pub env: Env,
     pub options: Arc<Options>,
@@ -96,11 +97,11 @@ pub async fn tenant_of(reader: &AuditReader, id: DecisionId) -> Result<String, P
     named.ok_or_else(none)
 }
 
-/// Returns the index ranges of a group's leaves whose log time is within `times`, in nanoseconds
-/// since the Unix epoch.
+/// Returns the index ranges of a Raft group's audit leaves whose log time is within `times`, in
+/// nanoseconds since the Unix epoch.
 ///
-/// Log time increases within an era, but a restore may set it back. The result therefore has at
-/// most one range per era.
+/// Log time increases within an era (the period between two restores), but a restore may set it
+/// back. The result can therefore contain several ranges, at most one per era.
 pub(crate) async fn leaves_within(
     reader: &AuditReader,
     group: GroupId,
@@ -118,7 +119,7 @@ pub(crate) async fn leaves_within(
 }
 
 /// Finds the first leaf whose log time is at or after `from_ns`, by binary search. All `leaves`
-/// must belong to the same era.
+/// must belong to the same era, because a restore may set log time back.
 async fn first_at(reader: &AuditReader, group: GroupId, leaves: Range<u64>, from_ns: u64) -> Result<u64, Problem> {
     let Range { start: mut low, end: mut high } = leaves;
     while low < high {
@@ -177,14 +178,15 @@ impl AuditReader {
     /// queried if this node has no replica, or if the leaves are missing or corrupt locally.
     ///
     /// # Errors
-    /// Returns `residency-redirect` if this node is outside the group's residency.
+    /// Returns `residency-redirect` if data residency does not allow this node to read the group's
+    /// records.
     pub async fn leaves(&self, group: GroupId, from: u64, count: u64) -> Result<LeavesV1, Problem> {
         self.read(group, from, count, |found| !found.records.is_empty() || from >= found.size).await
     }
 
-    /// Like [`Self::leaves`], but reads a single record whose id the caller already has. A follower
-    /// may not have applied that record yet, so the other replicas are queried even if the index is
-    /// past the end of the local log.
+    /// Like [`Self::leaves`], but reads a single record whose id the caller already has. The local
+    /// replica may be a follower that has not applied that record yet. The other replicas are
+    /// therefore queried even if the index is past the end of the local log.
     pub async fn record(&self, group: GroupId, index: u64) -> Result<LeavesV1, Problem> {
         self.read(group, index, 1, |found| !found.records.is_empty()).await
     }

@@ -1,19 +1,22 @@
-//! Distributes the cluster's signing keys and rotates signing and cosigning keys while the node
-//! runs. The cluster's first signing key is created in the same way as later keys, except that no
-//! administrator has to request it.
+//! Distributes and rotates the keys that sign audit checkpoints, while the node runs. A *signing
+//! key* belongs to the whole cluster, and each node also has its own *cosigning key*. A *seed* is
+//! the private part of a key. The cluster's first signing key is created in the same way as later
+//! keys, except that no administrator has to request it.
 //!
-//! The control group's log records which keys are active ([`crate::rules::signing_keys`]), and this
-//! task reconciles the seeds (private keys) with that state in small steps. It can be interrupted
-//! after any step, and the next leader of the control group continues from the replicated state.
+//! The control group's log records which keys are active ([`crate::rules::signing_keys`]). A
+//! background task creates, fetches and destroys seeds in small steps until they match that record.
+//! The task can be interrupted after any step, and the next leader of the control group continues
+//! from the replicated state.
 //!
 //! A new seed is activated only after it is stored durably on a majority of the signing nodes and
 //! on at least one replica of every audit log. A node that is missing an active seed does not sign
 //! until it has fetched the seed from a peer. A node without recent contact with the control group
 //! signs nothing new. Decisions never wait for key rotation.
 //!
-//! Every replica of an audit log signs checkpoints of that log. Seeds are therefore sent only to
-//! nodes that host a replica of the control group or of a partition. A certificate from the
-//! cluster's CA is not sufficient, because it does not make a node a member.
+//! Every replica of an audit log signs checkpoints of that log. The *signing nodes* are therefore
+//! the nodes that host a replica of the control group or of a partition, and seeds are sent only to
+//! them. A node cannot obtain seeds just by presenting a certificate from the cluster's CA, because
+//! a certificate does not make it a member.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -78,8 +81,8 @@ pub struct KeyRotation {
     pub control: Arc<ControlClient>,
     pub signer: Arc<CheckpointSigner>,
     pub proofs: Arc<Proofs>,
-    /// The nodes whose confirmation is still missing before a new signing key can be activated or a
-    /// retired key can be reported as destroyed. Only used while this node leads the control group.
+    /// The nodes that have yet to confirm that they store a new signing key, or that they have
+    /// destroyed a retired one. Only used while this node leads the control group.
     pub signing_awaits: Mutex<Vec<NodeId>>,
 }
 
@@ -116,11 +119,11 @@ async fn reconcile(rotation: &Arc<KeyRotation>) -> Result<ReconcileResult, Probl
     let view = rotation.rules.view();
     let signing = view.signing();
     let supplied = fetch_missing_seeds(rotation, signing).await;
-    // A failed fetch is reported only at the end, because the node must still destroy old seeds and
-    // do the leader's work.
+    // A failure to fetch seeds is reported only at the end of this function, because the node must
+    // still destroy old seeds and, if it leads the control group, continue the key rotation.
     //
-    // There may be no active key to publish: the view is empty after startup until the control
-    // group responds, and a restore retires all keys.
+    // Record the public keys on disk only if a key is active. No key is active after startup until
+    // the control group has responded, or after a restore, which retires all keys.
     if signing.keys().iter().any(|key| key.generation.is_currently_active()) {
         rotation.signer.seeds.publish(&signing.generations()).await.map_err(broken)?;
     }
@@ -222,8 +225,8 @@ async fn fetch(rotation: &KeyRotation, number: u32, public: Public) -> Result<()
     Err(Problem::new(Code::NotReady, detail))
 }
 
-/// Destroys retired seeds, as well as seeds that were never activated because a different seed was
-/// chosen for their generation.
+/// Destroys retired seeds. Also destroys seeds that were never activated because a different seed
+/// was chosen for the same key generation.
 async fn destroy(rotation: &KeyRotation, signing: &Signing) -> Result<(), Problem> {
     if probe::planted("signing-seed-kept") {
         return Ok(());
@@ -352,7 +355,8 @@ async fn settle(
     retiring: &[ClusterKey],
 ) -> Result<(), Problem> {
     let past: Vec<Public> = retiring.iter().map(|key| key.generation.public).collect();
-    // Generations are retired in order, so nodes can reject every generation below this one.
+    // Key generations are retired in order. Nodes can therefore reject the seeds of all generations
+    // below `least`, which is the first generation after the retired keys.
     let least = retiring.iter().map(|key| key.generation.number + 1).max().unwrap_or(0);
     let peers = rotation.topology.peers();
     let request = SeedsRequestV1::Held { past: past.clone(), least };
@@ -376,7 +380,7 @@ async fn settle(
 }
 
 /// Returns the retired seeds in `past` that this node still stores. If there are none, the node
-/// commits durably never to accept them again.
+/// also records on disk that it must never accept these seeds again.
 async fn held_here(rotation: &KeyRotation, past: &[Public], least: u32) -> Result<Vec<Public>, Problem> {
     if probe::planted("signing-seed-kept") {
         return Ok(Vec::new());

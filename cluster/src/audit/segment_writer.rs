@@ -1,6 +1,10 @@
-//! Connects the segment writers of this node's audit logs to the cluster. It fetches records and
-//! segments from other replicas, signs checkpoints, and passes written records to the overshoot
-//! check and the correlator. It also serves segments to other nodes.
+//! Connects this node's segment writers to the cluster. A *segment writer* stores the records of
+//! one audit log in segment files.
+//!
+//! On behalf of the writers, this module fetches records and segments from other replicas and signs
+//! checkpoints. It passes the written records to the overshoot check, which verifies that no limit
+//! was exceeded, and to the correlator, which looks for suspicious patterns across agents. It also
+//! serves segments to other nodes.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -67,11 +71,12 @@ message! {
     struct SegmentRequestV1 {
         /// The Raft group that owns the log.
         pub group: u32,
-        /// The era of the log.
+        /// The era of the log (the period between two restores).
         pub era: u32,
         /// Index of the segment's first leaf.
         pub first: u64,
-        /// Size, in leaves, of the Merkle tree whose root the requester trusts.
+        /// Number of leaves in the Merkle tree that the requester will verify the hashes against.
+        /// The requester already trusts the root of that tree.
         pub size: u64,
     }
 
@@ -79,11 +84,12 @@ message! {
     struct SegmentPartRequestV1 {
         /// The Raft group that owns the log.
         pub group: u32,
-        /// The era of the log.
+        /// The era of the log (the period between two restores).
         pub era: u32,
         /// Index of the segment's first leaf.
         pub first: u64,
-        /// Digest of the file, as recorded in the segment's seal.
+        /// Digest of the file, as recorded in the segment's seal (the hashes that are stored when a
+        /// segment is closed).
         pub digest: [u8; 32],
         /// Byte offset of the part within the file.
         pub at: u64,
@@ -159,7 +165,8 @@ impl Host for SegmentWriterHost {
     }
 }
 
-/// Returns the local store of a group's audit log, if that log is in the given era.
+/// Returns the local store of a Raft group's audit log, if that log is in the given era (period
+/// between restores).
 fn store(host: &SegmentWriterHost, group: u32, era: u32) -> Option<Arc<AuditStore>> {
     host.replicas.audit(GroupId(group)).filter(|store| store.log().era == era)
 }

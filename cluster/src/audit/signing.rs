@@ -50,7 +50,7 @@ pub fn in_force(signer: &CheckpointSigner) -> Vec<Public> {
     in_force.map(|generation| generation.public).collect()
 }
 
-/// Returns the active verifier keys of the log named `origin`, newest first.
+/// Returns the active verifier keys (public keys) of the log named `origin`, newest first.
 pub fn keys_of(signer: &CheckpointSigner, origin: &str) -> Vec<VerifierKey> {
     let keys = in_force(signer).into_iter();
     keys.filter_map(|public| VerifierKey::new(origin, KeyKind::Log, public).ok()).collect()
@@ -60,8 +60,8 @@ pub fn keys_of(signer: &CheckpointSigner, origin: &str) -> Vec<VerifierKey> {
 ///
 /// # Errors
 /// Returns `not-ready` if this node is missing the seed of an active key, or if the replica has not
-/// passed the startup check against the backup. Returns `control-group-unreachable` if the node has
-/// not recently confirmed which keys are active.
+/// passed the startup check that compares its data with the backup. Returns
+/// `control-group-unreachable` if the node has not recently confirmed which keys are active.
 pub fn signers(signer: &CheckpointSigner, store: &AuditStore) -> Result<Arc<Signers>, Problem> {
     signer.rules.check_caught_up()?;
     signer.backup.require_backup_checked(store.log().group)?;
@@ -77,8 +77,8 @@ pub fn signers(signer: &CheckpointSigner, store: &AuditStore) -> Result<Arc<Sign
     Ok(made)
 }
 
-/// Returns one signer per active signing key, for signing under a `name` that is not the origin of
-/// a log.
+/// Returns one signer per active signing key. The signatures carry `name` instead of the name of an
+/// audit log.
 ///
 /// # Errors
 /// Returns `not-ready` if this node is missing the seed of an active key. Returns

@@ -1,4 +1,6 @@
-//! Background maintenance of closed audit segments: storage tiers, text indexes and scrubbing.
+//! Background maintenance of closed audit segments, which are the files of an audit log that
+//! receive no more records. The tasks move segments between storage tiers, build text indexes, and
+//! scrub the segments (check them for corruption).
 
 use std::sync::Arc;
 

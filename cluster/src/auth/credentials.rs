@@ -1,7 +1,7 @@
 //! Creates, rotates, revokes and lists credentials, and authenticates callers with them.
 //!
 //! API keys are generated in this module and leave the node only in the response to the request
-//! that created them. The control group and the nodes store only their digests.
+//! that created them. The control group and the nodes store only a digest of each key.
 
 use std::sync::Arc;
 
@@ -67,8 +67,8 @@ pub fn list(auth: &Auth, tenant: Option<&str>) -> KeyList {
     KeyList { credentials }
 }
 
-/// Creates a credential. If `spec` specifies a home, the credential's agents are assigned to that
-/// home first.
+/// Creates a credential. If `spec` specifies a home (a set of partitions), the agents that the
+/// credential may act for are assigned to that home first.
 pub async fn create(auth: Arc<Auth>, caller: Arc<Caller>, spec: KeySpec) -> Result<NewKey, Problem> {
     let KeySpec { name, role, tenant, agents, groups, home, ttl_s, certificate } = spec;
     let (id, key) = fresh(&auth);
@@ -85,9 +85,10 @@ pub async fn create(auth: Arc<Auth>, caller: Arc<Caller>, spec: KeySpec) -> Resu
     put(&auth, credential, key, ttl_s, None).await
 }
 
-/// Assigns the agents of a credential to a home. This changes the tenant's settings and requires
-/// the same permission as any such change. Otherwise a tenant administrator could move agents out
-/// of their data residency, or into any home.
+/// Assigns the agents of a credential to a home (a set of partitions). This changes the tenant's
+/// settings, so the caller needs the permission to change those settings. Without that check, a
+/// tenant administrator could place agents in any home, even outside the regions that their data
+/// must stay in.
 async fn assign_home(auth: &Auth, caller: Arc<Caller>, credential: &Credential, home: &str) -> Result<(), Problem> {
     if caller.check_in(Permission::Operate, None).is_err() {
         return Err(forbidden(
@@ -98,7 +99,8 @@ async fn assign_home(auth: &Auth, caller: Arc<Caller>, credential: &Credential, 
         let detail = "a home applies to agents, not to a key: also specify a tenant and agent names or patterns";
         return Err(Problem::new(Code::InvalidChange, detail));
     }
-    // Home assignment rules are permanent, so validate the credential before adding any.
+    // A rule that assigns agents to a home cannot be removed again, so validate the credential
+    // before adding such a rule.
     rules::credentials::check(None, credential)?;
     let placement = auth.rules.tenant(&credential.tenant)?.spec.placement;
     let rules = credential.agents.iter().map(|agents| AgentHome { agents: agents.clone(), home: home.to_owned() });
@@ -107,7 +109,7 @@ async fn assign_home(auth: &Auth, caller: Arc<Caller>, credential: &Credential, 
 }
 
 /// Replaces an API key with a new key that has the same permissions. The old key remains valid for
-/// the overlap period.
+/// the overlap period given in `spec`.
 pub async fn rotate(auth: Arc<Auth>, by: &str, old: String, spec: RotateKeySpec) -> Result<NewKey, Problem> {
     let view = auth.rules.view();
     let none = || Problem::new(Code::NotFound, format!("there is no credential {old:?}"));

@@ -1,8 +1,8 @@
 //! Single-use tickets that any node can exchange for a secret. Login links contain such a ticket.
 //!
 //! The node that issues a ticket keeps the secret in memory, and the ticket contains that node's
-//! id. Because there is only one copy, the secret is returned at most once without any need for
-//! consensus. Restarting the issuing node invalidates its tickets.
+//! id. Only that node has the secret, so it can ensure without consensus that the secret is
+//! returned at most once. Restarting the issuing node invalidates its tickets.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -85,8 +85,8 @@ impl IssuerKeys {
         Self { issuer: issuer.clone(), keys, text, fetched, asked, why, missed, is_wanted, is_in_flight }
     }
 
-    /// Applies the result of a fetch. A well-formed key set without a usable key withdraws all
-    /// cached keys. Any other failure leaves the cached keys in place.
+    /// Applies the result of a fetch. If the issuer returned a well-formed key set without a usable
+    /// key, all of its cached keys are removed. Any other failure leaves the cached keys in place.
     pub fn with_answer(self, answer: Result<Bytes, String>, now: Duration) -> Self {
         let text = match answer {
             Ok(text) => text,
@@ -106,7 +106,8 @@ impl IssuerKeys {
         !self.issuer.spec.jwks.is_empty() || self.fetched.is_some_and(|fetched| now.saturating_sub(fetched) < KEPT_MAX)
     }
 
-    /// Returns `true` if the keys came from the source that `issuer` currently specifies.
+    /// Returns `true` if the cached keys came from the key source that is currently configured for
+    /// `issuer`.
     fn is_of(&self, issuer: &RegisteredIssuer) -> bool {
         let place = |issuer: &RegisteredIssuer| {
             let IssuerSpec { url, jwks_url, jwks, .. } = issuer.spec.clone();
@@ -302,7 +303,8 @@ fn times(claims: &Claims, now_ns: u64, lifetime_s_max: u64) -> Result<u64, Probl
             return Err(refused("the token is not valid yet"));
         }
     }
-    // Without `iat`, only the remaining lifetime is known.
+    // Without `iat` (the time of issue), the total lifetime is unknown, so check the remaining
+    // lifetime instead.
     let issued_s = seconds("iat").unwrap_or(now_ns / SECOND_NS + AHEAD_S);
     if (until_ns / SECOND_NS).saturating_sub(issued_s) > lifetime_s_max {
         return Err(refused(format!("the token's lifetime exceeds the maximum of {lifetime_s_max} s")));

@@ -1,14 +1,18 @@
-//! The startup check that detects rolled-back data directories. Each group is compared with its
-//! backup before it may make decisions or sign checkpoints.
+//! The startup check that detects data directories that were rolled back to an older state. Each
+//! Raft group is compared with its backup before it may make decisions or sign checkpoints.
 //!
-//! A replica is *cleared*, meaning that it has passed the check, in one of three ways: it performs
-//! the comparison as leader, it learns that another replica of its group is cleared, or an operator
-//! confirms its disk. As long as one replica keeps running, a group therefore stays available
-//! during an outage of the object store.
+//! A replica that has passed the check is *cleared*. There are three ways to pass:
 //!
-//! After all replicas have restarted, the group waits for the object store and also for the
-//! comparisons of the other groups. A rollback affects all groups on a disk, but may be visible
-//! only in the backups of some of them.
+//! - The replica becomes leader and compares its state with the backup.
+//! - The replica learns that another replica of its group is cleared.
+//! - An operator confirms that the replica's disk was not rolled back.
+//!
+//! The second way does not need the object store. A group therefore stays available during an
+//! outage of the object store, as long as one of its replicas keeps running.
+//!
+//! If all replicas of a group have restarted, the group has to wait for the object store. It also
+//! waits until the other groups have been compared with their backups. This is because a rollback
+//! affects all groups on a disk, but the comparison may detect it for only some of them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -41,7 +45,8 @@ const WAY_OUT: &str =
     "stop all nodes and run `nethical init NEW --restore URL --cluster DIR` (docs/operations/disaster-recovery.md)";
 
 /// Compares a new leader's state with its group's backup and records whether the replica has passed
-/// the check. Returns the newest head of the backup.
+/// the check. Returns the backup's newest head (the root object that describes the backed-up
+/// state).
 pub(super) async fn compare(term: &Term<'_>, backup: &GroupBackup) -> BackupResult<Option<(HeadId, HeadV1)>> {
     let state = &term.backups.replicas.backup;
     let compared = compare_heads(term, backup).await;
@@ -62,8 +67,9 @@ pub(super) async fn compare(term: &Term<'_>, backup: &GroupBackup) -> BackupResu
     Ok(newest)
 }
 
-/// Waits until all groups have been compared with their backups, this replica is cleared, or
-/// [`OTHERS_WAIT_MAX`] has elapsed. If any group failed the check, returns the reason.
+/// Waits until all Raft groups have been compared with their backups, this replica has passed the
+/// startup check, or [`OTHERS_WAIT_MAX`] has elapsed. If any group failed the check, returns the
+/// reason.
 async fn refusal_of_others(term: &Term<'_>) -> Option<String> {
     let backups = term.backups;
     let clock = &term.backups.env.clock;
@@ -88,19 +94,21 @@ async fn compare_heads(term: &Term<'_>, backup: &GroupBackup) -> BackupResult<Op
     let is_cleared = term.backups.replicas.backup.require_backup_checked(backup.group).is_ok();
     let of_leader = match heads.iter().rfind(|id| id.serial != HeadId::SAVED) {
         Some(id) => match backup.head(*id).await {
-            // A replica that is already known to be current may replace a corrupt backup with a new
-            // one.
+            // A replica that has already passed the startup check is known to be up to date, so it
+            // may replace a corrupt backup with a new one.
             Err(BackupError::Unreadable(_)) if is_cleared => return Ok(None),
             head => Some((*id, head?)),
         },
         None => None,
     };
-    // Confirm leadership after reading the head, because a later leader may have written it.
+    // Confirm leadership after reading the backup's head. If this node has been deposed, its
+    // successor may have written that head, and being behind it would not indicate a rollback.
     term.confirm().await?;
     if let Some((id, head)) = &of_leader {
         let is_behind = term.source.lacks(&head.summary).await;
-        // Only this leader can write a head in this term, and it has not done so yet. A head from
-        // this term or a later term therefore also indicates a rollback.
+        // Only this leader can write to the group's backup in this Raft term, and it has not done
+        // so yet. A backup head from this term or a later term therefore also indicates that the
+        // data directory was rolled back.
         if (is_behind || id.position.0 >= term.number) && !probe::planted("old-disks-unnoticed") {
             sometimes!(true, "disks from the past were noticed");
             return Err(refuse(term, format!("the data directory is older than the backup; {WAY_OUT}")));
@@ -123,7 +131,8 @@ fn refuse(term: &Term<'_>, why: String) -> BackupError {
     BackupError::Other(why)
 }
 
-/// Reads the catalog of this cluster's current era. Returns `None` if it has not been written yet.
+/// Reads the backup's catalog for this cluster's current era (the period since the last restore).
+/// Returns `None` if the catalog has not been written yet.
 ///
 /// # Errors
 /// Fails if the object store contains the backup of a different cluster.
@@ -150,8 +159,8 @@ async fn read_catalog(term: &Term<'_>) -> BackupResult<Option<CatalogV1>> {
         "the object store contains the backup of cluster {found}, but this is cluster {own} with the same name; give \
          each cluster its own backup.url. To restore the other cluster instead, {WAY_OUT}"
     );
-    // If the replica is already known to be current, only its backup fails, and it continues to
-    // make decisions.
+    // If the replica has already passed the startup check, it continues to make decisions, and only
+    // writing its backup fails.
     let is_cleared = term.backups.replicas.backup.require_backup_checked(term.group.id()).is_ok();
     Err(if is_cleared { BackupError::Other(why) } else { refuse(term, why) })
 }
@@ -169,8 +178,8 @@ pub(super) async fn check_catalog(term: &Term<'_>) -> BackupResult<()> {
     let catalog = read_catalog(term).await?;
     if term.group.id() != GroupId::CONTROL {
         let why = "this node's backup.keys_url or backup.home_urls differs from that of the control group's leader";
-        // A missing catalog is harmless. The control group then has no backup yet, and partitions
-        // wait for that backup before they write a head.
+        // A missing catalog is harmless. It means that the control group has no backup yet, and a
+        // partition does not complete its own backup until the control group has one.
         return if catalog.is_none_or(|catalog| fits(&catalog)) {
             Ok(())
         } else {
@@ -218,8 +227,9 @@ impl BackupChecksRequestV1 {
     pub(crate) async fn handle(self, backups: Arc<Backups>, _: NodeId) -> BackupChecksResponseV1 {
         let state = &backups.replicas.backup;
         let mut answer = BackupChecksResponseV1::default();
-        // Backups may be enabled through a rolling restart. A node that has no backup configured
-        // yet reports its replicas as cleared if it kept running while the requester restarted.
+        // Backups may be enabled through a rolling restart, so this node may have no backup
+        // configured yet. If it kept running while the requester restarted, it reports that its
+        // replicas have passed the startup check.
         if !state.is_configured() && backups.uptime() > Duration::from_millis(self.uptime_ms) + HEAD_START_MIN {
             answer.cleared = backups.replicas.replicas().iter().map(Group::id).collect();
         }
@@ -240,8 +250,9 @@ impl BackupChecksRequestV1 {
     }
 }
 
-/// Applies an operator's confirmation that the disks are current. On all nodes, this clears the
-/// replicas that could not reach the backup. Returns the groups of these replicas.
+/// Applies an operator's confirmation that the disks were not rolled back. On all nodes, the
+/// replicas that could not reach the backup then pass the startup check. Returns the Raft groups of
+/// these replicas.
 ///
 /// # Errors
 /// Returns `invalid-change` if a replica has failed the check, for example because its data

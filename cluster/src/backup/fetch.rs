@@ -50,9 +50,9 @@ pub(super) async fn bootstrap_record(backups: &Backups) {
     }
 }
 
-/// Downloads the initial state of a group in a restored cluster. Returns the data needed to
-/// continue the audit log, and the snapshot. The group's key-encryption keys are stored on this
-/// node.
+/// Downloads the initial state of a Raft group in a restored cluster. Returns the state machine's
+/// snapshot and the data needed to continue the audit log. Also saves the group's key-encryption
+/// keys on this node.
 ///
 /// # Errors
 /// Fails if the backup cannot be read. It also fails if the group has already run since the

@@ -1,4 +1,5 @@
-//! RPC messages for the startup check against the backup and for backup progress.
+//! RPC messages for backup progress and for the startup check, which compares each replica with the
+//! backup to detect a rolled-back data directory.
 
 use nethical_protocol::api::PartitionBackup;
 use nethical_protocol::ids::GroupId;
@@ -7,10 +8,11 @@ use crate::runtime::message::message;
 
 message! {
     /// Asks a node which of its replicas have passed the startup check against the backup, and may
-    /// therefore make decisions and sign.
+    /// therefore make decisions and sign checkpoints.
     struct BackupChecksRequestV1 {
-        /// `true` if an operator has confirmed that the disks are current. Replicas whose check is
-        /// pending because the backup is unreachable then pass the check.
+        /// `true` if an operator has confirmed that the disks were not rolled back. Replicas that
+        /// could not run the check because the backup is unreachable are then treated as having
+        /// passed it.
         pub clears: bool,
         /// The sender's uptime, in milliseconds.
         pub uptime_ms: u64,
@@ -19,10 +21,10 @@ message! {
     /// The results of the startup check for a node's replicas.
     #[derive(Default)]
     struct BackupChecksResponseV1 {
-        /// Groups that had already passed the check.
+        /// Raft groups that had passed the check before this request.
         pub cleared: Vec<GroupId>,
-        /// Groups that are at least as recent as their backup, but are waiting for the results of
-        /// the other groups.
+        /// Raft groups whose local state is at least as recent as their backup, but that are still
+        /// waiting for the check results of the other groups.
         pub compared: Vec<GroupId>,
         /// Groups that passed the check because of the operator's confirmation in this request.
         pub confirmed: Vec<GroupId>,
@@ -30,7 +32,7 @@ message! {
         pub refused: Vec<(GroupId, String)>,
     }
 
-    /// Requests the backup progress of the groups that the receiver leads.
+    /// Requests the backup progress of the Raft groups that the receiver leads.
     struct ProgressRequestV1 {
         /// If `true`, the receiver first waits until the backups contain all committed entries.
         pub waits: bool,

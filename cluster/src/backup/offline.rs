@@ -1,5 +1,6 @@
 //! Operations on a backup that do not need a running node: replaying it, verifying it, and saving
-//! the data directory of a stopped node into it.
+//! the data directory of a stopped node into it. To *replay* a Raft group's backup is to rebuild
+//! the group's state by loading the snapshot and applying the Raft entries that follow it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,8 +31,8 @@ use crate::rules::view::ControlView;
 use crate::rules::{self, ControlMachine};
 use crate::runtime::{bootstrap, identity, topology};
 
-/// Maximum number of replay attempts per group. A replay has to be repeated if a running leader
-/// replaces the base during the replay.
+/// Maximum number of replay attempts per Raft group. A replay has to be repeated if a running
+/// leader replaces the base (the full backup that the replay starts from) in the meantime.
 const ATTEMPTS: usize = 4;
 
 /// The resources that a CLI command needs to work on a backup.
@@ -55,7 +56,7 @@ pub struct Offline {
 pub struct Replayed {
     /// The replayed state machine and audit log.
     pub source: Source,
-    /// The head that was replayed.
+    /// The head (root object) of the backup that was replayed.
     pub head: HeadV1,
     /// The list of closed segments. Their files have not been loaded into the audit log.
     pub manifest: ManifestV1,
@@ -63,7 +64,7 @@ pub struct Replayed {
 
 /// The replayed control group and the information derived from it.
 pub struct ReplayedControl {
-    /// The catalog of the backup's newest era.
+    /// The backup's catalog for the newest era (the period since the last restore).
     pub catalog: CatalogV1,
     /// The result of replaying the control group.
     pub replayed: Replayed,
@@ -91,7 +92,7 @@ pub(super) fn refused(why: impl Into<String>) -> BackupError {
 }
 
 impl Offline {
-    /// Reads the catalog of the newest era.
+    /// Reads the backup's catalog for the newest era (the period since the last restore).
     ///
     /// # Errors
     /// Fails if the store cannot be read or has no backup of this cluster.
@@ -101,9 +102,9 @@ impl Offline {
         self.repository.catalog().await?.ok_or_else(none)
     }
 
-    /// Replays a group's newest head and checks that the resulting state matches the head's
-    /// summary. If `reads_files` is set, every segment file is also downloaded. Returns `None` if
-    /// the group has no head.
+    /// Replays a Raft group's newest backup, and checks that the resulting state matches the
+    /// summary in the backup's head (its root object). If `reads_files` is set, every segment file
+    /// is also downloaded. Returns `None` if the group has no backup.
     pub(super) async fn replay(
         &self,
         backup: &GroupBackup,
@@ -205,8 +206,8 @@ impl Offline {
                 let backup = self.repository.group(&topology, group).map_err(refused)?;
                 let replayed = self.replay(&backup, &catalog, true).await?;
                 let summary = replayed.ok_or_else(|| refused("the partition has no backup"))?.head.summary;
-                // Read the control group's head again, because a running cluster may have advanced
-                // it since the replay.
+                // Read the head of the control group's backup again, because a running cluster may
+                // have written a newer head since the replay.
                 let newest = self.repository.control().newest(Era::of(&catalog.record)).await?;
                 let is_ahead = newest.is_none_or(|(_, control)| control.summary.revision < summary.revision);
                 if is_ahead || (summary.revision < view.revision() && facts_after(&view, summary.revision).is_none()) {
@@ -246,9 +247,9 @@ impl Offline {
         for group in Salvage::groups(&*self.disk).await? {
             salvaged.insert(group, Salvage::load(&*self.disk, group).await.ok().flatten().unwrap_or_default());
         }
-        // A replica whose Raft log is missing may still have a snapshot. Errors from the identity
-        // file are ignored, so that a corrupt file does not prevent the other replicas from being
-        // saved.
+        // Find the node's replicas through its identity file too, because a replica whose Raft log
+        // is missing may still have a snapshot. Errors from that file are ignored, so that a
+        // corrupt identity file does not prevent the other replicas from being saved.
         let identity = identity::Identity::load(&self.disk, node, &self.keyring).await;
         for group in identity.iter().flat_map(identity::Identity::live_groups) {
             if !recovered.groups.contains_key(&group) {
@@ -268,8 +269,8 @@ impl Offline {
             salvaged,
         };
         let mut reports = Vec::new();
-        // The control group is saved first, because the backup of a partition must not be ahead of
-        // it.
+        // Save the control group first. A partition's backup must not depend on configuration
+        // changes that are missing from the control group's backup.
         for group in survivor.recovered.groups.keys().copied().filter(|group| *group != GroupId::META) {
             let failed =
                 |error: BackupError| GroupReport { partition: group, entries: 0, result: error.to_string(), ok: false };
@@ -279,8 +280,8 @@ impl Offline {
     }
 }
 
-/// Returns the error for a partition whose control revision is not covered by the history in the
-/// control group's backup.
+/// Returns the error for a partition that has applied a configuration change (control revision)
+/// that is missing from the control group's backup.
 pub(super) fn rules_mismatch_error(group: GroupId, revision: ControlRevision) -> BackupError {
     refused(format!(
         "partition {group} has applied configuration changes up to revision {revision}, which the control group's \
@@ -318,8 +319,9 @@ impl StoppedNode<'_> {
         if group.is_partition() && summary.revision > revision_max {
             return Err(rules_mismatch_error(group, summary.revision));
         }
-        // A replica with a later term contains all previously committed entries. If it is missing
-        // entries that a leader backed up, its data directory must have been rolled back.
+        // This replica's last Raft entry is newer than the backup's, so the replica should contain
+        // every entry that was committed earlier. If it is missing entries that a leader backed up,
+        // its data directory must have been rolled back.
         if let Some(id) = backup.heads(era).await?.into_iter().rfind(|id| id.serial != HeadId::SAVED)
             && source.lacks(&backup.head(id).await?.summary).await
         {
@@ -334,8 +336,9 @@ impl StoppedNode<'_> {
             let key = self.ring_keys.find(group, *number);
             backup.put_kek(*number, key.ok_or_else(|| refused("a key-encryption key is not on this node"))?).await?;
         }
-        // This replica may have been lagging for an unknown time, so the backup is only known to be
-        // complete up to the replica's log time.
+        // This replica may have been lagging behind its leader for an unknown time. The backup is
+        // therefore only known to be complete up to the timestamp of the replica's last entry, and
+        // not up to the current time.
         let at_ns = newest.map_or(0, |(_, head)| head.at_ns).max(source.now_ns());
         let id = HeadId { era: era.number, position: summary.position, serial: HeadId::SAVED };
         let entries = summary.tree.0;
@@ -381,8 +384,8 @@ impl StoppedNode<'_> {
     }
 }
 
-/// Returns the highest control revision that a partition's Raft entry applies, or 0 if the entry
-/// contains no control update.
+/// Returns the highest control revision (sequence number of a configuration change) that a
+/// partition's Raft entry applies. Returns 0 if the entry contains no configuration change.
 fn revision_in(payload: &Bytes) -> ControlRevision {
     let commands = rkyv::from_bytes::<EntryV1, rkyv::rancor::Error>(payload).map(|entry| entry.commands);
     let revision = |command: CommandV1| match command.header {

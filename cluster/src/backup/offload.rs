@@ -1,13 +1,16 @@
-//! Offloads old audit segments to the cold and archive tiers, where the backup has the only copy,
-//! and fetches them on demand for readers.
+//! Offloads old audit segments to the cold and archive tiers, and fetches them on demand for
+//! readers. To *offload* a segment is to remove its file from the local disk, so that the backup
+//! has the only copy.
 //!
-//! Each replica decides independently to offload a segment, after reading the segment's file from
-//! the backup ([`nethical_audit_store::offload`]). That decision is not recorded in any log, so
-//! [`super::writer`] treats every segment in the backup as if it were the only copy.
+//! Each replica decides independently to offload a segment, after it has checked the segment's file
+//! in the backup by reading it ([`nethical_audit_store::offload`]). That decision is not recorded
+//! in any log, so [`super::writer`] cannot tell which segments are offloaded. It therefore treats
+//! every segment in the backup as if it were the only copy.
 //!
-//! Expired bodies must also be removed from the backup. To do so, the leader recalls the segment to
-//! its local disk. The warm tier task rewrites the segment, the next base uploads it, and it is
-//! then offloaded again.
+//! Expired record bodies must also be removed from the backup. To do so, the leader *recalls* the
+//! segment, which means that it downloads the file to its local disk again. The warm tier task
+//! rewrites the segment without those bodies, the next full backup uploads it, and it is then
+//! offloaded again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -36,7 +39,8 @@ use crate::runtime::topology::TopologyWatch;
 
 /// Interval between offload rounds, in milliseconds.
 const EVERY_MS: u64 = 60 * 1_000;
-/// Number of rounds to wait before retrying a segment whose file in the backup was rejected.
+/// Number of rounds to wait before trying again to offload a segment whose file in the backup
+/// failed verification.
 const BACKOFF_ROUNDS: u32 = 60;
 /// Maximum rate at which segments are read from the backup, in bytes per second.
 const BYTES_PER_S: u64 = 32 * 1024 * 1024;
@@ -48,8 +52,8 @@ fn interval() -> Duration {
     Duration::from_millis(probe::knob("archive.every-ms", EVERY_MS))
 }
 
-/// Reads the segment manifest of a group's newest head. The manifest is empty if the group has no
-/// backup.
+/// Reads the list of segments (the manifest) from a Raft group's newest backup. The manifest is
+/// empty if the group has no backup.
 async fn newest_manifest(backup: &GroupBackup, era: Era) -> BackupResult<ManifestV1> {
     let Some((_, head)) = backup.newest(era).await? else { return Ok(ManifestV1::default()) };
     backup.data.read(&head.base.manifest).await
@@ -92,8 +96,8 @@ impl Reader {
             read => return read,
         }
         let record = self.topology.bootstrap_record().expect("groups start after the record is known");
-        // The leader may replace the base between our reads of the head and the manifest. Retry
-        // once, and report a second failure as temporary.
+        // The leader may replace the full backup, including its manifest, after we have read the
+        // head that refers to that manifest. Retry once, and report a second failure as temporary.
         let again = |error| match error {
             BackupError::Missing(name) => BackupError::Unavailable(format!("{name} is missing, or was just replaced")),
             error => error,
@@ -130,11 +134,11 @@ impl SegmentSource for Reader {
 /// segments.
 #[derive(Default)]
 struct Memory {
-    /// Segments whose file in the backup was rejected, each with the file's name and the time of
-    /// the next attempt.
+    /// Segments whose file in the backup failed verification, each with the file's name and the
+    /// time of the next attempt.
     refused: BTreeMap<u64, (String, Duration)>,
-    /// For each offloaded segment, the drop rule that was used when it was last checked for expired
-    /// bodies.
+    /// For each offloaded segment, the rule for dropping bodies that was in effect when the segment
+    /// was last checked for expired bodies.
     swept: Stamps,
     /// Segments that have been recalled to the local disk to drop their expired bodies.
     recalled: BTreeSet<u64>,
@@ -172,8 +176,9 @@ async fn due(backups: &Backups, replica: &PartitionReplica) -> Vec<SegmentAge> {
     }
 
     let ages = Ages::warm(&view, default_ns);
-    // A tenant's shorter age would move segments to the cold tier, so it applies only if that tier
-    // is enabled.
+    // A tenant can set a lower age for offloading than the node's default. Segments offloaded at
+    // that age would enter the cold tier, so the tenant's setting applies only if that tier is
+    // enabled.
     let least_ns = if settings.cold_ns.is_some() { ages.least_ns() } else { default_ns };
     let old = replica.store.offloadable_before(now_ns.saturating_sub(least_ns));
     ages.due(&backups.storage, &replica.store, now_ns, old).await
@@ -225,8 +230,9 @@ async fn reconcile(backups: &Backups, replica: &PartitionReplica, memory: &mut M
             state.request_base(group);
             continue;
         }
-        // Offload only if the backup has a warm file, and only after this replica has dropped as
-        // many bodies locally as that file has.
+        // Offload only if the backup has the segment's file in warm-tier format. Also wait until
+        // this replica has dropped at least as many erased or expired bodies from its local file as
+        // were dropped from the backup's file.
         let is_ready = |rank: u64| rank > 0 && (was_offloaded || rank <= own_rank);
         let Some(blob) = stored.filter(|stored| is_ready(stored.rank)).and_then(|stored| stored.file.as_ref()) else {
             continue;

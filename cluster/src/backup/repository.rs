@@ -1,5 +1,10 @@
 //! Defines the names, contents and encryption of the objects that make up a backup.
 //!
+//! Each Raft group is backed up separately. A *base* is a full backup of a group, and *batches*
+//! contain the Raft entries that follow the base. A *head* is the root object, which references one
+//! base and its batches. An *era* is the period between two restores, and each era has a *catalog*
+//! that identifies the cluster.
+//!
 //! ```text
 //! CLUSTER/backup/eras/ERA                     catalog: the bootstrap record and the store locations
 //! CLUSTER/backup/GROUP/heads/ERA-TERM-INDEX-N head: references all objects needed to restore the group
@@ -10,10 +15,10 @@
 //! CLUSTER/backup/verified                     time of the last verification
 //! ```
 //!
-//! A head is written after all objects that it references, and the head whose name sorts last is
-//! the current one. The object stores therefore do not need conditional writes, and a deposed
-//! leader cannot overwrite anything. Every object is encrypted with AES-256-GCM under a key derived
-//! from the keyring, with the object's name as associated data.
+//! A head is written after all objects that it references. Each head has a new name, and the head
+//! whose name sorts last is the current one. The object stores therefore do not need conditional
+//! writes, and a deposed leader cannot overwrite anything. Every object is encrypted with
+//! AES-256-GCM under a key derived from the keyring, with the object's name as associated data.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -78,8 +83,9 @@ impl From<std::io::Error> for BackupError {
 pub type BackupResult<T> = Result<T, BackupError>;
 
 message! {
-    /// The catalog, which identifies the cluster that an era's backup belongs to. Writing the
-    /// catalog is the commit point of a restore.
+    /// The catalog, which identifies the cluster that the backup belongs to. There is one catalog
+    /// per era (period between restores). A restore takes effect at the moment when it writes the
+    /// catalog of the new era.
     struct CatalogV1 {
         /// The cluster's bootstrap record.
         pub record: BootstrapRecordV1,
@@ -103,10 +109,10 @@ message! {
         pub position: (u64, u64),
         /// Size and Merkle root of the audit log.
         pub tree: (u64, Hash),
-        /// The applied control revision.
+        /// The last control revision (sequence number of a configuration change) that was applied.
         pub revision: ControlRevision,
-        /// Revision of the last event that erased the key of a deleted tenant. Always 0 for a
-        /// partition.
+        /// The control revision at which the encryption key of a deleted tenant was most recently
+        /// erased. Only the control group sets this, so it is always 0 for a partition.
         pub cleared_revision: ControlRevision,
         /// Ids of the key-encryption keys that still wrap other keys in this state.
         pub rings: Vec<u64>,
@@ -166,8 +172,9 @@ message! {
     struct SegmentV1 {
         /// The index after the segment's last leaf.
         pub next: u64,
-        /// Orders the versions of a segment's file, with a higher rank superseding a lower one. It
-        /// is 0 for a hot file, and 1 plus the number of dropped bodies for a warm file.
+        /// Orders the versions of a segment's file: a file with a higher rank replaces a file with
+        /// a lower rank. The rank is 0 for a file in the hot tier. For a file in the warm tier, it
+        /// is 1 plus the number of erased or expired bodies that were dropped from the file.
         pub rank: u64,
         /// The segment's seal, which contains its hashes.
         pub seal: BlobV1,
@@ -196,8 +203,9 @@ message! {
 pub struct FileLabel {
     /// Index of the segment's first leaf.
     pub first: u64,
-    /// The first 8 bytes of the hash of the segment's last tile. They distinguish segments that
-    /// have the same position but different content in different eras.
+    /// The first 8 bytes of the hash of the segment's last tile (block of Merkle tree hashes). They
+    /// distinguish two segments that start at the same leaf index but have different content, which
+    /// can happen after a restore.
     pub digest: u64,
     /// The file's rank, as defined by [`SegmentV1::rank`].
     pub rank: u64,
@@ -222,10 +230,11 @@ impl FileLabel {
     }
 }
 
-/// Identifies a head. Within an era, heads are ordered like Raft logs: by term, and then by index.
+/// Identifies a head, the root object of a Raft group's backup. Between two restores, heads are
+/// ordered like Raft logs: by term, and then by index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct HeadId {
-    /// The era of the log.
+    /// The era of the log (the period between two restores).
     pub era: u32,
     /// Term and index of the last Raft entry that the head covers.
     pub position: (u64, u64),
@@ -235,8 +244,9 @@ pub struct HeadId {
 }
 
 impl HeadId {
-    /// The serial number that marks a head saved from a stopped node's disk. The last entries of
-    /// such a head may never have been committed.
+    /// The serial number that marks a backup head that was saved from a stopped node's disk instead
+    /// of written by a leader. The last Raft entries in such a backup may never have been
+    /// committed.
     pub const SAVED: u64 = u64::MAX;
 
     fn name(&self) -> String {
@@ -251,19 +261,21 @@ impl HeadId {
     }
 }
 
-/// An era together with the restore that started it. Concurrent restores write heads with the same
-/// era number, but only the heads of the restore that wrote the catalog are valid.
+/// Identifies an era (the period between two restores) and the restore that started it. If several
+/// restores run concurrently, they all write backup heads with the same era number. Only the
+/// restore that writes the catalog succeeds, and only its heads are valid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Era {
     /// The era number, starting at 1.
     pub number: u32,
-    /// The id of the head that the restore wrote for each group. No such head exists in era 1,
-    /// which was not started by a restore.
+    /// The id of the first backup head of this era, which the restore wrote for each Raft group. No
+    /// such head exists in era 1, which was not started by a restore.
     pub first_head: HeadId,
 }
 
 impl Era {
-    /// Returns the current era of the cluster that `record` describes.
+    /// Returns the current era (the period since the last restore) of the cluster that `record`
+    /// describes.
     pub fn of(record: &BootstrapRecordV1) -> Self {
         let serial = record.cluster_id[..7].iter().fold(0, |serial, byte| serial << 8 | u64::from(*byte));
         let number = record.topology.era();
@@ -446,8 +458,8 @@ impl Repository {
         Some(Self::new(stores, location, keyring, env.scope.clone(), env.blocking_pool.clone()))
     }
 
-    /// Reads the catalog of the newest era. Returns `None` if the store has no backup for a cluster
-    /// with this name.
+    /// Reads the catalog of the newest era (the period since the last restore). Returns `None` if
+    /// the store has no backup for a cluster with this name.
     pub async fn catalog(&self) -> BackupResult<Option<CatalogV1>> {
         let Some(newest) = self.root.list("eras").await?.pop() else { return Ok(None) };
         self.root.get(&format!("eras/{newest}")).await.map(Some)
@@ -478,12 +490,13 @@ impl Repository {
         self.group_in(&self.stores.main, GroupId::CONTROL)
     }
 
-    /// Returns a handle to a group's backup. It uses the store of the group's home if one is
-    /// configured, and the main store otherwise.
+    /// Returns a handle to a Raft group's backup. If the group's home (the set of partitions that
+    /// it belongs to) has its own object store, the handle uses that store. Otherwise it uses the
+    /// main store.
     ///
     /// # Errors
-    /// Fails if no store is within the residency of the group's home. The message names the
-    /// settings to change.
+    /// Fails if no store is in a region that the home's data residency allows. The message names
+    /// the settings to change.
     pub fn group(&self, topology: &Topology, group: GroupId) -> Result<GroupBackup, String> {
         let Some(home) = topology.home_of(group).map(|home| &home.spec) else {
             return Ok(self.group_in(&self.stores.main, group));
@@ -517,18 +530,19 @@ pub struct GroupBackup {
 }
 
 impl GroupBackup {
-    /// Lists the heads of an era, oldest first.
+    /// Lists the heads (root objects) that were written to this backup in an era, oldest first.
     pub async fn heads(&self, era: Era) -> BackupResult<Vec<HeadId>> {
         let names = self.data.list("heads").await?;
         Ok(names.iter().filter_map(|name| HeadId::parse(name)).filter(|id| era.has(id)).collect())
     }
 
-    /// Reads a head.
+    /// Reads a head, the root object of a backup.
     pub async fn head(&self, id: HeadId) -> BackupResult<HeadV1> {
         self.data.get(&Self::head_name(id)).await
     }
 
-    /// Reads the newest head of an era. Returns `None` if the era has no head.
+    /// Reads the newest head (root object) of this backup in an era. Returns `None` if the era has
+    /// no head.
     pub async fn newest(&self, era: Era) -> BackupResult<Option<(HeadId, HeadV1)>> {
         let mut tried = None;
         loop {
@@ -541,7 +555,8 @@ impl GroupBackup {
         }
     }
 
-    /// Writes a head. All objects that it references must already be stored.
+    /// Writes a head, the root object of a backup. All objects that it references must already be
+    /// stored.
     pub async fn put_head(&self, id: HeadId, head: &HeadV1) -> BackupResult<()> {
         self.data.put(&Self::head_name(id), head).await
     }
@@ -617,7 +632,8 @@ mod tests {
         }
     }
 
-    /// Home `us` has no residency. Homes `de` and `jp` must stay in their regions.
+    /// The home `us` has no data residency restriction. The data of the homes `de` and `jp` must
+    /// stay in their regions.
     fn topology() -> Topology {
         let node = |(id, region)| RingNode::in_region(NodeId(id), region);
         let nodes = [(1, "us"), (2, "de"), (3, "jp")].map(node);

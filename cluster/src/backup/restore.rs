@@ -1,10 +1,12 @@
-//! Restores a cluster by converting the backup of one era into the first backup of the next era,
-//! from which the new nodes start.
+//! Restores a cluster from its backup. Each restore starts a new *era*, which is the period of the
+//! cluster's life until the next restore. This module converts the backup of the old era into the
+//! first backup of the new era, from which the new nodes start.
 //!
-//! All groups are replayed in one process, because their backups end at different times and must be
-//! reconciled. The result is written back to the object stores, and the new nodes load it from
-//! there. The objects of the old era are not modified, and the new era takes effect only when its
-//! catalog is written.
+//! All Raft groups are replayed in one process, because their backups end at different times and
+//! must be reconciled. The result is written back to the object stores, and the new nodes load it
+//! from there. The objects of the old era are not modified. The new era takes effect only when its
+//! *catalog* is written, which is the object that contains the bootstrap record and the locations
+//! of the object stores.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -43,22 +45,23 @@ use crate::runtime::bootstrap::BootstrapRecordV1;
 pub struct RestoreReport {
     /// The number of the new era.
     pub era: u32,
-    /// The time up to which the backup contains all control state changes, such as policies, keys
-    /// and holds on multiple agents. In nanoseconds since the Unix epoch.
+    /// The time up to which the backup contains all configuration changes, in nanoseconds since the
+    /// Unix epoch. The configuration includes policies, keys, and holds on multiple agents.
     pub control_until_ns: u64,
     /// The data that each partition recovered and lost.
     pub partitions: Vec<Gap>,
     /// The enforced limits that agents may be able to exceed, because the usage in the lost records
     /// is no longer counted.
     pub limits: Vec<LimitAtRisk>,
-    /// The reasons of the cluster-wide holds that were already active before the restore added its
-    /// own hold.
+    /// The reasons given for the cluster-wide holds (kill switches) that were already active. The
+    /// restore adds a cluster-wide hold of its own, which is not listed.
     pub earlier_holds: Vec<String>,
-    /// Number of slots whose handoff was only partly in the backup. The agents in these slots may
-    /// have lost counters and holds.
+    /// Number of hash slots whose handoff (migration to another partition) was only partly in the
+    /// backup. The agents in these slots may have lost their usage counters and holds.
     pub slots_interrupted: usize,
-    /// If log time was ahead of the wall clock and the restore set it back, its previous value in
-    /// nanoseconds since the Unix epoch.
+    /// The log time (the clock of the state machines) before the restore, in nanoseconds since the
+    /// Unix epoch. Present only if log time was ahead of the wall clock, so that the restore set it
+    /// back.
     pub rewound_from_ns: Option<u64>,
 }
 
@@ -68,16 +71,16 @@ pub struct RestoreReport {
 pub struct Gap {
     /// The partition.
     pub partition: GroupId,
-    /// Number of entries that were recovered. Entries of the previous era at this index or higher
-    /// are lost.
+    /// Number of audit records that were recovered. Any record that had this index or a higher one
+    /// before the restore is lost.
     pub recovered: u64,
     /// The time up to which the backup is complete, in nanoseconds since the Unix epoch. `None` if
     /// the partition starts empty.
     pub until_ns: Option<u64>,
-    /// A lower bound on the number of lost entries, derived from the partition's last checkpoint in
-    /// the cluster log.
+    /// The minimum number of lost audit records. It is derived from the partition's last checkpoint
+    /// in the cluster log, which collects the checkpoints of all partitions.
     pub lost_at_least: u64,
-    /// Number of older entries whose segments are missing from the backup.
+    /// Number of older audit records whose segment files are missing from the backup.
     pub records_missing: u64,
     /// Number of pending approvals that the restore marked as expired.
     pub approvals_expired: usize,
@@ -109,8 +112,10 @@ pub struct Restored {
 type Machines = BTreeMap<GroupId, Arc<Mutex<PartitionMachine>>>;
 
 impl Offline {
-    /// Fails if the cluster is still writing its backup. To find out, this waits until a running
-    /// cluster would have replaced the control group's head, and then reads the head again.
+    /// Fails if the old cluster is still writing its backup. A running cluster regularly writes a
+    /// new *head* for the control group, which is the object that references the latest backup
+    /// data. This function waits until a new head would be due, and then checks whether one has
+    /// appeared.
     pub async fn check_stopped(&self, control: &ReplayedControl) -> BackupResult<()> {
         let head = &control.replayed.head;
         let silence = 2 * writer::INTERVAL;
@@ -122,8 +127,8 @@ impl Offline {
         }
     }
 
-    /// Replays all partitions and starts the next era in each group, in memory. The partitions in
-    /// `empty` start without any records, regardless of their backup.
+    /// Replays all partitions and starts the next era in each Raft group, in memory. The partitions
+    /// in `empty` start without any records, regardless of their backup.
     ///
     /// # Errors
     /// Fails if `nodes` cannot satisfy the placement requirements of a home, or if the backup of a
@@ -246,7 +251,7 @@ impl Offline {
         Ok(Source::new(cluster, store)?)
     }
 
-    /// Writes the initial state of every group to the backup. No node uses this state until
+    /// Writes the initial state of every Raft group to the backup. No node uses this state until
     /// [`Offline::commit`] is called.
     pub async fn write(&self, restored: &mut Restored) -> BackupResult<()> {
         let era = Era::of(&restored.record);
@@ -278,7 +283,7 @@ async fn count_missing(backup: &GroupBackup, manifest: &ManifestV1) -> BackupRes
     Ok(missing.map(|(first, segment)| segment.next - first).sum())
 }
 
-/// Returns the reasons of all active cluster-wide holds.
+/// Returns the reason that was given for each active cluster-wide hold.
 fn holds_on_all(view: &ControlView, now_ns: u64) -> Vec<String> {
     let on_all = view.holds(now_ns).filter(|(_, held)| held.spec.scope == HoldScope::All);
     on_all.map(|(_, held)| held.spec.reason.clone()).collect()
@@ -310,8 +315,9 @@ fn with_ledgers<T>(
     work(&mut locked.iter_mut().map(|(group, machine)| (*group, &mut machine.ledger)).collect())
 }
 
-/// Resolves interrupted handoffs, so that the slot table of each home agrees with its ledgers.
-/// Returns the number of slots whose state was missing from their owner's backup.
+/// Resolves interrupted handoffs (migrations of hash slots between partitions). Afterwards, each
+/// home's table of slot owners agrees with the ledgers of its partitions. Returns the number of
+/// slots whose state was missing from the backup of the partition that owns them.
 fn end_handoffs(machines: &Machines, topology: &mut Topology) -> usize {
     let before = topology.clone();
     let of_home = topology.homes.iter_mut().map(|home| {
@@ -322,12 +328,12 @@ fn end_handoffs(machines: &Machines, topology: &mut Topology) -> usize {
     of_home.sum()
 }
 
-/// Advances all partitions to the newest control revision, which includes the restore's
-/// cluster-wide hold.
+/// Advances all partitions to the newest control revision. That revision includes the cluster-wide
+/// hold (kill switch) that the restore places.
 fn apply_rules(machines: &Machines, view: &ControlView, now_ns: u64) -> BackupResult<()> {
     let (term, index) = RESTORED_POSITION;
-    // An empty partition cannot replay the control history if it has been compacted, so it copies
-    // the control state from another partition.
+    // An empty partition copies the control state from another partition. It cannot replay the
+    // control group's history instead, because that history may have been compacted.
     let (empty, others): (Vec<_>, Vec<_>) =
         machines.iter().partition(|(_, machine)| !machine.lock().ledger.has_rules());
     for (group, machine) in others.iter().chain(&empty) {
@@ -352,9 +358,12 @@ fn apply_rules(machines: &Machines, view: &ControlView, now_ns: u64) -> BackupRe
     Ok(())
 }
 
-/// Computes how far a limit can be exceeded after the restore, or returns `None` if it is not
-/// enforced. The lost usage in any window was within the limit and can be spent a second time, so
-/// the bound is the limit's cap or burst.
+/// Computes how far a limit can be exceeded after the restore, or returns `None` if the limit is
+/// not enforced.
+///
+/// The usage in the lost records is no longer counted, so agents can spend it a second time. In any
+/// time window, that usage was within the limit. The excess is therefore at most the limit's cap or
+/// burst size.
 fn at_risk(spec: &LimitSpec) -> Option<LimitAtRisk> {
     let units = match spec.kind {
         _ if !spec.mode.is_enforce() => return None,

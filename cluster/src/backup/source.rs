@@ -1,8 +1,12 @@
-//! Writes a group's state machine and audit log to a backup, and reads them back.
+//! Writes a Raft group's state machine and audit log to a backup, and reads them back.
 //!
-//! A *base* is a full backup of a group: a snapshot and the audit log up to that snapshot. Leaders,
-//! `backup save` and restores all write a base with the same code. Verification and restore read a
-//! base with the same code, and then replay the Raft entries that follow it.
+//! A *base* is a full backup of a group: a snapshot and the audit log up to that snapshot. The
+//! audit log is stored as closed *segment* files, followed by a *tail* of records that are not in a
+//! closed segment yet. A segment's *seal* contains the hashes that verify its file, and the
+//! *manifest* lists all segments in the backup.
+//!
+//! Leaders, `backup save` and restores all use this module to write a base. Verification and
+//! restore use it to read a base, and then replay the Raft entries that follow the base.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -27,11 +31,12 @@ use crate::rules::cluster_log::ClusterLog;
 use crate::rules::{ControlMachine, EventV1, RevisedEventV1};
 use crate::runtime::message::Message;
 
-/// Directory for objects that belong to a single base or head, such as snapshots and batches.
+/// Directory for objects that are not shared between bases, such as snapshots and batches of Raft
+/// entries.
 pub const STATE: &str = "state";
 /// Directory for segment files and their seals, which are mostly shared between successive bases.
 pub const SEGMENTS: &str = "segments";
-/// Number of tail records that are read before yielding to other tasks.
+/// Number of audit records that are read from the end of the log before yielding to other tasks.
 const RECORDS_AT_ONCE: u64 = 1_024;
 /// Maximum number of segment seals that are downloaded concurrently.
 const SEALS_AT_ONCE: usize = 8;
@@ -120,8 +125,8 @@ impl Source {
     pub async fn lacks(&self, committed: &SummaryV1) -> bool {
         let own = self.summary();
         let (leaves, root) = committed.tree;
-        // Old segments may be corrupt or not downloaded yet, so report a fork only if the local
-        // root can be computed.
+        // Old segments may be corrupt or not downloaded yet, so report a divergence only if the
+        // local Merkle root can be computed.
         let is_forked = matches!(self.store.root_at(leaves).await, Ok(Some(own)) if own != root);
         is_forked || own.tree.0 < leaves || own.revision < committed.revision || own.position.1 < committed.position.1
     }
@@ -155,16 +160,17 @@ impl Source {
         if let Some((stored, wanted)) = self.store.gap() {
             return Err(BackupError::Other(format!("this node has only {stored} of {wanted} audit entries so far")));
         }
-        // Remove segments that the object store has lost from the manifest, so that they are
-        // uploaded again.
+        // If the object store has lost a segment, remove the segment from the manifest so that it
+        // is uploaded again.
         let listed = backup.data.list(SEGMENTS).await?.into_iter().collect();
         manifest.segments.retain(|_, segment| segment.is_among(&listed));
         let files = complete_files(&listed);
-        // More segments close during a long upload, such as the first backup. Repeat until the
-        // upload has caught up, so that the tail stays short.
+        // More segments are closed during a long upload, such as the first backup. Repeat until the
+        // upload has caught up, so that few records remain outside the uploaded segments.
         while self.write_segments(backup, era, manifest, &files, pool).await? > 1 {}
-        // Take the snapshot after uploading the segments, so that it contains the erasure or expiry
-        // of every body that was dropped from them.
+        // The uploaded segments no longer contain audit bodies that were erased or have expired.
+        // Take the snapshot after the upload, so that the snapshot records each of those erasures
+        // and expiries.
         let at_ns = clock.wall_ns();
         let (summary, encoder) = self.capture();
         let failed = || BackupError::Other("failed to encode the snapshot".to_owned());
@@ -178,8 +184,9 @@ impl Source {
         Ok(BaseV1 { summary, at_ns, snapshot, manifest, tail })
     }
 
-    /// Uploads each closed segment that is missing from the backup, or whose backup copy still
-    /// contains bodies that were dropped locally. Returns the number of segments that were missing.
+    /// Uploads each closed segment that is missing from the backup. Also uploads a segment again if
+    /// its backup copy still contains audit bodies that this node has deleted. Returns the number
+    /// of segments that were missing.
     async fn write_segments(
         &self,
         backup: &GroupBackup,
@@ -218,8 +225,8 @@ impl Source {
                     sometimes!(true, "a segment that no manifest named was found in the backup");
                     (Some(file.clone()), *rank, warm.filter(|_| *rank > 0))
                 }
-                // No intact file is available. Store only the seal, which keeps the Merkle tree
-                // complete. The file is uploaded once it has been repaired.
+                // No intact file is available for this segment. Store only its seal, whose hashes
+                // keep the Merkle tree complete. The file is uploaded once it has been repaired.
                 (None, _) => {
                     if self.store.is_offloaded(first) {
                         tracing::error!(partition = %backup.group, first, "backup is missing an offloaded segment");
@@ -247,12 +254,13 @@ impl Source {
     }
 }
 
-/// The segment files in an object store. Maps the first leaf index and digest of each file's label
-/// to the file's rank and blob.
+/// The segment files in an object store. The key is the first leaf index and the digest from the
+/// file's [`FileLabel`]. The value is the file's version ([`SegmentV1::rank`]) and a reference to
+/// its data.
 type Files = BTreeMap<(u64, u64), (u64, BlobV1)>;
 
-/// Given a listing of the segments directory, finds for each segment the highest-ranked file whose
-/// parts are all present.
+/// Finds the latest complete file of each segment in a listing of the segments directory. A file is
+/// complete if all of its parts are listed, and a later version has a higher rank.
 fn complete_files(listed: &BTreeSet<String>) -> Files {
     let labelled = listed.iter().filter_map(|name| FileLabel::parse(&format!("{SEGMENTS}/{name}")));
     let mut complete: Vec<_> = labelled.filter(|(_, blob)| blob.is_among(listed)).collect();
@@ -260,16 +268,16 @@ fn complete_files(listed: &BTreeSet<String>) -> Files {
     complete.into_iter().map(|(label, blob)| ((label.first, label.digest), (label.rank, blob))).collect()
 }
 
-/// Returns `true` if a hot segment file in the backup has the content digest in `seal`. A file from
-/// a replica that has different placeholders for dropped bodies does not match, and a restore would
-/// reject it.
+/// Returns `true` if a hot-tier segment file in the backup matches the content digest in `seal`.
+/// Another replica's file for this segment can differ in the placeholders that stand in for deleted
+/// audit bodies. Such a file does not match, and a restore would reject it.
 async fn is_hot_file_of(backup: &GroupBackup, file: &BlobV1, seal: &SegmentSeal) -> bool {
     let footer = backup.data.get_blob(file).await.ok().and_then(|bytes| SegmentFooter::decode_end(&bytes).ok());
     footer.is_some_and(|footer| footer.content_digest == seal.content_digest)
 }
 
-/// Computes the [`SegmentV1::rank`] of a segment file from its warm seal, which is `None` for a hot
-/// file.
+/// Computes the [`SegmentV1::rank`] of a segment file. `warm` is the seal of a file in the warm
+/// storage tier, or `None` for a file in the hot tier.
 pub(super) fn rank(warm: Option<WarmSeal>) -> u64 {
     warm.map_or(0, |warm| 1 + warm.dropped())
 }

@@ -1,4 +1,4 @@
-//! Reports the backup progress of all groups and updates the backup age metrics.
+//! Reports the backup progress of all Raft groups and updates the backup age metrics.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,8 +21,8 @@ pub const AGE_SECONDS: &str = "nethical_backup_age_seconds";
 /// leader.
 pub const VERIFIED_AGE_SECONDS: &str = "nethical_backup_verified_age_seconds";
 
-/// Timeout for a request to another node, in addition to the time that the node may wait for its
-/// backup to catch up.
+/// Timeout for a request to another node. If that node first waits for its backup to catch up, the
+/// waiting time is added to this timeout.
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for confirming leadership with a quorum. That takes two round trips if a heartbeat is
 /// already in flight.
@@ -118,9 +118,9 @@ pub(super) fn publish(backups: &Backups) {
     gauge!(VERIFIED_AGE_SECONDS).set(if leads(GroupId::CONTROL) { age(at_ns.unwrap_or(began_ns)) } else { 0.0 });
 }
 
-/// If this node leads the control group, refreshes the time of the last verification and the
-/// control revision that all backups have reached. The control history must not be compacted past
-/// that revision.
+/// If this node leads the control group, refreshes two values: the time at which the backup was
+/// last verified, and the control revision that the backups of all groups have reached. A restore
+/// needs the control events after that revision, so they must not be compacted.
 pub(super) async fn survey(backups: &Backups) {
     let is_leader = led(backups).iter().any(|group| group.id() == GroupId::CONTROL);
     let Some(repository) = backups.repository.as_ref().filter(|_| is_leader) else { return };

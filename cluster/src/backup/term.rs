@@ -1,4 +1,4 @@
-//! The context in which a leader writes its group's backup during one Raft term.
+//! The context in which a leader writes its Raft group's backup during one term.
 
 use std::time::Duration;
 

@@ -1,25 +1,35 @@
 //! Measures one tenant's load on a node's listeners and distinguishes a flood from normal traffic.
 //!
-//! A false positive must do little harm. A throttled tenant therefore keeps more than its baseline
-//! rate, an open-loop client (which sends at its own pace without waiting for responses) is
-//! exempted immediately, and every throttling decision expires.
+//! A tenant is *heavy* in a measurement round if it keeps many actions in flight. A *surge* is a
+//! series of rounds in which the tenant is heavy and the cluster is saturated. A surge that lasts
+//! long enough is a *flood*. The tenant's *baseline rate* is its average throughput outside surges.
+//!
+//! Normal traffic may be mistaken for a flood, so three rules limit the harm that throttling can
+//! do:
+//!
+//! - A throttled tenant may still send more than its baseline rate.
+//! - An open-loop client, which sends at its own pace without waiting for responses, is exempted
+//!   from throttling immediately.
+//! - Every throttling decision expires.
 
 use std::time::Duration;
 
 use crate::admission::floods::{FloodV1, ROUND};
 
-/// Mean in-flight weight at or above which a tenant is considered heavy.
+/// A tenant is considered heavy if its actions in flight have at least this total weight, averaged
+/// over a round.
 const HEAVY: u64 = 4;
-/// Number of heavy rounds after which a surge becomes a flood. The same number of consecutive calm
-/// rounds ends a surge.
+/// Number of heavy rounds after which a surge becomes a flood. A surge ends after this many
+/// consecutive rounds without a sign of flooding.
 const ROUNDS: u32 = 4;
-/// How long one call makes a tenant count as a neighbour, and the maximum time that repeated calls
-/// can accumulate.
+/// How long a tenant counts as a neighbour (an active tenant). Each call to `stay` adds the first
+/// duration, and the remaining time is capped at the second duration.
 const STAYS: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(10));
-/// Time after which throttling expires and the tenant is evaluated again. Idle tenants are evicted
-/// after the same time.
+/// Time after which throttling expires and the tenant is evaluated again. A tenant that has been
+/// idle for this long is no longer tracked.
 const TERM: Duration = Duration::from_secs(120);
-/// Period at the start of throttling during which the tenant is checked for open-loop behaviour.
+/// For this long after throttling begins, the node checks whether the tenant is an open-loop
+/// client, which sends without waiting for responses.
 const TRIAL: Duration = Duration::from_secs(1);
 /// How long an open-loop client is exempt from throttling.
 const EXEMPT_FOR: Duration = Duration::from_secs(10);
@@ -32,19 +42,22 @@ const RATE_MIN: u64 = 50;
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ClusterLoad<'a> {
     pub(super) is_saturated: bool,
-    /// The report on this tenant from a node that it is flooding, if there is such a node.
+    /// The report of a node that this tenant is flooding, or `None` if no node reports a flood by
+    /// this tenant.
     pub(super) flood: Option<&'a FloodV1>,
     pub(super) has_neighbours: bool,
-    /// The highest mean in-flight weight of any unthrottled tenant on any node.
+    /// The load of the heaviest unthrottled tenant on any node, measured as the mean total weight
+    /// of its actions in flight.
     pub(super) heaviest: u64,
 }
 
 /// A tenant's measurements for one round.
 #[derive(Debug, Clone, Copy, Default)]
 struct Round {
-    /// Throughput, in decided weight per second.
+    /// Throughput: the total weight of the actions that were decided per second.
     rate: u64,
-    /// Mean in-flight weight. `peak` is the maximum.
+    /// The total weight of the actions in flight, averaged over the round. `peak` is the maximum of
+    /// that weight.
     mean: u64,
     peak: u64,
 }
@@ -63,8 +76,9 @@ struct Surge {
 pub(super) struct Load {
     /// Total weight of the actions in flight, and the time at which it last changed.
     open: (u64, Duration),
-    /// Total weight decided in the current round. For the same round, `area` is the in-flight
-    /// weight integrated over time in microseconds, and `peak` is the maximum in-flight weight.
+    /// Total weight of the actions decided in the current round. The next two fields also cover the
+    /// current round: `area` is the sum of in-flight weight times microseconds, and `peak` is the
+    /// maximum in-flight weight.
     answered: u64,
     area: u64,
     peak: u64,
@@ -72,7 +86,8 @@ pub(super) struct Load {
     surge: Surge,
     /// Number of consecutive rounds in which the tenant showed no sign of flooding.
     calm: u32,
-    /// The baseline rate, stored as a moving sum over [`USUAL_ROUNDS`] rounds. Surges are excluded.
+    /// The tenant's baseline rate (its normal throughput), stored as a moving sum over
+    /// [`USUAL_ROUNDS`] rounds. Rounds that belong to a surge are excluded.
     usual: u64,
     /// If the tenant is throttled, its permitted rate and the time at which throttling began.
     slowed: Option<(u64, Duration)>,
@@ -124,8 +139,9 @@ impl Load {
 
     /// Extends or ends the current surge, based on the measurements of the last round.
     fn follow(&mut self, around: ClusterLoad<'_>, now: Duration) {
-        // A flood also makes the actions of neighbours queue up, but they have far fewer in flight
-        // than the flooding tenant.
+        // Blame this tenant for the saturation only if it has at least a quarter of the heaviest
+        // tenant's load. During a flood, the actions of other tenants also queue up, but those
+        // tenants have far fewer actions in flight than the flooding tenant.
         let saturates = around.is_saturated && self.last.mean >= around.heaviest / 4;
         let presses = self.last.mean >= HEAVY && (saturates || self.slowed.is_some());
         self.calm = if presses { 0 } else { self.calm.saturating_add(1) };
@@ -140,9 +156,10 @@ impl Load {
         }
     }
 
-    /// Returns `true` if the client is open-loop: the cluster kept up with it before throttling,
-    /// and its actions are queueing up now. A closed-loop client already had all its actions in
-    /// flight before throttling, and waits for responses before it sends more.
+    /// Returns `true` if the client is open-loop, meaning that it sends without waiting for
+    /// responses. Such a client had few actions in flight before throttling, and its actions are
+    /// piling up now. The actions of a closed-loop client do not pile up, because it waits for
+    /// responses before it sends more.
     fn is_open_loop(&self) -> bool {
         self.surge.peak < self.surge.rate / 4 && self.last.peak > 2 * self.surge.peak
     }

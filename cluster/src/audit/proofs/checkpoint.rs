@@ -1,5 +1,6 @@
-//! Creates the published checkpoints of a log and collects cosignatures for them from the log's
-//! replicas.
+//! Creates the checkpoints that an audit log publishes, and collects cosignatures for them from the
+//! log's replicas. A checkpoint is a signed statement of the log's size and Merkle root. With a
+//! cosignature, a replica confirms that it stores the same leaves.
 
 use std::io;
 use std::sync::Arc;
@@ -22,15 +23,16 @@ use crate::audit::proofs::messages::{CosignRequestV1, CosignResponseV1};
 use crate::audit::reader::entry::internal;
 use crate::audit::{Failure, signing};
 
-/// A published checkpoint is reused for at least this long, unless a caller needs a larger size or
-/// the signing keys change.
+/// A published checkpoint is reused for at least this long, unless a caller needs a checkpoint that
+/// covers more leaves or the signing keys change.
 const RENEW: Duration = Duration::from_secs(1);
 
 /// Timeout for another replica to cosign. Cosignatures that arrive later are omitted from the
 /// checkpoint.
 const COSIGN_TIMEOUT: Duration = Duration::from_millis(1_500);
 
-/// How long a replica waits for its leaves to become durable. This is part of [`COSIGN_TIMEOUT`].
+/// How long a replica waits for its leaves to become durable. When the replica is asked to cosign,
+/// this wait counts towards the requester's [`COSIGN_TIMEOUT`].
 const SYNC_TIMEOUT: Duration = Duration::from_millis(1_000);
 
 /// Maximum time to wait while another caller is creating the checkpoint.
@@ -42,8 +44,9 @@ const NANOS: u64 = 1_000_000_000;
 /// witness cosignatures is preferred if this node has one.
 ///
 /// # Errors
-/// Returns `control-group-unreachable` if this node may have missed the retirement of its signing
-/// keys. Otherwise returns the same errors as [`announced`].
+/// Returns `control-group-unreachable` if this node has lost contact with the control group and
+/// cannot tell whether its signing keys are still active. Otherwise returns the same errors as
+/// [`announced`].
 pub async fn at_least(
     proofs: &Arc<Proofs>,
     store: &Arc<AuditStore>,
@@ -84,8 +87,9 @@ pub async fn announced(
             return Ok(last.clone());
         }
     }
-    // If the disk is slow, publish a checkpoint of fewer leaves instead of waiting longer. An empty
-    // tree must never be published, because every log has at least one leaf.
+    // If the disk is slow, stop waiting and publish a checkpoint of the leaves that are already
+    // durable. Fail if no leaf is durable yet: every log has at least one leaf, so a checkpoint of
+    // an empty tree would be wrong.
     let synced = timeout(&*proofs.env.clock, SYNC_TIMEOUT, store.barrier(applied)).await;
     synced.transpose().map_err(internal)?;
     if store.sealed().borrow().durable < size.max(1) {
@@ -139,8 +143,9 @@ async fn handle_cosign(proofs: &Proofs, request: &CosignRequestV1) -> Result<Str
     if store.log().era != request.era {
         return Err("the checkpoint belongs to a different era (period between restores)".into());
     }
-    // Wait until the leaves are applied before asking the segment writer to flush them. Otherwise
-    // the segment writer would keep flushing early for a size that the log may never reach.
+    // Wait until this replica has applied the leaves before asking the segment writer to flush
+    // them. The log may never reach the requested size, and a flush request for that size would
+    // make the segment writer keep flushing early.
     let held = async {
         store.trail.reach(request.size).await;
         store.barrier(request.size).await

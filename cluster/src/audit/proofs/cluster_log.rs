@@ -2,8 +2,9 @@
 //! leader periodically collects the published checkpoints and proposes them to the control group.
 //!
 //! The collected checkpoints are cached only in the leader's memory, and a new leader collects them
-//! again within one round. No other task waits for this work. The state machine decides which of
-//! the proposed checkpoints become leaves ([`crate::rules::cluster_log`]).
+//! again within one round. No other task waits for the collection. The control group's state
+//! machine decides which of the proposed checkpoints are appended to the cluster log
+//! ([`crate::rules::cluster_log`]).
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -68,8 +69,9 @@ fn every() -> Duration {
     Duration::from_millis(probe::knob("cluster-log.every-ms", EVERY_MS))
 }
 
-/// Returns `true` if a partition with a replica on this node has grown by at least
-/// [`GROWN_LEAVES`]. The growth of other partitions is only noticed in a regular round.
+/// Returns `true` if the audit log of a partition with a replica on this node has grown by at least
+/// [`GROWN_LEAVES`] since its last checkpoint in the cluster log. Partitions without a replica on
+/// this node cannot trigger an early round.
 fn has_grown(proofs: &Proofs, control: &SystemReplica<ControlMachine>) -> bool {
     let grown = |store: Arc<AuditStore>| {
         let known = newest(control, store.log()).map_or(0, |newest| newest.size);
@@ -128,7 +130,8 @@ async fn fetch(proofs: Arc<Proofs>, group: GroupId) -> Option<(ClusterLeaf, Stri
     let keys = signing::keys_of(&proofs.signer, &log.origin(cluster));
     match ClusterLeaf::of_note(cluster, &note, &keys) {
         Ok((leaf, text)) => Some((leaf, text, note)),
-        // A replica that has not received the latest key rotation still signs with an older key.
+        // This is expected during a key rotation: a replica that has not learned of the rotation
+        // yet still signs with an older key.
         Err(ClusterLeafError::Checkpoint(CheckpointError::Note(NoteError::NoKnownKey))) => {
             tracing::debug!(partition = %group, "a published checkpoint is not signed by an active key");
             None

@@ -1,4 +1,6 @@
-//! Finds the cluster log entry whose checkpoint covers a given leaf of a partition's log.
+//! Finds the cluster log entry that covers a given leaf of a partition's audit log. Each entry is a
+//! checkpoint of one partition's log, and it *covers* all leaves that were in the log at that
+//! checkpoint.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,8 +42,9 @@ impl CoverRequestV1 {
         let control = local_control_replica(&proofs.replicas)?;
         let store = proofs.replicas.audit(GroupId::CONTROL)?;
         let LatestCheckpoint { size, index } = newest(&control, log).filter(|newest| newest.size > self.leaf_index)?;
-        // A receipt needs cosignatures from a quorum. A new leader has them only after its first
-        // collection round.
+        // A receipt needs a checkpoint that a quorum of replicas has cosigned. These cosignatures
+        // are kept only in memory, so a new leader of the control group has none until it has
+        // collected the checkpoints once.
         let note = proofs.gathered.note(log, size).filter(|note| has_quorum_cosigned(&proofs, log.group, note))?;
         let shown = checkpoint::at_least(&proofs, &store, index + 1).await.ok()?;
         let (leaf, proof) = checkpoint::prove(&store, index, shown.size, shown.note).await.ok()??;

@@ -6,10 +6,10 @@ use nethical_protocol::ids::DecisionId;
 use crate::runtime::message::message;
 
 message! {
-    /// Tells a node which witnesses have cosigned, and optionally that it must stop making
-    /// decisions and signing.
+    /// Tells a node which external witnesses have cosigned a checkpoint. The request can also tell
+    /// the node to stop making decisions and signing checkpoints.
     struct WitnessesRequestV1 {
-        /// If set, the reason why all nodes must stop making decisions and signing.
+        /// If set, the reason why all nodes must stop making decisions and signing checkpoints.
         pub refusal: Option<String>,
         /// Names of the witnesses that have cosigned a checkpoint since the last full cluster
         /// restart.
@@ -25,7 +25,8 @@ message! {
 
     /// Requests published data of an audit log from one of its replicas.
     enum PublishedRequestV1 {
-        /// Requests a checkpoint, a tile or an entry bundle.
+        /// Requests a checkpoint, a tile (a block of Merkle tree hashes) or an entry bundle (a
+        /// block of leaves).
         Resource {
             /// The Raft group that owns the log.
             group: u32,
@@ -69,7 +70,7 @@ message! {
     struct CoverRequestV1 {
         /// The partition that owns the log.
         pub group: u32,
-        /// The era of the log.
+        /// The era of the log (the period between two restores).
         pub era: u32,
         /// Index of the leaf in the partition's log.
         pub leaf_index: u64,
@@ -91,7 +92,7 @@ message! {
     struct CosignRequestV1 {
         /// The Raft group that owns the log.
         pub group: u32,
-        /// The era of the log.
+        /// The era of the log (the period between two restores).
         pub era: u32,
         /// Number of leaves that the checkpoint covers.
         pub size: u64,

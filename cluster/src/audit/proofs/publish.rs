@@ -1,5 +1,6 @@
-//! Serves the checkpoint, tiles and entry bundles of any group's audit log from any node
-//! (c2sp.org/tlog-tiles).
+//! Serves any Raft group's audit log from any node, in the format of c2sp.org/tlog-tiles. That
+//! format consists of a checkpoint, tiles (blocks of Merkle tree hashes) and entry bundles (blocks
+//! of leaves).
 //!
 //! A published checkpoint covers only leaves that the serving replica stores durably. It carries a
 //! cosignature from every other replica that confirmed in time that it stores the same leaves. This
@@ -147,8 +148,8 @@ async fn from_any_replica(
 }
 
 impl PublishedRequestV1 {
-    /// Returns the group whose leaves the response will contain, for the residency check. Returns
-    /// `None` if only checkpoints or hashes are requested.
+    /// Returns the Raft group whose leaves the response will contain, so that data residency can be
+    /// checked. Returns `None` if only checkpoints or hashes are requested.
     pub(crate) fn partition(&self) -> Option<GroupId> {
         match self {
             Self::Resource { group, path } => match Resource::parse(path)? {

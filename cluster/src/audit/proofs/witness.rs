@@ -6,11 +6,16 @@
 //! witness's configured key. Cosignatures are stored only in the leader's memory, so a new leader
 //! requests them again.
 //!
-//! A witness that reports a conflicting history raises an alarm. If that witness has not cosigned
-//! anything since the last full cluster restart, all data directories may have been rolled back, so
-//! the cluster stops making decisions and signing. A conflict report is not a proof, however, so it
-//! cannot stop a cluster that has been running continuously since the witness last cosigned. The
-//! leader tells all nodes which witnesses have cosigned, so that this information survives a
+//! If a witness reports that the log conflicts with the history that it has seen, an alarm is
+//! raised. What else happens depends on whether that witness has cosigned a checkpoint since the
+//! last full cluster restart:
+//!
+//! - If it has not, all data directories may have been rolled back while the cluster was down. The
+//!   cluster stops making decisions and signing checkpoints.
+//! - If it has, the cluster has been running ever since the witness accepted its history. The
+//!   cluster keeps running, because the witness's report does not prove that there is a conflict.
+//!
+//! The leader tells all nodes which witnesses have cosigned, so that this information survives a
 //! rolling restart.
 
 use std::sync::Arc;
@@ -45,7 +50,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for a quorum to confirm that this node is still the leader.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
-/// Maximum backoff after failed submissions. It is also the delay after a conflict.
+/// Maximum backoff after failed submissions. The leader also waits this long after a witness
+/// reports a conflicting history.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
 /// The result of one submission to a witness.
@@ -72,7 +78,8 @@ async fn submit_all(proofs: Arc<Proofs>, witness: Witness) {
     loop {
         clock.sleep(pause).await;
         if let Some(why) = proofs.replicas.backup.witness_refusal.get() {
-            // Keep broadcasting the refusal, so that a node that restarts receives it again.
+            // Keep telling all nodes to stop making decisions and signing, so that a node that
+            // restarts is told again.
             tell_all(&proofs, Some(why.clone())).await;
             continue;
         }
@@ -104,7 +111,8 @@ async fn submit_all(proofs: Arc<Proofs>, witness: Witness) {
             Ok(Outcome::Conflict) => {
                 always!(false, "no-other-history-was-witnessed", "{} refuses the cluster log", witness.key.name());
                 metrics::counter!(CONFLICTS_TOTAL).increment(1);
-                // Start again from size 0, because the witness may be reset in the meantime.
+                // Forget the size that the witness last cosigned, because the witness may be reset
+                // before the next submission.
                 old = 0;
                 tracing::error!(witness = witness.key.name(), "a witness reports a conflicting cluster log history");
                 if refuse_stale_disks(&proofs, witness.key.name()).await { POLL_INTERVAL } else { PAUSE_MAX }
@@ -187,8 +195,8 @@ async fn submit(
         return Ok(Outcome::Current);
     }
     if *old > note.size {
-        // A confirmed leader has every leaf that any leader has ever submitted, so a larger size at
-        // the witness indicates a different history.
+        // A confirmed leader has every leaf that any leader has ever submitted. If the witness has
+        // cosigned a larger tree than this leader has, it must have seen a different history.
         let is_ours = *old <= store.trail.end();
         return if is_ours {
             Err("the leaves that the witness has cosigned are not on this node's disk yet".into())
@@ -228,7 +236,7 @@ async fn submit(
     }
 }
 
-/// Returns the checkpoint to submit to a witness. With the injected bug
+/// Returns the checkpoint to submit to a witness. If a test has injected the bug
 /// `witness-shown-another-tree`, it returns a checkpoint of a forged tree that only the witness
 /// sees.
 pub(crate) fn checkpoint_to_submit(proofs: &Proofs, store: &AuditStore, note: &PublishedCheckpoint) -> String {

@@ -1,6 +1,6 @@
-//! Builds the human-readable details of an audit record. The record of an approval, a settlement or
-//! a notice contains only the index of the decision that it refers to, so that decision is also
-//! read and decrypted.
+//! Builds the human-readable details of an audit record. Some records refer to an earlier decision:
+//! approvals, settlements of reservations, and notices (events such as a budget warning). Such a
+//! record contains only the index of that decision, so the decision is also read and decrypted.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -97,7 +97,8 @@ pub async fn decisions_of(reader: &Arc<AuditReader>, records: &[OpenRecord]) -> 
     found
 }
 
-/// Builds the [`EntryDetails`] of records, caching the unit names of each tenant.
+/// Builds the [`EntryDetails`] of records. It caches the names of the units in which each tenant's
+/// costs are measured.
 pub struct RecordDescriber<'v> {
     view: &'v ControlView,
     tenants: BTreeMap<KeyedId, Option<Names>>,
@@ -175,7 +176,8 @@ pub fn clamped(amount: i128) -> i64 {
 
 type Amounts = (Vec<(KeyedId, i128)>, Vec<(KeyedId, u64)>);
 
-/// Returns the amounts that a leaf charged and the amounts that its decision reserved, by unit.
+/// Returns the amounts that an audit leaf charged against limits and the amounts that its decision
+/// reserved, grouped by unit of cost.
 fn amounts_of(event: &LeafEvent) -> Amounts {
     let (charged, mut reserved): Amounts = match event {
         LeafEvent::Decision(decided) => {

@@ -42,8 +42,9 @@ pub async fn recorded(
     Ok((decision_in(reader, &reader.rules.view(), &leaf, &leaf_hash(&bytes), body.as_ref()), body))
 }
 
-/// Returns `not-found` unless the era in `id` is the era of the leaf at that index. The check is
-/// needed because the indexes of records lost in a restore are reused for new records.
+/// Returns `not-found` unless `id` has the same era (period between restores) as the leaf that is
+/// now stored at its index. A restore can lose the newest records, and their indexes are reused.
+/// Without this check, the id of a lost record would return an unrelated new record.
 pub fn check_era(topology: &Topology, id: DecisionId) -> Result<(), Problem> {
     match topology.id_of(id.log.group, id.leaf_index) == id {
         true => Ok(()),
@@ -77,7 +78,7 @@ pub async fn one(reader: Arc<AuditReader>, id: DecisionId) -> Result<EntryView, 
 }
 
 /// Converts records into API views, preserving their order. Each body is decrypted by the leader of
-/// the record's group.
+/// the Raft group that owns the record.
 pub async fn entry_views(reader: &Arc<AuditReader>, view: &ControlView, found: Vec<StoredRecord>) -> Vec<EntryView> {
     let opened = open_body::open_all(reader, &found).await;
     let open = |(found, body): (StoredRecord, Opened)| (found.bytes, OpenRecord { leaf: found.leaf, body });
@@ -128,8 +129,9 @@ fn view_of(
     }
 }
 
-/// Describes the control state changes that a control leaf records, including the credential that
-/// requested each change. Returns `None` for other leaves.
+/// Describes the configuration changes that an audit leaf records, including the credential that
+/// requested each change. Returns `None` if the leaf does not record changes to the cluster's
+/// configuration (control state).
 fn changes_in(view: &ControlView, leaf: &LeafV1) -> Option<Json> {
     let LeafEvent::Control { from_rev, to_rev } = leaf.event else { return None };
     let changes = (from_rev..=to_rev).skip(1).map(|revision| match view.change(revision) {

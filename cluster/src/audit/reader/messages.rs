@@ -8,7 +8,7 @@ use crate::runtime::message::{encoded, message};
 use crate::runtime::rpc::leader_responses;
 
 message! {
-    /// Requests a range of leaves and bodies from a group's audit log.
+    /// Requests a range of leaves and bodies from a Raft group's audit log.
     struct LeavesRequestV1 {
         /// The Raft group that owns the log.
         pub group: u32,
@@ -18,7 +18,8 @@ message! {
         pub count: u64,
     }
 
-    /// Asks a partition's leader to record that a person is viewing an entry without masking.
+    /// Asks a partition's leader to record that a person is viewing an audit entry with its
+    /// sensitive data unmasked.
     struct RevealRequestV1 {
         /// Id of the entry.
         pub id: DecisionId,
@@ -37,7 +38,7 @@ message! {
         pub records: Vec<(Vec<u8>, Vec<u8>)>,
     }
 
-    /// Asks a group's leader to decrypt the bodies of the given leaves.
+    /// Asks a Raft group's leader to decrypt the bodies of the given audit leaves.
     struct OpenBodiesRequestV1 {
         /// The Raft group that owns the log.
         pub group: u32,
@@ -45,12 +46,12 @@ message! {
         pub indexes: Vec<u64>,
     }
 
-    /// Requests records from a specific era of a log. The response ([`LeavesV1`]) contains as many
-    /// records as fit into one message.
+    /// Requests records from a specific era of an audit log. The response ([`LeavesV1`]) contains
+    /// as many records as fit into one message.
     struct RecordsRequestV1 {
         /// The Raft group that owns the log.
         pub group: u32,
-        /// The era of the log.
+        /// The era of the log (the period between two restores).
         pub era: u32,
         /// Index of the first leaf to return.
         pub from: u64,
@@ -66,7 +67,7 @@ message! {
         pub filter: Filter,
         /// `true` returns the oldest entries first, and `false` returns the newest first.
         pub ascending: bool,
-        /// The position at which to start the search (see `Search::from`).
+        /// The leaf index at which to start the search (see `Search::from`).
         pub from: Option<u64>,
         /// Maximum number of entries to return.
         pub limit: u32,
@@ -82,8 +83,8 @@ message! {
 encoded!(SearchResult);
 
 leader_responses! {
-    /// The bodies of the requested leaves, in order. The response may cover only a prefix of the
-    /// request.
+    /// The bodies of the requested leaves, in order. The response may end before the last requested
+    /// leaf.
     OpenBodiesResponseV1 = Vec<OpenedBodyV1>;
     /// Confirms that the access has been recorded in the audit trail.
     RevealResponseV1 = ();
@@ -94,7 +95,8 @@ leader_responses! {
 pub enum OpenedBodyV1 {
     /// The decrypted body.
     Body(Vec<u8>),
-    /// The data subject was erased, so the body's key no longer exists.
+    /// The data of the agent or person that the body concerns was erased, so the body's key no
+    /// longer exists.
     Erased,
     /// The body's retention period has expired.
     Expired,

@@ -1,11 +1,14 @@
-//! Decrypts the bodies of audit records for readers. Only the group's leader decrypts, and only
-//! after a quorum has confirmed its leadership.
+//! Decrypts the bodies of audit records for readers. Only the leader of the record's Raft group
+//! decrypts, and only after a quorum has confirmed its leadership. Such a leader has applied every
+//! acknowledged erasure, so an erased body is never returned.
 //!
-//! A confirmed leader has applied every acknowledged erasure, so an erased body is never returned.
-//! Expiry is evaluated against the group's log time, which never decreases. If a body has expired
-//! by the wall clock but log time has not advanced that far, the leader advances log time first. A
-//! body is accepted only if it matches the commitment in its leaf. This module does not cache
-//! decrypted bodies.
+//! Whether a body has expired is determined by the group's *log time*, the timestamp that the
+//! leader writes into each Raft entry. Log time never decreases, but it can lag behind the wall
+//! clock. If a body has expired by the wall clock but not yet by log time, the leader first appends
+//! an entry to advance log time.
+//!
+//! A body is accepted only if it matches the cryptographic commitment in the record's leaf. This
+//! module does not cache decrypted bodies.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -32,14 +35,15 @@ use crate::replicas::leaders::{call_leader, confirmed_local_leader};
 
 /// Maximum number of bodies in one request.
 const ASKED_MAX: usize = 256;
-/// A response is ended once its decrypted bodies exceed this many bytes.
+/// No more bodies are added to a response once its decrypted bodies exceed this many bytes.
 const ANSWER_BYTES_MAX: usize = 1024 * 1024;
 /// Timeout for a quorum to confirm that this node is still the leader.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for one request, including any wait for a leader election.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long to wait for a group's bodies before also sending the request to the next group.
+/// How long to wait for one Raft group to return its bodies before the next group is queried in
+/// parallel.
 const STAGGER: Duration = Duration::from_millis(100);
 
 /// The result of decrypting a body.
@@ -50,7 +54,8 @@ pub enum Opened {
     None,
     /// The decrypted body.
     Body(BodyV1),
-    /// The data subject was erased, so the body's key no longer exists.
+    /// The data of the agent or person that the body concerns was erased, so the body's key no
+    /// longer exists.
     Erased,
     /// The tenant's retention period for the body has expired.
     Expired,
@@ -114,8 +119,9 @@ pub async fn open_all(reader: &Arc<AuditReader>, found: &[StoredRecord]) -> Vec<
         let opened = open(reader, group, &records).await;
         positions.into_iter().zip(opened)
     });
-    // Query the groups one after another, so that a single page does not occupy all cores. Do not
-    // wait long for a slow group, because the timeouts of leaderless groups would add up.
+    // Query the Raft groups one after another, so that decrypting a single page of results does not
+    // occupy all cores. If a group is slow, start the next one without waiting for it. Otherwise
+    // the timeouts of several groups without a leader would add up.
     let mut pending = FuturesUnordered::new();
     let mut all = BTreeMap::new();
     for next in asked {
@@ -149,7 +155,8 @@ impl OpenBodiesRequestV1 {
                 Ok((leaf, stored)) => {
                     if !has_passed && is_due(&reader, &replica, &leaf, &stored) {
                         has_passed = true;
-                        // A failure can be ignored. Log time then stays unchanged.
+                        // Propose an empty command to advance log time. A failure can be ignored,
+                        // because it only leaves log time unchanged.
                         let _ = replica.propose(&leader_state, HeaderV1::Tick, Vec::new(), CONFIRM_TIMEOUT).await;
                     }
                     opened(&reader, &replica, &leaf, &stored)

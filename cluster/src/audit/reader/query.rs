@@ -1,10 +1,11 @@
 //! Searches the audit logs of all partitions and merges the results into pages with cursors
 //! (scatter-gather).
 //!
-//! One replica of each group searches its local segments ([`nethical_audit_store::search`]), so
-//! nodes exchange only pages of results and never whole logs. If no replica of a group responds,
-//! the page lists that group as missing. The coordinating node converts names to keyed ids, and the
-//! replicas search by keyed id only.
+//! One replica of each Raft group searches its local segment files
+//! ([`nethical_audit_store::search`]), so nodes exchange only pages of results and never whole
+//! logs. If no replica of a group responds, the page lists that group as missing. The node that
+//! coordinates the search converts the names in the query to keyed ids (HMACs), and the replicas
+//! search by keyed id only.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -51,24 +52,27 @@ const APPLY_TIMEOUT: Duration = Duration::from_millis(50);
 /// Maximum time that a replica spends on text indexes. After that, it returns the results so far
 /// and the position that it has reached.
 const SCAN_TIMEOUT: Duration = Duration::from_millis(1_500);
-/// How far a `from_end` query looks back in a group that did not respond to the first request.
-/// Clock skew between nodes is smaller than this, so no new entry is missed.
+/// A `from_end` query returns only entries written after the query began. If a Raft group did not
+/// respond to the first request, the end of its log is unknown, so its entries are selected by time
+/// instead, starting this long before the query began. Clock skew between nodes is smaller than
+/// this margin, so no new entry is missed.
 const NOW_SLACK: Duration = Duration::from_secs(60);
 
 /// Returns one page of the entries that match `query`.
 ///
 /// # Errors
 /// Returns `malformed-request` for invalid parameters, and `unknown-tenant` if the tenant does not
-/// exist. Returns `residency-redirect` if the query targets a single home and this node is outside
-/// that home's residency.
+/// exist. Returns `residency-redirect` if the query targets a single home (set of partitions) and
+/// data residency does not allow this node to read that home's records.
 pub async fn entries(reader: Arc<AuditReader>, query: EntryQuery) -> Result<EntryPage, Problem> {
     let reach = reach_of(&reader, &query)?;
     let page = page_of(reader, query, reach.partitions.clone()).await?;
     Ok(EntryPage { missing_partitions: reach.missing(page.missing_partitions), remote_homes: reach.elsewhere, ..page })
 }
 
-/// Returns one page of entries from `groups`. The cursor retains the positions of all other groups,
-/// so that a client can pass the same cursor to nodes in different homes.
+/// Returns one page of entries from the Raft groups in `groups`. The cursor keeps its positions in
+/// all other groups unchanged. A client can therefore pass one cursor between nodes that are
+/// allowed to read different groups.
 async fn page_of(reader: Arc<AuditReader>, query: EntryQuery, groups: Vec<GroupId>) -> Result<EntryPage, Problem> {
     let view = reader.rules.view();
     let mut filter = filter_of(&reader, &view, &query)?;
@@ -115,8 +119,8 @@ async fn page_of(reader: Arc<AuditReader>, query: EntryQuery, groups: Vec<GroupI
     };
     cursor.positions.extend(merged.positions);
     let cursor = cursor.to_text();
-    // Use the page's cursor for the last entry, because it also skips the non-matching entries that
-    // were scanned after that entry.
+    // Replace the last entry's cursor with the page's cursor, which also skips the non-matching
+    // entries that were scanned after the last entry.
     if let Some(last) = cursors.last_mut() {
         last.clone_from(&cursor);
     }
@@ -140,8 +144,9 @@ fn record_of_hit(group: u32, hit: Hit) -> Result<StoredRecord, Problem> {
     Ok(StoredRecord { leaf, bytes: hit.leaf, stored: hit.body })
 }
 
-/// Returns a cursor that points just past the newest entry of every group. A group that does not
-/// respond gets no position, and its new entries are found by log time once it responds again.
+/// Returns a cursor that points just past the newest entry of every Raft group. The cursor has no
+/// position for a group that does not respond. When that group responds to a later request, its new
+/// entries are selected by their timestamps instead.
 async fn end(
     reader: &Arc<AuditReader>,
     groups: &[GroupId],
@@ -160,8 +165,8 @@ async fn end(
     Ok(Cursor { ascending, query_hash, since_ns, positions })
 }
 
-/// Searches each group from its entry in `positions`, several groups at a time. Returns the results
-/// by group, and the groups that did not respond.
+/// Searches each Raft group from its start position in `positions`, several groups at a time.
+/// Returns the results by group, and the groups that did not respond.
 async fn all(
     reader: &AuditReader,
     groups: &[GroupId],
@@ -315,8 +320,9 @@ async fn from_any_replica(reader: &AuditReader, request: &SearchRequestV1) -> Op
 async fn here(reader: &AuditReader, request: &SearchRequestV1) -> Option<SearchResult> {
     let replica = reader.replicas.partition(GroupId(request.group))?;
     if request.from.is_none() {
-        // A follower learns of a commit slightly later than the client, which may already be
-        // searching for its record. Wait briefly for the received entries to be applied.
+        // A follower may learn of a commit slightly later than the client does, so the client may
+        // already be searching for a record that this replica has not applied. Wait briefly until
+        // the Raft entries received so far have been applied.
         let last = replica.group.log().last_index();
         let mut position = replica.machine.lock().position();
         timeout(&*reader.env.clock, APPLY_TIMEOUT, position.wait_for(|(_, applied)| *applied >= last).map(drop)).await;

@@ -1,7 +1,8 @@
-//! Returns an audit entry without masking, after recording who requested it.
+//! Returns an audit entry with its sensitive data unmasked, after recording who requested it.
 //!
-//! The access is recorded as a notice in the same audit log as the entry. The notice's body is
-//! encrypted with the agent's key, so it is erased together with the data that was revealed.
+//! The access is recorded as a *notice* (an audit record of an event other than a decision) in the
+//! same audit log as the entry. The notice's body is encrypted with the agent's key, so it is
+//! erased together with the data that was revealed.
 
 use std::sync::Arc;
 

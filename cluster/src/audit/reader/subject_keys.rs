@@ -12,8 +12,8 @@ use crate::audit::reader::AuditReader;
 use crate::decide::actor::seal;
 use crate::decide::replica::PartitionReplica;
 
-/// Returns the wrapped secrets from which the agent's key and the person's key are derived. Returns
-/// `None` if either data subject was erased or the tenant was deleted.
+/// Returns the encrypted secrets from which the agent's key and the person's key are derived.
+/// Returns `None` if the data of the agent or the person was erased, or if the tenant was deleted.
 fn held(replica: &PartitionReplica, leaf: &LeafV1, of: BodyKeyIds) -> Option<(WrappedSecret, Option<WrappedSecret>)> {
     let (_, tenant, agent) = leaf.event.agent()?;
     let machine = replica.machine.lock();

@@ -18,11 +18,12 @@ message! {
             public: [u8; 32],
         },
         /// Asks which of the given retired seeds the receiver still stores. If it stores none of
-        /// them, it commits to reject all generations below `least`.
+        /// them, it also records on disk that it must reject the seeds of all key generations below
+        /// `least`.
         Held {
             /// The public keys of the retired seeds.
             past: Vec<[u8; 32]>,
-            /// The first generation after the retired seeds.
+            /// The number of the first key generation after the retired keys.
             least: u32,
         },
         /// Asks the control group's leader which nodes it is waiting for to complete a key

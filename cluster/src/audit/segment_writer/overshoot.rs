@@ -1,21 +1,24 @@
-//! Verifies at run time that no limit is exceeded. It sums the allowed amounts in the leaves that
-//! the segment writers store, and reports any excess over a limit. The metric
-//! `nethical_quota_overshoot_units_total` must always be 0.
+//! Verifies at run time that no limit is exceeded. It reads the audit leaves that the segment
+//! writers store, sums the amounts that the decisions allowed, and reports any excess over a limit
+//! (an *overshoot*). The metric `nethical_quota_overshoot_units_total` must always be 0.
 //!
-//! The check deliberately shares no arithmetic with the ledger, and only compares simple sums per
-//! counter. It sees the groups on this node, so a shared limit is checked completely only if the
-//! node has a replica of every partition that uses the limit.
+//! The ledger enforces the limits. To be independent of it, this check reuses none of the ledger's
+//! arithmetic, and only compares a simple sum per counter with the limit. The check sees only the
+//! partitions (Raft groups) that have a replica on this node. A limit that several partitions share
+//! is therefore checked completely only if the node has a replica of each of them.
 //!
-//! Two kinds of usage are summed per group instead of across groups:
+//! Usage is normally summed across partitions, but two kinds of usage are summed per partition:
 //!
-//! - Amounts that can be released again, because the leaves of different groups arrive in no
-//!   defined order.
-//! - Usage of exact (non-leased) limits, because their agents may move from one group to another.
+//! - Amounts that can be released again, such as reservations. The leaves of different partitions
+//!   arrive in no defined order, so amounts that were reserved at different times could appear to
+//!   overlap.
+//! - Usage of exact limits, which are not split into per-partition leases. Their agents may move
+//!   from one partition to another.
 //!
-//! Memory use is bounded, and unknown usage is treated as zero. That applies to usage from before
-//! the node started, usage discarded at the memory bound, and usage from before the limit was
-//! changed. The check can therefore miss an excess, but never reports a false one. It does not
-//! affect or delay decisions.
+//! Memory use is bounded, and unknown usage is treated as zero. Usage is unknown if it occurred
+//! before the node started or before the limit was changed, or if it was discarded to stay within
+//! the memory bound. The check can therefore miss an excess, but never reports a false one. It does
+//! not affect or delay decisions.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
@@ -35,8 +38,9 @@ const SECOND_NS: u64 = 1_000_000_000;
 /// window for a rolling window.
 const SLOTS: usize = 32;
 
-/// Identifies a counter by its limit, the revision at which the limit's amounts last changed, the
-/// keyed id of the counter's key, and the group if usage is summed per group.
+/// Identifies a counter. The parts are the limit, the revision at which the limit's amounts last
+/// changed, the keyed id of what the counter is kept for (such as an agent), and the partition if
+/// usage is summed per partition.
 type Key = (LimitNumber, ControlRevision, KeyedId, Option<GroupId>);
 /// Identifies a reservation by its group and the leaf index of its decision.
 type ReservationId = (GroupId, u64);
@@ -44,8 +48,8 @@ type ReservationId = (GroupId, u64);
 /// The usage that has been allowed for one counter.
 #[derive(Debug, Default)]
 struct Sum {
-    /// Pairs of time slot and units, oldest first. A budget uses one slot per window, and a
-    /// lifetime cap uses only slot 0.
+    /// Pairs of time slot and units, oldest first. A budget uses one time slot per budget period,
+    /// and a lifetime cap uses only slot 0.
     slots: VecDeque<(u64, u64)>,
     live: u64,
 }
@@ -71,9 +75,9 @@ impl Overshoot {
             return 0;
         }
         if leaf.leaf_index > seen {
-            // Leaves were skipped: after a snapshot is installed, leaves are copied from other
-            // replicas and bypass this check. They may have ended reservations, so the sums are no
-            // longer reliable.
+            // Some leaves did not pass through this check. That happens after a Raft snapshot is
+            // installed, when leaves are copied from other replicas. The skipped leaves may have
+            // ended reservations, so the sums are no longer reliable.
             self.forget();
         }
         match &leaf.event {
@@ -98,8 +102,8 @@ impl Overshoot {
         let mut beyond = 0;
         for quota in decision.quota.iter().filter(|quota| quota.flags >> 1 == 0) {
             let Some(limit) = limit_of(LimitNumber(quota.limit)) else { continue };
-            // Skip the limit if its amounts have changed since the decision, or if it counts per
-            // user, because leaves do not identify users.
+            // Skip the limit if its amounts have changed since the decision. Also skip a per-user
+            // limit, because audit leaves do not identify users.
             if limit.changed.0 > decision.control_rev || limit.fact.key.contains(&KeyPart::User) {
                 continue;
             }
@@ -203,11 +207,13 @@ impl Sum {
         }
     }
 
-    /// Returns the smallest burst that permits the recorded usage, which is the largest amount by
-    /// which the usage in any range of slots exceeds the refill during that range.
+    /// Returns the smallest burst size with which a rate limit would have allowed the recorded
+    /// usage. This is the largest amount by which the usage in any range of time slots exceeds what
+    /// the limit refills during that range.
     ///
-    /// This is a maximum subarray problem, which Kadane's algorithm solves in one pass. Units are
-    /// multiplied by the period, so that each slot refills exactly `amount`.
+    /// This is a maximum subarray problem, which Kadane's algorithm solves in one pass. The limit
+    /// refills `amount / period_s` units in each one-second slot. To avoid fractions, all units are
+    /// multiplied by `period_s`.
     fn burst_needed(&self, amount: u64, period_s: u64) -> u64 {
         let amount = u128::from(amount);
         let period_s = u128::from(period_s.max(1));

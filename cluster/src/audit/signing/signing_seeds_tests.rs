@@ -126,8 +126,8 @@ async fn a_power_loss_at_any_step_keeps_stored_seeds_and_a_restart_wipes_destroy
             let disk = disk.reincarnate();
             let seeds = open(&disk, &file).await;
             assert!(seeds.cluster(&public(number)).is_some(), "generation {number} was kept before the power went");
-            // After a restart, neither slot may contain a seed that the node no longer reports as
-            // stored.
+            // After a restart, neither copy of the seed file may contain a seed that the node no
+            // longer reports as stored.
             let left = remembered(&disk, &file).await;
             assert!(left.iter().all(|public| seeds.cluster(public).is_some()), "a slot remembers more than is held");
         }

@@ -1,8 +1,8 @@
 //! The scrubber periodically reads all closed audit segments on this node, repairs corrupt segments
 //! and reports the results. One task per node processes one segment at a time, at a limited rate.
 //!
-//! Each pass covers all segments, and a restart begins a new pass. The store of each log provides
-//! the expected content of its segments.
+//! Each pass covers all segments, and a node restart begins a new pass. The `AuditStore` of each
+//! log verifies its segments against their expected content.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

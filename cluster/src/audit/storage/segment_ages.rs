@@ -1,10 +1,11 @@
-//! Computes the age at which a segment moves to the next storage tier, from the node's settings and
-//! per-tenant overrides.
+//! Computes the age at which an audit segment moves to the next storage tier, from the node's
+//! settings and per-tenant overrides. The tiers are, in order, hot, warm, cold and archive.
 //!
 //! A segment contains records of many tenants and moves as a unit, so it stays in a tier for as
-//! long as any of its tenants requires. There is one exception. Expired bodies can only be dropped
-//! in the warm tier, so a segment moves there no later than when the bodies of any of its tenants
-//! expire. If the tenants of a segment are unknown, the settings of all tenants apply.
+//! long as any of its tenants requires. There is one exception, because expired record bodies can
+//! only be dropped in the warm tier. A segment moves to that tier at the latest when the bodies of
+//! one of its tenants expire. If the tenants of a segment are unknown, the settings of all tenants
+//! apply.
 
 use std::collections::BTreeMap;
 
@@ -46,8 +47,8 @@ impl ObjectStoreAges {
         self.cold_ns.into_iter().chain(self.archive_ns).min()
     }
 
-    /// Returns the cutoff for the archive tier. An offloaded segment is in the archive tier if its
-    /// newest leaf is older than this log time.
+    /// Returns the cutoff for the archive tier. A segment that exists only in the object store is
+    /// in the archive tier if its newest leaf is older than this log time.
     pub fn archive_before_ns(self, now_ns: u64) -> u64 {
         self.archive_ns.map_or(0, |age_ns| now_ns.saturating_sub(age_ns))
     }
@@ -58,7 +59,7 @@ impl ObjectStoreAges {
 pub struct Ages {
     /// The age for tenants without an override.
     default_ns: u64,
-    /// Per-tenant overrides, keyed by the tenant's key in the search index.
+    /// Per-tenant overrides, keyed by the number that identifies the tenant in the search index.
     own: BTreeMap<u64, Wanted>,
 }
 

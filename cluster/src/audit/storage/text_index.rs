@@ -1,13 +1,14 @@
-//! Maintains the full-text indexes. It indexes closed segments for tenants that have enabled text
-//! search, and removes the words of erased and expired bodies.
+//! Maintains the full-text indexes of the audit trail. It indexes closed segments for tenants that
+//! have enabled text search, and removes the words of erased and expired record bodies.
 //!
-//! An erasure is complete on a node only when no index file contains words of the erased data
-//! subject ([`is_clean`]). The old key-encryption keys are destroyed only after that. The words of
-//! expired bodies are removed lazily, like the bodies themselves. A search never waits for an
-//! index: if there is none, it decrypts the bodies one by one.
+//! An *erasure* destroys the data of one *data subject*, which is an agent or a person. It is
+//! complete on a node only when no index file contains words from that subject's records
+//! ([`is_clean`]). The old key-encryption keys, which protected the subject's key, are destroyed
+//! only after that. The words of expired bodies are removed lazily, like the bodies themselves. A
+//! search never waits for an index: if there is none, the search decrypts the bodies one by one.
 //!
-//! Hot, warm and cold segments have an index. The index is removed when the segment enters the
-//! archive tier.
+//! Segments in the hot, warm and cold storage tiers have an index. The index is removed when the
+//! segment enters the archive tier.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -95,7 +96,7 @@ pub async fn run(storage: Arc<AuditStorage>) {
 }
 
 /// Continuously removes the words of erased data subjects from a replica's index files. Runs until
-/// the replica is retired.
+/// the replica is retired (stopped on this node).
 pub async fn run_purge(storage: Arc<AuditStorage>, replica: Arc<PartitionReplica>) {
     while !replica.has_retired() {
         if let Err(why) = purge(&storage, &replica).await {
@@ -130,8 +131,8 @@ async fn purge(storage: &AuditStorage, replica: &PartitionReplica) -> Result<(),
     Ok(())
 }
 
-/// Returns `true` if the replica's index files have been purged of every erasure that the replica
-/// has applied.
+/// Returns `true` if, for every erasure that the replica has applied, the erased words have been
+/// removed from its index files.
 pub fn is_clean(storage: &AuditStorage, replica: &PartitionReplica) -> bool {
     let erased = replica.machine.lock().ledger.erasure_state().erased_rev;
     *storage.reader.texts.state(replica.store.log()).clean.lock() >= Some(erased)
@@ -184,8 +185,9 @@ impl<'a> Indexer<'a> {
 
     /// Returns the tenants that have enabled text search.
     ///
-    /// Returns `None` if this replica cannot tell which data subjects are erased, because it is
-    /// retired or its applied state lags behind its stored segments.
+    /// Returns `None` if this replica cannot tell which data subjects are erased. That is the case
+    /// if the replica has been retired, or if its state machine has not yet caught up with the
+    /// records in its segment files.
     fn wanted(&self) -> Option<BTreeSet<KeyedId>> {
         let view = self.storage.rules.view();
         let is_current = self.replica.machine.lock().tree().0 >= self.replica.store.stored().0;
@@ -292,8 +294,8 @@ impl<'a> Indexer<'a> {
         for tenant in covers.tenants.difference(wanted) {
             dead |= index.of_tenant(*tenant)?;
         }
-        // Reading a cold segment requires a download. Skip it if the local stub shows that no body
-        // has expired.
+        // Reading a cold segment requires a download. Skip the download if the segment's locally
+        // stored metadata shows that no body has expired.
         if !is_swept && !self.replica.store.is_offloaded_and_retained(first, &rule) {
             dead |= self.expired(first, covers.next, &rule, &index).await?;
         }

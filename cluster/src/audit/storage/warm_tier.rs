@@ -2,10 +2,11 @@
 //! expired bodies. It also reports the status of all tiers. One task per node processes one segment
 //! at a time, at a limited rate.
 //!
-//! A failure is logged, shown in the status and retried later. It never delays decisions or the
-//! sealing of segments. [`nethical_audit_store::warm`] performs the move, and [`Rule`] decides
-//! which bodies may be dropped. The cluster log always stays in the hot tier, because it is short
-//! and has no log time.
+//! A failure is logged, shown in the status and retried later. A failure never delays decisions or
+//! the closing of segments. [`nethical_audit_store::warm`] performs the move, and [`Rule`] decides
+//! which bodies may be dropped. The cluster log (the log of all partitions' checkpoints) always
+//! stays in the hot tier. It is short, and it has no log time from which the age of a segment could
+//! be computed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -98,8 +99,8 @@ async fn reconcile(storage: &AuditStorage, store: &AuditStore) -> bool {
     true
 }
 
-/// Returns the first leaf index of each hot segment that is old enough to move, or `None` if the
-/// log has no log time.
+/// Returns the first leaf index of each hot segment that is old enough to move. Returns `None` if
+/// the log has no log time, so that its segments have no age.
 ///
 /// If moving is disabled, the result is an empty list rather than `None`, because existing warm
 /// segments must still be rewritten.

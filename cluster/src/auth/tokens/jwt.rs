@@ -1,8 +1,9 @@
 //! Parses and verifies JSON Web Tokens. This is the only file that uses the `jsonwebtoken` crate.
 //!
-//! The crate is configured to use `ring` for cryptography, like the rest of the project. Its two
-//! built-in crypto providers are banned (`deny.toml` explains why). Only public-key signatures are
-//! supported, so unsigned tokens and tokens signed with a shared secret are always rejected.
+//! The crate is configured to use `ring` for cryptography, like the rest of the project. The two
+//! crypto providers that come with `jsonwebtoken` are banned (`deny.toml` explains why). Only
+//! public-key signatures are supported, so unsigned tokens and tokens signed with a shared secret
+//! are always rejected.
 
 use std::sync::Once;
 
@@ -161,8 +162,8 @@ impl UnverifiedClaims {
     }
 }
 
-/// Verifies the signature, issuer and audience of a token, and returns its claims. The calling code
-/// must validate the time claims, because it has access to the node's clock.
+/// Verifies the signature, issuer and audience of a token, and returns its claims. This function
+/// has no access to the node's clock, so the calling code must validate the time claims.
 ///
 /// # Errors
 /// Returns the reason why the token is not valid.
@@ -171,7 +172,7 @@ pub fn check(token: &str, key: &Key, issuer: &IssuerSpec) -> Result<Claims, Stri
     let mut asked = Validation::new(key.algorithm);
     asked.set_required_spec_claims(&["exp", "iss", "aud", "sub"]);
     asked.set_issuer(&[&issuer.url]);
-    // Also accept the client id that this cluster uses for logins as an audience.
+    // A token's audience may also be the client id that this cluster uses for logins.
     let client = Some(&issuer.client_id).filter(|client| !client.is_empty());
     asked.set_audience(&issuer.audience.iter().chain(client).collect::<Vec<_>>());
     asked.validate_exp = false;

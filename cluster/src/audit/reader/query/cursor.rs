@@ -1,5 +1,5 @@
-//! The pagination cursor, which records the position that a query has reached in each group. It is
-//! opaque to clients, and is validated when a client sends it back.
+//! The pagination cursor, which records the position that a query has reached in the audit log of
+//! each Raft group. It is opaque to clients, and is validated when a client sends it back.
 //!
 //! The text form is the base64url encoding of these fields:
 //!
@@ -25,7 +25,8 @@ const GROUPS_MAX: u64 = 1_024;
 /// Maximum length of an encoded cursor, in bytes.
 const TEXT_MAX: usize = 32 * 1024;
 
-/// The position of a query in each group. A position has the same meaning as `Search::from`.
+/// The position of a query in each Raft group's audit log. A position is the leaf index at which
+/// the search continues, as defined by `Search::from`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Cursor {
     /// `true` if the query returns the oldest entries first.
@@ -88,8 +89,8 @@ impl Cursor {
     }
 
     /// Returns one cursor per entry, each pointing just past that entry. `entries` yields pairs of
-    /// group and leaf index, oldest first. A group keeps its position until one of its entries
-    /// appears, so that none of its entries is skipped.
+    /// Raft group and leaf index, oldest first. Each entry advances only the position of its own
+    /// group, so that no entry of another group is skipped.
     pub(super) fn after_each(&self, entries: impl Iterator<Item = (u32, u64)>) -> Vec<String> {
         let mut at = self.clone();
         let mut step = |(group, leaf_index): (u32, u64)| {

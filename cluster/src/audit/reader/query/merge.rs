@@ -1,9 +1,11 @@
-//! Merges the search results of several groups into one page, and computes the next position in
-//! each group.
+//! Merges the search results of several Raft groups into one page, and computes the position at
+//! which the search continues in each group's audit log.
 //!
 //! Within a group, no entry is skipped or repeated, regardless of what happens between pages,
-//! because the position always points to the first entry that has not been returned. Across groups,
-//! entries are ordered by log time up to the time that all replicas have searched. Entries beyond
+//! because the position always points to the first entry that has not been returned.
+//!
+//! Entries of different groups are ordered by log time. A replica may stop searching early, so a
+//! page only extends to the log time that the searches of all replicas have reached. Entries beyond
 //! that time are deferred to the next page.
 
 use std::collections::BTreeMap;
@@ -54,9 +56,10 @@ pub(super) fn merge(ascending: bool, limit: usize, mut parts: BTreeMap<u32, Sear
     merged
 }
 
-/// Returns the sort key of each of a group's hits: its log time, lowered where necessary so that
-/// times never decrease with the leaf index. Without this, a restore that set log time back would
-/// reorder the group's entries. `reached_ns` is adjusted in the same way.
+/// Returns the sort key of each of a group's hits. The key is the hit's log time, lowered where
+/// necessary so that a later leaf never has a smaller key than an earlier leaf. Without this, a
+/// restore that set log time back would reorder the group's entries. `reached_ns` is adjusted in
+/// the same way.
 fn rising_times(ascending: bool, found: &mut SearchResult) -> Vec<u64> {
     let mut times: Vec<u64> = found.hits.iter().map(|hit| hit.at_ns).collect();
     let mut earliest_ns = if ascending && !found.is_end { found.reached_ns } else { u64::MAX };

@@ -105,8 +105,9 @@ proptest! {
             own.sort_unstable();
             match ascending || before.is_some() {
                 true => prop_assert_eq!(own, wanted),
-                // It is unknown when the group first responded, but the results must be a
-                // contiguous range that starts at the first leaf.
+                // The log grew while a replica was not responding, so the test cannot tell how many
+                // entries existed when the replica first responded. The results must still be the
+                // oldest matching entries, with none skipped.
                 false => prop_assert_eq!(&own[..], &wanted[..own.len()]),
             }
         }

@@ -1,5 +1,6 @@
-//! Full-text search over the bodies of audit entries. Candidates are found by the regular search,
-//! decrypted by the leaders of their groups, and then filtered with [`TextQuery::matches`].
+//! Full-text search over the bodies of audit entries. The regular search first finds *candidates*,
+//! which are entries that might contain the text. The leader of each candidate's Raft group
+//! decrypts its body, and the bodies are then filtered with [`TextQuery::matches`].
 //!
 //! Text indexes only narrow down the candidates, so a missing, outdated or corrupt index makes a
 //! search slower but does not change its result. Erased and expired bodies never match. An entry
