@@ -1,4 +1,8 @@
 //! Commits configuration changes to the control group, and distributes them to every partition.
+//!
+//! The *control group* is the Raft group that stores the cluster's *control state*: tenants,
+//! policies, limits, holds, credentials and membership. Each change to that state gets a sequence
+//! number, called its *control revision*.
 
 use std::sync::Arc;
 

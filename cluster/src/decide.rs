@@ -1,4 +1,9 @@
-//! The decision path on the leader of a partition: actor → propose → apply → reply.
+//! Makes decisions on the leader of a partition. An action passes through four stages:
+//!
+//! 1. `actor` evaluates the action and builds a command.
+//! 2. `propose` appends the command to the Raft log.
+//! 3. `apply` executes the committed command and creates its audit record.
+//! 4. `reply` converts that record into the response.
 
 use std::sync::Arc;
 
@@ -39,9 +44,9 @@ pub struct LeaderContext {
 }
 
 impl LeaderContext {
-    /// Returns an error if this node's clock disagrees with a majority of the other nodes. Request
-    /// ids that this node's listeners generate contain a timestamp, so they would be refused as too
-    /// old or as dated in the future.
+    /// Returns an error if this node's clock disagrees with a majority of the other nodes. The
+    /// request ids that this node generates contain a timestamp. With a wrong clock, those ids
+    /// would be refused as too old or as dated in the future.
     pub fn check_clock(&self) -> Result<(), Problem> {
         let Some(off_ms) = self.clock_monitor.skew_ms(&*self.env.clock, self.topology.size()) else { return Ok(()) };
         Err(log_time::off(off_ms))

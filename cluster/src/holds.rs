@@ -1,4 +1,5 @@
-//! API handlers that place, lift and list holds (the kill switch).
+//! API handlers that place, lift and list holds. A *hold* is the kill switch: it blocks or
+//! restricts all actions in its *scope*, such as one agent, one tool or a whole tenant.
 
 use std::sync::Arc;
 

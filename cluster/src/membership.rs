@@ -1,4 +1,7 @@
 //! API handlers and background tasks for cluster members, homes and replica placement.
+//!
+//! A *home* is a named set of partitions that is led from one region. The *bootstrap record* is the
+//! permanent record of the settings with which the cluster was created.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -77,8 +80,8 @@ pub struct Membership {
     /// Set if the node must not keep running, for example because its configuration contradicts the
     /// bootstrap record. Setting it makes the process exit.
     pub refusal: watch::Sender<Option<Refusal>>,
-    /// Learners that have reported that they are ready to become voters, in the groups that this
-    /// node leads.
+    /// For each Raft group that this node leads, the learners (non-voting replicas) that have
+    /// reported that they are ready to become voters.
     pub ready: Ready,
     /// Round-trip times to the other nodes.
     pub round_trips: RoundTripMonitor,

@@ -1,17 +1,22 @@
-//! Keeps a group's backup up to date while this node leads the group.
+//! Keeps a Raft group's backup up to date while this node leads the group.
 //!
-//! Every few seconds, the leader uploads the newly applied Raft entries as a batch and then writes
-//! a head that references it. If the batches have grown too large, or the Raft log no longer
-//! contains the entries, the leader uploads a new base (a full backup) instead. Decisions never
-//! wait for the backup.
+//! A backup consists of a *base* (a full backup), *batches* of the Raft entries that follow the
+//! base, and a *head*. The head is an object that references everything needed to restore the
+//! group.
+//!
+//! Every few seconds, the leader runs a *round*: it uploads the newly applied Raft entries as a
+//! batch and then writes a new head. If the batches have grown too large, or the Raft log no longer
+//! contains the entries, the leader uploads a new base instead. Decisions never wait for the
+//! backup.
 //!
 //! Garbage collection has three steps: list the objects, confirm leadership with a quorum, and
-//! delete the listed objects that this leader's head does not reference. This is safe because any
-//! later leader starts from that head or a newer one, and the objects that it uploads are not in
-//! the listing.
+//! delete the listed objects that this leader's head does not reference. This cannot delete
+//! anything that a later leader needs. A later leader starts from that head or a newer one, and
+//! uploads its own objects only after the listing was made.
 //!
-//! A segment file in the backup may be the only copy of the segment. It is deleted only if the head
-//! references another file for the same leaves and that file exists in the store.
+//! An audit segment's file in the backup may be the only copy of the segment. The file is deleted
+//! only if the head references another file with the same audit records, and that file exists in
+//! the object store.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -33,22 +38,24 @@ use crate::runtime::message::Message;
 
 /// How often to check whether a backup round is due.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// Interval between heads while a group is changing. The control group writes a head at this
-/// interval even when idle, which lets a restore detect that the cluster is still running.
+/// Interval between writes of the backup's head object while a Raft group is changing. The control
+/// group writes a head at this interval even when idle, which lets a restore detect that the
+/// cluster is still running.
 pub const INTERVAL: Duration = Duration::from_secs(5);
-/// Interval between heads while a partition is idle.
+/// Interval between writes of the backup's head object while a partition is idle.
 const IDLE_INTERVAL: Duration = Duration::from_secs(60);
-/// Interval between listings of a group's objects, which detect objects that the store has lost.
+/// Interval between listings of a group's backup objects. A listing reveals whether the object
+/// store has lost any of them.
 const LISTING_INTERVAL: Duration = Duration::from_secs(600);
 /// Delay before a failed round is retried.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
-/// A new base is written when the batches exceed both this many bytes and twice the size of the
-/// snapshot. This bounds the replay time of a restore.
+/// A new base (full backup) is written when the batches of Raft entries exceed both this many bytes
+/// and twice the size of the snapshot. This bounds the replay time of a restore.
 const BATCHES_BYTES_MAX: u64 = 64 * 1024 * 1024;
-/// A new base is written when the head references this many batches.
+/// A new base (full backup) is written after this many batches of Raft entries.
 const BATCHES_MAX: u64 = 512;
-/// Maximum age of a base. Replacing the base regularly ensures that erased text and dropped bodies
-/// are also removed from the backup.
+/// Maximum age of a base (full backup). Replacing the base regularly ensures that erased text and
+/// deleted audit bodies are also removed from the backup.
 const BASE_AGE_MAX_NS: u64 = 24 * 3_600 * 1_000_000_000;
 /// Number of entries that are read from the Raft log per call.
 const ENTRIES_AT_ONCE: u64 = 256;
@@ -122,8 +129,8 @@ impl Term<'_> {
         self.backups.env.clock.sleep(RETRY_INTERVAL).await;
     }
 
-    /// Runs the startup check against the backup and creates a writer that continues from the
-    /// newest head.
+    /// Checks that this node's data is not older than the backup. Then creates a writer that
+    /// continues from the backup's newest head object.
     async fn begin(&self) -> BackupResult<Writer<'_>> {
         let id = self.group.id();
         let state = &self.backups.replicas.backup;
@@ -170,17 +177,17 @@ struct Writer<'a> {
     term: &'a Term<'a>,
     era: Era,
     backup: GroupBackup,
-    /// The current head, which the next head builds on.
+    /// The backup's current head object, which the next head builds on.
     head: Option<(HeadId, HeadV1)>,
     /// The segments that have been uploaded to the backup.
     manifest: ManifestV1,
-    /// Number of attempts to write a head in this term.
+    /// Number of attempts to write a head object in this Raft term.
     serial: u64,
     /// The monotonic time at which the last successful round started.
     written_at: Option<Duration>,
-    /// `true` if the store may contain objects that the head does not reference.
+    /// `true` if the object store may contain objects that the current backup no longer references.
     has_garbage: bool,
-    /// `true` if an object that the head references is missing from the store.
+    /// `true` if an object that the current backup references is missing from the object store.
     is_damaged: bool,
     /// Monotonic time at which the objects were last listed.
     listed_at: Duration,
@@ -266,8 +273,9 @@ impl Writer<'_> {
         self.head.as_ref().is_some_and(|(_, head)| head.summary.rings.contains(&ring))
     }
 
-    /// Returns `true` if the next head can add a batch to the current base. Returns `false` if a
-    /// new base is due, or if the Raft log no longer contains the entries for the batch.
+    /// Returns `true` if the next round can add a batch of Raft entries to the current base (full
+    /// backup). Returns `false` if a new base is due, or if the Raft log no longer contains the
+    /// entries for the batch.
     fn may_extend(&self, head: &HeadV1, summary: &SummaryV1, now_ns: u64) -> bool {
         let log = self.term.group.log();
         let index = head.summary.position.1;
@@ -360,13 +368,14 @@ impl Writer<'_> {
         Ok(())
     }
 
-    /// Deletes the objects and key-encryption keys that the head does not reference.
+    /// Deletes the objects and key-encryption keys that the backup's current head object does not
+    /// reference.
     async fn collect_garbage(&mut self) -> BackupResult<()> {
         let Some((id, head)) = &self.head else { return Ok(()) };
         let data = &self.backup.data;
         let base = &head.base;
-        // Read the head's manifest from the store, because a failed attempt to write a base may
-        // have changed `self.manifest`.
+        // Read the current backup's manifest from the object store, because a failed attempt to
+        // write a new base may have changed `self.manifest`.
         let named = data.read::<ManifestV1>(&base.manifest).await;
         self.is_damaged |= matches!(named, Err(BackupError::Missing(_) | BackupError::Unreadable(_)));
         let named = named?;
@@ -376,9 +385,10 @@ impl Writer<'_> {
         let live: BTreeSet<String> =
             blobs.flat_map(|blob| blob.objects()).chain([GroupBackup::head_name(*id)]).collect();
         let mut listed = Vec::new();
-        // Heads are deleted first, so that no remaining head references a deleted object.
+        // Head objects are deleted first, so that no remaining head references a deleted object.
         for directory in ["heads", STATE, SEGMENTS] {
-            // Skip objects of a later era, which belong to a restore in progress.
+            // Skip objects with a higher era number, because a restore that is in progress has
+            // written them.
             let era_of = |name: &String| name.split('-').next().and_then(|era| era.parse::<u32>().ok());
             let own = data
                 .list(directory)
@@ -411,9 +421,9 @@ impl Writer<'_> {
         Ok(())
     }
 
-    /// Returns `true` if the `unnamed` (unreferenced) objects include the complete file of a
-    /// segment that has no file in the manifest. That happens when an operator puts a lost file of
-    /// an offloaded segment back into the store.
+    /// Returns `true` if a segment file that the manifest lacks has reappeared in full among the
+    /// `unnamed` (unreferenced) objects. This happens when the object store lost the file of a
+    /// segment that is no longer on the local disk, and an operator has put the file back.
     fn has_returned_file(&self, unnamed: &[String], manifest: &ManifestV1) -> bool {
         unnamed.iter().filter_map(|name| FileLabel::parse(name)).any(|(label, blob)| {
             let own = self.term.source.store.seal_at(label.first).map(|seal| FileLabel::of(&seal, label.rank));

@@ -1,11 +1,13 @@
-//! Commits an administrator's change to the control state. The change is sent to the leader of the
-//! control group, and every node fetches the resulting events. Each node then writes the
-//! corresponding control updates to the log of every partition that it leads.
+//! Commits an administrator's change to the control state (the cluster's configuration). The change
+//! is sent to the leader of the control group, and every node fetches the resulting events. Each
+//! node then writes the change to the log of every partition that it leads.
 //!
-//! A change is *acknowledged* once every partition has applied it. A partition whose leader has
-//! been out of contact for longer than the revocation bound is not waited for, because such a
-//! leader has stopped making decisions. Until it is acknowledged, the change is *pending*, and the
-//! response lists the partitions that have not applied it.
+//! A change is *acknowledged* once every partition has applied it. Until then, the change is
+//! *pending*, and the response lists the partitions that have not applied it.
+//!
+//! There is one exception. A partition leader stops making decisions after 10 seconds without
+//! contact to the control group (the *revocation bound*). A change does not wait for a partition
+//! that has been out of contact for longer than that.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,7 +42,8 @@ use crate::rules::view::Tenant;
 use crate::rules::{AckScope, ChangeResult, ChangeV1, ControlCommandV1, ControlEntryV1, ControlMachine, ErasureV1};
 use crate::runtime::rpc::{LeaderError, REQUEST_TIMEOUT};
 
-/// Maximum time to wait for a change to be acknowledged before reporting it as pending.
+/// Maximum time to wait for all partitions to apply a change before reporting the change as
+/// pending.
 const ACK_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Maximum encoded size of a change in bytes. The rest of the Raft entry is reserved for data that
@@ -64,10 +67,12 @@ impl ChangeRequestV1 {
     }
 }
 
-/// Returns the timestamp for a change, taken from a clock that a quorum has confirmed. With a wrong
-/// clock, a temporary hold could expire before it is acknowledged. If the clock is unreliable,
-/// changes that set an expiry therefore fail. Permanent changes do not depend on the time, and get
-/// the timestamp 0.
+/// Returns the timestamp for a change, taken from this node's clock if a quorum of nodes agrees
+/// with that clock.
+///
+/// If the clock is unreliable, a change that sets an expiry fails, because a temporary hold could
+/// otherwise expire before it is acknowledged. A permanent change does not depend on the time, so
+/// it succeeds with the timestamp 0.
 fn stamp(client: &ControlClient, change: &ControlCommandV1) -> Result<u64, Problem> {
     let clock = &*client.env.clock;
     let nodes = client.topology.size();
@@ -187,8 +192,9 @@ fn check_requestable(request: &ControlCommandV1) -> Result<(), Problem> {
     if request.is_requestable() { Ok(()) } else { Err(forbidden("only the control leader may make this change")) }
 }
 
-/// Validates a stored bundle again, because an older release may have accepted a bundle that this
-/// release rejects. Whether the bundle exists is checked when the command is applied.
+/// Validates a stored policy bundle again, because an older release may have accepted a bundle that
+/// this release rejects. A missing bundle is not an error here: it is detected when the command is
+/// applied.
 async fn check_kept(
     client: &ControlClient,
     control: &SystemReplica<ControlMachine>,
@@ -201,8 +207,8 @@ async fn check_kept(
     Ok(())
 }
 
-/// Rejects a request whose keyed ids were computed with the keys of a different tenant that had the
-/// same name. Such ids would not match any data subject.
+/// Rejects a request whose keyed ids (pseudonyms) were computed with the keys of a different tenant
+/// that had the same name. Such ids would not match any of the current tenant's agents or people.
 fn check_tenant_id(client: &ControlClient, tenant: &str, id: KeyedId) -> Result<(), Problem> {
     if client.rules.tenant(tenant)?.id == id {
         return Ok(());
@@ -211,8 +217,8 @@ fn check_tenant_id(client: &ControlClient, tenant: &str, id: KeyedId) -> Result<
     Err(Problem::new(Code::NotReady, detail).retry_after_ms(500))
 }
 
-/// Converts an erasure request to keyed ids, because the subject's name must not leave the node
-/// that received the request.
+/// Replaces the names in an erasure request with keyed ids (pseudonyms). The data subject's name
+/// must not leave the node that received the request.
 pub(crate) fn erasure_of(known: &Tenant, spec: EraseSpec) -> Result<ErasureV1, Problem> {
     let EraseSpec { tenant, agent, person, reason } = spec;
     let keys = &known.keys;
@@ -284,7 +290,8 @@ fn missing(
 }
 
 /// Returns the topology according to the control group's own state. This node's cached topology may
-/// be missing a member that has just joined, or a partition that has just started serving.
+/// be missing a member that has just joined, or a new partition that has just started to accept
+/// actions.
 pub(crate) fn topology_of(client: &ControlClient, control: &SystemReplica<ControlMachine>) -> Topology {
     let known = topology::of(control.machine.lock().state.events());
     known.unwrap_or_else(|| (*client.topology.now()).clone())
@@ -368,8 +375,8 @@ async fn change_at(client: &ControlClient, leader: NodeId, request: &ChangeReque
     }
 }
 
-/// Converts a legal hold to keyed ids, because the subject's name must not leave the node that
-/// received the request.
+/// Replaces the names in a legal hold with keyed ids (pseudonyms). The data subject's name must not
+/// leave the node that received the request.
 pub(crate) fn hold_of(known: &Tenant, spec: LegalHoldSpec) -> Result<LegalHoldV1, Problem> {
     spec.check()?;
     let LegalHoldSpec { tenant, agent, person, from_ns, to_ns, reason, by } = spec;
@@ -409,8 +416,8 @@ mod tests {
     use crate::control::leader_memory::PartitionProgress;
     use crate::rules::signing_keys::SigningCommandV1;
 
-    /// A lost node may merely be cut off from the network, and may still authenticate callers with
-    /// the control state that it received from an earlier leader.
+    /// A node that was declared lost may merely be cut off from the network. It may still
+    /// authenticate callers with the credentials that it received from an earlier leader.
     #[test]
     fn a_new_leader_waits_for_a_lost_node_until_the_admission_bound_has_passed() {
         let nodes = [1, 2, 3].map(|node| RingNode::in_region(NodeId(node), "eu-west-1"));

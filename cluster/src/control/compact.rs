@@ -15,7 +15,8 @@ use crate::rules::ControlEntryV1;
 
 /// Interval between checks for whether compaction is due.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
-/// Minimum number of revisions for which a compaction is worth a Raft entry.
+/// Minimum number of revisions that a compaction must cover. A smaller compaction is not worth the
+/// Raft entry that it costs.
 const COMPACT_REVISIONS: u64 = 256;
 
 /// Compacts the history while this node leads the control group. Runs until the node stops.
@@ -29,13 +30,14 @@ pub async fn run(client: Arc<ControlClient>) {
         else {
             continue;
         };
-        // Include partitions that are not serving yet. A partition that is added after this
-        // revision copies its control state from a partition that has already applied the revision.
+        // Include new partitions that do not accept actions yet. A partition that is added after
+        // this revision does not need the compacted history, because it copies its control state
+        // from a partition that has already applied the revision.
         let revision = control.machine.lock().state.revision();
         let groups = topology_of(&client, &control).groups.into_iter().map(|placement| placement.group);
         let through = client.heard.applied_by_all(groups.filter(|group| group.is_partition())).min(revision);
-        // Do not compact beyond the oldest partition backup, because a restore needs every control
-        // update after the revision in each backup.
+        // Do not compact beyond the revision of the oldest partition backup. A restore brings each
+        // partition up to date by applying all changes made since that partition's backup.
         let backup = &client.replicas.backup;
         let through = if backup.is_configured() { through.min(*backup.revision_of_all.lock()) } else { through };
         let revisions_min = probe::knob("control.compact-revisions", COMPACT_REVISIONS);

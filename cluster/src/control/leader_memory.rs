@@ -18,8 +18,8 @@ use crate::rules::contact::{admission_bound, revocation_bound};
 /// The partitions' published checkpoints, as collected by the control group's leader.
 #[derive(Default)]
 pub struct PartitionCheckpoints {
-    /// For each partition's log, the tree size and the signed note (with cosignatures) of its
-    /// newest published checkpoint.
+    /// For each partition's audit log, the newest published checkpoint: its number of leaves, and
+    /// its text in the C2SP signed note format, including cosignatures.
     notes: Mutex<BTreeMap<LogId, (u64, String)>>,
     /// Whether the collected checkpoints were discarded and must be collected again immediately.
     pub(crate) is_void: AtomicBool,
@@ -69,9 +69,9 @@ pub struct PartitionProgress {
 #[derive(Default)]
 struct ProgressReports {
     term: u64,
-    /// Start of this node's leadership term. A partition or node that has not reported in this term
-    /// is treated as last seen at this time. Reports to other leaders are not known here, and
-    /// reports from this node's earlier terms may be outdated.
+    /// Time at which this node became the leader. A partition or node that has not reported in this
+    /// term is treated as last seen at this time. It may have been in contact with another leader
+    /// until then, so a report from one of this node's earlier terms may be outdated.
     since: Duration,
     applied: BTreeMap<GroupId, (u64, Duration)>,
     /// For each node, the control revision that it last reported and the time of the report.
@@ -85,9 +85,9 @@ impl ProgressReports {
         }
     }
 
-    /// Returns `true` if the leader must still wait for the sender of `report`: the sender has not
-    /// reached `revision`, and has not been out of contact for longer than `bound` plus the maximum
-    /// clock error.
+    /// Returns `true` if the leader must still wait for the sender of `report` to reach `revision`.
+    /// The leader stops waiting once the sender has been out of contact for longer than `bound`
+    /// plus the maximum clock error.
     fn is_open(&self, report: Option<&(u64, Duration)>, revision: u64, bound: Duration, now: Duration) -> bool {
         let silent_after = bound + Duration::from_millis(CLOCK_ERROR_MS_MAX);
         match report {
@@ -121,8 +121,9 @@ impl PartitionProgress {
         ControlRevision(applied.min().unwrap_or(0))
     }
 
-    /// Returns the partitions that have not applied `revision`, excluding partitions that have been
-    /// out of contact for longer than the revocation bound.
+    /// Returns the partitions that have not applied `revision`. Partitions that have been out of
+    /// contact for longer than the revocation bound are excluded, because their leaders have
+    /// stopped making decisions by then.
     pub(crate) fn awaiting(
         &self,
         term: u64,
@@ -136,11 +137,12 @@ impl PartitionProgress {
         open.map(|group| group.0).collect()
     }
 
-    /// Returns the nodes that have not received `revision`. Nodes that have been out of contact for
-    /// longer than the admission bound are excluded, because they no longer admit any callers.
+    /// Returns the nodes that have not received `revision`. A node stops accepting callers once it
+    /// has been out of contact for longer than `admission_bound()`, so such nodes are excluded.
     ///
-    /// `nodes` must list every member that the cluster has ever had. A node that has left may not
-    /// know that yet, and may have received the control state from an earlier leader just before.
+    /// `nodes` must list every member that the cluster has ever had. A node that was removed from
+    /// the cluster may not know that yet. If it was recently in contact with an earlier leader, it
+    /// may still be accepting callers.
     pub(crate) fn awaiting_nodes(
         &self,
         term: u64,
@@ -158,7 +160,8 @@ impl PartitionProgress {
 /// Maximum number of checkpoints for which witness signatures are stored.
 const KEPT_MAX: usize = 4;
 
-/// Maximum time for which an older checkpoint is preferred because it has more witness signatures.
+/// Maximum time for which an older checkpoint with more witness signatures is preferred to a newer
+/// checkpoint with fewer.
 const SHOWN_FOR: Duration = Duration::from_secs(60);
 
 /// Witness signatures on the most recent checkpoints.
@@ -190,8 +193,9 @@ impl WitnessSignatures {
     }
 
     /// Returns the checkpoint with the most witness signatures, preferring the newest in a tie. The
-    /// checkpoint must cover at least `size` leaves and be signed with the keys in `signed_by`. A
-    /// checkpoint older than a minute qualifies only if it covers all `end` leaves of the log.
+    /// checkpoint must cover at least `size` leaves and be signed with the keys in `signed_by`.
+    /// `end` is the current size of the log. A checkpoint older than a minute qualifies only if it
+    /// still covers the entire log.
     pub fn best(&self, size: u64, end: u64, now: Duration, signed_by: &[Public]) -> Option<PublishedCheckpoint> {
         let kept = self.kept.lock();
         let is_fresh =

@@ -1,4 +1,4 @@
-//! RPC messages for fetching and changing the cluster's control state.
+//! RPC messages for fetching and changing the cluster's control state (its configuration).
 
 use nethical_protocol::control::{ControlAck, TenantSpec};
 use nethical_protocol::ids::{ControlRevision, KeyedId};
@@ -81,14 +81,14 @@ message! {
         PutPolicy(String),
         /// Stores a policy bundle without activating it.
         StoreBundle(String),
-        /// Erases the audit bodies about a data subject of the tenant with this id. The subject's
-        /// name is not sent, because the leader may be outside the residency of the subject's home
-        /// (guarantee G8 in ARCHITECTURE.md).
+        /// Erases the content of the audit records about a data subject. The id identifies the
+        /// tenant. The subject's name is not sent, because the leader may be in a region where the
+        /// subject's data must not go (guarantee G8 in ARCHITECTURE.md).
         Erase(KeyedId, ErasureV1),
         /// Sets a legal hold for the tenant with this id. As with `Erase`, the subject's name is
         /// not sent.
         SetLegalHold(KeyedId, LegalHoldV1),
-        /// Changes the cluster's membership, or the nodes that host a group.
+        /// Changes the cluster's membership, or the nodes that host a Raft group.
         Topology(Change),
         /// Deletes a tenant.
         EndTenant {
@@ -103,8 +103,8 @@ message! {
 }
 
 leader_responses! {
-    /// Acknowledgement status of a committed change. After an error, it may be unknown whether the
-    /// change was committed.
+    /// Reports whether all partitions have applied the committed change. After an error, it may be
+    /// unknown whether the change was committed.
     ChangeResponseV1 = ControlAck;
     /// The next page of the undo log.
     UndoResponseV1 = UndoPageV1;

@@ -1,8 +1,8 @@
 //! Limits the rate at which a tenant's own administrators can change its configuration.
 //!
-//! Every change appends a leaf to each partition, and all tenants share the control group. A tenant
-//! must therefore not be able to flood the logs by changing a setting back and forth. Cluster-wide
-//! credentials are trusted and are not rate limited.
+//! Every change adds a record to each partition's audit log, and all tenants share the control
+//! group. A tenant must therefore not be able to flood the logs by changing a setting back and
+//! forth. Cluster-wide credentials are trusted and are not rate limited.
 
 use std::time::Duration;
 
@@ -28,13 +28,14 @@ impl Default for RateLimits {
     }
 }
 
-/// Returns the rate limit account that a change is charged to, or `None` if the change is not rate
-/// limited. `tenant` is the tenant of the requesting API key.
+/// Returns the name of the account (rate limit bucket) that a change is charged to, or `None` if
+/// the change is not rate limited. `tenant` is the tenant of the requesting API key.
 ///
-/// Holds and rollbacks have separate accounts, and credential revocations are not limited. An
-/// attacker who floods other changes therefore cannot exhaust the operations needed to stop the
-/// attack. The tenant of an OIDC token is not known here, so each token holder gets a separate
-/// account.
+/// Holds and policy rollbacks have separate accounts, and credential revocations are not limited.
+/// Administrators can therefore still stop an attacker who has used up the tenant's rate limit for
+/// other changes.
+///
+/// The tenant of an OIDC token is not known here, so each token holder gets a separate account.
 pub(crate) fn account_of(request: &ChangeRequestV1, tenant: Option<&str>) -> Option<String> {
     let what = match &request.change {
         ChangeRulesV1::Command(change) => change.rate_limit_account()?,

@@ -1,5 +1,6 @@
-//! Fetches the control state from the control group, and propagates it to every partition that this
-//! node leads.
+//! Fetches the control state (the cluster's configuration) from the control group, and propagates
+//! it to every partition that this node leads. A *control update* is a configuration change in the
+//! form in which it is written to a partition's log.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,12 +33,12 @@ use crate::rules::{ControlCommandV1, ControlMachine};
 /// Polling interval for control events when no notification arrives.
 const FETCH_EVERY: Duration = Duration::from_secs(1);
 
-/// Retry interval after a failed fetch. It is short because a node stops admitting callers once it
-/// has been out of contact with the control group for too long.
+/// Retry interval after a failed fetch. It is short because a node refuses all callers once it has
+/// been out of contact with the control group for too long.
 const FETCH_AGAIN: Duration = Duration::from_millis(200);
 
-/// Maximum encoded size in bytes of the events in one fetch. The same limit applies separately to
-/// the summaries.
+/// Maximum encoded size in bytes of the events in one fetch. A fetch also returns summaries of
+/// events that later changes have replaced, and those may take up this many bytes again.
 const FETCH_BYTES_MAX: u64 = 1024 * 1024;
 const _: () = assert!(2 * FETCH_BYTES_MAX as usize + ENTRY_BYTES_MAX < FRAME_BYTES_MAX);
 
@@ -82,8 +83,9 @@ pub async fn run(client: Arc<ControlClient>) {
         let known = client.rules.view().revision();
         let more = fetch_once(&client).await;
         let behind = propagate_all(&client).await;
-        // After receiving a new revision, fetch again immediately. The fetch reports the revision
-        // to the leader, which may be waiting for it to acknowledge a change.
+        // After receiving a new revision, fetch again immediately. The fetch tells the leader that
+        // this node has the revision. The leader may be waiting for that report before it
+        // acknowledges a change.
         let has_news = client.rules.view().revision() > known;
         if more != Some(true) && !behind && !has_news {
             let wanted = async {
@@ -118,9 +120,10 @@ async fn fetch_once(client: &Arc<ControlClient>) -> Option<bool> {
     let after = client.rules.fetched_revision();
     let known = client.rules.view().revision();
     let applied = applied_here(client);
-    // Changes are acknowledged without waiting for partitions that are not serving yet. Contact
-    // with the control group is therefore recorded only for serving partitions, so that a new
-    // partition makes no decisions until it has applied all of those changes.
+    // A change is acknowledged without waiting for new partitions that do not accept actions yet,
+    // so such a partition may lack acknowledged changes. Do not count this fetch as contact with
+    // the control group for those partitions. A partition needs recent contact to make decisions,
+    // so a new partition cannot decide until it has applied all of those changes.
     let led = applied.iter().map(|(group, _)| GroupId(*group));
     let led: Vec<GroupId> = led.filter(|group| client.topology.is_open(*group)).collect();
     let request = FetchRulesRequestV1 { node: client.options.node.0, after: after.0, known: known.0, applied };
@@ -168,15 +171,16 @@ async fn propagate(client: &ControlClient, replica: &Arc<PartitionReplica>) -> b
     let Some(leader_state) = replica.leader_state() else { return false };
     let view = client.rules.view();
     let from = replica.machine.lock().ledger.control_revision();
-    // A newly added partition does not start from the control history. It copies its initial
+    // A newly added partition does not replay the control group's history. It copies its initial
     // control state from another partition.
     let awaits_rules = from.0 == 0 && !client.topology.is_open(leader_state.group());
     if from >= view.revision() || awaits_rules {
         return false;
     }
     let Some(CommandV1 { header, body }) = facts_after(&view, from) else {
-        // Compaction waits for every partition, so a newer leader of this partition must already
-        // have applied the missing updates.
+        // Updates are removed by compaction only after every partition has applied them. This
+        // partition must therefore have a newer leader, which has already applied the missing
+        // updates.
         tracing::warn!(
             partition = %leader_state.group(),
             %from,
@@ -191,7 +195,8 @@ async fn propagate(client: &ControlClient, replica: &Arc<PartitionReplica>) -> b
 }
 
 /// Builds the command that carries the next control updates for a partition at revision `from`.
-/// Returns `None` if the view has no newer updates, or if it no longer has all of them.
+/// Returns `None` if `view` has no updates after `from`, or if some of them have been removed by
+/// compaction.
 pub fn facts_after(view: &ControlView, from: ControlRevision) -> Option<CommandV1> {
     let mut facts = view.facts_after(from, FACTS_MAX);
     facts.truncate(page_len(&facts, FACTS_BYTES_MAX));
@@ -208,7 +213,8 @@ pub fn facts_after(view: &ControlView, from: ControlRevision) -> Option<CommandV
     Some(CommandV1 { header, body: body::plain(&bytes).0 })
 }
 
-/// The audit body of a control leaf. It contains only keyed ids, numbers and digests.
+/// The body of the audit record for a configuration change. It contains only keyed ids
+/// (pseudonyms), numbers and digests.
 #[derive(rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct FactsV2 {
     /// The control updates, each with its revision.
@@ -219,7 +225,8 @@ pub struct FactsV2 {
 }
 
 impl FactsV2 {
-    /// Decodes the stored body of a control leaf. Returns `None` if the bytes are not such a body.
+    /// Decodes the stored body of a configuration change's audit record. Returns `None` if the
+    /// bytes are not such a body.
     pub fn from_stored(stored: &[u8]) -> Option<Self> {
         let (bytes, _) = body::open_plain(stored).ok()?;
         rkyv::from_bytes::<Self, Error>(&bytes).ok()
@@ -246,8 +253,9 @@ pub async fn provision(client: Arc<ControlClient>) {
 }
 
 /// Activates the initial policy bundle if this node leads the control group and the cluster has
-/// never had a policy. The condition is checked again when the command is applied, because this
-/// leader's state may lag behind its log, or an administrator may activate a policy first.
+/// never had a policy. The state machine checks again that there has been no policy when it applies
+/// the command. This leader may not have applied its entire log yet, or an administrator may
+/// activate a policy first.
 async fn activate_first_policy(client: &Arc<ControlClient>) {
     let lacks = |control: &SystemReplica<ControlMachine>| !control.machine.lock().state.has_had_policy();
     if !local_control_leader(&client.replicas).is_some_and(|control| lacks(&control)) {

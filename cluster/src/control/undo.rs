@@ -1,4 +1,5 @@
-//! Serves queries of the undo log ([`crate::rules::undo`]) on the control group's leader.
+//! Serves queries of the undo log ([`crate::rules::undo`]), which stores earlier values of the
+//! configuration. This code runs on the control group's leader.
 
 use std::sync::Arc;
 

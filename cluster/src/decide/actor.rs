@@ -1,9 +1,11 @@
-//! The partition leader runs one actor per active agent. The actor serializes the agent's actions.
-//! For each action, it runs the detectors and the policy, encrypts the audit body and proposes a
-//! command. Actors never modify replicated state: only the apply stage does.
+//! The partition leader runs one actor per active agent. The actor processes the agent's actions
+//! one at a time. For each action, it runs the detectors and the policy, encrypts the content of
+//! the audit record (its *body*) and proposes a command to Raft. Actors never modify replicated
+//! state. That state changes only when a committed command is applied.
 //!
-//! An actor lives for at most one leadership term. It is a ractor actor without a name or process
-//! group, and is linked to the term's [`supervisor`]. Its handle stops working when the term ends.
+//! Actors are built on the `ractor` crate, without its name registry or process groups. An actor
+//! lives for at most one leadership term, and is linked to that term's [`supervisor`]. The actor's
+//! handle stops working when the term ends.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -44,19 +46,19 @@ pub mod term;
 pub mod waiting;
 
 /// Maximum text size, in bytes, of an action that is evaluated directly on an async runtime thread.
-/// Evaluating this much takes about half a millisecond. Larger actions go to the evaluation pool,
-/// because they would delay heartbeats and other agents' actions.
+/// Evaluating this much takes about half a millisecond. Larger actions are evaluated on a separate
+/// thread pool, because they would otherwise delay heartbeats and other agents' actions.
 const INLINE_BYTES_MAX: usize = 16 * 1024;
 
 /// The ractor [`Actor`] implementation for an agent. All of its state is in [`AgentState`].
 pub struct AgentActor;
 
-/// State that an actor keeps between messages. The apply stage never depends on it.
+/// State that an actor keeps between messages. Applying a command never depends on this state.
 pub struct AgentState {
     leader_state: Arc<LeaderState>,
     denials: Arc<DenialCache>,
     builder: command::Builder,
-    /// Whether the agent's name has been reported to the name directory.
+    /// Whether the agent's name has been added to this node's directory of agent names.
     is_named: Arc<AtomicBool>,
 }
 
@@ -84,7 +86,8 @@ impl Actor for AgentActor {
             state.decide(myself, envelope);
             return Ok(());
         }
-        // The future is boxed so that this rare case does not enlarge the future of every actor.
+        // Large actions are rare. Box their future, so that it does not enlarge the future of every
+        // actor.
         Box::pin(state.decide_in_pool(myself, envelope)).await
     }
 }
@@ -193,7 +196,8 @@ fn remember(leader_state: &LeaderState, denials: &DenialCache, asked: Duration, 
     denials.note(&record.leaf, DecisionId { log, leaf_index: record.leaf.leaf_index }, version, asked);
 }
 
-/// Reports the agent's name to the name directory, once per actor and without blocking.
+/// Adds the agent's name to this node's directory of agent names, once per actor and without
+/// blocking.
 fn report_name(leader_state: &LeaderState, is_named: &AtomicBool, name: &str, result: &ProposalResult) {
     let Ok((entry, at)) = result else { return };
     if let Some(record) = &entry.results[*at].record
@@ -219,8 +223,9 @@ fn note(leader_state: &LeaderState, counted: Observations, result: &ProposalResu
     }
 }
 
-/// Responds to a request once the result of its proposal is known. If the evaluation was stale,
-/// sends the request back to the actor instead, up to `STALE_RETRIES_MAX` times.
+/// Responds to a request once the result of its proposal is known. If the policy or the agent's
+/// state changed after the evaluation, sends the request back to the actor instead, up to
+/// `STALE_RETRIES_MAX` times.
 fn complete(
     leader_state: &LeaderState,
     actor: ActorRef<Envelope>,

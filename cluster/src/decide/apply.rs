@@ -1,7 +1,9 @@
-//! The apply stage: turns a partition's committed entries into outcomes and audit leaves, and
-//! appends the leaves to the Merkle tree.
+//! The apply stage: executes a partition's committed Raft entries and records their outcomes in the
+//! audit log. Each audit record has a permanent part, called its *leaf*, which is appended to a
+//! Merkle tree.
 //!
-//! The result depends only on the log, never on a clock or on the control group. Applying an entry
+//! The result depends only on the log, never on a clock or on the control group. The only source of
+//! time is *log time*, the timestamp that the leader writes into each entry. Applying an entry
 //! never fails for a reason that is local to this node. If an inconsistency is detected, the Raft
 //! group is stopped.
 
@@ -73,7 +75,8 @@ struct SnapshotV1 {
 /// The replicated state machine of a partition: its ledger and its Merkle tree.
 pub struct PartitionMachine {
     log: LogId,
-    /// The partition's ledger. Actors must hold the lock on it only briefly.
+    /// The partition's ledger: its counters, holds, approvals and other agent state. Actors must
+    /// hold the lock on it only briefly.
     pub ledger: Ledger,
     growth: LogAppender,
     /// Hashes of the leaves that the entry being applied has created so far.
@@ -82,17 +85,18 @@ pub struct PartitionMachine {
 }
 
 impl PartitionMachine {
-    /// Creates the state machine for a new log, whose first leaf marks the start of the era. When
-    /// the Raft log is replayed, the resulting tree must match the segments that are already in
-    /// `store`.
+    /// Creates the state machine for a new audit log. The log's first leaf marks the start of the
+    /// era (the period until the next restore). When the Raft log is replayed, the resulting Merkle
+    /// tree must match the segments that are already in `store`.
     pub fn new(store: Arc<AuditStore>) -> Result<Self, Fault> {
         let era = store.log().era;
         Self::begun_in(era, store)
     }
 
-    /// Like [`PartitionMachine::new`], but for a log that began in `era`, which may be before a
-    /// restore. The original era matters because a new replica stores its first leaf before it
-    /// receives a snapshot.
+    /// Like [`PartitionMachine::new`], but for an audit log that began in `era`, even if the
+    /// cluster has been restored since. A new replica creates and stores the log's first leaf
+    /// before it receives a snapshot. That leaf contains the era, so the original era is needed to
+    /// reproduce it.
     pub fn begun_in(era: u32, store: Arc<AuditStore>) -> Result<Self, Fault> {
         let position = watch::channel((0, 0)).0;
         let log = store.log();
@@ -105,8 +109,8 @@ impl PartitionMachine {
         Ok(machine)
     }
 
-    /// Continues the log in a new era by appending a leaf that records the current size and root of
-    /// the tree. Only a restore calls this, while no node is running.
+    /// Starts a new era after a restore, by appending a leaf that records the current size and root
+    /// of the Merkle tree. Only a restore calls this, while no node is running.
     pub fn open_era(&mut self, era: u32, now_ns: u64) -> Result<EraOpened, Fault> {
         let (old_size, old_root) = self.tree();
         let revision = self.ledger.control_revision();
@@ -134,7 +138,7 @@ impl PartitionMachine {
         self.position.subscribe()
     }
 
-    /// Returns the buffer of leaves that have not been written to segments yet.
+    /// Returns the buffer of audit leaves that have not been written to segment files yet.
     pub fn trail(&self) -> &Arc<AuditTail> {
         &self.growth.store().trail
     }
@@ -167,8 +171,8 @@ impl PartitionMachine {
         Ok(AppliedCommand { outcome, record: Some(AppendedLeaf { leaf, hash: record.hash }) })
     }
 
-    /// Appends the leaf for an expired reservation or approval. Expiries are caused by log time,
-    /// not by a command.
+    /// Appends the audit leaf for an expired reservation or approval. An expiry has no command of
+    /// its own: it happens when log time passes the deadline.
     fn record_lapsed(&mut self, term: u64, control_before: ControlRevision, lapsed: &ExpiredItem) -> Result<(), Fault> {
         let position = self.place(lapsed.leaf_index, term, control_before)?;
         let (record, _) = record_of(leaf::lapsed(position, &lapsed.what), Bytes::new());
@@ -210,8 +214,9 @@ impl Machine for PartitionMachine {
         let proposed_in = entry.term;
         let stamp_ns = entry.now_ns;
         let revision_before = self.ledger.control_revision();
-        // An entry can contain several control updates. Track the revision between them, because
-        // each update starts at the revision that the previous update reached.
+        // An entry can contain several configuration changes. Track the control revision from one
+        // command to the next, because each change starts at the revision that the previous change
+        // reached.
         let mut revision = revision_before;
         let applied = self.ledger.apply_entry(term, &entry).map_err(|error| Fault(error.to_string()))?;
         for lapsed in self.ledger.take_expired() {

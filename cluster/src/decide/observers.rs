@@ -13,11 +13,13 @@ pub mod shadow_policy;
 
 /// Data that a leader collects about its decisions. None of this data affects a decision.
 pub struct Observers {
-    /// Counts of how often the shadow policy agrees with the active policy.
+    /// Counts of how often the shadow policy (a candidate that is not enforced) agrees with the
+    /// active policy.
     pub shadow: ShadowCounts,
     /// Accuracy statistics of the risk scorers.
     pub scores: ScoreCounts,
-    /// Verdict counts of the canary bundle and the active bundle.
+    /// Verdict counts of the active policy bundle and of the canary bundle that is being rolled
+    /// out.
     pub canary: CanaryCounts,
     /// Directory that maps the keyed ids of agents to their names.
     pub agent_names: AgentNames,

@@ -3,12 +3,12 @@
 //! An idle batcher sends a command immediately. A busy batcher fills the next entry while the
 //! previous entry is in flight. On links with a long round trip it waits only briefly, so that
 //! batching does not cost a second round trip. Each batcher belongs to one leadership term. It
-//! stamps entries with the log time but makes no decisions.
+//! writes a timestamp (the *log time*) into each entry, but makes no decisions.
 //!
-//! Holds, approval decisions and control updates use a separate priority queue, so an
-//! administrator's hold never waits behind the actions that it is meant to stop. All other commands
-//! are queued per tenant, and the tenants are served round-robin. Each tenant's commands stay in
-//! order.
+//! Holds (kill switches), answers to approval requests and configuration changes use a separate
+//! priority queue. An administrator's hold therefore never waits behind the actions that it is
+//! meant to stop. All other commands are queued per tenant, and the tenants are served round-robin.
+//! Each tenant's commands stay in order.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,8 +38,8 @@ mod queue;
 
 /// Number of commands at which an entry is worth sending even though another entry is in flight.
 const FILL_COMMANDS: u64 = 64;
-/// Number of commands at which an entry stops waiting for more. At this size, the per-entry
-/// overhead is a tenth of the cost of the commands.
+/// Number of commands at which an entry stops waiting for more. At this size, the fixed cost of
+/// replicating the entry is only a tenth of the cost of processing its commands.
 const GATHER_COMMANDS: usize = 32;
 /// Maximum time that an entry waits for more commands.
 const GATHER_TIME_MAX: Duration = Duration::from_millis(5);
@@ -148,9 +148,9 @@ impl Batcher {
     /// Yields to the node's other tasks for as long as they keep adding commands to the batch
     /// (group commit).
     ///
-    /// Replicating an entry to three nodes costs as much as processing several commands. On an idle
-    /// node this function returns immediately, so only a busy node trades a little latency for
-    /// fewer entries.
+    /// Replicating an entry to three nodes costs as much as processing several commands, so fewer
+    /// and larger entries save work. A busy node accepts a little latency for that saving. On an
+    /// idle node, this function returns immediately.
     async fn gather(&mut self, batch: &mut Batch) {
         let until = self.clock.now() + GATHER_TIME_MAX;
         let mut has_grown = self.had_company || batch.commands.len() > 1;

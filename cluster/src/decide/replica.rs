@@ -81,8 +81,8 @@ impl PartitionReplica {
     }
 
     /// Returns `true` if the partition has a working leader, or had one within the last 1.5
-    /// seconds. The grace period keeps a leadership transfer from taking all of the partition's
-    /// nodes out of a load balancer.
+    /// seconds. Without this grace period, a leadership transfer would make all of the partition's
+    /// nodes briefly look unhealthy, and a load balancer would stop using them.
     pub fn has_leader(&self) -> bool {
         let now = self.context.env.clock.now();
         self.had_leader_at.lock().is_some_and(|at| now.saturating_sub(at) < 3 * HOUSEKEEPING)
@@ -170,8 +170,8 @@ impl PartitionReplica {
 
     async fn begin(&self, term: u64) -> Result<(), ()> {
         self.context.backup.require_backup_checked(self.group.id()).map_err(drop)?;
-        // A confirmed read guarantees that the term's blank entry has been applied on this node. No
-        // actor may start before then.
+        // Confirming leadership also guarantees that this node has applied the no-op entry that
+        // begins the term. No actor may start before then.
         let confirmed = timeout(&*self.context.env.clock, CONFIRM_TIMEOUT, self.group.confirm()).await;
         confirmed.ok_or(())?.map_err(|_| ())?;
         nethical_env::pass(&*self.context.env.clock, "lead.begin").await;
@@ -199,8 +199,9 @@ impl PartitionReplica {
             if leader_state.passivate_idle() > 0 {
                 nethical_env::pass(&*self.context.env.clock, "actor.passivate").await;
             }
-            // Propose all counts concurrently. With many runaway agents, proposing them
-            // sequentially would delay the tick that advances log time for all other agents.
+            // Propose all counts concurrently. With many runaway agents, proposing the counts one
+            // by one would delay the next step, which advances log time so that other agents'
+            // reservations and approvals expire.
             let repeats = leader_state.repeats.take().into_iter();
             join_all(repeats.map(|repeats| self.propose(&leader_state, repeats, Vec::new(), HOUSEKEEPING))).await;
             if self.due_ns() <= self.context.env.clock.wall_ns() {
@@ -209,9 +210,9 @@ impl PartitionReplica {
         }
     }
 
-    /// Returns the time at which log time must advance even if no action arrives. This is the next
-    /// expiry in the ledger, or the next time that an idle partition must check for expired audit
-    /// bodies, whichever is earlier.
+    /// Returns the time at which the leader must write an entry to advance log time, even if no
+    /// action arrives. This is the next expiry in the ledger, or the next time that an idle
+    /// partition must check for expired audit bodies, whichever is earlier.
     fn due_ns(&self) -> u64 {
         let machine = self.machine.lock();
         let quiet_until_ns = machine.ledger.now_ns().saturating_add(drop_rule::sweep_interval_ns());

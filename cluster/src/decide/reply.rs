@@ -1,8 +1,9 @@
-//! The reply stage: converts an audit leaf into the decision that the client receives.
+//! The reply stage: converts an audit leaf (the permanent part of an audit record) into the
+//! decision that the client receives.
 //!
-//! The first response to a request and the responses to its retries are built from the same leaf,
-//! so they are equal. A leaf refers to rules and limits by number. This module resolves the numbers
-//! to names, and shows the number itself if this node does not know the name.
+//! The first response to a request and the responses to any retries of that request are built from
+//! the same leaf, so they are equal. A leaf refers to rules and limits by number. This module
+//! resolves the numbers to names, and shows the number itself if this node does not know the name.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -50,9 +51,10 @@ pub struct NameSources<'a> {
     pub view: &'a ControlView,
 }
 
-/// Checks that this node can determine the obligations of a recorded decision. A leaf stores only
-/// the hashes of the matching rules, so without their bundles an allowed action would be returned
-/// without its obligations.
+/// Checks that this node can determine the obligations of a recorded decision. An audit leaf stores
+/// only the hashes of the matching rules, and the obligations are looked up in the policy bundles
+/// that contain those rules. Without the bundles, an allowed action would be returned without its
+/// obligations.
 ///
 /// # Errors
 /// Returns [`Code::OutcomeUnknown`] if this node has not received the bundles yet, and
@@ -151,8 +153,8 @@ pub fn dry_run_of(
     }
 }
 
-/// Returns a reason that lists the groups allowed to approve the action. Returns `None` if the
-/// decision opened no approval, or if its rules name no approver groups.
+/// Returns a reason that lists the groups of people who may approve the action. Returns `None` if
+/// the decision created no approval request, or if its rules name no approver groups.
 fn approvers(view: &ControlView, recorded: &DecisionLeaf) -> Option<Reason> {
     recorded.reason(reason::APPROVAL_OPENED)?;
     let rules = view.rules_of(recorded).into_iter().filter(|rule| !rule.approvers.is_empty());
@@ -161,8 +163,8 @@ fn approvers(view: &ControlView, recorded: &DecisionLeaf) -> Option<Reason> {
     (!groups.is_empty()).then(|| Reason { code: Reason::APPROVERS.to_owned(), detail })
 }
 
-/// Returns a warning if the action is allowed with the `notify` obligation, but no channel
-/// subscribes to the resulting event.
+/// Returns a warning if the action is allowed with the `notify` obligation, but no notification
+/// channel subscribes to the resulting event.
 fn no_notification_channel(view: &ControlView, recorded: &DecisionLeaf, obligations: &[Obligation]) -> Option<Reason> {
     obligations.iter().find(|obligation| obligation.id == Obligation::NOTIFY && recorded.is_allowed())?;
     let tenant = view.tenant_of(recorded.tenant).ok()?;
@@ -174,8 +176,8 @@ fn no_notification_channel(view: &ControlView, recorded: &DecisionLeaf, obligati
     (!is_told).then(|| Reason { code: "no-notification-channel".to_owned(), detail: detail.to_owned() })
 }
 
-/// Returns a warning if a concurrency limit applies to an allowed action that made no reservation,
-/// and that the limit therefore does not count.
+/// Returns a warning if a concurrency limit applies to an allowed action but does not count it.
+/// Concurrency limits count only actions that make a reservation.
 fn concurrency_not_counted(view: &ControlView, recorded: &DecisionLeaf) -> Option<Reason> {
     let limits = recorded.quota.iter().filter(|_| recorded.reserve_ttl_s == 0 && recorded.is_allowed());
     let mut limits = limits.filter_map(|quota| view.limit(LimitNumber(quota.limit)));
@@ -374,8 +376,8 @@ fn unapproved_text(why: u8, named: u64) -> (&'static str, String) {
     (code, format!("the approval (audit record {named}) {words}"))
 }
 
-/// Returns the approval that a decision opened or used. `leaf_index` is the index of the decision's
-/// own leaf.
+/// Returns the approval that a decision requested or used. `leaf_index` is the index of the
+/// decision's own audit leaf.
 fn approval(log: LogId, leaf_index: u64, recorded: &DecisionLeaf) -> Option<ApprovalRef> {
     let found = |(kind, number): &(u8, u64)| match *kind {
         reason::APPROVAL_OPENED => Some((leaf_index, "pending", Some(*number))),

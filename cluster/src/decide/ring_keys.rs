@@ -1,8 +1,9 @@
 //! Durable storage for this node's key-encryption keys (KEKs). A key is written to disk before it
 //! is used, and removed from disk before it is reported as destroyed.
 //!
-//! The key file has two slots that are both overwritten ([`crate::runtime::key_file`]), so that no
-//! copy of a destroyed key remains. Other modules decide which keys to destroy.
+//! The key file is stored as two copies, called *slots* ([`crate::runtime::key_file`]). Every
+//! update overwrites both, so that a destroyed key remains in neither. Other modules decide which
+//! keys to destroy.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -18,7 +19,7 @@ use nethical_protocol::ids::{GroupId, NodeId};
 
 use crate::runtime::key_file::Slots;
 
-/// Directory of the key file, and the file names of its two slots.
+/// Directory of the key file, and the names of the file's two copies.
 const DIR: &str = "keys";
 const SLOTS: [&str; 2] = ["rings-0", "rings-1"];
 /// Key derivation label for the key that encrypts the key file.
@@ -61,8 +62,8 @@ impl KeyFileState {
 }
 
 impl KekStore {
-    /// Loads the keys from the newest valid slot. If neither slot is valid, the store starts empty,
-    /// and the keys can be fetched again from peers.
+    /// Loads the keys from the newest valid copy of the key file. If neither copy is valid, the
+    /// store starts empty, and the keys can be fetched again from peers.
     ///
     /// # Errors
     /// Fails on a disk error, or if the keyring has no key for encrypting the key file.
@@ -75,8 +76,8 @@ impl KekStore {
         let held = RwLock::new(KeyFileState::of(rings));
         let writing = tokio::sync::Mutex::new(sequence);
         let keys = Self { slots, held, closed: Mutex::default(), writing };
-        // Rewrite both slots, because after a crash between the two slot writes, one slot may still
-        // contain destroyed keys.
+        // Rewrite both copies of the key file. After a crash between the two writes of an update,
+        // one copy may still contain destroyed keys.
         keys.change(|_| true).await?;
         Ok(keys)
     }
@@ -103,8 +104,9 @@ impl KekStore {
     /// Stores a key durably.
     ///
     /// # Errors
-    /// Fails without storing the key on a disk error, if the store is full, if the partition has
-    /// moved to other nodes, or if an earlier call to [`KekStore::promise`] rules the key out.
+    /// Fails without storing the key on a disk error, if the store is full, or if the partition has
+    /// moved to other nodes. Also fails if the key's sequence number is below the minimum set by
+    /// [`KekStore::promise`].
     pub async fn put(&self, key: KeyEncryptionKey) -> io::Result<()> {
         let number = kek_id(&key.key);
         let mut refused = None;
@@ -168,12 +170,12 @@ impl KekStore {
 
     /// Returns the ids in `past` whose keys this node still stores for the partition.
     ///
-    /// If there are none, the node commits to rejecting every key with a sequence number below
-    /// `least`, and destroys any unused keys below that number. The commitment is durable when this
-    /// function returns.
+    /// If there are none, the node promises to reject every key with a sequence number below
+    /// `least` from now on. It also destroys any unused keys below that number. The promise is on
+    /// disk when this function returns.
     ///
     /// # Errors
-    /// Fails on a disk error, in which case no commitment is made.
+    /// Fails on a disk error, in which case no promise is made.
     pub async fn promise(&self, group: GroupId, past: &[u64], least: u64) -> io::Result<Vec<u64>> {
         let mut left = Vec::new();
         self.change(|held| {
@@ -191,8 +193,8 @@ impl KekStore {
         Ok(left)
     }
 
-    /// Returns the partition and id of every key in either slot on `disk`. This is used to verify
-    /// that destroyed keys have been removed.
+    /// Returns the partition and id of every key in either copy of the key file on `disk`. This is
+    /// used to verify that destroyed keys have been removed.
     ///
     /// # Errors
     /// Fails on a disk error, or if the keyring has no key for decrypting the key file.
@@ -202,8 +204,8 @@ impl KekStore {
         Ok(keys.map(|held| (GroupId(held.group), kek_id(&held.key))).collect())
     }
 
-    /// Applies `change` to a copy of the stored keys and, if it returns `true`, persists the copy.
-    /// The change becomes visible only after both slots have been written.
+    /// Applies `change` to a clone of the stored keys, and persists the result if `change` returns
+    /// `true`. The result becomes visible only after both copies of the key file have been written.
     async fn change(&self, change: impl FnOnce(&mut KeyFileState) -> bool) -> io::Result<()> {
         let mut sequence = self.writing.lock().await;
         let mut next = self.held.read().clone();
@@ -224,7 +226,7 @@ fn at_rest(keyring: &Keyring, node: NodeId) -> io::Result<[u8; 32]> {
     Ok(TenantKeys::new(ring_key).derive(AT_REST, &node.0.to_le_bytes()))
 }
 
-/// Decodes the contents of the slots, skips invalid ones, and returns each key set with its
+/// Decodes the copies of the key file, skips invalid ones, and returns each key set with its
 /// sequence number.
 fn read(slots: Vec<(Vec<u8>, u64)>) -> Vec<(KekSet, u64)> {
     slots.into_iter().filter_map(|(contents, sequence)| Some((KekSet::decode(&contents)?, sequence))).collect()

@@ -1,5 +1,5 @@
-//! Marks completed erasures as closed, so that they no longer count towards the maximum number of
-//! open erasures ([`crate::rules::erasures`]).
+//! Marks completed erasures as closed. The number of open erasures is limited
+//! ([`crate::rules::erasures`]), and closed erasures do not count towards that limit.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,7 +12,8 @@ use crate::rules::ControlCommandV1;
 
 /// Interval between checks for completed erasures.
 const CHECK_EVERY: Duration = Duration::from_secs(5);
-/// Minimum number of open erasures at which closing them is worth a control revision.
+/// Erasures are closed only once at least this many are open, because each closing creates a new
+/// control revision.
 const OPEN_MIN: usize = 256;
 /// Maximum number of erasures that are closed in one control revision.
 const CLOSED_MAX: usize = 4_096;

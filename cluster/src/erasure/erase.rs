@@ -1,13 +1,21 @@
-//! Completes erasures by crypto-shredding. The partition's leader removes the erased subjects from
-//! the partition's key derivation seeds (puncturing), rotates the key-encryption key (KEK), rewraps
-//! the remaining keys, and waits until no replica stores the old KEK.
+//! Completes erasures by crypto-shredding, which makes the records of a data subject (an agent or
+//! person) unreadable by destroying the subject's key.
 //!
-//! The log records which KEKs must be destroyed. This task works in small steps and may stop after
-//! any of them, because the next leader resumes from the replicated state. A new KEK is used only
-//! after a quorum of the partition's nodes has stored it durably. Each node destroys the old KEKs
-//! that its own applied state lists. Once a node has reported that it has none of them, it never
-//! accepts them again, however late they arrive. Decisions do not wait for this process, except
-//! that a partition cannot decide until it has its first KEK.
+//! Subject keys are derived from secret seeds, and the seeds and stored keys are *wrapped*
+//! (encrypted) with the partition's key-encryption key (KEK). The partition's leader takes four
+//! steps:
+//!
+//! 1. It changes the seeds so that the erased subjects' keys can no longer be derived (puncturing).
+//! 2. It replaces the KEK with a new one.
+//! 3. It wraps the remaining keys with the new KEK.
+//! 4. It waits until no replica stores the old KEK.
+//!
+//! The Raft log records which KEKs must be destroyed. This task may stop after any step, because
+//! the next leader resumes from the replicated state. A new KEK is used only after a quorum of the
+//! partition's nodes has stored it durably. Each node destroys the old KEKs that its own applied
+//! state lists. Once a node has reported that it has none of the old KEKs, it rejects them even if
+//! a delayed message delivers one. Decisions do not wait for this process, except that a partition
+//! cannot decide until it has its first KEK.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -48,10 +56,10 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of subject keys that one command rewraps.
 const REWRAPPED_MAX: usize = 256;
 
-/// The pending step that is shown when the data is no longer readable, but old key-encryption keys
-/// still exist.
+/// Status text for an erasure whose data is no longer readable, while old key-encryption keys still
+/// exist.
 const DESTROYING: &str = "key-encryption keys to be destroyed";
-/// The pending step that is shown while the backup may still contain old key-encryption keys.
+/// Status text for an erasure while the backup may still contain old key-encryption keys.
 const FORGETTING: &str = "key-encryption keys to be removed from the backup";
 /// Maximum number of erasures in one response.
 const VIEWS_MAX: usize = 1_000;
@@ -137,8 +145,9 @@ async fn destroy(erasure: &Erasure, replica: &PartitionReplica) -> Result<(), Pr
         return Ok(());
     }
     if !text_index::is_clean(&erasure.storage, replica) {
-        // Keep the old key until the erased text has also been purged from the text indexes, so
-        // that this node is still reported as unfinished.
+        // The text search indexes may still contain erased text. Keep the old key until they are
+        // purged, because the leader does not report the erasure as complete while a node has that
+        // key.
         return Ok(());
     }
     if past.iter().any(|ring| erasure.keys.ring_keys.get(group, *ring).is_some()) {
@@ -151,8 +160,8 @@ async fn destroy(erasure: &Erasure, replica: &PartitionReplica) -> Result<(), Pr
     Ok(())
 }
 
-/// Removes the next erased subject from the partition's seeds, so that its key can no longer be
-/// derived. Returns `false` if nothing changed.
+/// Changes the partition's key derivation seeds so that the next erased subject's key can no longer
+/// be derived. Returns `false` if nothing changed.
 async fn puncture(erasure: &Erasure, replica: &PartitionReplica, leader_state: &LeaderState) -> Result<bool, Problem> {
     let group = replica.group.id();
     let (due, ring) = {
@@ -203,8 +212,9 @@ async fn rotate_key(erasure: &Erasure, replica: &PartitionReplica, leader_state:
     Ok(())
 }
 
-/// Generates the root seed of a new partition, wrapped with its first key-encryption key. Returns
-/// `None` if the partition already has a key-encryption key.
+/// Generates the seed from which a new partition derives its subject keys, and encrypts the seed
+/// with the partition's first key-encryption key. Returns `None` if the partition already has a
+/// key-encryption key.
 fn root(erasure: &Erasure, replica: &PartitionReplica, ring: u64) -> Result<Option<WrappedV1>, Problem> {
     if current_kek_id(replica).is_some() {
         return Ok(None);
@@ -246,8 +256,8 @@ async fn rewrap(erasure: &Erasure, replica: &PartitionReplica, leader_state: &Le
 }
 
 /// Asks every node that may have the partition's keys whether it still stores an old key-encryption
-/// key. If no node does and the backup has deleted them too, records in the log that the erasures
-/// are complete.
+/// key. If neither a node nor the backup has an old key, records in the log that the erasures are
+/// complete.
 async fn settle(
     erasure: &Erasure,
     replica: &PartitionReplica,
@@ -365,8 +375,9 @@ async fn answer(
     }
 }
 
-/// Returns `true` if this node's text indexes for the partition may still contain erased text. Only
-/// an up-to-date local replica can confirm that existing indexes are clean.
+/// Returns `true` if this node's text search indexes for the partition may still contain erased
+/// text. If any index exists, it is assumed to contain such text unless the local replica has
+/// applied the erasure and confirms that the index is clean.
 fn may_index_erased_text(erasure: &Erasure, group: GroupId, past: &[u64]) -> bool {
     let Some(replica) = erasure.replicas.partition(group) else { return erasure.reader.texts.has_any(group) };
     let has_heard = {
@@ -404,8 +415,9 @@ pub type Reports = BTreeMap<u32, Option<GroupErasureV1>>;
 /// name to the reports of that tenant's partitions.
 pub async fn reports(erasure: &Erasure) -> impl Fn(&str) -> Reports + use<> {
     let view = erasure.rules.view();
-    // Update the topology from the view first, because every partition that was serving at any of
-    // the view's revisions must report.
+    // First update this node's topology from `view`. Every partition that has accepted actions up
+    // to the revision of `view` must report its progress, and an older topology may be missing some
+    // of them.
     view.topology().into_iter().for_each(|topology| erasure.topology.learn(topology));
     let answers = erasure.rpc.call_all(&ErasuresRequestV1 {}, TIMEOUT).await;
     let reports = answers.into_iter().filter_map(|(_, reports)| reports).flat_map(|reports| reports.groups);

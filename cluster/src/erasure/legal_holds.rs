@@ -1,4 +1,6 @@
-//! Sets, lifts and lists legal holds, and reports retention periods. The ledger enforces both.
+//! Sets, lifts and lists legal holds, and reports retention periods. A *legal hold* exempts audit
+//! records from expiry and erasure. Each partition's ledger enforces both the legal holds and the
+//! retention periods.
 //!
 //! Changes are committed through [`crate::control::change`].
 
@@ -33,8 +35,9 @@ pub async fn set(erasure: Arc<Erasure>, by: &str, spec: LegalHoldSpec) -> Result
     let ack =
         change::submit_change_as(&erasure.control, by, ChangeRulesV1::SetLegalHold(tenant.id, asked.clone())).await?;
     let view = wait_for_revision(&erasure, ack.revision).await?;
-    // Find the hold by its content instead of its revision. A repeated request is acknowledged with
-    // the current revision, which may belong to a different hold.
+    // Find the legal hold by its content instead of its revision. A repeated request creates no new
+    // revision, so the response contains the current revision, which may belong to a different
+    // hold.
     let same = view.legal_holds().range(..=ack.revision).rfind(|(_, (hold, _))| hold.is_same(&asked));
     let gone = || Problem::new(Code::OutcomeUnknown, "the legal hold was set, but has since been lifted");
     one(erasure, *same.ok_or_else(gone)?.0).await
@@ -54,8 +57,8 @@ async fn one(erasure: Arc<Erasure>, id: ControlRevision) -> Result<LegalHoldView
 }
 
 /// Returns legal holds, newest first, optionally filtered by hold id or tenant. Each hold lists the
-/// partitions that have not applied it yet. An unreachable partition is listed too, because its
-/// audit bodies may still expire.
+/// partitions that have not applied it yet. An unreachable partition is listed too, because it may
+/// not know of the hold and may still delete expired audit bodies.
 pub async fn views(erasure: Arc<Erasure>, only: Option<u64>, tenant: Option<String>) -> Vec<LegalHoldView> {
     let view = erasure.rules.view();
     let reports_of = erase::reports(&erasure).await;

@@ -36,8 +36,9 @@ message! {
             /// All nodes that the sender is querying. The receiver refuses the request if it knows
             /// of another node that may have the keys.
             asked: Vec<u64>,
-            /// Whether the sender also waits for the backup to delete the keys. If not, a receiver
-            /// that has a backup configured refuses the request.
+            /// Whether the sender also waits for the old keys to be deleted from the backup. If
+            /// this is `false` but the receiver has a backup configured, the receiver refuses the
+            /// request.
             asks_backup: bool,
         },
     }
@@ -75,8 +76,8 @@ message! {
 pub struct GroupErasureV1 {
     /// Id of the partition.
     pub group: u32,
-    /// The control revisions up to which the partition has applied changes, erased keys and
-    /// completed erasures.
+    /// Three control revisions: the latest that the partition has applied, that of its last erased
+    /// key, and the one up to which erasures are complete.
     pub state: ErasureState,
     /// Nodes that still store a key-encryption key that must be destroyed, or that did not respond.
     pub awaiting: Vec<u64>,

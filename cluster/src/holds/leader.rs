@@ -30,8 +30,8 @@ impl HoldAgentRequestV1 {
     /// Places or lifts a hold on an agent if this node leads the agent's partition.
     pub(crate) async fn handle(self, holds: Arc<Holds>, _: NodeId) -> HoldAgentResponseV1 {
         match self.place_or_lift(holds).await {
-            // The partition does not have the tenant or the agent's slot. Respond with `NotLeader`
-            // so that the sender retries.
+            // The partition does not know the tenant, or does not own the agent's hash slot.
+            // Respond with `NotLeader` so that the sender retries.
             Err(LeaderError::Problem(problem)) if problem.code == Code::NotReady => Err(LeaderError::NotLeader(None)),
             response => response,
         }
@@ -42,8 +42,9 @@ impl HoldAgentRequestV1 {
             return Err(Problem::new(Code::InvalidChange, "a partition accepts only holds on a single agent").into());
         };
         let group = group_of_agent(&holds.replicas, &tenant_name, &agent)?;
-        // Lifting can fail with `not-held` without writing to the log. Only a leader that a quorum
-        // has confirmed can be sure that the agent has no hold.
+        // A request to lift a hold can fail with `not-held` without writing to the log, so a
+        // deposed leader could give that answer from outdated state. Confirm leadership with a
+        // quorum first.
         let found = if self.lift {
             confirmed_local_leader(&holds.replicas, group, TIMEOUT).await
         } else {
@@ -52,8 +53,8 @@ impl HoldAgentRequestV1 {
         let (replica, leader_state) = found?;
         let view = holds.rules.view();
         let tenant = view.tenant(&tenant_name).ok_or(LeaderError::NotLeader(None))?;
-        // The command carries the revision of this view, but `group` may have been computed from an
-        // older view. Check that the partition still owns the agent.
+        // The command carries the control revision of `view`, but `group` may have been computed
+        // from an older revision. Check that the partition still owns the agent.
         if !holds.replicas.owns_agent(&leader_state, &tenant.spec, &agent) {
             return Err(LeaderError::NotLeader(None));
         }
@@ -87,9 +88,9 @@ impl HoldAgentRequestV1 {
 
 /// Rejects requests that would not have the intended effect when applied:
 ///
-/// - a hold that could never be lifted, or whose approvers would be ignored;
-/// - a release of an agent that is not under a hold;
-/// - a release by a person whose approval would not count.
+/// - placing a hold that could never be lifted, or whose list of approvers would be ignored;
+/// - lifting a hold from an agent that has none;
+/// - lifting a hold on behalf of a person whose approval does not count for that hold.
 fn check_release(
     leader_state: &LeaderState,
     order: &HoldCommandV1,
@@ -101,8 +102,8 @@ fn check_release(
     if !machine.ledger.owns(order.actor.slot) {
         return Err(wrong_partition_error());
     }
-    // Let a retry through, because it must return the original record even if the first response
-    // was lost.
+    // Skip the checks for a retry. The first response may have been lost, so the retry must return
+    // the audit record of the original request.
     if machine.ledger.is_duplicate_request(order) {
         return Ok(());
     }
@@ -174,8 +175,8 @@ async fn held(
     }
 }
 
-/// Returns the number of additional approvers needed to lift the hold, as recorded in the leaf of a
-/// hold or release.
+/// Returns the number of additional approvers needed to lift the hold. The number is read from the
+/// audit leaf of a request to place or lift the hold.
 fn missing_in(leaf: &LeafV1) -> u8 {
     match &leaf.event {
         LeafEvent::HoldPlaced(hold) | LeafEvent::HoldLifted(hold) => hold.missing,

@@ -1,5 +1,6 @@
-//! Lists active holds. Holds on single agents are collected from the partition leaders. All other
-//! holds come from the control state, and each lists the partitions that do not enforce it yet.
+//! Lists active holds (kill switches). Holds on single agents are collected from the partition
+//! leaders. All other holds come from the control state (the cluster's configuration), and each is
+//! shown with the partitions that do not enforce it yet.
 //!
 //! Listing does not modify any state. For a hold on an agent, the agent's name, the person who
 //! placed the hold and the reason are read from the encrypted body of the hold's audit record.
@@ -36,8 +37,8 @@ const PAGE_DEFAULT: usize = 50;
 /// Timeout for a call to a partition's leader.
 const RPC_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A decoded pagination cursor. A page starts either after a hold in the control state, identified
-/// by its revision, or after a hold on an agent, identified by its audit record.
+/// A decoded pagination cursor, which identifies the last hold of the previous page. A hold in the
+/// control state is identified by its revision, and a hold on an agent by its audit record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum PageStart {
     Revision(u64),
@@ -70,8 +71,8 @@ pub async fn list(holds: Arc<Holds>, query: HoldQuery) -> Result<HoldList, Probl
     let after = PageStart::parse(query.cursor.as_deref())?;
     let reach = reach_of(&holds, &query)?;
     let tenant = holds.rules.tenant_filter(query.tenant.as_deref())?;
-    // Partitions in remote homes must not return agents, because of data residency. They are still
-    // queried to learn which holds from the control state they enforce.
+    // Data residency forbids some partitions to send their agents to this node. Those partitions
+    // are still queried, but only to learn which holds from the control state they enforce.
     let remote: Vec<GroupId> = reach.missing(Vec::new()).into_iter().map(GroupId).collect();
     let request = |group, ended_below| {
         let count = if holds.topology.now().is_resident(group, holds.options.node) { limit as u64 + 1 } else { 0 };
@@ -102,8 +103,9 @@ pub async fn list(holds: Arc<Holds>, query: HoldQuery) -> Result<HoldList, Probl
     Ok(HoldList { holds: page, missing_partitions: reach.missing(silent), remote_homes: reach.elsewhere, cursor })
 }
 
-/// Returns the partitions to query. Every node can list the holds in the control state, so only a
-/// query for a specific home is redirected.
+/// Returns the partitions to query. A query for a specific home is redirected if this node may not
+/// read that home's data. Other queries are never redirected, because every node can list the holds
+/// in the control state.
 fn reach_of(holds: &Holds, query: &HoldQuery) -> Result<VisiblePartitions, Problem> {
     if query.home.is_some() {
         return holds.replicas.reach(query.tenant.as_deref(), query.home.as_deref());
@@ -232,9 +234,9 @@ fn of_agent(held: &HeldAgentV1, tenant: String, since_ns: Option<u64>, body: Opt
     }
 }
 
-/// Lifts all holds on a scope. Each control change lifts one hold, so the change is repeated until
-/// it has no further effect. If a hold remains that the caller is not permitted to lift, the reason
-/// is returned as a warning.
+/// Lifts all holds on a scope. Each change submitted to the control group lifts one hold, so the
+/// change is repeated until it has no further effect. If a hold remains that the caller is not
+/// permitted to lift, the reason is returned as a warning.
 ///
 /// # Errors
 /// Returns `not-held` if the scope has no hold.

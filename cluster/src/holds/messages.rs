@@ -36,8 +36,10 @@ message! {
         pub group: GroupId,
         /// If set, only agents whose hold record comes after this id are returned.
         pub after: Option<DecisionId>,
-        /// The sender knows that every handoff in the partition's home with an id below this value
-        /// has ended.
+        /// The sender knows that all handoffs (migrations of agents between partitions) with an id
+        /// below this value have ended in the partition's home. A partition that has given up
+        /// agents in a later handoff refuses the request, because the sender could miss those
+        /// agents.
         pub ended_below: u64,
         /// If set, only this tenant's agents are returned.
         pub tenant: Option<KeyedId>,
@@ -58,7 +60,7 @@ message! {
     struct HeldAgentV1 {
         /// Id of the audit record that placed the hold.
         pub id: DecisionId,
-        /// The agent's slot and keyed ids.
+        /// The agent's hash slot and keyed ids.
         pub key: AgentKey,
         /// The hold on the agent.
         pub hold: AgentHold,

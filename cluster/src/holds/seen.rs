@@ -1,11 +1,11 @@
-//! Checks that the scope of a new hold matches at least one past decision. Without this check, a
-//! hold with a misspelt name would look effective while stopping nothing.
+//! Checks that the scope of a new hold (kill switch) matches at least one past decision. Without
+//! this check, a hold with a misspelt name would look effective while stopping nothing.
 //!
-//! Every decision has an audit leaf, so the partition leaders search their logs for a leaf within
-//! the hold's scope. One match is enough. The hold is refused only if every leader has searched its
-//! entire log without finding a match. If a partition does not respond, or its log is too long to
-//! search in time, the hold is placed with a warning. A hold that matches nothing is harmless,
-//! whereas wrongly refusing a hold may not be.
+//! The partition leaders search their audit logs for a decision within the hold's scope. One match
+//! is enough. The hold is refused only if every leader has searched its entire log without finding
+//! a match. If a partition does not respond, or its log is too long to search in time, the hold is
+//! placed with a warning. A hold that matches nothing is harmless, whereas a wrongly refused hold
+//! could leave a dangerous agent running.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -39,7 +39,7 @@ use crate::rules::view::Tenant;
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum time that a leader spends searching its log.
 const SCAN_TIMEOUT: Duration = Duration::from_millis(1_500);
-/// The kind byte that identifies a decision leaf.
+/// The value of an audit leaf's kind byte that marks it as a decision.
 const DECISION: u8 = 1;
 /// Maximum number of recent decisions that are read to find similar names.
 const READ_MAX: usize = 1_000;
@@ -81,7 +81,8 @@ pub async fn check(holds: &Arc<Holds>, spec: &HoldSpec) -> Result<Option<String>
     let is_ours = |region: &str| holds.topology.now().present().any(|member| member.region == region);
     let groups = match scope {
         // An action that specifies no region belongs to the region of its partition's leader. Any
-        // node can become the leader, so a region that contains a node is always accepted.
+        // node can become the leader, so a hold on a region in which the cluster has a node is
+        // always accepted.
         HoldScope::Region { region, .. } if is_ours(region) => return Ok(None),
         // If partitions have been added to the home, the agent may have acted in another partition
         // before it was moved. Search all of the home's partitions in that case.

@@ -1,6 +1,8 @@
 //! Probes every peer once per second to read its wall clock, check whether its disk is nearly full
-//! and measure the round-trip time. Also broadcasts an operator's confirmation that the clock is
-//! correct.
+//! and measure the round-trip time.
+//!
+//! If the clocks jump far ahead of the last timestamp in the log, an operator must confirm that the
+//! time is correct. This module also broadcasts that confirmation.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
 //! Diagnoses the state of a cluster. The result consists of a one-sentence summary of whether
-//! agents are being governed, the supporting details, and the command that the operator should run
+//! agents can get decisions, the supporting details, and the command that the operator should run
 //! next. This module performs no I/O.
 
 use itertools::Itertools;
@@ -25,7 +25,7 @@ pub fn of(status: &ClusterStatus) -> Diagnosis {
     }
 }
 
-/// A cluster status with its unhealthy nodes and groups sorted into categories.
+/// A cluster status with its unhealthy nodes and Raft groups sorted into categories.
 struct Triage<'a> {
     status: &'a ClusterStatus,
     gone: Vec<&'a NodeStatus>,
@@ -34,8 +34,8 @@ struct Triage<'a> {
     partitions: Vec<&'a PartitionStatus>,
     /// The partitions that cannot make decisions.
     standing: Vec<&'a PartitionStatus>,
-    /// The system groups (control and meta) that have no leader, or whose leader is waiting for the
-    /// startup check against the backup.
+    /// The cluster's internal Raft groups (control and meta) that have no working leader. This
+    /// includes a leader that has yet to verify that its data is not older than the backup.
     headless: Vec<&'a PartitionStatus>,
 }
 
@@ -161,7 +161,8 @@ impl<'a> Triage<'a> {
             .collect()
     }
 
-    /// Returns one line for each reason why groups are unavailable, listing the affected groups.
+    /// Returns one line for each reason why Raft groups are unavailable, listing the affected
+    /// groups.
     fn unavailable_partitions(&self) -> Vec<String> {
         let mut reasons: Vec<(&str, Vec<String>)> = Vec::new();
         for group in self.headless.iter().chain(&self.standing) {
@@ -204,8 +205,8 @@ impl<'a> Triage<'a> {
         let hosts = missing.map(host).dedup().join(", ");
         match unwell {
             _ if !hosts.is_empty() => Some(format!("on {hosts}: nethical node --config CONFIG")),
-            // An unreachable node that is leaving does not need to be restarted. The node list
-            // shows what its moves are waiting for.
+            // An unreachable node that is leaving the cluster does not need to be restarted. The
+            // node list shows why its replicas have not moved to other nodes yet.
             _ if !self.gone.is_empty() => Some("nethical node list".to_owned()),
             Some(node) => Some(format!("curl 'http://{}/readyz?verbose'", bare(&node.http))),
             // An election takes a few seconds, so suggest checking the status again.

@@ -1,8 +1,9 @@
-//! Plans the initial topology of a cluster. This runs on the leader of the meta group.
+//! Plans the initial topology of a cluster. This runs on the leader of the meta group, which is the
+//! Raft group that stores the bootstrap record.
 //!
-//! Each initial member knows only the home settings of its own region and its own round-trip times.
-//! The leader collects them from all members before any partition is created, so that no record is
-//! ever stored outside its residency.
+//! Each initial member knows only the settings for its own region's home, and its own round-trip
+//! times. The leader collects both from all members before any partition is created. This ensures
+//! that no record is ever stored outside the regions that its home allows.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

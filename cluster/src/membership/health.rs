@@ -1,9 +1,9 @@
 //! Gauges for quorum, replication, replica lag and partition moves. They are updated periodically,
 //! so that alerts fire even when there is no traffic.
 //!
-//! Each node reports its own view. Under-replication and lag are reported only by a group's leader,
-//! so that the values can be summed across nodes. A missing leader is reported by every replica of
-//! the group.
+//! Each node reports its own view. Under-replication and lag are reported only by a Raft group's
+//! leader, so that the values can be summed across nodes. A missing leader is reported by every
+//! replica of the group.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -17,34 +17,35 @@ use nethical_raft::group::{Group, Progress};
 
 use crate::membership::Membership;
 
-/// Number of groups that have a replica on this node and no leader.
+/// Number of Raft groups that have a replica on this node and no leader.
 pub const WITHOUT_LEADER: &str = "nethical_partitions_without_leader";
-/// Number of groups led by this node that have too few voters on reachable nodes.
+/// Number of Raft groups led by this node that have too few voters on reachable nodes.
 pub const UNDER_REPLICATED: &str = "nethical_partitions_under_replicated";
-/// Lag of the slowest replica, in log entries, across the groups led by this node.
+/// Lag of the slowest replica, in log entries, across the Raft groups led by this node.
 pub const REPLICA_LAG_ENTRIES: &str = "nethical_replica_lag_entries";
 /// Number of cluster members in each state.
 pub const MEMBERS: &str = "nethical_members";
-/// Number of groups that are being moved to other nodes.
+/// Number of Raft groups that are being moved to other nodes.
 pub const MOVES_IN_PROGRESS: &str = "nethical_partition_moves_in_progress";
 /// Seconds since this node last reached the control group.
 pub const CONTROL_LAST_CONTACT_SECONDS: &str = "nethical_control_last_contact_seconds";
-/// Degradation level of the cluster as seen by this node, from 0 to 4.
+/// Degradation level of the cluster as seen by this node, from 0 (fully operational) to 4 (the node
+/// has no data to serve).
 pub const DEGRADATION_LEVEL: &str = "nethical_degradation_level";
 
 /// State that is carried from one gauge update to the next.
 #[derive(Debug, Default)]
 pub struct Health {
-    /// Monotonic time of the first update. It stands in for the last contact until the control
-    /// group has been reached.
+    /// Monotonic time of the first gauge update. Until this node first reaches the control group,
+    /// the time since the last contact is measured from here.
     since: Option<Duration>,
     /// Term and last log index of each group that this node led at the previous update.
     led: BTreeMap<GroupId, (u64, u64)>,
 }
 
 impl Health {
-    /// Updates all gauges. Call this every few seconds, because a replica's lag is measured against
-    /// the log that its leader had at the previous call.
+    /// Updates all gauges. Call this every few seconds. A replica's lag is the number of entries
+    /// that its leader already had at the previous call and that the replica still lacks.
     pub fn publish(&mut self, membership: &Membership) {
         let topology = membership.topology.now();
         let now = membership.env.clock.now();
@@ -101,7 +102,8 @@ fn is_leaderless(membership: &Membership, group: &Group, present: &BTreeSet<Node
     let leadership = *group.leadership().borrow();
     let has_no_term =
         || membership.replicas.partition(group.id()).is_some_and(|replica| replica.leader_state().is_none());
-    // Without a majority, no election succeeds, so a replica keeps following a dead leader.
+    // Without a majority, no election succeeds, so a replica can still name a dead node as its
+    // leader.
     let is_gone = |leader: NodeId| leader != membership.options.node && !present.contains(&leader);
     is_wanted
         && (leadership.leader.is_none_or(is_gone)

@@ -1,5 +1,7 @@
 //! Lists, creates and updates homes, and compares a node's configuration with the settings of its
-//! region's home.
+//! region's home. A *home* is a named set of partitions that is led from one region. Its
+//! *residency* lists the regions that its data must stay in, and its *survival goal* is the failure
+//! (of a zone or a region) that it must tolerate.
 //!
 //! The home settings in a node's configuration are used only once, when the home for its region is
 //! created. After that, the home is replicated state that only an audited administrative operation
@@ -28,10 +30,11 @@ pub fn list(membership: &Membership) -> HomeList {
     HomeList { homes: HomeStatus::all(&as_reached(&membership.topology.now(), |node| present.contains(&node))) }
 }
 
-/// Returns a copy of the topology in which exactly the unreachable members are presumed dead.
+/// Returns a copy of the topology in which a member is presumed dead if and only if it is
+/// unreachable right now.
 ///
-/// The survival status computed from the copy reflects an outage immediately, without waiting for
-/// the cluster to declare those members dead.
+/// The copy is used to compute which failures each home can still survive. That status then
+/// reflects an outage immediately, without waiting for the cluster to declare those members dead.
 pub(super) fn as_reached(topology: &Topology, answers: impl Fn(NodeId) -> bool) -> Topology {
     let mut reached = topology.clone();
     reached.members.iter_mut().for_each(|member| member.presumed_dead = !answers(member.node));
@@ -76,9 +79,10 @@ fn of_region<'a>(topology: &'a Topology, region: &str) -> Option<&'a HomeSpec> {
 
 /// Returns the home settings that a node invited to `region` should be configured with.
 ///
-/// If the region has no home yet, the settings are copied from the first home whose residency
-/// includes the region, or else from the first home without a residency. The survival goal is not
-/// copied, because the region's first node could not meet it alone.
+/// If the region has no home yet, the settings are copied from the first home whose residency (its
+/// list of allowed regions) includes the region. Failing that, they are copied from the first home
+/// that allows all regions. The requirement to survive a zone or region failure is not copied,
+/// because the region's first node could not meet it alone.
 pub(super) fn for_new_node(topology: &Topology, region: &str) -> HomeSpec {
     if let Some(recorded) = of_region(topology, region) {
         return recorded.clone();

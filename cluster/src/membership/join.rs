@@ -31,11 +31,12 @@ type TermAndIndex = (u64, u64);
 
 impl Ready {
     /// Returns the replicas of `group` whose readiness reports are still valid. `leader` is this
-    /// leader's progress, and `purged` is the last index that it has purged.
+    /// leader's replication status, and `purged` is the last index that it has removed from its
+    /// Raft log.
     ///
     /// Installing a snapshot invalidates a report, because the replica must then fetch the audit
-    /// trail up to that snapshot. A report is therefore accepted only if no snapshot can have
-    /// followed it:
+    /// trail up to that snapshot. A report is therefore accepted only if the replica cannot have
+    /// received a snapshot since then, which takes two conditions:
     /// - The replica has applied an entry of the current term, so no earlier leader has a newer
     ///   snapshot to send.
     /// - The replica is known to have all purged entries, so this leader does not send a snapshot
@@ -69,23 +70,26 @@ impl HelloRequestV1 {
     pub(crate) async fn handle(self, membership: Arc<Membership>, _: NodeId) -> HelloResponseV1 {
         let group = self.group;
         let bootstrap_ready = membership.replicas.is_bootstrap_ready(group);
-        // A replica that is still starting has not loaded its membership yet, so check the WAL
-        // instead.
+        // A replica that is still starting has not loaded its Raft membership yet, so check the
+        // write-ahead log (WAL) for the group's entries instead.
         let has_log = membership.replicas.wal.last(group).is_some() || membership.replicas.wal.purged(group).is_some();
-        // The log of a replica that is waiting for repair is in a salvage file instead of the WAL.
+        // While a replica waits for repair, its log is kept in a separate salvage file instead of
+        // the WAL.
         let has_log = has_log || Salvage::groups(&*membership.env.disk).await.is_ok_and(|all| all.contains(&group));
-        // A partition that was added later has been bootstrapped if its placement is settled, even
-        // if this node has lost its replica.
+        // For a partition that was added after the cluster was created, `is_settled` proves that
+        // its Raft group has been bootstrapped, because a quorum has confirmed its members. This is
+        // true even if this node has lost its replica.
         let is_settled = membership.topology.now().placement(group).is_some_and(|placement| placement.is_settled);
-        // A checkpoint in the cluster log proves that the partition existed, even if its only
-        // replica is lost.
+        // The control group logs the checkpoints of all partitions. A checkpoint there proves that
+        // the partition existed, even if its only replica is lost.
         let newest = local_control_replica(&membership.replicas)
             .and_then(|control| control.machine.lock().log.newest(membership.topology.now().log(group)));
         let has_checkpoint = newest.is_some_and(|newest| newest.size > 0);
         let has_history = has_log || has_checkpoint || (is_settled && membership.topology.was_added(group));
         let Some(progress) = membership.replicas.replica(group).map(|replica| replica.progress()) else {
             // A group that has moved to other nodes must have been bootstrapped. If this were not
-            // reported, a node that lost its disk would reuse its first incarnation.
+            // reported, a node that lost its disk would assume that the group is new, and would
+            // reuse the id of its first replica.
             let has_moved = membership.topology.now().placement(group).is_some_and(|placement| placement.moves > 0);
             return HelloResponseV1 {
                 bootstrap_ready,
@@ -107,7 +111,7 @@ impl HelloRequestV1 {
 
 impl JoinRequestV2 {
     /// Adds the sender's replica as a learner and records whether it is ready to vote. This node
-    /// must lead the group, and the topology must place the group on the sender.
+    /// must lead the Raft group, and the topology must assign a replica of the group to the sender.
     pub(crate) async fn handle(self, membership: Arc<Membership>, from: NodeId) -> JoinResponseV2 {
         let id = self.group;
         let Some(group) = membership.replicas.replica(id) else { return JoinResponseV2::NotLeader(None) };

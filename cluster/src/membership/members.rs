@@ -1,7 +1,7 @@
 //! Lists, invites, drains, removes and replaces cluster members.
 //!
-//! An operation that would leave a group with too few replicas is refused before any replica is
-//! moved. The control group repeats the check, which catches concurrent operations that are safe
+//! An operation that would leave a Raft group with too few replicas is refused before any replica
+//! is moved. The control group repeats the check, which catches concurrent operations that are safe
 //! individually but not together.
 
 use std::sync::Arc;
@@ -19,8 +19,8 @@ use crate::membership::placements::{self, current, present};
 use crate::membership::{Membership, homes};
 use crate::rules::invalid;
 
-/// Lists all members with their replica counts, and all moves that are in progress or still needed
-/// to balance the cluster.
+/// Lists all members with their replica counts, and all replica moves that are in progress or still
+/// needed to balance the cluster.
 pub async fn list(membership: Arc<Membership>) -> MemberList {
     // Read the queued moves first, so that a move that starts between the two reads is listed twice
     // instead of being missed.

@@ -21,12 +21,12 @@ message! {
 
     /// Response to a clock confirmation.
     struct ConfirmClockResponseV1 {
-        /// The partitions with a replica on the receiver. Empty if the receiver was not waiting for
-        /// a confirmation.
+        /// The partitions with a replica on the responding node. Empty if that node was not waiting
+        /// for an operator to confirm the clock.
         pub partitions: Vec<GroupId>,
     }
 
-    /// Asks a peer what it knows about the sender's replica of a group.
+    /// Asks a peer what it knows about the sender's replica of a Raft group.
     struct HelloRequestV1 {
         /// The group that the replica belongs to.
         pub group: GroupId,
@@ -34,20 +34,20 @@ message! {
         pub node: NodeId,
     }
 
-    /// What a peer knows about a group and about the requesting node's replica.
+    /// What a peer knows about a Raft group and about the requesting node's replica.
     #[derive(Default)]
     struct HelloResponseV1 {
         /// Whether the peer has a replica of the group or is ready to bootstrap it.
         pub bootstrap_ready: bool,
         /// Whether the peer knows that the group has already been bootstrapped.
         pub bootstrapped: bool,
-        /// The requesting node's newest replica in the peer's view of the Raft membership,
-        /// including learners.
+        /// Id of the requesting node's newest replica, whether voter or learner, in the Raft
+        /// membership that the peer knows.
         pub replica: Option<u64>,
         /// Highest log index that the requesting node's replica acknowledged while this peer was
         /// the leader.
         pub acknowledged: Option<u64>,
-        /// The requesting node's replica that is a voter, if there is one.
+        /// Id of the requesting node's voting replica, if there is one.
         pub voter: Option<u64>,
         /// Whether the peer leads the group and a quorum has just confirmed its leadership.
         pub confirmed: bool,

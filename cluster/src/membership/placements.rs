@@ -1,4 +1,6 @@
-//! Lists groups with their replicas and moves, and executes manual partition moves.
+//! Lists Raft groups with their replicas and moves, and executes the moves that an operator
+//! requests. A group's *placement* is the set of nodes that should host its replicas, and a *move*
+//! relocates a replica to another node.
 //!
 //! Every node reports the state of its own replicas. The progress of a move is derived from these
 //! reports: the move is shown as waiting at the first step that is incomplete.
@@ -52,8 +54,8 @@ fn report(membership: &Membership, group: &Group, starting: Option<String>) -> R
     let leads = membership.replicas.has_quorum(group);
     let Progress { term, voting, replicas, matched, is_joint, .. } = group.progress();
     let last = group.log().last_index();
-    // Replica ids increase with each incarnation, so the newest replica of each node comes last and
-    // overwrites the others.
+    // Each replacement of a node's replica gets a higher id. The node's newest replica therefore
+    // comes last and overwrites its older replicas in the map.
     let newest: BTreeMap<NodeId, u64> = replicas.iter().map(|(replica, node)| (*node, *replica)).collect();
     let lacks = |replica: u64| last.saturating_sub(matched.get(&replica).copied().unwrap_or(0));
     let others = newest.into_iter().filter(|(node, _)| leads && *node != membership.options.node);
@@ -144,8 +146,8 @@ impl Reports {
         MoveView { group: placement.group, from, to, step, waiting_for }
     }
 
-    /// Returns the current step of a move whose placement is not settled yet, and what that step is
-    /// waiting for.
+    /// Returns the current step of a move whose new Raft membership has not been confirmed yet, and
+    /// what that step is waiting for.
     fn reached(&self, placement: &Placement, present: &BTreeSet<NodeId>) -> (MoveStep, String) {
         let copies = |why: String| (MoveStep::Copy, why);
         if let Some(away) = placement.wanted.iter().find(|node| !present.contains(node)) {
@@ -190,15 +192,15 @@ pub(super) fn present(membership: &Membership) -> BTreeSet<NodeId> {
 
 /// Catches up with the control group and returns the latest topology.
 pub(super) async fn current(membership: &Arc<Membership>) -> Result<Arc<Topology>, Problem> {
-    // Operators often change the topology right after a node has died. Two attempts take long
-    // enough for an election to finish.
+    // Operators often change the topology right after a node has died, when the control group may
+    // be electing a new leader. Try twice, which takes long enough for that election to finish.
     match sync::catch_up(&membership.control).await || sync::catch_up(&membership.control).await {
         true => Ok(membership.topology.now()),
         false => Err(Problem::new(Code::NoQuorum, "the control group is unreachable").retry_after_ms(500)),
     }
 }
 
-/// Fails if any group needs `node` for its quorum.
+/// Fails if any Raft group needs `node` for its quorum.
 pub(super) async fn check_quorum_without(membership: &Arc<Membership>, node: NodeId) -> Result<(), Problem> {
     let reports = Reports::collect(membership).await;
     let topology = membership.topology.now();
@@ -224,8 +226,8 @@ fn plan(before: &Placement, to: Vec<NodeId>, waiting_for: String) -> MoveView {
     MoveView { group: before.group, from, to, step: MoveStep::Planned, waiting_for }
 }
 
-/// Returns the moves, leader changes and splits that are needed to balance the cluster but have not
-/// started yet.
+/// Returns the replica moves, leader changes and partition splits that are needed to balance the
+/// cluster but have not started yet.
 pub(super) fn queued(membership: &Membership) -> Vec<MoveView> {
     let topology = membership.topology.now();
     let present = present(membership);
@@ -249,8 +251,8 @@ pub(super) fn queued(membership: &Membership) -> Vec<MoveView> {
     moved.map(queued).chain(splits).collect()
 }
 
-/// Returns the partitions that have yet to be added or to receive slots. `at_rest` is the topology
-/// after rebalancing has converged.
+/// Returns the partitions that have yet to be added, or to receive their hash slots from other
+/// partitions. `at_rest` is the topology as it will be once rebalancing has finished.
 fn queued_splits(now: &Topology, at_rest: &Topology) -> Vec<MoveView> {
     let slots = |topology: &Topology, group| topology.home_of(group).map_or(0, |home| home.slots_of(group).count());
     let waits = |after: &Placement| match now.placement(after.group) {
@@ -261,7 +263,8 @@ fn queued_splits(now: &Topology, at_rest: &Topology) -> Vec<MoveView> {
     at_rest.groups.iter().filter_map(|after| Some(plan(after, after.wanted.clone(), waits(after)?))).collect()
 }
 
-/// Returns all moves and handoffs that are in progress.
+/// Returns all replica moves and handoffs (migrations of hash slots between partitions) that are in
+/// progress.
 pub(super) async fn moves(membership: &Arc<Membership>) -> Vec<MoveView> {
     let topology = membership.topology.now();
     let moving: Vec<&Placement> = topology.groups.iter().filter(|one| one.is_moving()).collect();
@@ -282,7 +285,7 @@ fn open_handoff(membership: &Membership, Handoff { from, to, slots, .. }: &Hando
     MoveView { group: *to, from: Vec::new(), to: membership.topology.placed(*to), step: MoveStep::Handoff, waiting_for }
 }
 
-/// Lists all groups, or only the partition of the agent named in `query`.
+/// Lists all Raft groups, or only the partition of the agent named in `query`.
 pub async fn list(membership: Arc<Membership>, query: PartitionQuery) -> Result<PartitionList, Problem> {
     let only = match query {
         PartitionQuery { tenant: None, agent: None } => None,
@@ -299,7 +302,7 @@ pub async fn list(membership: Arc<Membership>, query: PartitionQuery) -> Result<
     Ok(PartitionList { epoch: topology.epoch, groups })
 }
 
-/// Validates an operation on a group and, unless `dry_run` is set, executes it. Returns the
+/// Validates an operation on a Raft group and, unless `dry_run` is set, executes it. Returns the
 /// resulting state of the group.
 pub async fn order(
     membership: Arc<Membership>,
@@ -412,8 +415,8 @@ mod tests {
         assert_eq!((view.step, view.from), (MoveStep::Delete, vec![NodeId(3)]));
     }
 
-    /// A replica on a dead node may never be deleted, so a split must not depend on that move
-    /// finishing.
+    /// A move away from a dead node may never finish, because the old replica cannot be deleted. A
+    /// partition split must therefore not depend on such a move.
     #[test]
     fn a_partition_stays_queued_until_it_has_its_slots_even_while_it_is_moving() {
         let nodes = [1, 2, 3].map(|node| RingNode::in_region(NodeId(node), "a"));

@@ -40,15 +40,17 @@ impl Membership {
             let counts = |group: GroupId| group == GroupId::META || self.topology.is_stable_on_node(group);
             checks.insert(1, check("backup", self.replicas.backup.obstacle(counts).map_or_else(cleared, Err)));
         }
-        // Established connections keep working after the certificate expires, so the certificate
-        // check fails only if another check fails too.
+        // An expired certificate does not break established connections, so the node may still
+        // work. The expiry is therefore reported as a failure only if another readiness check fails
+        // too.
         let certificate = self.machine.check_certificate(self.env.clock.wall_ns());
         let decides = checks.iter().all(|check| check.ok);
         checks.insert(0, check("certificate", if decides { certificate.or_else(Ok) } else { certificate }));
         checks
     }
 
-    /// Fails until this node has the bootstrap record and has joined the cluster as a member.
+    /// Fails until this node has joined the cluster as a member and has the bootstrap record, which
+    /// contains the cluster's id and initial members.
     pub(crate) fn check_bootstrap(&self) -> Result<String, String> {
         let state = self.topology.now().member(self.options.node).map(|member| member.state);
         let peers = self.topology.peers();
@@ -73,14 +75,15 @@ impl Membership {
         }
     }
 
-    /// Explains why this node cannot start leading if it has too few clock readings from its peers.
-    /// Returns `None` if it has enough.
+    /// Returns an explanation if this node has compared its clock with too few peers to start
+    /// working as a leader. Returns `None` if enough peers have reported their time.
     pub(super) fn missing_clocks(&self) -> Option<String> {
         self.clock_monitor.missing_quorum(&*self.env.clock, self.topology.size())
     }
 
-    /// Checks this node's clock against its peers. Having too few clock readings does not fail the
-    /// check, because established leaders keep making decisions without them.
+    /// Compares this node's clock with the clocks of its peers. The check still passes if too few
+    /// peers have reported their time, because a node that is already a leader keeps making
+    /// decisions in that case.
     fn check_clock(&self) -> Result<String, String> {
         self.context.check_clock().map_err(|problem| problem.detail)?;
         self.clock_monitor.check_gap(&*self.env.clock, self.topology.size()).map_err(|problem| problem.detail)?;
@@ -141,8 +144,9 @@ impl Membership {
     }
 
     /// Fails until this node knows the cluster's first signing key, so that a new cluster can issue
-    /// receipts as soon as it is ready. By then, the node has also tried to fetch the key's seed.
-    /// Later key rotations do not affect readiness.
+    /// receipts (signed proofs of decisions) as soon as it is ready. When the check passes, the
+    /// node has also tried to fetch the secret part of the key, its seed. Later key rotations do
+    /// not affect readiness.
     fn check_signing_key(&self) -> Result<String, String> {
         match self.signer.seeds.has_published() {
             true => Ok("is known".to_owned()),

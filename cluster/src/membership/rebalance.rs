@@ -1,9 +1,10 @@
-//! Rebalances replicas while this node leads the control group. On every node, it also reports the
-//! node's addresses and round-trip times to the control group.
+//! Rebalances replicas across nodes while this node leads the control group, the Raft group that
+//! stores the cluster's configuration. On every node, this module also reports the node's addresses
+//! and round-trip times to the control group.
 //!
-//! [`Topology::next`](nethical_protocol::topology::Topology::next) chooses one change at a time.
-//! Each change is committed in the control group, so a new leader continues where the previous
-//! leader stopped.
+//! [`Topology::next`](nethical_protocol::topology::Topology::next) chooses one topology change at a
+//! time. Each change is committed in the control group, so a new leader continues where the
+//! previous leader stopped.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,10 +25,11 @@ use crate::rules::topology::TopologyChangeV1;
 
 /// Interval between rebalancing rounds.
 const ROUND: Duration = Duration::from_secs(1);
-/// Time after which an unused invitation expires.
+/// Time after which an unused invitation to join the cluster expires.
 const INVITED_FOR: Duration = Duration::from_secs(24 * 3_600);
 
-/// Unused invitations, each with the monotonic time at which this process first saw it.
+/// The nodes that were invited to the cluster but have not joined yet, each with the monotonic time
+/// at which this process first saw the invitation.
 #[derive(Default)]
 struct Invitations(BTreeMap<NodeId, Duration>);
 
@@ -77,8 +79,8 @@ pub async fn run(membership: Arc<Membership>) {
     let mut absences = Absences::default();
     let replace_after = Duration::from_secs(membership.options.replace_after_s);
     let mut warned = None;
-    // Report before the first tick, because a new node is not ready until it has announced its
-    // addresses.
+    // Announce this node's addresses without waiting for the first timer tick, because a new node
+    // is not ready until it has announced them.
     timeout(&*membership.env.clock, ROUND, membership.topology.current()).await;
     report(&membership).await;
     loop {
@@ -92,8 +94,9 @@ pub async fn run(membership: Arc<Membership>) {
         let now = membership.env.clock.now();
         let ended = invitations.stale(&topology, now).map(|node| Change::Became { node, state: MemberState::Left });
         if local_control_leader(&membership.replicas).is_none() || membership.topology.bootstrap_record().is_none() {
-            // Track outages only while this node leads the control group. Otherwise, this node may
-            // itself be the one that is isolated.
+            // Track unreachable members only while this node leads the control group. A node that
+            // is not the leader may itself be isolated, and would then mistake healthy members for
+            // unreachable ones.
             absences = Absences::default();
             continue;
         }
@@ -102,8 +105,9 @@ pub async fn run(membership: Arc<Membership>) {
     }
 }
 
-/// Reports the round-trip times from this node's region to the control group, and then creates a
-/// home for the region if it has none. Only the first reachable node of each region does this.
+/// Reports the round-trip times from this node's region to the other regions. If the region has no
+/// home (a set of partitions led from that region), this function then creates one. Only the first
+/// reachable node of each region does this.
 async fn report_region(membership: &Arc<Membership>) {
     let topology = membership.topology.now();
     let present = present(membership);
@@ -124,8 +128,8 @@ async fn report_region(membership: &Arc<Membership>) {
         true if has_home => return,
         true => Change::HomeCreated(options.home.clone()),
     };
-    // An invalid home is skipped silently, because `nethical status` reports regions without a
-    // home.
+    // If the new home would be invalid, it is not created. No error is logged, because
+    // `nethical status` already reports regions without a home.
     if topology.check(&report) == Ok(true)
         && let Err(problem) = change(&membership.control, ChangeRulesV1::Topology(report)).await
     {
@@ -150,8 +154,8 @@ async fn report(membership: &Arc<Membership>) {
     }
 }
 
-/// Proposes the next topology change, if there is one. The change in `due` takes precedence over
-/// rebalancing.
+/// Proposes the next topology change, if there is one. If the caller passes a change in `due`, that
+/// change is proposed instead of a rebalancing step.
 async fn step(membership: &Arc<Membership>, due: Option<Change>) {
     let Ok(control) = confirmed_leader(&membership.replicas).await else { return };
     let topology = topology_of(&membership.control, &control);

@@ -1,8 +1,9 @@
 //! Ensures that a node learns that it was removed from the cluster, however long it was offline.
 //!
 //! A node that has left the cluster, or that was removed with `nethical node forget`, may be
-//! restarted at any time. The remaining members never contact it, so it has to ask them. The only
-//! request that they accept from such a node is `TopologyRequestV1`.
+//! restarted at any time. The remaining members never contact a removed node, so the node has to
+//! ask them whether it is still a member. The only request that they accept from a removed node is
+//! `TopologyRequestV1`.
 
 use std::sync::Arc;
 use std::time::Duration;

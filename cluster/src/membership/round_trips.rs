@@ -1,9 +1,10 @@
-//! Measures round-trip times from this node's region to the other regions. They determine where a
-//! home's voters are placed.
+//! Measures round-trip times from this node's region to the other regions. These times determine on
+//! which nodes the voting replicas of partitions are placed.
 //!
-//! The estimate for a peer is the minimum over its recent clock probes, because queueing delays can
-//! only lengthen a round trip. For the same reason, a decrease is recorded in the topology
-//! immediately, whereas an increase is recorded only after it has persisted.
+//! Nodes regularly probe each other to compare their clocks. The estimate for a peer is the
+//! shortest round trip among the recent probes, because queueing delays can only lengthen a round
+//! trip. A longer round trip may be such a temporary delay, so an increase is recorded in the
+//! topology only after it has persisted. A decrease is recorded immediately.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -19,8 +20,8 @@ const SAMPLES_MAX: usize = 60;
 /// waited for a handshake.
 pub(super) const SAMPLES_MIN: usize = 2;
 /// A round-trip time in the topology is updated only if the measurement differs by more than this
-/// many milliseconds. An increase must also exceed 50%, so that noise does not cause replicas to
-/// move.
+/// many milliseconds. An increase must also exceed 50% of the recorded time, so that noise does not
+/// cause replicas to move.
 const CORRECTED_MS_MIN: u32 = 20;
 
 /// Recent round-trip times to each peer.

@@ -17,7 +17,7 @@ use crate::membership::{Membership, diagnosis};
 use crate::runtime::report::{GroupReportV1, NodeReportV1, reports};
 
 /// Returns the cluster status, restricted to what `caller` may see. A caller without cluster-wide
-/// read permission gets only the summary of whether agents are being governed.
+/// read permission gets only the overall diagnosis, without details about nodes or partitions.
 ///
 /// # Errors
 /// Returns `unauthenticated` if the caller presented no credential.
@@ -43,7 +43,8 @@ pub async fn cluster_status(membership: &Arc<Membership>) -> ClusterStatus {
     };
     let groups: Vec<PartitionStatus> = membership.topology.groups().map(status_of).collect();
     let reached = as_reached(&topology, |node| reports.iter().any(|report| report.node == node.0));
-    // Use a set to remove duplicates: all nodes in a region without a home report the same warning.
+    // Use a set to remove duplicate warnings. For example, if no home is led from a region, every
+    // node in that region reports the same warning.
     let mut warnings: BTreeSet<String> = reports.iter().flat_map(|report| report.warnings.clone()).collect();
     warnings.extend(topology.unmet_goals().chain(membership.check_bootstrap().err()));
     // Nodes may describe the same outage differently, so keep only one outage per service.
@@ -86,18 +87,20 @@ fn node_status(member: &Member, groups: &[PartitionStatus], reports: &[NodeRepor
     }
 }
 
-/// Returns the milliseconds since any reporting node last had contact with `node`. If none of them
-/// has had contact since it started, returns the longest uptime among them.
+/// Returns the milliseconds since any reporting node last had contact with `node`. If no reporting
+/// node has had contact with `node` since its own start, returns the longest uptime of the
+/// reporting nodes.
 fn silence(node: u64, reports: &[NodeReportV1]) -> Option<u64> {
     let heard = reports.iter().flat_map(|report| &report.heard).filter(|(other, _)| *other == node);
     let shortest = heard.map(|(_, silent_ms)| *silent_ms).min();
     shortest.or_else(|| reports.iter().map(|report| report.up_ms).max())
 }
 
-/// Returns the status of a group as reported by its leader. If there is no leader, the report with
-/// the highest term among the `wanted` nodes is used.
+/// Returns the status of a Raft group as reported by its leader. `wanted` lists the nodes that
+/// should host the group. If there is no leader, the report with the highest Raft term among those
+/// nodes is used.
 ///
-/// A node is shown as the leader only if it reports this itself, because followers keep naming a
+/// A node is shown as the leader only if its own report says so, because followers keep naming a
 /// leader after it has died.
 fn group_status(group: GroupId, wanted: &[NodeId], reports: &[NodeReportV1]) -> PartitionStatus {
     let of_group = |report: &'_ NodeReportV1| report.groups.iter().find(|found| found.group == group.0).cloned();

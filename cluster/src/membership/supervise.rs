@@ -1,5 +1,11 @@
-//! Background maintenance of a node's Raft groups: fetches the bootstrap record, takes snapshots,
-//! compacts logs and transfers leadership to the preferred node.
+//! Background maintenance of a node's Raft groups: takes snapshots, compacts logs and transfers
+//! leadership to the preferred node.
+//!
+//! This module also fetches the *bootstrap record*, which contains the cluster's id and initial
+//! members. The record is stored in a Raft group of its own, the *meta group*.
+//!
+//! All Raft groups on a node share one write-ahead log (WAL), which consists of segment files. A
+//! group *pins* a segment while the group's log entries prevent that segment from being recycled.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,15 +30,15 @@ use crate::runtime::message::Message;
 const SNAPSHOT_EVERY_MS: u64 = 5_000;
 /// Number of entries that stay in the log even though the latest snapshot covers them.
 const KEPT_ENTRIES: u64 = 256;
-/// Number of applied entries after which the control group takes a snapshot, regardless of their
-/// size. Each entry is validated against the entire control state, so replaying many entries would
-/// slow down a restart.
+/// Number of applied entries after which the control group takes a snapshot, regardless of the size
+/// of the entries. Applying an entry validates it against the cluster's entire configuration, so
+/// replaying many entries would slow down a restart.
 const CONTROL_REPLAY_ENTRIES: u64 = 256;
 /// Maximum number of WAL segments (1 GiB in total) that a group retains so that a learner can catch
 /// up.
 const HELD_SEGMENTS_MAX: u64 = 64;
-/// Maximum number of WAL segments (128 MiB in total) that a group retains so that the backup can
-/// catch up.
+/// Maximum number of WAL segments (128 MiB in total) that a Raft group retains because their
+/// entries have not been backed up yet.
 const BACKUP_SEGMENTS_MAX: u64 = 8;
 /// Minimum time that a node leads a group before it transfers leadership to the preferred node.
 const TRANSFER_AFTER: Duration = Duration::from_secs(3);
@@ -78,17 +84,17 @@ pub async fn learn_bootstrap(membership: Arc<Membership>) {
 
 /// Stores the cluster id in the keyring file, retrying until it succeeds.
 ///
-/// If this node later loses its data, the stored id prevents it from bootstrapping a second cluster
-/// or from starting on another cluster's data directory.
+/// If this node later loses its data, the stored id prevents the node from bootstrapping a second
+/// cluster or from starting with another cluster's data directory.
 pub async fn remember_bootstrap(membership: Arc<Membership>) {
     membership.topology.bootstrapped().await;
-    // Wait for a topology from the control group, so that a new keyring never takes the id from
-    // another cluster's data directory. A node with such a directory never reaches that cluster's
-    // control group.
+    // Wait until this node has received a topology from the control group, which proves that the
+    // data directory belongs to this cluster. A node with another cluster's data directory never
+    // reaches that cluster's control group, so it never stores the wrong id in a new keyring.
     membership.topology.current().await;
     let (None, Some(&cluster_id)) = (membership.keyring.cluster_id, membership.cluster_id.get()) else { return };
-    // A node whose keyring contains the cluster id no longer bootstraps the initial groups, so its
-    // replicas must be durable before the id is stored.
+    // Once the keyring contains the cluster id, this node never creates the cluster's initial Raft
+    // groups again. Its replicas of those groups must therefore be on disk before the id is stored.
     let has_started = || {
         let is_missing =
             |group| membership.topology.is_stable_on_node(group) && membership.replicas.replica(group).is_none();
@@ -109,8 +115,8 @@ async fn find_bootstrap(membership: &Membership) -> Option<BootstrapRecordV1> {
     if known.is_some() || system.group.leadership().borrow().here {
         return known;
     }
-    // The meta group may have dropped this replica. A node without the bootstrap record has no
-    // other way to receive it, so ask the peers.
+    // This replica may have been removed from the meta group, in which case Raft never delivers the
+    // bootstrap record to it. Ask the peers for the record instead.
     ask_bootstrap(membership).await
 }
 
@@ -149,12 +155,12 @@ pub(crate) struct RoundState {
 }
 
 impl RoundState {
-    /// Records the last index of the log, and returns the minimum index that a replica must have
-    /// matched to take over leadership.
+    /// Records the last index of the log, and returns the index up to which a replica must have
+    /// received the log to take over leadership.
     ///
-    /// The result is based on the last index of the previous round, not the current one. A replica
-    /// in a distant region always lags by one round trip, which amounts to hundreds of entries in a
-    /// busy group.
+    /// The result is based on the last index of the previous maintenance round, not the current
+    /// one. A replica in a distant region always lags by one round trip, which amounts to hundreds
+    /// of entries in a busy group.
     fn successor_index_min(&mut self, last_index: u64) -> u64 {
         std::mem::replace(&mut self.last_index, last_index).saturating_sub(SUCCESSOR_BEHIND_MAX)
     }
@@ -177,17 +183,17 @@ pub(crate) async fn round(
     let is_wanted = needs_snapshot(group.id(), &progress, new_bytes, group.snapshot_bytes(), pins);
     let every = Duration::from_millis(probe::knob("snapshot.every-ms", SNAPSHOT_EVERY_MS));
     let is_due = memory.snapshot_at.is_none_or(|at| now.saturating_sub(at) >= every);
-    // The log is retained for learners, so a snapshot would not shorten it until they have nearly
-    // caught up.
+    // The leader keeps the log entries that its learners still need. A snapshot would therefore not
+    // shorten the log until the learners have nearly caught up.
     let feeds = learners_matched(membership, group)
         .is_some_and(|learners_matched| learners_matched + KEPT_ENTRIES < group.log().last_index());
     if (is_wanted && is_due && !feeds) || (progress.applied > 0 && buggify!("snapshot.early")) {
         memory.snapshot_at = Some(now);
         group.snapshot().await;
     }
-    // If the group pins too many WAL segments, keep no extra entries. Otherwise, a group with
-    // little traffic would keep its oldest entries forever, which would prevent the node from
-    // deleting any WAL segment.
+    // Normally, some entries stay in the log even though a snapshot covers them. If the group pins
+    // too many WAL segments, purge those entries too. Otherwise, a group with little traffic would
+    // keep its oldest entries forever, and the node could not delete any WAL segment.
     let needed_after = learners_matched(membership, group).into_iter().chain(backed_up(membership, group)).min();
     group.purge(if pins { 0 } else { probe::knob("snapshot.keep-entries", KEPT_ENTRIES) }, needed_after).await;
     if !group.leadership().borrow().here {
@@ -216,20 +222,22 @@ pub(crate) async fn round(
 
 /// Returns `true` if the group should take a snapshot to shorten its log.
 ///
-/// `new_bytes` is the size of the entries after the last snapshot. It excludes the retained entries
-/// that the snapshot already covers, because a new snapshot would retain just as many.
+/// `new_bytes` is the size of the entries after the last snapshot. It excludes older entries that
+/// are kept although the snapshot covers them, because the same number of entries would be kept
+/// after a new snapshot.
 ///
 /// The log must have grown by the size of the last snapshot, so that snapshots never write more
 /// bytes than the log does (Ongaro, "Consensus: Bridging Theory and Practice", 5.1.2). This
-/// condition is waived if `pins` is set, which means that the group pins too many WAL segments.
+/// condition is waived if `pins` is set, which means that the group's entries prevent too many WAL
+/// segments from being recycled.
 fn needs_snapshot(group: GroupId, progress: &Progress, new_bytes: u64, snapshot_bytes: u64, pins: bool) -> bool {
     let is_large = new_bytes > probe::knob("snapshot.log-bytes", SNAPSHOT_LOG_BYTES.max(snapshot_bytes));
     let is_long = group == GroupId::CONTROL && progress.applied > progress.snapshot + CONTROL_REPLAY_ENTRIES;
     progress.applied > progress.snapshot && (is_large || is_long || pins)
 }
 
-/// Returns the highest log index that all reachable learners have matched, or `None` if the leader
-/// does not retain entries for any learner.
+/// Returns the index up to which all reachable learners have received the log, or `None` if the
+/// leader does not retain entries for any learner.
 ///
 /// The leader keeps the entries after this index. Otherwise, a slow learner would need one snapshot
 /// after another and never catch up.
@@ -238,11 +246,12 @@ fn learners_matched(membership: &Membership, group: &Group) -> Option<u64> {
     group.learners_matched(&membership.env.directory.present()).filter(|_| may_wait)
 }
 
-/// Returns the index of the last entry in the backup, if this leader retains the later entries for
+/// Returns the index of the last entry that has been backed up. The leader keeps the later entries
+/// in its log until they are backed up too. Returns `None` if the leader does not keep entries for
 /// the backup.
 ///
-/// If the object store is unavailable for a long time, the leader stops retaining entries, and the
-/// backup later resumes from a snapshot.
+/// If the backup's object store is unavailable for a long time, the leader stops keeping entries,
+/// and the backup later resumes from a snapshot.
 fn backed_up(membership: &Membership, group: &Group) -> Option<u64> {
     let index = membership.replicas.backup.progress(group.id())?.index;
     (index > 0 && group.log().pinned_segments() < BACKUP_SEGMENTS_MAX).then_some(index)
@@ -303,8 +312,8 @@ fn successor(membership: &Membership, group: &Group, progress: &Progress, index_
 
 /// Chooses the preferred leader among `up`, the group's nodes that are in the state `Up`.
 ///
-/// This is the first reachable node in the home's region. If there is none, it is the first node in
-/// `up`, provided that it is reachable.
+/// The preferred leader is the first reachable node in the region from which the partition's home
+/// should be led. If there is no such node, the first node in `up` is chosen if it is reachable.
 fn preferred_of(
     up: &[NodeId],
     is_there: impl Fn(NodeId) -> bool,

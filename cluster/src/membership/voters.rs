@@ -1,4 +1,5 @@
-//! Changes the voters of the groups that this node leads to match the topology.
+//! Changes the voters of the Raft groups that this node leads to match the topology. The topology
+//! lists the *desired nodes* of each group, which are the nodes that should host its replicas.
 //!
 //! The leader waits until every desired node has a replica that is a voter or is ready to become
 //! one. It then changes all voters in a single joint consensus step, so a group never gets stuck
@@ -71,12 +72,13 @@ async fn step(membership: &Arc<Membership>, group: &Group) -> Result<(), Fault> 
             group.transfer(ReplicaId(successor)).await;
             return Ok(());
         }
-        // A deposed leader does not know which snapshots its successor has sent. A quorum must
-        // therefore confirm the leadership (ReadIndex), and the readiness reports must still be
-        // valid afterwards.
+        // A learner's report that it is ready to vote becomes invalid if the learner then installs
+        // a snapshot. If this node has been replaced as leader, the new leader may have sent a
+        // snapshot without this node's knowledge. So confirm the leadership with a quorum (Raft's
+        // ReadIndex), and then check the reports again.
         if !voters.is_subset(&votes_now) && !probe::planted("vote-without-log") {
-            // There is no separate, shorter timeout, because the confirmation takes two round trips
-            // if it is queued behind a heartbeat.
+            // The confirmation is limited only by `CHANGE_TIMEOUT`. It has no shorter timeout of
+            // its own, because it takes two round trips if it is queued behind a heartbeat.
             let is_leader = group.confirm().await.is_ok();
             if !is_leader || wanted_voters(&group.progress()).as_ref() != Some(&voters) {
                 return Ok(());
@@ -106,7 +108,8 @@ async fn step(membership: &Arc<Membership>, group: &Group) -> Result<(), Fault> 
     Ok(())
 }
 
-/// Reports to the simulator which nodes are about to get a voter and did not have one before.
+/// Reports to the simulator which nodes are about to host a voting replica of the group and do not
+/// host one now.
 fn report(group: &Group, voters: &BTreeSet<u64>, progress: &Progress) {
     let had_vote = |node: &NodeId| progress.voting.values().any(|of| of == node);
     let new = voters.iter().filter_map(|replica| Some((replica, progress.replicas.get(replica)?)));
@@ -116,9 +119,9 @@ fn report(group: &Group, voters: &BTreeSet<u64>, progress: &Progress) {
     }
 }
 
-/// Reports to the control group that a group now runs on exactly its desired nodes. A quorum of
-/// these nodes must confirm this first, because the report allows the previous nodes to delete
-/// their data.
+/// Reports to the control group that `group` now runs on exactly its desired nodes. The report
+/// allows the group's previous nodes to delete their data, so a quorum of the new voters must first
+/// confirm that this node is still the leader.
 async fn confirm(membership: &Arc<Membership>, group: &Group, placement: &Placement) -> Result<(), Fault> {
     group.confirm().await.map_err(|error| Fault(error.to_string()))?;
     nethical_env::pass(&*membership.env.clock, "members.confirmed").await;
@@ -144,8 +147,9 @@ fn voters(placement: &Placement, progress: &Progress, ready: &BTreeSet<u64>, las
     placement.wanted.iter().map(of).collect()
 }
 
-/// Returns `true` if a majority of `voters` is on reachable nodes. Without that majority, entering
-/// joint consensus would stall the group even though its current voters have a quorum.
+/// Returns `true` if a majority of the proposed `voters` is on reachable nodes. Joint consensus
+/// needs a majority of both the current and the proposed voters, so starting it without that
+/// majority would stall a working group.
 fn has_majority(voters: &BTreeSet<u64>, progress: &Progress, present: &BTreeSet<NodeId>) -> bool {
     let nodes = voters.iter().filter_map(|replica| progress.replicas.get(replica));
     nodes.filter(|node| present.contains(*node)).count() * 2 > voters.len()

@@ -35,7 +35,8 @@ const ROTATION_NS: u64 = 86_400_000_000_000;
 const ADDRESS_BYTES_MAX: usize = 2_048;
 /// Maximum number of recipients of an email channel.
 const RECIPIENTS_MAX: usize = 16;
-/// Maximum number of cursors in one RPC message.
+/// Maximum number of delivery cursors (the positions of channels in an audit log) in one RPC
+/// message.
 const CURSORS_PER_MESSAGE: usize = 256;
 
 /// Creates or replaces a channel.
@@ -155,7 +156,7 @@ fn view_of(topology: &Topology, channel: &ChannelV1, cursors: &[(LogId, &CursorV
 }
 
 impl CursorsRequestV1 {
-    /// Returns the cursors of the requested channels if this node leads the group.
+    /// Returns the delivery cursors of the requested channels if this node leads the partition.
     pub(crate) async fn handle(self, notifications: Arc<Notifications>, _: NodeId) -> CursorsResponseV1 {
         let (replica, _) = local_leader(&notifications.replicas, self.group)?;
         let machine = replica.machine.lock();

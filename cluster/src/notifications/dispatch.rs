@@ -3,6 +3,14 @@
 //!
 //! Each channel runs at most one delivery round at a time. The rounds of different channels run
 //! concurrently, so an unresponsive receiver delays only its own channel.
+//!
+//! This module uses the following terms:
+//!
+//! - A *leaf* is the unencrypted part of an audit record. Leaves are numbered consecutively.
+//! - A channel's *cursor* records up to which leaf its events have been delivered.
+//! - The *feed* is an in-memory cache of the most recent events.
+//! - A *slot* is the dispatcher's state for one channel. One more slot belongs to the *watcher*,
+//!   the task that looks for nearly exhausted budgets and expiring approvals.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -42,13 +50,15 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 /// Minimum interval between two saves of a cursor to the Raft log. After a failover, the events
 /// delivered since the last save are delivered again.
 const SAVE_INTERVAL: Duration = Duration::from_secs(1);
-/// A cursor is saved once it has advanced by this many leaves, even if they contained no events.
+/// A cursor is saved once it has advanced by this many audit leaves, even if they contained no
+/// events.
 const SAVE_AFTER_LEAVES: u64 = 16_384;
-/// Maximum number of log reads per round for a channel whose cursor is older than the feed.
+/// Maximum number of audit log reads per round for a channel that lags so far that its events are
+/// not in the in-memory feed.
 const READS_PER_ROUND: usize = 16;
 
-/// Runs the dispatcher during each term in which this node leads the partition. Returns when the
-/// replica is retired.
+/// Runs the dispatcher during each Raft term in which this node leads the partition. Returns when
+/// the replica is shut down.
 pub async fn run(notifications: Arc<Notifications>, replica: Arc<PartitionReplica>) {
     let clock = notifications.env.clock.clone();
     while !replica.has_retired() {
@@ -80,18 +90,18 @@ struct Slot {
     progress: Progress,
     /// The last committed cursor, and the monotonic time of the last attempt to save the cursor.
     saved: (CursorV1, Duration),
-    /// The channel version that the retry delays apply to. They are reset when the channel is
-    /// updated.
+    /// The version of the channel's settings under which the current retry delays were computed.
+    /// The delays are reset when the channel is updated.
     version: ControlRevision,
-    /// Log time of the oldest event awaiting delivery.
+    /// Timestamp in the audit log of the oldest event awaiting delivery.
     oldest_ns: Option<u64>,
     /// Monotonic time at which the backlog was last counted.
     counted_at: Duration,
     is_busy: bool,
 }
 
-/// A running task for one slot. It yields the slot's id, its new progress and the cursor that it
-/// saved, if any.
+/// A running task for one [`Slot`]. It yields the id of the `Slot`, the new delivery progress and
+/// the cursor that the task saved, if any.
 type Work = BoxFuture<'static, (ControlRevision, Progress, Option<CursorV1>)>;
 
 struct Dispatcher {
@@ -192,8 +202,8 @@ impl Dispatcher {
         if std::mem::replace(&mut slot.version, version) != version {
             slot.progress = Progress::at(slot.progress.cursor.clone());
         }
-        // Counting a backlog is expensive. While a slot is waiting for its next round, do it at
-        // most once per `SAVE_INTERVAL`.
+        // Counting a channel's undelivered events is expensive. While the channel is waiting for
+        // its next round, count them at most once per `SAVE_INTERVAL`.
         if channel.is_some() && now < slot.progress.not_before.min(slot.counted_at + SAVE_INTERVAL) {
             return None;
         }
@@ -237,8 +247,8 @@ impl Dispatcher {
     }
 }
 
-/// Takes the events of at most `leaves` leaves. Returns them with the index at which to continue,
-/// which is `end` if all events were taken.
+/// Takes events from `found` until they span `leaves` audit leaves. Returns the events and the leaf
+/// index at which to continue, which is `end` if all events were taken.
 fn limited(found: impl Iterator<Item = Found>, leaves: usize, end: u64) -> (Vec<Found>, u64) {
     let mut taken = Vec::<Found>::new();
     let mut count = 0;
@@ -252,10 +262,12 @@ fn limited(found: impl Iterator<Item = Found>, leaves: usize, end: u64) -> (Vec<
     (taken, end)
 }
 
-/// Selects the topics in this log that are relevant to one slot.
+/// A filter that selects the audit log events for one channel, or for the watcher that checks
+/// budgets and approvals.
 struct Selection {
     view: Arc<ControlView>,
-    /// The slot's channel, or `None` for the watcher that checks budgets and approvals.
+    /// The channel to select events for, or `None` for the watcher that checks budgets and
+    /// approvals.
     channel: Option<Arc<ChannelV1>>,
     tells_changes: bool,
 }
@@ -282,8 +294,8 @@ impl Term {
         self.replica.propose(&self.leader, header, Vec::new(), REQUEST_TIMEOUT).await.ok().and(cursor)
     }
 
-    /// Runs one delivery round. If the feed did not provide a `batch`, the events are read from the
-    /// audit log.
+    /// Runs one delivery round. `batch` contains the events if they were cached in the feed.
+    /// Otherwise, the events are read from the audit log.
     async fn serve(
         &self,
         selection: &Selection,

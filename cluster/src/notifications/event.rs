@@ -59,8 +59,8 @@ impl Event {
         Self { id, kind, at_ns, text, lines: Vec::new(), link, data: json!({}) }
     }
 
-    /// Combines a burst of events into one message that gives the number of events per type and
-    /// lists the events in `first`. Returns `None` if `first` is empty.
+    /// Combines a burst of events into one message. The message gives the number of events per type
+    /// in `all`, and lists the events in `first` individually. Returns `None` if `first` is empty.
     pub fn summary(all: &[Found], first: &[Event], link: String) -> Option<Self> {
         let mut counts: BTreeMap<EventType, usize> = BTreeMap::new();
         all.iter().filter_map(Found::kind).for_each(|kind| *counts.entry(kind).or_default() += 1);
@@ -154,7 +154,8 @@ struct Writer<'a> {
     notifications: &'a Notifications,
     view: &'a ControlView,
     record: &'a OpenRecord,
-    /// The decision that `record` refers to, or `record` itself if it refers to none.
+    /// The audit record of the decision that `record` refers to. If `record` does not refer to
+    /// another decision, this is `record` itself.
     source: &'a OpenRecord,
 }
 

@@ -1,8 +1,9 @@
-//! Finds notification events in a partition's audit log. It reads only leaves and never decrypts
-//! record bodies.
+//! Finds notification events in a partition's audit log. Each audit record consists of an
+//! unencrypted *leaf* and an encrypted body, and this module reads only the leaves.
 //!
 //! The leader reads each new leaf once on behalf of all channels, and caches the most recent events
-//! in a [`Feed`]. A channel whose cursor is older than the feed reads the log directly.
+//! in a [`Feed`]. A channel that needs older events than the feed contains reads the audit log
+//! directly.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -26,24 +27,26 @@ const SCANNED_AT_ONCE: u64 = 1_024;
 /// Maximum number of events in a feed.
 const KEPT_MAX: usize = 65_536;
 
-/// Something in a leaf that is relevant to notifications.
+/// An event, or a hint about budget usage, that was found in an audit leaf and may lead to a
+/// notification.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Topic {
-    /// An event about an agent or an alarm. For an approval, it includes the approver groups that
-    /// the escalating rules name.
+    /// An event about an agent or an alarm. If the event is about an approval, the list contains
+    /// the approver groups named by the policy rules that required the approval.
     Event(EventType, Vec<Arc<str>>),
-    /// A change to the control state, with its revision. Every partition records the same change.
+    /// A change to the cluster's configuration, with its revision number. Every partition records
+    /// the same change in its audit log.
     Change(EventType, u64),
     /// A budget may be nearly exhausted. The flag is `true` if the budget refused the action.
     Usage(LimitNumber, bool),
 }
 
-/// A topic and the leaf in which it was found.
+/// A [`Topic`] and the audit leaf in which it was found.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Found {
     /// Index of the leaf.
     pub index: u64,
-    /// Log time of the leaf, in nanoseconds.
+    /// Timestamp of the audit leaf, in nanoseconds.
     pub at_ns: u64,
     /// Name of the tenant. Empty for a change that affects all tenants.
     pub tenant: Arc<str>,
@@ -60,8 +63,9 @@ impl Found {
         }
     }
 
-    /// Returns `true` if this event should be delivered to `channel`. `tells_changes` is `true`
-    /// only in the one partition that notifies the channel of control state changes.
+    /// Returns `true` if this event should be delivered to `channel`. Every partition records each
+    /// configuration change, but only one partition notifies the channel of it. `tells_changes` is
+    /// `true` only in that partition.
     ///
     /// If a rule assigns an approval to an approver group, the event goes to the channels
     /// configured for that group. If there are no such channels, it goes to the channels without
@@ -117,11 +121,11 @@ impl Feed {
     }
 }
 
-/// Scans one batch of leaves from the start of `from..to`. Returns the events found and the index
-/// at which to continue.
+/// Scans one batch of audit leaves from the start of `from..to`. Returns the events found and the
+/// index at which to continue.
 ///
-/// The scan stops early at a leaf that refers to a control revision that this node has not applied
-/// yet.
+/// The scan stops early at a leaf that refers to a configuration revision that this node has not
+/// applied yet.
 pub async fn scan(reader: &AuditReader, group: GroupId, from: u64, to: u64) -> Result<(Vec<Found>, u64), Problem> {
     let records = reader.leaves(group, from, to.saturating_sub(from).min(SCANNED_AT_ONCE)).await?.records;
     let view = reader.rules.view();
@@ -189,11 +193,11 @@ async fn topics_of(reader: &AuditReader, view: &ControlView, leaf: &LeafV1) -> R
     Ok(vec![Topic::Event(kind, groups)])
 }
 
-/// Returns `true` if the limit usage recorded in a leaf may warrant a notice.
+/// Returns `true` if the limit usage recorded in an audit leaf may warrant a budget notification.
 ///
-/// Rate and concurrency limits never do, because they fill up and drain constantly. A shared budget
-/// is checked from 50% usage instead of 80%, because the leaf may not include recent spending in
-/// other partitions.
+/// Rate and concurrency limits never cause notifications, because they fill up and drain
+/// constantly. A budget is normally checked once it is 80% used. A budget that several partitions
+/// share is checked from 50%, because the leaf may not include recent spending in other partitions.
 fn may_have_event(view: &ControlView, quota: &QuotaLeaf) -> bool {
     let is_violated = quota.flags & 1 == 1;
     let left = u128::from(quota.remaining);
@@ -216,8 +220,9 @@ fn of_decision(view: &ControlView, decided: &DecisionLeaf) -> Vec<Topic> {
     if decided.verdict == Verdict::Allow as u8 && decided.policy_verdict == Verdict::Allow as u8 {
         return topics;
     }
-    // A hold that was active before the action adds both `AUTOMATIC_HOLD` and `AGENT_STATE` to the
-    // reasons. A hold that this action triggered adds only `AUTOMATIC_HOLD`.
+    // Find out whether this action caused the agent's quarantine. An automatic hold that was
+    // already active adds both `AUTOMATIC_HOLD` and `AGENT_STATE` to the reasons. A hold that this
+    // action triggered adds only `AUTOMATIC_HOLD`.
     let count = |kind: u8| decided.reasons.iter().filter(|(found, _)| *found == kind).count();
     let was_terminated = decided.reason(reason::AGENT_STATE) == Some(AgentStatus::Terminated as u64);
     if decided.verdict == Verdict::Terminate as u8 && !was_terminated {

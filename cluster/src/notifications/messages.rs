@@ -1,4 +1,5 @@
-//! RPC messages about delivery cursors and notices.
+//! RPC messages for notifications. A *delivery cursor* is a channel's position in a partition's
+//! audit log. A *notice* is an audit record of an event such as a budget warning.
 
 use nethical_ledger::delivery::{CursorV1, NoticeV1};
 use nethical_protocol::ids::{ControlRevision, GroupId, LogId};
@@ -26,7 +27,7 @@ message! {
 
 leader_responses! {
     /// The id of the partition's audit log, and one cursor per requested channel. The cursors omit
-    /// their pending leaves.
+    /// their lists of events that await a retry.
     CursorsResponseV1 = (LogId, Vec<CursorV1>);
     /// `true` if the notice was recorded, and `false` if it was a duplicate.
     NoticeResponseV1 = bool;

@@ -1,10 +1,12 @@
-//! Turns an action into a ledger command: computes the keyed ids, evaluates the policy, encrypts
-//! the audit body and computes the commitment to it.
+//! Turns an action into a command for the ledger, which is the partition's state machine. This
+//! module replaces names with *keyed ids* (HMAC pseudonyms) and evaluates the policy. It then
+//! encrypts the body of the audit record and computes a cryptographic commitment to that body.
 //!
 //! Evaluation uses optimistic concurrency control. It briefly reads the partition's applied state,
 //! and the command records the versions that were read (`policy_rev`, `agent_version`). The apply
-//! stage rejects the command as stale if either version has changed. The remaining capacity of
-//! limits that the policy sees is only a hint, because the apply stage checks the limits itself.
+//! stage rejects the command as stale if either version has changed. The policy can see how much
+//! capacity a limit has left, but that value is only a hint, because the apply stage checks the
+//! limits itself.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -55,8 +57,8 @@ pub struct Builder {
     agent: Option<ActorKeys>,
     /// Cache of keyed ids, as (purpose, name, keyed id).
     ids: Vec<(&'static str, Box<str>, KeyedId)>,
-    /// Cache of tool matchers by the tool name that the agent uses, and the control revision for
-    /// which the cache is valid.
+    /// The control revision for which this cache is valid, and the cached matcher for each tool
+    /// name that the agent has used.
     tools: (ControlRevision, BTreeMap<String, ToolMatcher>),
     sources: SourceNames,
     encryptor: BodyEncryptor,
@@ -72,7 +74,8 @@ pub struct Evaluated<'a> {
     obligations: Vec<Arc<str>>,
     seen: PolicyFactsV1,
     policy: ActivePolicy,
-    /// The shadow bundle to compare with the deciding bundle, paired with the tenant's bundle.
+    /// The policy bundles to evaluate in shadow mode, for comparison only: the cluster's candidate
+    /// bundle together with the tenant's own bundle.
     candidate: Option<DecidingBundles>,
     model: Option<u16>,
     past: Option<HistoryTerms>,
@@ -120,8 +123,8 @@ impl Builder {
         Ok(BuiltCommand { command: CommandV1 { header: HeaderV1::Decide(decide), body: bytes }, counted, grounds })
     }
 
-    /// Evaluates an action against the applied state, without encrypting a body or collecting
-    /// samples for the observers.
+    /// Evaluates an action against the applied state, without encrypting an audit body or
+    /// collecting statistics.
     pub fn evaluate<'a>(
         &mut self,
         leader_state: &LeaderState,
@@ -134,8 +137,8 @@ impl Builder {
         let actor = *self.agent.get_or_insert_with(|| actor_keys(tenant, &action.agent));
         let view = leader_state.context().rules.view();
         let (costs, reserve_ttl_s, billing) = self.costs(&view, tenant, action)?;
-        // The command carries the revision of this view, so the apply stage rejects it if a tenant
-        // has changed since this check.
+        // A tenant's settings may change after this check. The command carries the control revision
+        // of `view`, so the apply stage can detect that and reject the command.
         view.check_home(tenant, &action.agent)?;
         let tool = self.tool(&view, tenant, &action.name);
         let subject = self.subject(leader_state, tenant, action, actor, &tool);
@@ -147,8 +150,9 @@ impl Builder {
         let candidate = shadow_of(&view, &bundles);
         let capacity =
             QuotaHeadroom { leader_state, view: &view, tenant: &tenant.spec.tenant, subject: &subject, costs: &costs };
-        // Quota levels are also recorded for the limits named by the revision's other bundle
-        // (active or canary), so that a replay can compare the two bundles.
+        // During a canary rollout there are two bundles, and only one of them decides this action.
+        // Also record the remaining capacity of the limits that the other bundle refers to, so that
+        // the action can later be evaluated against both bundles.
         let other = view.bundle_at(policy.revision, !by_canary);
         let bands = capacity.under(bundles.each().chain(&other).chain(view.shadow()));
         let marker = Marker::new(self.id(tenant, "marks", "key"));
@@ -225,7 +229,7 @@ impl Builder {
         }
     }
 
-    /// Resolves a tool name to the ids by which the active limits and holds match the tool.
+    /// Returns the ids that the active limits and holds use to match the tool with this name.
     fn tool(&mut self, view: &ControlView, tenant: &Tenant, name: &str) -> ToolMatcher {
         if self.tools.0 != view.revision() || self.tools.1.len() >= IDS_REMEMBERED_MAX {
             self.tools = (view.revision(), BTreeMap::new());
@@ -288,7 +292,8 @@ struct AppliedFacts {
     agent_version: [u8; 8],
     /// The agent's state.
     agent: PolicyFactsV1,
-    /// The session's taint tracking state.
+    /// The session's taint tracking state, which records the values that came from untrusted
+    /// content.
     shown: Arc<Session>,
     past: Option<HistoryTerms>,
 }
@@ -323,9 +328,9 @@ fn region_of<'a>(leader_state: &'a LeaderState, action: &'a Action) -> &'a str {
 /// part of the command.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Observations {
-    /// Verdicts of the deciding bundle and of the shadow bundle.
+    /// Verdicts of the enforced policy bundle and of the candidate bundle that runs in shadow mode.
     pub shadow: Option<Pair>,
-    /// Verdict of the deciding bundle, if a canary rollout is in progress.
+    /// Verdict of the policy bundle that decided the action, if a canary rollout is in progress.
     pub canary: Option<CanarySample>,
     /// Input for measuring the accuracy of the risk scorers.
     pub scorer_input: Option<ScorerInput>,
@@ -356,8 +361,9 @@ struct QuotaHeadroom<'a> {
 }
 
 impl QuotaHeadroom<'_> {
-    /// Returns the quota level of every limit that any of `bundles` refers to, by limit id. Most
-    /// bundles refer to no limit, in which case the ledger is not locked.
+    /// Returns the quota level (remaining capacity, such as `ok` or `low`) of every limit that any
+    /// of `bundles` refers to, by limit id. Most bundles refer to no limit, in which case this
+    /// function does not lock the ledger.
     fn under<'b>(&self, bundles: impl Iterator<Item = &'b Arc<Bundle>>) -> Vec<(String, QuotaLevel)> {
         let named: BTreeSet<&String> = bundles.flat_map(|bundle| bundle.limits_named()).collect();
         if named.is_empty() {
@@ -394,15 +400,19 @@ fn body_plaintext(
     BodyV1::Decision { action, evaluation, seen, shadow, detectors: DETECTORS_VERSION, redaction, price }.to_bytes()
 }
 
-/// Returns an agent's slot and the keyed ids of the agent and its tenant.
+/// Returns an agent's hash slot and the keyed ids of the agent and its tenant.
 pub fn actor_keys(tenant: &Tenant, agent: &str) -> ActorKeys {
     let slot = slot_of(&tenant.spec.tenant, agent, tenant.spec.placement);
     ActorKeys { slot, tenant: tenant.id, agent: tenant.keys.keyed_id("agent", agent) }
 }
 
-/// Returns three values: the partition's active policy, the bundles that apply to this agent at the
-/// partition's control revision, and the last revision in `view` at which the tenant's bundle is
-/// unchanged. Fails with `not-ready` if there is no active policy or this node is missing a bundle.
+/// Returns three values:
+///
+/// - the partition's active policy;
+/// - the policy bundles that apply to this agent at the partition's control revision;
+/// - the last control revision at which the tenant's bundle is known to be current.
+///
+/// Fails with `not-ready` if there is no active policy or this node is missing a bundle.
 fn active_bundles(
     view: &ControlView,
     in_force: Option<ActivePolicy>,
@@ -418,23 +428,23 @@ fn active_bundles(
     Ok((in_force, DecidingBundles { cluster, tenant: own.parsed()? }, own.until))
 }
 
-/// Returns the deciding bundles with the cluster's bundle replaced by the shadow bundle. Returns
-/// `None` if there is no shadow bundle or if it is the deciding bundle, so that a canary that is
-/// also the shadow is not compared with itself.
+/// Returns the bundles to evaluate in shadow mode: a copy of `deciding` in which the shadow bundle
+/// replaces the cluster's bundle. Returns `None` if there is no shadow bundle, or if it would be
+/// compared with itself. The latter happens when one bundle is both the canary and the shadow.
 fn shadow_of(view: &ControlView, deciding: &DecidingBundles) -> Option<DecidingBundles> {
     let shadow = view.shadow().filter(|shadow| shadow.digest() != deciding.cluster.digest())?;
     Some(DecidingBundles { cluster: shadow.clone(), tenant: deciding.tenant.clone() })
 }
 
-/// Returns the leaf index of the approval that the action refers to, if any. An approval from
-/// another log maps to index 0, which is never a valid approval.
+/// Returns the audit log index of the approval that the action refers to, if any. An approval from
+/// another audit log maps to index 0, which is never a valid approval.
 fn named_in(log: LogId, action: &Action) -> Option<u64> {
     let named: DecisionId = action.approval.parse().ok()?;
     Some(if named.log == log { named.leaf_index } else { 0 })
 }
 
-/// Returns the recorded rules that matched an escalated action, or an empty list for any other
-/// verdict.
+/// Returns the policy rules that matched the action if its verdict is `escalate` (approval
+/// required). Returns an empty list for any other verdict.
 fn escalating_rules(bundles: &DecidingBundles, evaluation: &EvaluationV1) -> Vec<RuleText> {
     if evaluation.verdict.0 != Verdict::Escalate {
         return Vec::new();
@@ -442,8 +452,9 @@ fn escalating_rules(bundles: &DecidingBundles, evaluation: &EvaluationV1) -> Vec
     evaluation.rules.iter().filter_map(|rule| bundles.describe(*rule)).collect()
 }
 
-/// Finds a widened approval that covers an escalated action. If the action names an approval, only
-/// that approval is considered. Otherwise the newest matching approval is chosen.
+/// Finds an existing approval for an escalated action, among the approvals that an approver has
+/// widened to cover similar actions. If the action names an approval, only that approval is
+/// considered. Otherwise the newest matching approval is chosen.
 fn covering(
     leader_state: &LeaderState,
     tenant: &Tenant,

@@ -12,9 +12,9 @@ use nethical_protocol::request::{object, time_in};
 
 use crate::rules::view::Tenant;
 
-/// Returns the idempotency key of a request, which consists of the keyed request id and a MAC over
-/// all content that distinguishes requests. Also returns a digest of the same content without the
-/// approval id. This digest identifies the action that a person approves.
+/// Returns the idempotency key of a request, and a digest that identifies the action for approvals.
+/// The key consists of the pseudonymised request id and a MAC of the request's content. The digest
+/// covers that content too, but leaves out the approval id.
 ///
 /// Call ids from agent protocols (`call_1`, `search:0`) are at best unique within one turn of a
 /// conversation. The same call id with different content, or from a different agent, is therefore
@@ -64,11 +64,12 @@ pub fn request_key(tenant: &Tenant, action: &Action) -> (RequestKey, KeyedId) {
 }
 
 /// Returns the digest that an approval is bound to. It covers the action's `content` digest from
-/// [`request_key`], and the approver groups that the action's `rules` require.
+/// [`request_key`], and the approver groups that the matching `rules` require.
 ///
-/// The groups are included because rules also depend on the time and the session. For example, an
-/// action that any operator could approve at noon must not run on that approval in the evening,
-/// when a rule with `@approvers("finance")` also matches it.
+/// The groups are included because the rules that match an action can change with the time and the
+/// session. For example, suppose that any operator may approve an action at noon, but a rule with
+/// `@approvers("finance")` also matches in the evening. An approval from noon must not allow the
+/// action in the evening.
 pub fn approval_digest(tenant: &Tenant, content: KeyedId, rules: &[RuleText]) -> KeyedId {
     let mut lists = BTreeSet::new();
     for rule in rules.iter().filter(|rule| !rule.approvers.is_empty()) {
@@ -91,13 +92,14 @@ pub fn argument_id(tenant: &Tenant, name: &str) -> KeyedId {
     tenant.keys.keyed_id("argument", name)
 }
 
-/// Returns a keyed digest of the parts of an action that must be equal in all actions that a
-/// widened approval covers.
+/// Returns a keyed digest for a *widened* approval, which covers similar actions as well as the
+/// original one. All actions that the approval covers have the same digest.
 ///
 /// `any` lists the ids of the arguments that may have any value. Everything else is included in the
 /// digest, as in [`request_key`]. If every id in `any` is `KeyedId::NONE`, only the agent, session,
-/// cohort, region, kind and tool are included. `rules` are the rules that escalated the action.
-/// They are included so that the approval does not cover an action that other rules escalate.
+/// cohort, region, kind and tool are included. `rules` are the rules that required the approval.
+/// They are included so that the approval does not cover an action that needs approval because of
+/// other rules.
 pub fn common_digest(tenant: &Tenant, action: &Action, any: &[KeyedId], rules: &[[u8; 8]]) -> KeyedId {
     let common = match any.iter().all(|id| id.is_none()) {
         true => Action {

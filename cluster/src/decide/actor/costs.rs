@@ -1,9 +1,11 @@
-//! Completes the costs that an action declares. It adds the token counts and the monetary cost of a
-//! model call, and determines how the call counts against concurrency limits.
+//! Fills in the costs that an action does not declare itself. This module adds the token counts and
+//! the monetary cost of a model call, and determines how the call counts against concurrency
+//! limits.
 //!
-//! Callers declare token counts and never need to know prices. A reservation must cover the most
-//! that the call can use, so if the caller omits a token maximum, the model's own maximum is used.
-//! No price is applied to a call that already declares a monetary cost.
+//! Callers declare token counts and never need to know prices. The cost that is reserved before a
+//! call must cover the most that the call can use. If the caller omits a token maximum, the model's
+//! own maximum is therefore used. No price is applied to a call that already declares a monetary
+//! cost.
 
 use std::borrow::Cow;
 
@@ -21,7 +23,7 @@ use crate::rules::view::ControlView;
 /// Returns the costs to charge for an action, and its billing settings.
 ///
 /// # Errors
-/// Returns `too-large` if the action ends up with more cost units than a leaf can store.
+/// Returns `too-large` if the action ends up with more cost units than an audit record can store.
 pub(super) fn billed<'a>(view: &ControlView, action: &'a Action) -> Result<(Cow<'a, [Cost]>, BillingV1), Problem> {
     let mut costs = Cow::Borrowed(&action.cost[..]);
     let reports_end = costs.iter().any(|cost| cost.unit == IN_FLIGHT && cost.ttl_s > 0);
@@ -32,9 +34,10 @@ pub(super) fn billed<'a>(view: &ControlView, action: &'a Action) -> Result<(Cow<
         billing.price = meter(costs.to_mut(), price, reports_end).map(|price| Box::new(price.clone()));
         billing.charges_expiry = reports_end;
     }
-    // Concurrency limits count every reservation, so `in_flight` is redundant if the action
-    // reserves another unit. It is also dropped if no limit counts concurrent calls, because it
-    // would only cause a needless settlement.
+    // The `in_flight` unit makes a call count against concurrency limits. Those limits count every
+    // reservation, so drop the unit if the action already reserves another one. Also drop it if
+    // there is no concurrency limit, because the caller would have to settle a reservation that
+    // serves no purpose.
     let reserves_more = || costs.iter().any(|cost| cost.unit != IN_FLIGHT && cost.ttl_s > 0);
     if reports_end && (reserves_more() || !view.counts_calls_in_flight(&action.tenant)) {
         costs.to_mut().retain(|cost| cost.unit != IN_FLIGHT);

@@ -1,5 +1,9 @@
-//! Tracks a leader's requests for leases on shared limits, and coalesces them so that many actions
-//! can wait for one response.
+//! Tracks a leader's requests for leases, and coalesces them so that many actions can wait for one
+//! response.
+//!
+//! A *shared limit* is a limit that several partitions count against. A *lease* is the part of that
+//! limit that one partition may spend without coordination. The limit's *parent partition* grants
+//! the leases.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,9 +16,9 @@ use nethical_ledger::share::FairMap;
 use nethical_protocol::error::Problem;
 use nethical_protocol::limits::LEASE_PREFETCHES_MAX;
 
-/// How long a lease is treated as exhausted after all partitions have reported that they have no
-/// capacity to return. Without this pause, every request against an exhausted limit would make all
-/// partitions write an empty lease return to their logs.
+/// How long the parent partition treats a shared limit as exhausted, after all partitions have
+/// reported that they have no unused capacity to give back. Without this pause, every request
+/// against an exhausted limit would make each partition log that it has nothing to give back.
 const DRAINED: Duration = Duration::from_millis(500);
 
 /// Maximum number of leases that are cached as exhausted.
@@ -51,8 +55,8 @@ struct InFlight {
 #[derive(Default)]
 pub struct Fetches {
     /// Leases that have a request in flight, each with its next request. An action that arrives
-    /// after a request was sent joins the next request, because the one in flight does not include
-    /// the action's demand, and its grant is meant for the actions that joined it.
+    /// after a request was sent joins the next request. The request in flight does not include this
+    /// action's demand, so the capacity that it obtains is meant for earlier actions.
     in_flight: Mutex<FairMap<(LeaseKey, bool), InFlight>>,
     drained: Mutex<BTreeMap<(LeaseKey, bool), Duration>>,
 }
@@ -64,9 +68,8 @@ pub(crate) fn place_of(request: &LeaseDemandV1) -> (LeaseKey, bool) {
 }
 
 impl Fetches {
-    /// Adds a demand to the next request for its lease, and returns a receiver for the response.
-    /// The flag is `true` if no request was in flight, in which case the caller must send the
-    /// request.
+    /// Adds a demand to the next request for its lease. Returns a receiver for the response, and
+    /// whether the caller must send the request, which is the case if no request was in flight.
     pub(crate) fn join(&self, request: &LeaseDemandV1) -> (watch::Receiver<Fetched>, bool) {
         let mut in_flight = self.in_flight.lock();
         let is_first = !in_flight.contains_key(&place_of(request));
@@ -115,8 +118,8 @@ impl Fetches {
         next
     }
 
-    /// Returns `true` if a renewal of the lease is in flight. Its grant may not be in this
-    /// partition's log yet.
+    /// Returns `true` if a renewal of the lease is in flight. The parent partition may already have
+    /// granted the renewal, even if this partition's log does not record that yet.
     pub(crate) fn is_renewing(&self, lease: &LeaseKey) -> bool {
         self.in_flight.lock().get(&(*lease, false)).is_some_and(|current| current.is_renewal)
     }

@@ -1,5 +1,5 @@
-//! Redacts actions before they are encrypted for the audit trail, and redacts the arguments
-//! returned to the caller if an obligation requires it.
+//! Redacts actions before they are encrypted for the audit trail. Also redacts the arguments that
+//! are returned to the caller, if an obligation (a condition attached to the decision) requires it.
 //!
 //! The redaction rules are in `nethical-analysis`. This module applies them with the tenant's
 //! settings and keys. The redacted arguments depend only on the original arguments and the
@@ -36,19 +36,22 @@ pub fn policy(topology: &Topology, group: GroupId, tenant: &Tenant) -> Redaction
 /// Specifies how much of an action the audit trail stores.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Retention {
-    /// Redaction level for the stored content. It is never `None` if content is omitted, because a
-    /// replay checks for missing values only in redacted bodies.
+    /// Redaction level for the stored content. It is never `None` if content is omitted. When a
+    /// recorded action is evaluated again (a replay), only redacted records are checked for missing
+    /// values.
     pub redaction: Redaction,
-    /// Whether the content of an observation is omitted from the audit record.
+    /// Whether the audit record omits the content of an observation (text that an agent is about to
+    /// read).
     pub omits_content: bool,
 }
 
 impl Retention {
     /// Determines how to store an evaluated action. The redaction level is at least `floor`.
     ///
-    /// Detected secrets are always redacted. The content of an observation is stored only if an
-    /// obligation is `log-full`, or if the policy withholds the content from the agent, because a
-    /// person may then have to review it.
+    /// Detected secrets are always redacted. The content of an observation (text that an agent is
+    /// about to read) is stored in only two cases. Either the decision has the `log-full`
+    /// obligation, or the policy withholds the content from the agent, so that a person may have to
+    /// review it.
     pub fn of(floor: Redaction, kind: ActionKind, evaluation: &EvaluationV1, obligations: &[Arc<str>]) -> Self {
         let obliges = |id: &str| obligations.iter().any(|duty| &**duty == id);
         let is_observation = kind == ActionKind::Observation;

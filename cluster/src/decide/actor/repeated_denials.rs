@@ -1,11 +1,13 @@
 //! Caches denials, so that a runaway agent cannot flood the log by retrying an action that a limit
-//! keeps denying. This is the exception to guarantee G1 in ARCHITECTURE.md. A cached denial is used
-//! only until the passage of time could change the result.
+//! keeps denying. This is the one exception to the guarantee that every verdict is recorded before
+//! it is returned (G1 in ARCHITECTURE.md). A cached denial expires no later than the time at which
+//! the limit is due to allow the action again.
 //!
 //! Only denials that are recorded in the log are cached. They apply only to an action with the same
-//! content, and only while the policy, the control state and the agent are unchanged. A cache hit
-//! returns an error and creates no new decision. Within a second, the number of hits is written to
-//! the log as one leaf per denial. Hits counted shortly before a crash are lost.
+//! content, and only while the policy, the cluster's configuration and the agent's state are
+//! unchanged. A cache hit returns an error and creates no new decision. Within a second, the number
+//! of hits is written to the log as one audit record per denial. Hits counted shortly before a
+//! crash are lost.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,8 +23,8 @@ use nethical_protocol::ids::DecisionId;
 use nethical_protocol::limits::{CACHED_DENIALS_MAX, DENIALS_BEFORE_CACHING};
 use nethical_protocol::sometimes;
 
-/// Maximum time for which a denial is cached, regardless of its Retry-After time. A settlement can
-/// free capacity before that time is reached.
+/// Maximum time for which a denial is cached, regardless of its Retry-After time. Capacity can
+/// become free before the Retry-After time if another action uses less than it reserved.
 const DENIAL_TTL: Duration = Duration::from_secs(1);
 /// Maximum number of cached denials per agent.
 const DENIALS_MAX: usize = 4;
@@ -54,9 +56,9 @@ struct Denial {
 pub struct DenialCache(Mutex<Vec<Denial>>);
 
 impl DenialCache {
-    /// Updates the cache with a new decision. A denial by limits is cached, and any other result
-    /// removes the cached denial of the same action. `asked` is the time at which the evaluation
-    /// began, which is never later than the decision's timestamp.
+    /// Updates the cache with a new decision. The decision is cached if a limit denied the action.
+    /// Any other result removes the cached denial of that action. `asked` is the time at which the
+    /// evaluation began, which is never later than the decision's timestamp.
     pub fn note(&self, leaf: &LeafV1, id: DecisionId, agent_version: [u8; 8], asked: Duration) {
         let LeafEvent::Decision(decision) = &leaf.event else { return };
         let mut denials = self.0.lock();
@@ -105,7 +107,8 @@ impl DenialCache {
 }
 
 /// Returns `true` if the action was blocked only by limits and can succeed after waiting. A
-/// `BLENDED` reason is ignored, because a blended risk score does not block an action.
+/// `BLENDED` reason is ignored: it only reports that a model's score was mixed into the risk score,
+/// which does not block an action.
 fn is_by_limits(decision: &DecisionLeaf) -> bool {
     decision.verdict == Verdict::Block as u8
         && decision.retry_after_ns > 0
@@ -126,8 +129,8 @@ pub fn problem(of: DecisionId, wait: Duration) -> Problem {
 pub struct RepeatCounts(Mutex<BTreeMap<u64, (ActorKeys, u64)>>);
 
 impl RepeatCounts {
-    /// Counts one cache hit. Once `CACHED_DENIALS_MAX` denials are being counted, hits on further
-    /// denials are still served but not counted.
+    /// Counts one cache hit. At most `CACHED_DENIALS_MAX` denials are counted at a time. Beyond
+    /// that, the cache still answers repeated actions, but their hits are not counted.
     pub fn count(&self, actor: ActorKeys, of: DecisionId) {
         let mut counts = self.0.lock();
         if counts.len() < CACHED_DENIALS_MAX || counts.contains_key(&of.leaf_index) {

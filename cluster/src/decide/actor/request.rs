@@ -20,8 +20,9 @@ pub enum ActorReply {
     /// The command was applied. Contains the applied entry, the index of the command's result in
     /// it, and human-readable explanations of why the policy's rules matched.
     Applied(Arc<AppliedEntry>, usize, Vec<String>),
-    /// The partition's leases on shared limits are too small for the action. The action is handed
-    /// back, and the caller must obtain larger leases and submit it again.
+    /// The partition's leases (its portions of limits that span several partitions) are too small
+    /// for the action. The action is handed back, and the caller must obtain larger leases and
+    /// submit it again.
     Short(Box<(Vec<LeaseDemandV1>, Arc<Tenant>, Arc<Action>)>),
     /// The command was not applied.
     Problem(Problem),
@@ -39,7 +40,8 @@ pub struct ActionRequest {
     pub deadline: Duration,
     /// Whether larger leases have already been requested for this action.
     pub has_asked: bool,
-    /// Number of times that the action has been evaluated again because its evaluation was stale.
+    /// Number of times that the action has been evaluated again because the state changed before
+    /// its command was applied.
     pub stale: u32,
     /// Channel on which the reply is sent.
     pub reply: oneshot::Sender<ActorReply>,
@@ -68,8 +70,8 @@ impl ActionRequest {
 /// The message type of an agent's actor: a drop guard around an [`ActionRequest`].
 ///
 /// If the actor stops or panics before it has evaluated the request, dropping the envelope replies
-/// with an error. No command of the request has taken effect at that point, so the outcome is
-/// known.
+/// with an error. The request has had no effect at that point, so the caller gets a definite error
+/// instead of an unknown outcome.
 pub struct Envelope {
     request: Option<ActionRequest>,
     is_open: bool,

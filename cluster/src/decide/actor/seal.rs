@@ -1,11 +1,13 @@
-//! Encrypts audit bodies with the keys of their data subjects: the agent, and the person that the
-//! action is about.
+//! Encrypts the bodies (contents) of audit records. Each body is encrypted with the keys of its
+//! *data subjects*: the agent, and the person that the action is about.
 //!
-//! A subject's first key is derived from a seed of the partition. A subject that acts again after
-//! being erased gets a new random key. The command that carries the encrypted body also carries
-//! this new key in wrapped form. The apply stage stores the key, or rejects the command as stale if
-//! another command stored a key first. Only the partition's leader encrypts, using the subject keys
-//! in the partition's state and the partition's key-encryption keys. For decryption, see
+//! A subject's first key is derived from a secret seed that the partition stores. Erasing the
+//! subject destroys that key, so a subject that acts again gets a new random key. The command that
+//! carries the encrypted body also carries this new key, *wrapped* (encrypted) with the partition's
+//! key-encryption key. The apply stage stores the new key, or rejects the command as stale if
+//! another command stored a key for the subject first.
+//!
+//! Only the partition's leader encrypts bodies. For decryption, see
 //! [`crate::audit::reader::open_body`].
 
 use std::collections::BTreeMap;
@@ -43,7 +45,8 @@ struct CachedKey {
 pub struct EncryptedBody {
     /// The encrypted body as it is stored.
     pub bytes: Vec<u8>,
-    /// Cryptographic commitment to the body, which is recorded in the leaf.
+    /// Cryptographic commitment to the body. It is stored in the permanent part of the audit record
+    /// (the leaf).
     pub commitment: [u8; 32],
     /// Identifies the keys that were used. It goes into the command's header.
     pub sealing: BodyEncryptionV1,

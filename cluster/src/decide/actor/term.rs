@@ -1,9 +1,10 @@
-//! The state of a partition leader during one term: its actors, its proposer, and the preconditions
-//! for making decisions.
+//! The state of a partition leader during one Raft term: its actors, its handle for proposing
+//! commands, and the preconditions for making decisions.
 //!
-//! A new leader starts deciding after three steps: it has applied the term's blank entry, a quorum
-//! has confirmed its clock, and it has reached the control group. When the term ends, all actors
-//! are stopped in key order and their handles stop working.
+//! A new leader starts deciding once it has met three conditions. It has applied the no-op entry
+//! that begins its term, a quorum of nodes agrees with its clock, and it has contacted the control
+//! group. When the term ends, all actors are stopped in a deterministic order and their handles
+//! stop working.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -59,7 +60,7 @@ pub struct LeaderState {
 }
 
 /// Counts hits and misses of the policy evaluation cache. The metric handles are stored here
-/// because looking up a handle takes as long as a cached evaluation.
+/// because looking one up takes as long as a cache hit, and would double its cost.
 pub(super) struct MemoCounters {
     hits: Counter,
     misses: Counter,
@@ -173,10 +174,13 @@ impl LeaderState {
         }
     }
 
-    /// Checks that this node has recently contacted the control group on behalf of this partition,
-    /// and that the partition has applied the control revision reported at that time. The node's
-    /// own control state must also be at least as new as the partition's, because responses take
-    /// the names of rules and limits from it.
+    /// Checks that this leader's configuration is current enough to make decisions:
+    ///
+    /// - This node has recently contacted the control group on behalf of this partition.
+    /// - The partition has applied the control revision that the control group reported at that
+    ///   time.
+    /// - The node's own copy of the control state is at least as new as the partition's. Responses
+    ///   take the names of rules and limits from the node's copy.
     pub fn check_contact(&self) -> Result<(), Problem> {
         let applied = self.machine.lock().ledger.control_revision();
         if self.context.rules.view().revision() < applied {
@@ -265,8 +269,8 @@ impl LeaderState {
 }
 
 /// Evicts idle actors to make room for a new actor of `tenant`. The tenant's own least recently
-/// used actors are evicted first. If it has no idle actors, they are taken from the tenant with the
-/// most actors.
+/// used actors are evicted first. If it has no idle actors, the tenant with the most actors loses
+/// some of its idle ones instead.
 fn make_space(actors: &mut FairMap<AgentName, Active>, tenant: KeyedId) -> Result<(), Problem> {
     let idle_of = |tenant: KeyedId| {
         let own = actors.range((tenant, String::new())..).take_while(|((of, _), _)| *of == tenant);

@@ -25,7 +25,8 @@ impl QueuePermits {
     /// Acquires a permit for a tenant.
     ///
     /// # Errors
-    /// Returns `overloaded` if the tenant already holds at least as many permits as remain free.
+    /// Returns `overloaded` if the tenant has used up its fair share. That is the case when it
+    /// holds at least as many permits as are still free.
     pub fn enter(&self, tenant: KeyedId) -> Result<QueuePermit, Problem> {
         let mut shares = self.0.lock();
         if !shares.admits(tenant, WAITING_PER_GROUP_MAX) {

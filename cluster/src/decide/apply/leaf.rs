@@ -1,4 +1,5 @@
-//! Builds the audit leaf of a command from the command's outcome.
+//! Builds the audit leaf of a command from the command's outcome. A *leaf* is the permanent part of
+//! an audit record, which goes into the Merkle tree.
 
 use sha2::{Digest, Sha256};
 
@@ -78,8 +79,8 @@ pub fn era_opened(log: LogId) -> LeafV1 {
     LeafV1 { group: log.group.0, era: log.era, leaf_index: 0, now_ns: 0, term: 0, body_commitment, event }
 }
 
-/// Returns the commitment to a plaintext body, which contains no personal data. If there is no
-/// body, returns the hash of the empty string.
+/// Returns the cryptographic commitment to an unencrypted audit body. Such bodies contain no
+/// personal data. If there is no body, returns the hash of the empty string.
 fn plain_commitment(body: &[u8]) -> [u8; 32] {
     match nethical_audit::body::open_plain(body) {
         Ok((_, commitment)) => commitment,

@@ -1,9 +1,10 @@
-//! Inclusion proofs that are returned with a decision. Each proves that a leaf is included in a
-//! checkpoint of the Merkle tree as it was right after the leaf's Raft entry was applied.
+//! Inclusion proofs that are returned with a decision. Each proof shows that an audit leaf is
+//! included in a *checkpoint*, which is the signed size and root of the Merkle tree. The checkpoint
+//! describes the tree right after the leaf's Raft entry was applied.
 //!
 //! Proofs are computed only on request, from data that the apply stage already has. The checkpoint
-//! is signed once per entry. Applied entries are committed, so two such checkpoints can never be
-//! inconsistent.
+//! is signed once per entry. Only committed entries are applied, and they never change, so two such
+//! checkpoints can never contradict each other.
 
 use std::sync::OnceLock;
 
@@ -19,8 +20,8 @@ pub struct Proofs {
 }
 
 impl Proofs {
-    /// Creates the proofs from the tree's frontier before the entry and the hashes of the entry's
-    /// leaves.
+    /// Creates the proofs from the hashes of the entry's leaves. `before` is the right edge
+    /// (frontier) of the Merkle tree before the entry was applied.
     pub fn new(before: Frontier, leaves: Vec<Hash>) -> Self {
         Self { before, leaves, made: OnceLock::new() }
     }

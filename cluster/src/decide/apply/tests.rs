@@ -1,5 +1,6 @@
-//! Tests for expiry leaves, which are not caused by any command. Their position in the audit log
-//! must be the same on every replica, including after a log replay or a snapshot restore.
+//! Tests for the audit leaves that record expiries, which are not caused by any command. Their
+//! position in the audit log must be the same on every replica, including after a log replay or a
+//! snapshot restore.
 
 use nethical_audit::leaf::{LeafEvent, LeafV1};
 use nethical_fakes::MemoryDisk;
@@ -83,7 +84,8 @@ async fn an_expiry_leaf_precedes_the_leaves_of_later_commands() {
     // The snapshot is encoded only after a later entry has been applied, and must not include that
     // entry.
     let encode = first.snapshot();
-    // All ten units are available again, because the expiry was applied first.
+    // All ten units are available again, because the reservation expires before this command is
+    // applied.
     let spending = decide(&first.ledger, 10, 0);
     log.push(apply(&mut first, 3, 3 * SECOND_NS, spending));
 

@@ -1,11 +1,11 @@
-//! A directory that maps the keyed ids of agents to their names. The ledger and the audit leaves
-//! store only keyed ids.
+//! A directory that maps the keyed ids (HMAC pseudonyms) of agents to their names. It is needed
+//! because the ledger and the audit leaves store only keyed ids.
 //!
 //! The directory is local to the node and can be deleted at any time, because it is rebuilt from
-//! the audit trail. Like an audit body, each name is encrypted with its agent's own key. An erasure
-//! therefore makes every copy unreadable, including copies that sled has not overwritten yet. A
-//! name expires together with the audit record that it came from. [`crate::agents::names`]
-//! encrypts, decrypts and removes names.
+//! the audit trail. Like an audit body, each name is encrypted with its agent's own key. Erasing
+//! the agent destroys that key and makes every copy of the name unreadable, including old copies
+//! that the `sled` database has not overwritten yet. A name expires together with the audit record
+//! that it came from. [`crate::agents::names`] encrypts, decrypts and removes names.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -37,7 +37,7 @@ const SCANNED: usize = 1_024;
 pub struct NameSighting {
     /// The agent's partition.
     pub group: GroupId,
-    /// The agent's slot and keyed ids.
+    /// The agent's hash slot and keyed ids.
     pub key: AgentKey,
     /// The audit record in which the name appeared.
     pub seen: NameOrigin,
@@ -176,13 +176,13 @@ impl AgentNames {
     }
 }
 
-/// Encodes a store key: the prefix, then the group (4 bytes), slot (2 bytes), tenant (16 bytes) and
-/// agent (16 bytes).
+/// Encodes a key for the key-value store: the prefix, then the partition (4 bytes), hash slot (2
+/// bytes), tenant (16 bytes) and agent (16 bytes).
 fn bytes_of(group: GroupId, key: &AgentKey) -> Vec<u8> {
     [PREFIX, &group.0.to_be_bytes(), &key.slot.0.to_be_bytes(), &key.tenant.0, &key.agent.0].concat()
 }
 
-/// Decodes the part of a store key that follows the group.
+/// Decodes the part of a key that follows the partition id.
 fn key_in(bytes: &[u8]) -> Option<AgentKey> {
     let mut reader = Reader::new(bytes);
     let slot = Slot(u16::from_be_bytes(reader.array()?));

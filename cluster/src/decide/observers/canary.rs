@@ -1,9 +1,10 @@
-//! Counts the verdicts of the canary bundle and of the active bundle on this node, so that an
-//! operator can compare them.
+//! Counts the verdicts of the active policy bundle and of the canary bundle on this node, so that
+//! an operator can compare them. A *canary* is a new bundle that applies to only a percentage of
+//! the agents.
 //!
 //! The ledger determines which bundle applies to each agent. The counters are reset when the
 //! process restarts or either bundle changes, but not when the canary's rollout percentage changes.
-//! The audit leaves are the permanent record.
+//! The permanent record of the verdicts is the audit trail.
 
 use parking_lot::Mutex;
 

@@ -1,4 +1,5 @@
-//! Measures the accuracy of risk scorers by comparing their scores with the rule-based results.
+//! Measures the accuracy of risk scorers. Each score is compared with the rule-based risk score,
+//! and with whether the policy denied the action.
 
 use std::collections::BTreeMap;
 
@@ -32,7 +33,7 @@ pub struct ScorerInput {
     pub blending: ModelBlending,
     /// The risk score that the caller's model reported, if any.
     pub model: Option<u16>,
-    /// Risk terms derived from the agent's history.
+    /// The components of the risk score that depend only on the agent's history.
     pub past: Option<HistoryTerms>,
     /// Highest severity among the findings of the text detectors.
     severity: u16,
@@ -120,8 +121,8 @@ mod tests {
 
     const TENANT: KeyedId = KeyedId([7; 16]);
 
-    /// Returns a decision whose rule-based score is `rule`. Setting all risk terms to the same
-    /// value yields exactly that score.
+    /// Returns a decision whose rule-based score is `rule`. Setting every component of the risk
+    /// score to `rule` yields exactly that score.
     fn decided(rule: u16) -> DecidedV1 {
         DecidedV1 {
             verdict: Verdict::Allow,
@@ -154,8 +155,9 @@ mod tests {
         let all = counts.read(None);
         assert_eq!(all.map(|tally| tally.samples), [4, 3, 2]);
         assert_eq!(all.map(|tally| tally.gray), [3, 2, 1]);
-        // Blending 600 with 1000 gives 720, which is classified as a denial. Outside the gray zone,
-        // the blended score equals the rule-based score.
+        // Blending a rule-based score of 600 with a model score of 1000 gives 720, which is
+        // classified as a denial. A rule-based score outside the range from 400 to 600 is not
+        // changed by blending.
         assert_eq!(all.map(|tally| tally.confusion.true_positives), [0, 2, 1]);
         assert_eq!((all[2].confusion.false_positives, all[2].agreed), (1, 1));
         assert_eq!((counts.read(Some(TENANT)), counts.read(Some(KeyedId([8; 16])))), (all, Tallies::default()));

@@ -1,9 +1,9 @@
-//! Evaluates a candidate bundle in shadow mode, and counts how often it agrees with the active
-//! policy.
+//! Evaluates a candidate policy bundle without enforcing it (*shadow mode*), and counts how often
+//! it agrees with the active policy.
 //!
-//! The shadow result affects neither the command's header nor the response. The candidate's verdict
-//! is stored in the encrypted audit body and counted on this node. The counters are not a permanent
-//! record: they are reset when the process restarts or the candidate changes.
+//! The candidate's verdict affects neither the decision nor the response. It is only stored in the
+//! encrypted audit body and counted on this node. The counters are not a permanent record: they are
+//! reset when the process restarts or the candidate changes.
 
 use parking_lot::Mutex;
 

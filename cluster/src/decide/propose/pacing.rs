@@ -6,14 +6,16 @@
 //! intervals of a small fraction of the commit latency.
 //!
 //! The link's latency is estimated as the minimum commit latency of the last one to two minutes, in
-//! the same way that BBR estimates a path's round-trip time. The minimum is used because most
-//! commits are slow on a saturated host, where sending more entries would only add to the load.
+//! the same way that TCP BBR estimates a round-trip time. The minimum keeps an overloaded host,
+//! where most commits are slow, from being mistaken for a long link. Pacing would send more entries
+//! there, which would only add to the load.
 
 use std::time::Duration;
 
 use nethical_protocol::limits::ENTRIES_IN_FLIGHT_MAX;
 
-/// Commit latency at or above which entries are paced. Neighbouring regions are 15 ms apart.
+/// Commit latency at or above which entries are paced. This is below the latency between
+/// neighbouring regions, which is about 15 ms.
 const LONG_COMMIT: Duration = Duration::from_millis(10);
 /// Number of entries sent during one commit latency on a high-latency link.
 const ENTRIES_PER_COMMIT: u32 = 16;

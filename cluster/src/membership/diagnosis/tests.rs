@@ -1,4 +1,5 @@
-//! Tests the summary, the suggested command and the condition for clusters in various states.
+//! Tests the summary, the suggested command and the overall health rating for clusters in various
+//! states.
 
 use Condition::*;
 
@@ -41,7 +42,8 @@ fn cluster(nodes: u64, partitions: u32, gone: &[u64]) -> ClusterStatus {
     ClusterStatus { reported_by: 1, replication_factor: 3, nodes, groups, ..ClusterStatus::default() }
 }
 
-/// Asserts the summary, the suggested command and the condition, and returns the details.
+/// Asserts the summary, the suggested command and the overall health rating, and returns the
+/// details.
 #[track_caller]
 fn expect(status: &ClusterStatus, summary: &str, next: Option<&str>, condition: Condition) -> Vec<String> {
     let diagnosis = of(status);
