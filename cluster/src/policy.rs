@@ -1,4 +1,4 @@
-//! API handlers for policy bundles.
+//! API handlers for policy bundles. A bundle is one version of a set of Cedar policies.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,14 +32,14 @@ mod draft;
 pub mod replay;
 mod tenants;
 
-/// Time within which a change made through another node usually reaches this node's view of the
-/// control state.
+/// Time within which a configuration change made through another node usually becomes visible on
+/// this node.
 const VIEW_LAG: Duration = Duration::from_millis(250);
 
 /// Maximum time that a request waits for other draft checks and replays to finish.
 const QUEUE_WAIT_MAX: Duration = Duration::from_secs(10);
 
-/// Manages and replays policy bundles.
+/// Manages policy bundles, and tests them by replaying recorded decisions.
 pub struct Policies {
     pub topology: Arc<TopologyWatch>,
     pub prepared: Arc<Prepared>,
@@ -47,14 +47,15 @@ pub struct Policies {
     pub rules: Arc<Rules>,
     pub control: Arc<ControlClient>,
     pub reader: Arc<AuditReader>,
-    /// Held while a draft is checked or a replay's candidate bundle is compiled, so that only one
-    /// runs at a time.
+    /// A lock that is held while a draft bundle is checked or a bundle is compiled for a replay, so
+    /// that only one such operation runs at a time.
     pub draft_turn: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Policies {
     /// Acquires the lock for a read-only request that validates a bundle. Such requests run one at
-    /// a time, so that they leave capacity in the validation sandbox for policy changes.
+    /// a time, because they share the validation sandbox with policy changes and must not crowd
+    /// those changes out.
     async fn acquire_slot(&self) -> Result<OwnedMutexGuard<()>, Problem> {
         let turn = timeout(&*self.reader.env.clock, QUEUE_WAIT_MAX, self.draft_turn.clone().lock_owned()).await;
         turn.ok_or_else(|| {

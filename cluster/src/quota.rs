@@ -1,4 +1,6 @@
-//! Handlers for the API operations on limits and for the settlement of reservations.
+//! Handlers for the API operations on limits and for the settlement of reservations. A
+//! *reservation* sets aside an action's estimated cost, and its *settlement* reports the actual
+//! cost.
 
 use std::sync::Arc;
 
@@ -34,7 +36,8 @@ pub mod settle;
 pub mod timezone;
 pub mod usage;
 
-/// Manages limits, their leases and their reservations.
+/// Manages limits, reservations and leases. A lease is one partition's portion of a limit that
+/// several partitions share.
 pub struct Quota {
     pub env: Env,
     pub options: Arc<Options>,

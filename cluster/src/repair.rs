@@ -92,8 +92,9 @@ impl InventoryRequestV1 {
                 repair.replicas.replica(group).map(|one| Inventory::of_log(one.replica(), wal, group, one.log()))?
             }
         };
-        // Read the snapshot after the log, so that the snapshot covers every entry that had been
-        // purged from the log.
+        // Read the snapshot after the log. Entries are purged from the log only once a snapshot
+        // covers them, so this order ensures that the snapshot covers every entry that was missing
+        // from the start of the log.
         let snapshot = repair.snapshots(group).load().await.ok().flatten();
         Some(Inventory { snapshot: snapshot.as_ref().and_then(position), ..inventory })
     }
@@ -178,8 +179,9 @@ impl LogRepair {
         Ok(recovered)
     }
 
-    /// Collects inventories from the group's replicas. Returns the nodes that responded and their
-    /// inventories in matching order, with this node first.
+    /// Asks the group's replicas for their inventories, which list their intact log entries and
+    /// snapshots. Returns the nodes that responded and their inventories in matching order, with
+    /// this node first.
     async fn inventories(&self, group: GroupId) -> io::Result<(Vec<NodeId>, Vec<Inventory>)> {
         let own = self.options.node;
         let request = InventoryRequestV1 { group };

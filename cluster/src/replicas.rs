@@ -1,4 +1,7 @@
-//! The Raft replicas on this node, and helpers that find and call the leader of a group.
+//! The Raft replicas on this node, and helpers that find and call the leader of a Raft group.
+//!
+//! Each partition is one Raft group. There are also two *system groups*. The *control group* stores
+//! the cluster's configuration, and the *meta group* stores the cluster's id and initial members.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -53,7 +56,7 @@ pub struct LocalReplicas {
     pub(crate) acknowledged: Mutex<BTreeMap<(GroupId, u64), u64>>,
     /// Replicas that are being started or replaced, each with a description of its current state.
     pub starting: Mutex<BTreeMap<GroupId, String>>,
-    /// Groups whose local data is being deleted because they have moved to other nodes.
+    /// Raft groups that have moved to other nodes, and whose local data is being deleted.
     pub ending: Mutex<BTreeSet<GroupId>>,
 }
 
@@ -102,8 +105,8 @@ impl LocalReplicas {
         self.partitions.write().insert(replica.group.id(), replica);
     }
 
-    /// Returns this node's copy of a group's audit log. The audit log of the control group is the
-    /// cluster log.
+    /// Returns this node's copy of a Raft group's audit log. For the control group, this is the
+    /// *cluster log*, which records the checkpoints of all partitions' audit logs.
     pub fn audit(&self, group: GroupId) -> Option<Arc<AuditStore>> {
         self.audits.read().get(&group).cloned()
     }
@@ -158,7 +161,7 @@ impl LocalReplicas {
         system.chain(self.partitions().iter().map(|replica| replica.group.clone())).collect()
     }
 
-    /// Returns `true` if the agent's slot belongs to the partition that `leader_state` leads.
+    /// Returns `true` if the agent's hash slot belongs to the partition that `leader_state` leads.
     pub fn owns_agent(&self, leader_state: &LeaderState, tenant: &TenantSpec, agent: &str) -> bool {
         self.topology.now().partition_of_agent(tenant, agent) == Some(leader_state.group())
     }
@@ -190,15 +193,16 @@ impl LocalReplicas {
         self.acknowledged.lock().get(&(group, replica)).max(progress.matched.get(&replica)).copied()
     }
 
-    /// Returns the rule that decides which record bodies may be dropped from the segments of
-    /// `store`. The rule is derived from the state that this node has applied. Groups other than
-    /// partitions get the default rule.
+    /// Returns the rule that decides which audit record bodies may be deleted from the segment
+    /// files of `store`, because they have expired or were erased. The rule is derived from the
+    /// partition state that this node has applied. The system groups get the default rule.
     pub fn drop_rule(&self, store: &AuditStore) -> Rule {
         let stored = store.stored().0;
         let Some(replica) = self.partition(store.log().group) else { return Rule::default() };
         let machine = replica.machine.lock();
-        // After a restart, the applied state may be older than the stored segments, from which
-        // bodies may already have been dropped.
+        // After a restart, the applied state may be older than the stored audit segments, so it may
+        // not include an erasure that has already removed bodies from them. The second argument
+        // tells the rule whether the state has caught up.
         Rule::new(&machine.ledger, machine.tree().0 >= stored)
     }
 

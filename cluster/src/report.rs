@@ -1,8 +1,8 @@
 //! Generates signed compliance reports for auditors.
 //!
-//! A report is built from the hourly aggregates and from audit records that are looked up by kind
-//! in the index, so no decisions are scanned. If any partition's data is unavailable, the request
-//! fails instead of producing an incomplete report.
+//! A report is built from hourly statistics and from specific kinds of audit records, which are
+//! found through the audit index. It therefore does not have to scan individual decisions. If any
+//! partition's data is unavailable, the request fails instead of producing an incomplete report.
 
 use std::sync::Arc;
 
@@ -29,8 +29,8 @@ mod document;
 mod html;
 mod lists;
 
-/// Maximum length of the reporting period, in hours. The statistics query returns one row per day,
-/// and needs one more row for a partial day.
+/// Maximum length of the reporting period, in hours. The statistics query returns at most 1,000
+/// rows, one per calendar day, and a period of 999 days can touch 1,000 calendar days.
 const HOURS_MAX: u64 = 999 * 24;
 /// Maximum number of rows in a ranking.
 const RANKED_MAX: usize = 100;
@@ -62,7 +62,8 @@ async fn create(reports: Arc<Reports>, asked: ReportRequest) -> Result<ReportVie
     let counts = Box::pin(counts_of(stats, all)).await?;
     let own = EntryQuery { tenant: named, home: home.clone(), from_ns: from, to_ns: to, ..Default::default() };
     let lists = Box::pin(lists::read(&stats.reader, own, partitions[0])).await?;
-    // Fetch the checkpoints last, so that they cover all records that were read.
+    // Fetch the audit logs' signed checkpoints last, so that they cover all records that were read
+    // for the report.
     let notes =
         try_join_all(partitions.into_iter().map(|group| publish::newest(reports.proofs.clone(), group))).await?;
     let logs = notes.iter().map(|note| Checkpoint::parse_unverified(note).map_err(internal));

@@ -1,18 +1,19 @@
-//! Enforces data residency: a home's data stays within its permitted regions (guarantee G8 in
-//! ARCHITECTURE.md).
+//! Enforces data residency (guarantee G8 in ARCHITECTURE.md). A *home* is a set of partitions, and
+//! its *residency* is the set of regions in which its data must stay.
 //!
 //! Replica placement keeps the stored data in those regions. This module covers all other ways in
 //! which data could leave them:
 //!
 //! - A node that has the data does not answer RPCs for it from nodes outside the residency. Each
-//!   RPC declares its [`DataScope`], and the handler table checks that scope with
-//!   [`admits_request`].
+//!   RPC declares which data it involves ([`DataScope`]), and [`admits_request`] checks this before
+//!   the RPC is handled.
 //! - A node outside the residency does not send such RPCs and does not forward actions. It responds
 //!   with `residency-redirect` instead.
-//! - A query that spans several homes returns results only for the [`VisiblePartitions`], and the
-//!   response lists the homes that were left out.
+//! - A query that spans several homes returns results only for the partitions that this node may
+//!   read ([`VisiblePartitions`]), and the response lists the homes that were left out.
 //!
-//! A residency can only be widened, so a stale topology errs on the safe side.
+//! Regions can be added to a residency but never removed. A node with an outdated topology may
+//! therefore refuse a permitted request, but never allows a forbidden one.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -56,7 +57,8 @@ pub struct VisiblePartitions {
 
 impl VisiblePartitions {
     /// Returns the sorted list of partitions that are missing from a response: the unresponsive
-    /// partitions in `silent`, plus the partitions of remote homes.
+    /// partitions in `silent`, plus the partitions that data residency does not allow this node to
+    /// query.
     pub fn missing(&self, mut silent: Vec<u32>) -> Vec<u32> {
         silent.extend(self.elsewhere.iter().flat_map(|home| &home.partitions));
         silent.sort_unstable();
@@ -84,14 +86,15 @@ impl Residency {
         Self { topology: topology.now(), own: options.node, has_http_tls: options.has_http_tls }
     }
 
-    /// Returns `true` if `node` is known to be within the residency of `group`.
+    /// Returns `true` if `node` is known to be in a region where the data of `group` is permitted.
     pub fn admits(&self, group: GroupId, node: NodeId) -> bool {
         !group.is_partition() || self.topology.home_of(group).is_some_and(|home| self.is_inside(home, node))
     }
 
     /// Returns `true` if `node` may see the data that this node has collected about a tenant's
-    /// agents. That requires `node` to be within the residency of every home of the tenant whose
-    /// residency includes this node. If `tenant` is `None`, all homes are considered.
+    /// agents. This node may have data from any of the tenant's homes that permit its region, so
+    /// all of those homes must also permit the region of `node`. If `tenant` is `None`, all homes
+    /// are considered.
     pub fn may_see_agent_data(&self, tenant: Option<&TenantSpec>, node: NodeId) -> bool {
         let is_shared = |home: &&Home| self.is_inside(home, node) || !self.is_inside(home, self.own);
         node == self.own || self.homes_of(tenant).is_ok_and(|homes| homes.iter().all(is_shared))
@@ -210,8 +213,9 @@ impl Residency {
         self.is_inside(home, self.own) || probe::planted("forward-outside-residency")
     }
 
-    /// Builds a `residency-redirect` error. The message repeats one endpoint, because third-party
-    /// protocols can carry only an error string.
+    /// Builds a `residency-redirect` error, which lists the endpoints that can serve the request.
+    /// The first endpoint also appears in the message text, because third-party protocols can carry
+    /// only an error string.
     fn redirect(&self, home: &HomeSpec, whole_tenant: bool) -> Problem {
         let name = &home.name;
         let regions = residency_text(&home.residency);
@@ -222,9 +226,9 @@ impl Residency {
         Problem { redirect, ..Problem::new(Code::ResidencyRedirect, detail) }
     }
 
-    /// Returns the listener URLs of the live members within a home's residency, starting with the
-    /// home's own region. If no member appears to be up, members that are down are returned,
-    /// because they may recover before this node learns of it.
+    /// Returns the client URLs of the live members in the regions that a home permits, starting
+    /// with the region from which the home is led. If all of these members appear to be down, they
+    /// are returned anyway, because they may recover before this node learns of it.
     fn endpoints(&self, home: &HomeSpec) -> Vec<String> {
         let is_up = |member: &Member| member.state == MemberState::Up && !member.presumed_dead;
         let mut members: Vec<&Member> = self.topology.active().filter(|member| home.allows(&member.region)).collect();

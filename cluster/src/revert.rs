@@ -1,10 +1,10 @@
 //! Reverts policies, limits and tenant settings to a point in time. In this module, a *rule* is one
-//! such item of control state.
+//! policy, limit or setting.
 //!
-//! The control group's leader returns the earlier value of each rule ([`crate::rules::undo`]). The
-//! node that received the request compares these values with the current ones ([`plan`]), and
-//! submits one ordinary change per difference on behalf of the caller. A revert is therefore not
-//! atomic, but it is safe to repeat.
+//! The leader of the control group, which stores the configuration, returns the earlier value of
+//! each rule ([`crate::rules::undo`]). The node that received the request compares these values
+//! with the current ones ([`plan`]). For each difference, it submits an ordinary configuration
+//! change on behalf of the caller. A revert is therefore not atomic, but it is safe to repeat.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,14 +31,14 @@ use crate::runtime::rpc::REQUEST_TIMEOUT;
 
 mod plan;
 
-/// Time budget of one request. Once it is used up, the request finishes the current rule and
-/// returns a cursor.
+/// Time budget of one revert request. Once it is used up, the request finishes the current policy,
+/// limit or setting, and returns a cursor from which the next request continues.
 const PAGE_TIME: Duration = Duration::from_secs(1);
 /// How far in the future the target time may be, in nanoseconds. This allows for a caller whose
 /// clock is ahead.
 const AHEAD_NS_MAX: u64 = 60_000_000_000;
 
-/// Reverts the control state to a point in time.
+/// Reverts policies, limits and tenant settings to a point in time.
 pub struct Reverts {
     pub control: Arc<ControlClient>,
     pub policy: Arc<Policies>,
@@ -91,8 +91,8 @@ impl Reverts {
         Ok(at_ns)
     }
 
-    /// Executes the steps that restore one rule to its value at `at_ns`, and returns the result of
-    /// each step.
+    /// Executes the steps that restore one policy, limit or setting to its value at `at_ns`, and
+    /// returns the result of each step.
     async fn revert(
         &self,
         caller: &Arc<Caller>,
@@ -103,8 +103,9 @@ impl Reverts {
         let mut taken: Vec<RevertStep> = Vec::new();
         let steps = plan::steps(&self.control.rules.view(), record, at_ns);
         for Step { rule, from, to, change, message } in steps {
-            // A canary or shadow bundle was chosen to run alongside a particular active bundle, so
-            // it is not restored if that bundle could not be restored.
+            // A canary or shadow bundle was chosen to run alongside a particular active bundle. If
+            // restoring the active bundle failed, the canary and shadow bundles are therefore not
+            // restored either.
             let has_failed = |step: &RevertStep| matches!(step.state, RevertState::Refused | RevertState::Unknown);
             let lacks_policy = matches!(record.before, PreviousValueV1::ClusterPolicy { .. })
                 && taken.iter().any(|step| step.rule == plan::POLICY && has_failed(step));

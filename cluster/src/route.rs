@@ -1,10 +1,11 @@
-//! The route stage: splits a batch of actions by partition, and sends each part to the partition's
-//! leader in at most one hop. Failed parts are retried with the same request ids until every action
-//! has a final result or the deadline expires. A result is a decision, a refusal or an unknown
-//! outcome.
+//! Routes actions to the nodes that decide them. A batch of actions is split by partition, and each
+//! part is sent to the partition's leader in at most one network hop. Failed parts are retried with
+//! the same request ids until every action has a final result or the deadline expires. A result is
+//! a decision, an error that means no decision was made, or an `outcome-unknown` error.
 //!
-//! The order of the actions is fixed before the first await: by the time [`Decider::decide`]
-//! returns, the first attempt for every part has already started.
+//! Batches are submitted in the order in which [`Decider::decide`] is called, regardless of when
+//! the returned futures are awaited. This is because the first attempt for every part has already
+//! started when that function returns.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -91,7 +92,8 @@ struct GroupBatch {
     actions: Vec<Action>,
 }
 
-/// Wraps each action in an `Arc`, so that attempts, actors and responses can share it.
+/// Wraps each action in an `Arc`, so that retries, the agent's actor task and the response can use
+/// it without copying.
 fn share(actions: Vec<Action>) -> Vec<Arc<Action>> {
     actions.into_iter().map(Arc::new).collect()
 }
@@ -100,7 +102,8 @@ fn share(actions: Vec<Action>) -> Vec<Arc<Action>> {
 #[derive(Default)]
 struct Split {
     parts: Vec<GroupBatch>,
-    /// Actions whose tenant is still being created, and therefore has no home yet.
+    /// Actions whose tenant is still being created, and therefore has no partitions to route them
+    /// to yet.
     waiting: Vec<(usize, Action)>,
     /// Actions that cannot be routed, each with its error.
     refused: Vec<(usize, Problem)>,
@@ -116,7 +119,8 @@ struct Part {
 }
 
 impl Decider {
-    /// Creates a decider with no leader hints and with all circuit breakers closed.
+    /// Creates a decider that does not know any partition's leader yet. All of its circuit breakers
+    /// are closed.
     pub fn new(router: Arc<Router>) -> Self {
         Self { router, hints: Arc::default(), breakers: Arc::default() }
     }
@@ -160,7 +164,7 @@ impl Decider {
     }
 
     /// Returns the addresses of the member to which this node forwards a partition's actions.
-    /// Returns `None` if this node is the leader or has no node to forward to.
+    /// Returns `None` if this node leads the partition or has no node to forward to.
     pub fn forwards_to(&self, group: GroupId) -> Option<Addresses> {
         if self.router.replicas.partition(group).is_some_and(|replica| replica.leader_state().is_some()) {
             return None;
@@ -180,8 +184,8 @@ impl Decider {
         view.tenant(tenant).map_or(Ok(()), |tenant| self.router.replicas.residency().check_agent(&tenant.spec, agent))
     }
 
-    /// Requests creation of an unknown tenant in the nearest home. Fails if the tenant may not be
-    /// created automatically.
+    /// Asks the control group to create an unknown tenant, and to assign it to the home nearest to
+    /// this node. Fails if the tenant may not be created automatically.
     fn request_tenant(&self, tenant: &str) -> Result<(), Problem> {
         self.router.rules.may_appear(tenant).map(|()| self.router.control.request_tenant_creation(tenant))
     }
@@ -218,7 +222,7 @@ impl Decider {
     }
 
     /// Retries actions. They are routed again, because their tenant may have been created or their
-    /// slots may have moved to other partitions since the previous attempt.
+    /// agents may have moved to other partitions since the previous attempt.
     async fn attempt_again(&self, actions: Vec<Action>, until: Duration) -> Attempt {
         let mut answers = here::all(&actions, tenant_pending());
         let Split { parts, refused, .. } = self.split(actions, |tenant| self.request_tenant(tenant));
@@ -257,8 +261,9 @@ impl Decider {
         }
     }
 
-    /// Returns how many of a partition's nodes are reachable. A partition that is being moved is
-    /// reported as having a reachable majority, because its current voters are not known.
+    /// Returns how many of a partition's nodes are reachable. While a partition's replicas are
+    /// moving to other nodes, this node does not know the current voters, so it assumes that a
+    /// majority is reachable.
     fn heard(&self, group: GroupId) -> ReachableNodes {
         let topology = self.router.topology.now();
         let present = self.router.env.directory.present();
@@ -274,9 +279,9 @@ impl Decider {
     }
 
     /// Returns the node to forward a partition's actions to. In order of preference, this is the
-    /// leader that the local replica follows, the latest leader hint, or any node with a replica. A
-    /// hint is ignored once the partition has moved off the hinted node, because a node that has
-    /// left the cluster does not respond.
+    /// leader that the local replica follows, the leader hint recorded by [`Self::record_leader`],
+    /// or any node with a replica. The hint is ignored if the hinted node no longer hosts the
+    /// partition, because that node may have left the cluster and would never respond.
     fn leader_of(&self, group: GroupId) -> Option<NodeId> {
         let own = self.router.options.node;
         let topology = self.router.topology.now();
@@ -289,10 +294,10 @@ impl Decider {
         leader.filter(|node| *node != own)
     }
 
-    /// Updates the partition's leader hint and circuit breaker after an attempt. If the response
-    /// names a leader, that node becomes the hint. If no leader was reached or named, the hint
-    /// advances to the next node with a replica, because the previous leader may be permanently
-    /// unavailable.
+    /// Updates the partition's circuit breaker and its *leader hint*, the node to try next, after
+    /// an attempt. If the response names a leader, that node becomes the hint. If no leader was
+    /// reached or named, the hint advances to the next node with a replica, because the previous
+    /// leader may be permanently unavailable.
     fn record_leader(&self, group: GroupId, attempt: &Attempt) {
         let named = attempt.leader;
         let is_reached = !attempt.answers.iter().any(is_unreached);
@@ -429,9 +434,9 @@ fn defer_excess(actions: &mut Vec<Action>) -> Vec<ItemAnswer> {
     here::all(&actions.split_off(fitting), problem.retry_after_ms(100))
 }
 
-/// Encodes a leader's responses to forwarded actions. Responses that do not fit into the frame are
-/// replaced with `outcome-unknown`. The sender then retries those actions, and receives the
-/// recorded decisions.
+/// Encodes a leader's responses to forwarded actions. Responses that do not fit into one message
+/// are replaced with `outcome-unknown`. The forwarding node then retries those actions with the
+/// same request ids, and receives the decisions that were already recorded.
 pub(crate) fn encode_answers(attempt: Attempt) -> Bytes {
     let mut message = ForwardResponseV1 { leader: attempt.leader.map(|node| node.0), answers: attempt.answers };
     let bytes = message.to_bytes();
@@ -464,14 +469,15 @@ fn is_final(answer: &ItemAnswer) -> bool {
     matches!(&answer.result, Err(problem) if [Code::RequestTooOld, Code::StorageFull].contains(&problem.code))
 }
 
-/// Returns `true` if the result came from the denial cache. Such a result does not rule out that an
-/// earlier attempt of the same request still reaches the log.
+/// Returns `true` if the result came from the leader's cache of recently denied actions, instead of
+/// from a new decision. An earlier attempt of the same request may still be in flight and be
+/// decided, so such a result does not prove that no decision was made.
 fn is_from_memory(answer: &ItemAnswer) -> bool {
     matches!(&answer.result, Err(problem) if problem.code == Code::DenialRepeated)
 }
 
-/// Determines the final result of an action. If an earlier attempt had an unknown outcome, a later
-/// retryable error does not prove that the action was not decided, so it is reported as
+/// Determines the final result of an action. If an earlier attempt had an unknown outcome, that
+/// attempt may have been decided. A retryable error from a later attempt is then reported as
 /// `outcome-unknown`.
 fn settle(answer: Option<ItemAnswer>, id: &str, was_unknown: bool) -> ItemAnswer {
     let unknown = |answer: &ItemAnswer| matches!(&answer.result, Err(problem) if problem.code == Code::OutcomeUnknown);

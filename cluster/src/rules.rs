@@ -1,16 +1,17 @@
-//! The control state: the cluster's configuration, such as tenants, limits, policy bundles,
-//! credentials and holds on more than one agent. The control group replicates it with Raft.
+//! The *control state* is the cluster's configuration, such as tenants, limits, policy bundles,
+//! credentials and holds (kill switches) on more than one agent. A dedicated Raft group, the
+//! *control group*, replicates it.
 //!
 //! The state is a history of events, and each event has a sequence number called its control
 //! revision. Partitions never read this state directly. Instead, each event is translated into a
-//! *control update* (a "fact" in the code), which is appended to every partition's own log. Nodes
-//! apply the same events to build a [`view::ControlView`], which also contains the plaintext names.
-//! Superseded events are eventually dropped (see [`compaction`]). This module does not decide
-//! actions.
+//! *control update* (a "fact" in the code), which is appended to every partition's own log. Every
+//! node also applies the events to build a [`view::ControlView`]. Unlike the control updates, this
+//! view contains names in plaintext. An event that a later event has made obsolete is eventually
+//! dropped (see [`compaction`]). This module does not decide actions.
 //!
-//! This file declares all commands ([`ControlCommandV1`]) and events ([`EventV1`]) and the
-//! properties that vary between them. The submodules contain the validation and the state of each
-//! kind of configuration.
+//! This file declares all commands ([`ControlCommandV1`]) and events ([`EventV1`]), and their
+//! properties, such as how an event is described in the audit trail. The submodules contain the
+//! validation and the state of each kind of configuration.
 
 use std::collections::BTreeMap;
 
@@ -66,7 +67,8 @@ pub enum ControlCommandV1 {
     PutTenant {
         /// The tenant's name and settings.
         spec: TenantSpec,
-        /// The tenant's key, wrapped by a key-encryption key. Ignored if the tenant already exists.
+        /// The tenant's secret key, encrypted with a key-encryption key. Ignored if the tenant
+        /// already exists.
         wrapped_key: Vec<u8>,
     },
     /// Creates or replaces a limit.
@@ -85,11 +87,12 @@ pub enum ControlCommandV1 {
         /// The bundle's text, which the proposer has already validated.
         text: String,
     },
-    /// Places a hold on more than one agent.
+    /// Places a hold (kill switch) on more than one agent.
     PlaceHold(HoldSpec),
     /// Lifts a hold with the given scope.
     LiftHold(HoldSpec),
-    /// Stores and activates a policy bundle, unless the cluster has ever had an active bundle.
+    /// Stores and activates the cluster's first policy bundle. Has no effect if a bundle has ever
+    /// been activated before.
     FirstPolicy {
         /// SHA-256 digest of the bundle's text.
         digest: [u8; 32],
@@ -129,9 +132,9 @@ pub enum ControlCommandV1 {
     },
     /// Sets the automatic quarantine rules of a tenant or of the cluster.
     PutQuarantine(QuarantineSpec),
-    /// Erases the audit record bodies of a data subject (an agent or a person).
+    /// Erases the encrypted content of all audit records about one agent or person.
     Erase(ErasureV1),
-    /// Sets a legal hold.
+    /// Sets a legal hold, which exempts audit records from expiry and erasure.
     SetLegalHold(legal_holds::LegalHoldV1),
     /// Lifts a legal hold.
     LiftLegalHold {
@@ -142,8 +145,8 @@ pub enum ControlCommandV1 {
     },
     /// Rotates or retires signing keys.
     Signing(SigningCommandV1),
-    /// Changes the cluster's membership or the placement of a Raft group. The command includes the
-    /// bootstrap topology, which is recorded with the first topology change.
+    /// Changes the cluster's membership, or the nodes that host a Raft group. The first such change
+    /// also records the cluster's initial topology, so the command includes that topology.
     Topology(TopologyChangeV1),
     /// Creates a credential.
     PutCredential {
@@ -173,7 +176,8 @@ pub enum ControlCommandV1 {
     },
     /// Deletes a tenant.
     EndTenant(ended::TenantDeletedV1),
-    /// Destroys the encryption keys of a batch of a deleted tenant's agents.
+    /// Destroys the encryption keys of some of a deleted tenant's agents. The agents are processed
+    /// in batches, with one command per batch.
     EraseTenant(ended::TenantErasedV1),
     /// Adds a network to the block list.
     Block {
@@ -184,7 +188,8 @@ pub enum ControlCommandV1 {
     },
     /// Removes a network from the block list. The value is the network as written in the request.
     Unblock(String),
-    /// Activates or discards a tenant's pending home assignment rules.
+    /// Activates or discards a tenant's new rules for assigning agents to homes. New rules stay
+    /// pending until the partitions have checked that they would not move an existing agent.
     SettleAgentHomes(homes::HomeRulesResultV1),
     /// Changes a tenant's own policy bundles.
     TenantPolicy(TenantPolicyCommandV1),
@@ -199,7 +204,8 @@ pub enum ControlCommandV1 {
         /// Name of the channel.
         name: String,
     },
-    /// Closes the given erasures after all partitions of their tenants have completed them.
+    /// Marks the erasure requests that were made at these revisions as complete. This command is
+    /// sent once all partitions of the affected tenants have erased the data.
     CloseErasures(Vec<ControlRevision>),
 }
 
@@ -249,8 +255,8 @@ impl ControlCommandV1 {
     }
 
     /// Returns `true` if any node may submit this command directly. The other commands contain a
-    /// value that only the control group's leader may supply, such as an encryption key, a keyed id
-    /// or the digest of a validated bundle.
+    /// value that only the control group's leader may supply, such as an encryption key, the HMAC
+    /// of a name or the digest of a validated bundle.
     pub fn is_requestable(&self) -> bool {
         matches!(
             self,
@@ -280,7 +286,8 @@ impl ControlCommandV1 {
         )
     }
 
-    /// Returns who must confirm this change before it is acknowledged.
+    /// Returns who must confirm that they have applied this change before it is acknowledged to the
+    /// caller.
     pub(crate) fn awaited(&self) -> AckScope {
         let is_planted = probe::planted("revocation-counts-partitions");
         match self {
@@ -306,12 +313,13 @@ impl ControlCommandV1 {
     }
 }
 
-/// Specifies who must confirm a change before it is acknowledged.
+/// Specifies who must confirm that they have applied a change before it is acknowledged to the
+/// caller.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum AckScope {
-    /// Every partition must confirm, because the ledgers enforce the change.
+    /// Every partition must confirm, because the change is enforced when partitions decide actions.
     Partitions,
-    /// Every node must confirm, because the listeners enforce the change.
+    /// Every node must confirm, because the change is enforced when nodes accept client requests.
     Nodes,
     /// Every partition and every node must confirm.
     Everybody,
@@ -326,7 +334,7 @@ pub enum EventV1 {
     Tenant {
         /// The tenant's name and settings.
         spec: TenantSpec,
-        /// The tenant's key, wrapped by a key-encryption key.
+        /// The tenant's secret key, encrypted with a key-encryption key.
         wrapped_key: Vec<u8>,
     },
     /// A limit was created or replaced.
@@ -360,14 +368,16 @@ pub enum EventV1 {
         /// When the hold was placed, in nanoseconds since the Unix epoch on the control group
         /// leader's wall clock.
         at_ns: u64,
-        /// Log time at which the hold expires, or 0 if it never expires.
+        /// When the hold expires, or 0 if it never expires. Each partition compares this with the
+        /// timestamps in its own Raft log.
         until_ns: u64,
     },
     /// A hold was lifted.
     HoldLifted {
         /// Revision that placed the hold.
         id: ControlRevision,
-        /// The last person who approved the release, or empty if the request had no name.
+        /// Name of the last person who approved lifting the hold, or empty if the request named no
+        /// person.
         approver: String,
         /// The tenant that the hold applied to, or empty if it applied to several tenants.
         tenant: String,
@@ -404,7 +414,7 @@ pub enum EventV1 {
     },
     /// The canary rollout ended, so the active bundle applies to all agents again.
     CanaryEnded,
-    /// A person approved the release of a hold, but further approvals are required to lift it.
+    /// A person approved lifting a hold, but the hold stays active until more people approve.
     HoldVoiced {
         /// Revision that placed the hold.
         id: ControlRevision,
@@ -413,8 +423,8 @@ pub enum EventV1 {
     },
     /// Automatic quarantine rules were set. An empty list removes the existing rules.
     Quarantine(QuarantineSpec),
-    /// The erasure of a data subject's record bodies was requested. The event does not contain the
-    /// subject's name.
+    /// The erasure of the audit record content about one agent or person was requested. The event
+    /// does not contain the name of that agent or person.
     SubjectErased(ErasureV1),
     /// A legal hold was set, which exempts the covered records from expiry and erasure. The event
     /// does not contain the name of the covered agent or person.
@@ -436,8 +446,9 @@ pub enum EventV1 {
     CredentialRevoked {
         /// Id of the credential.
         id: String,
-        /// For a cascading revocation, what triggered it: the id of the revoked credential, or the
-        /// [`credentials::cascade::issuer_prefix`] of the removed issuer.
+        /// Set if the credential was revoked automatically, because the identity that created it
+        /// was revoked or removed. The value is the id of the revoked credential, or the
+        /// [`credentials::cascade::issuer_prefix`] of the removed OIDC issuer.
         cause: Option<String>,
     },
     /// An OIDC issuer was registered, or its configuration was replaced.
@@ -451,8 +462,8 @@ pub enum EventV1 {
     TenantEnded(ended::TenantDeletedV1),
     /// The encryption keys of a batch of a deleted tenant's agents were marked for destruction.
     TenantErased(ended::TenantErasedV1),
-    /// Sets the expiry of a credential that was replaced in a key rotation. Only compaction and
-    /// restores produce this event.
+    /// Sets the expiry of a credential that was replaced in a key rotation. This event is produced
+    /// only when the history is compacted or the cluster is restored from a backup.
     CredentialExpiry {
         /// Id of the replaced credential.
         id: String,
@@ -500,9 +511,9 @@ impl EventV1 {
         }
     }
 
-    /// Returns `true` if the event adds configuration, so that it may be refused when the control
-    /// state is full. Events that stop an agent or a caller, remove configuration or keep the
-    /// cluster running must always be accepted.
+    /// Returns `true` if the event adds configuration. Only such events are refused when the
+    /// control state has reached its size limit. Events that stop an agent or a caller, remove
+    /// configuration or keep the cluster running must always be accepted.
     fn adds_rule(&self) -> bool {
         match self {
             Self::Tenant { .. } | Self::Limit { .. } | Self::Credential { .. } | Self::Issuer(_) => true,
@@ -514,9 +525,10 @@ impl EventV1 {
         }
     }
 
-    /// Returns the compaction key of the item that this event fully replaces, and whether the event
-    /// removes that item. If this returns `None`, compaction keeps the event unless it has a
-    /// special case for it.
+    /// Returns the key of the configuration item that this event sets or removes, and `true` if the
+    /// event removes the item. Compaction keeps only the newest event for each key. If this
+    /// function returns `None`, compaction keeps the event, unless the event's type has its own
+    /// compaction logic.
     fn rule(&self) -> Option<(RuleKey<'_>, bool)> {
         Some(match self {
             Self::Tenant { spec, .. } => (RuleKey::Tenant(&spec.tenant), false),
@@ -542,8 +554,8 @@ impl EventV1 {
     /// Describes the event for the audit trail.
     ///
     /// The text never names an agent, session or person, because those names must be erasable. The
-    /// audit leaves of control changes contain a digest of this text, so its wording must never
-    /// change.
+    /// audit record of a configuration change contains a digest of this text, so the wording must
+    /// never change.
     fn describe(&self) -> String {
         let policy = |digest: &[u8; 32]| format!("policy {}", hex::encode(&digest[..6]));
         match self {
@@ -711,7 +723,7 @@ enum RuleKey<'a> {
 pub struct ErasureV1 {
     /// The tenant that the data subject belongs to.
     pub tenant: String,
-    /// Keyed id of the agent or person.
+    /// Pseudonym of the agent or person, which is an HMAC of the name.
     pub subject: KeyedId,
     /// `true` if the data subject is a person, or `false` if it is an agent.
     pub is_person: bool,
@@ -736,8 +748,8 @@ pub struct RevisedEventV1 {
 
 impl RevisedEventV1 {
     fn summary(&self) -> ChangeSummaryV1 {
-        /// Maximum length of a summary's detail. Many summaries are kept in memory, and the tool
-        /// names of a single limit can take kilobytes.
+        /// Maximum length of a summary's `detail` field, in characters. Many summaries are kept in
+        /// memory, and the tool names of a single limit can take kilobytes.
         const DETAIL_CHARS_MAX: usize = 400;
         let Self { revision, by, event } = self;
         let what = event.describe();
@@ -775,8 +787,8 @@ pub struct ChangeSummaryV1 {
     pub detail: String,
     /// The event type that is sent to notification channels for this change, if any.
     pub notifies: Option<EventType>,
-    /// The erasure that this revision requested, if any. It is stored here so that it can still be
-    /// listed after it is closed.
+    /// The erasure that this revision requested, if any. It is stored in the summary so that
+    /// completed erasures can still be listed.
     pub erasure: Option<Box<ErasureV1>>,
 }
 
@@ -790,13 +802,14 @@ pub struct RulesPageV1 {
     pub through: ControlRevision,
     /// Newest revision of the control group.
     pub latest: ControlRevision,
-    /// Superseded events up to this revision have been dropped by compaction.
+    /// Up to this revision, compaction has dropped the events that later events made obsolete.
     pub compacted: ControlRevision,
-    /// Removal events (tombstones) and summaries up to this revision have also been dropped.
+    /// Up to this revision, compaction has also dropped the summaries and the events that record a
+    /// removal (tombstones).
     pub horizon: ControlRevision,
     /// The retained events, in revision order.
     pub events: Vec<RevisedEventV1>,
-    /// Summaries of superseded events, in revision order.
+    /// Summaries of the events that compaction has dropped, in revision order.
     pub summaries: Vec<ChangeSummaryV1>,
 }
 
@@ -805,7 +818,8 @@ pub struct RulesPageV1 {
 #[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct ControlState {
     events: Vec<RevisedEventV1>,
-    /// Summaries of the superseded events after the compaction horizon, in revision order.
+    /// Summaries of the events that compaction has dropped, in revision order. The oldest summaries
+    /// are eventually dropped too.
     summaries: Vec<ChangeSummaryV1>,
     revision: ControlRevision,
     compacted: ControlRevision,
@@ -910,8 +924,9 @@ impl ControlState {
         self.events.push(revised);
     }
 
-    /// Clears the key of a deleted tenant whose records are being erased, so that its keyed ids can
-    /// no longer be linked to names.
+    /// Clears the secret key of a deleted tenant whose records are being erased. The tenant's
+    /// pseudonyms are HMACs of names under this key, so they can then no longer be linked to the
+    /// names.
     fn forget_key(&mut self, tenant: &str) {
         for held in &mut self.events {
             if let EventV1::Tenant { spec, wrapped_key } = &mut held.event
@@ -961,8 +976,8 @@ impl ControlState {
 }
 
 /// Returns `true` if a hold that expires at `until_ns` can be discarded. A hold is retained for an
-/// hour after it expires, because each partition expires it according to its own log time, which
-/// may lag.
+/// hour after it expires. Each partition measures time by the timestamps in its own Raft log, which
+/// may lag, so a partition may still be enforcing the hold.
 fn is_long_expired(until_ns: u64, now_ns: u64) -> bool {
     until_ns != 0 && now_ns.saturating_sub(until_ns) >= 3_600_000_000_000
 }
@@ -988,7 +1003,7 @@ pub(super) fn tenants(state: &ControlState) -> BTreeMap<&str, Placement> {
     found
 }
 
-/// Returns a tenant's latest settings and its wrapped key.
+/// Returns a tenant's latest settings and its encrypted secret key.
 fn last_tenant_event<'a>(state: &'a ControlState, name: &str) -> Option<(&'a TenantSpec, &'a [u8])> {
     state.events().iter().rev().find_map(|event| match &event.event {
         EventV1::Tenant { spec, wrapped_key } if spec.tenant == name => Some((spec, wrapped_key.as_slice())),

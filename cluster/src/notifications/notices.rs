@@ -1,9 +1,10 @@
-//! Detects events that have no audit record of their own, and records them as notices: a budget
-//! that is nearly or fully exhausted, an approval that is about to expire, or an alarm.
+//! Detects events that have no audit record of their own: a budget that is nearly or fully
+//! exhausted, an approval that is about to expire, or an alarm. For each such event, this module
+//! writes an audit record called a *notice*.
 //!
-//! All notices about the same event are sent to the same partition, whose ledger deduplicates them
-//! by accepting only the first. For a budget that several partitions share, this is the parent
-//! partition of the lease.
+//! All notices about the same event are sent to the same partition, which accepts only the first
+//! and discards the duplicates. For a budget that several partitions share, notices go to the
+//! budget's parent partition, which divides the budget among the others.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -37,15 +38,17 @@ use crate::runtime::rpc::REQUEST_TIMEOUT;
 
 /// Interval between checks of budgets and approvals, and between checks for new alarms.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// Maximum number of counters, and maximum number of approvals, that one check processes.
+/// Maximum number of budget counters that one check processes. The same maximum applies separately
+/// to approvals.
 const LOOKED_AT_MAX: usize = 256;
 /// Time after an alarm during which further alarms for the same pattern and tenant cause no
 /// notification, in nanoseconds.
 const ALARM_QUIET_NS: u64 = 600_000_000_000;
 
-/// Returns the partition that sends the notifications about events that all partitions see, such as
-/// policy changes, so that they are sent only once. This is the tenant's partition with the lowest
-/// id. If `tenant` names no tenant, it is the cluster's partition with the lowest id.
+/// Returns the partition that sends notifications about events that all partitions record, such as
+/// policy changes. Choosing one partition avoids duplicate notifications. It is the tenant's
+/// partition with the lowest id, or the cluster's partition with the lowest id if `tenant` is empty
+/// or unknown.
 pub fn first_partition(notifications: &Notifications, view: &ControlView, tenant: &str) -> Option<GroupId> {
     let topology = notifications.topology.now();
     match view.tenant(tenant) {
@@ -62,8 +65,9 @@ fn mark_of(kind: NoticeKind, id: KeyedId, numbers: &[u64]) -> KeyedId {
 
 /// Records the notices that are due for pending approvals and for the budgets in `found`.
 ///
-/// `found` contains the topics before leaf index `next`. The cursor advances past the topics that
-/// were checked. If a check fails, the cursor does not move.
+/// `found` contains the budget usage hints from the audit leaves before index `next`. The cursor in
+/// `progress` advances past the hints that were checked. If a check fails, the cursor does not
+/// move.
 pub(super) async fn watch(term: &Term, progress: &mut Progress, found: &[Found], next: u64) {
     let notifications = &term.notifications;
     progress.not_before = notifications.env.clock.now() + INTERVAL;
@@ -83,8 +87,9 @@ pub(super) async fn watch(term: &Term, progress: &mut Progress, found: &[Found],
             break;
         }
         let is_one_counter = view.limit(limit).is_none_or(|spec| spec.key.iter().all(|part| *part == KeyPart::Tenant));
-        // If a limit has several counters, the leaf must be read to find out which one it used.
-        // Such leaves are therefore checked individually.
+        // If a limit has several counters, such as one per agent, only the audit leaf shows which
+        // counter the action was charged to. The leaves of such limits are therefore checked
+        // individually.
         counters.insert((limit, is_refused, if is_one_counter { 0 } else { found.index }), found.index);
     }
     for ((limit, is_refused, _), leaf_index) in counters {
@@ -131,8 +136,9 @@ async fn look(
         counter.lease.and_then(|lease| lease::parent_of(&notifications.quota, &lease)).unwrap_or(term.log.group);
     for kind in reached(&counter, &usage, cost.filter(|_| is_refused)) {
         let mark = mark_of(kind, counter.key, &[limit.0.into(), changed]);
-        // The reset time of the total is rounded up to whole seconds. Subtract one second, so that
-        // the deduplication marker does not extend into the next window.
+        // The notice suppresses duplicates until the budget's window resets. `usage.reset_s` is
+        // rounded up to whole seconds, so subtract one second. Otherwise, the notice could suppress
+        // a notification in the next window.
         let reset_ns = counter.reset_ns.max(usage.reset_s.saturating_sub(1).saturating_mul(1_000_000_000));
         let until_ns = now_ns.saturating_add(reset_ns);
         let agent = (subject.actor.slot, subject.actor.agent);
@@ -154,9 +160,12 @@ async fn look(
 
 /// Returns the thresholds that a counter has reached: 80%, 95% or exhausted.
 ///
-/// Only spent amounts count, because most of a reservation is released again. A budget also counts
-/// as exhausted if at least half of it is spent and it refused a cost that would not fit even after
-/// all reservations are released.
+/// Reserved amounts are not counted as spent, because most of a reservation is released again. A
+/// budget is also treated as exhausted if both of these conditions are true:
+///
+/// - At least half of the budget is spent.
+/// - The budget refused an action whose cost would exceed it even if all reservations were
+///   released.
 fn reached(
     counter: &LimitUsageV1,
     usage: &LimitUsage,
@@ -249,7 +258,7 @@ async fn record_notice(notifications: &Notifications, group: GroupId, notice: No
 }
 
 impl NoticeRequestV1 {
-    /// Records the notice if this node leads the group and the notice is not a duplicate.
+    /// Records the notice if this node leads the partition and the notice is not a duplicate.
     pub(crate) async fn handle(self, notifications: Arc<Notifications>, _: NodeId) -> NoticeResponseV1 {
         let (replica, leader) = local_leader(&notifications.replicas, self.group)?;
         if replica.machine.lock().ledger.deliveries().has_mark(self.notice.mark, notifications.env.clock.wall_ns()) {

@@ -1,11 +1,13 @@
-//! One round of deliveries from one audit log to one channel.
+//! One round of deliveries from one audit log to one channel. Events are identified by the index of
+//! their audit record, or *leaf*. The channel's *cursor* records up to which leaf the events have
+//! been processed.
 //!
 //! A webhook receives each event in a separate request. An event whose delivery fails becomes
 //! *pending* and is retried later, without blocking the other events. Slack and email channels
 //! receive a burst of events as a single summary, which is retried as a whole.
 //!
-//! The delay before a retry is a quarter of the event's age. This results in exponential backoff
-//! that needs no retry counter, and therefore survives a failover.
+//! The delay before a retry is a quarter of the event's age, so the delays grow exponentially. This
+//! backoff needs no retry counter, so a new leader can continue it after a failover.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -33,10 +35,11 @@ pub const FAILURES_KEPT: usize = 20;
 /// Maximum number of events per second that a node sends to one webhook, so that a backlog does not
 /// delay decisions.
 const WEBHOOK_EVENTS_PER_S: u64 = 125;
-/// Maximum number of leaves that await a retry for one webhook. At this limit, the cursor stops
-/// advancing and later events wait.
+/// Maximum number of audit leaves whose events await a retry for one webhook. At this limit, the
+/// cursor stops advancing and later events wait.
 const PENDING_MAX: usize = 256;
-/// Maximum number of new leaves, and of retried leaves, in one round for a webhook.
+/// Maximum number of new audit leaves that one round delivers to a webhook. The same maximum
+/// applies separately to retried leaves.
 const ROUND_MAX: usize = 64;
 /// Maximum number of concurrent requests to a webhook.
 const REQUESTS_AT_ONCE: usize = 8;
@@ -45,8 +48,8 @@ const REQUESTS_AT_ONCE: usize = 8;
 const SINGLES_MAX: usize = 3;
 /// Delay before the next round after individual Slack or email messages.
 const GAP: Duration = Duration::from_secs(2);
-/// Delay before the next round after a summary, or after [`MESSAGES_PER_QUIET_MAX`] messages were
-/// sent within a period of this length.
+/// Delay before the next round after a summary was sent to Slack or email. The delay also applies
+/// once [`MESSAGES_PER_QUIET_MAX`] individual messages have been sent within the last minute.
 const QUIET: Duration = Duration::from_secs(60);
 const MESSAGES_PER_QUIET_MAX: usize = 6;
 /// Minimum and maximum delay before a retry.
@@ -60,12 +63,13 @@ const GIVE_UP_REJECTED_AFTER: Duration = Duration::from_secs(3_600);
 /// The leader's in-memory delivery state for one channel.
 #[derive(Debug, Clone, Default)]
 pub struct Progress {
-    /// The current cursor. It may be ahead of the replicated cursor.
+    /// The channel's current position in the audit log. It may be ahead of the position that was
+    /// last saved to the Raft log.
     pub cursor: CursorV1,
     /// Earliest monotonic time at which the next round may start.
     pub not_before: Duration,
-    /// Monotonic time of the next retry, by leaf index. A pending leaf without an entry is due
-    /// immediately.
+    /// Monotonic time of the next retry, by audit leaf index. If a leaf awaits a retry but is not
+    /// in this map, its retry is due immediately.
     pub retry_at: BTreeMap<u64, Duration>,
     /// Monotonic time since which the receiver has been rejecting a leaf's events, by leaf index.
     rejected_since: BTreeMap<u64, Duration>,
@@ -79,7 +83,7 @@ impl Progress {
         Self { cursor, ..Self::default() }
     }
 
-    /// Returns the maximum number of new leaves that the next round may process.
+    /// Returns the maximum number of new audit leaves that the next round may process.
     pub fn capacity(&self, kind: ChannelKind) -> usize {
         match kind {
             ChannelKind::Webhook => PENDING_MAX.saturating_sub(self.cursor.pending.len()).min(ROUND_MAX),
@@ -87,7 +91,8 @@ impl Progress {
         }
     }
 
-    /// Returns the indexes of the pending leaves that the next round should retry.
+    /// Returns the indexes of the audit leaves whose delivery failed and should be retried in the
+    /// next round.
     pub fn due(&self, now: Duration) -> Vec<u64> {
         let due = self.cursor.pending.iter().map(|(index, _)| *index);
         let due = due.filter(|index| self.retry_at.get(index).is_none_or(|at| *at <= now));
@@ -171,7 +176,8 @@ impl Round<'_> {
         let sent: Result<usize, DeliveryError> = sent.await;
         let now = notifications.env.clock.now();
         let messages = *sent.as_ref().unwrap_or(&0);
-        // A failure applies only to the events from the first hour of the batch, so that newer
+        // Events that fail for too long are dropped. If this delivery failed, record the failure
+        // only for the events that occurred within an hour of the oldest event, so that newer
         // events are not dropped together with the oldest ones.
         let is_early = |one: &Found| one.at_ns < found[0].at_ns + GIVE_UP_REJECTED_AFTER.as_nanos() as u64;
         let (found, later) = found.split_at(if sent.is_ok() { found.len() } else { found.partition_point(is_early) });

@@ -33,8 +33,8 @@ pub struct Target {
     pub url: String,
     /// The HMAC key that signs webhook requests.
     pub key: Vec<u8>,
-    /// The previous key, and the time until which requests are also signed with it, in nanoseconds
-    /// since the Unix epoch.
+    /// The previous HMAC key and its expiry time, in nanoseconds since the Unix epoch. Until that
+    /// time, requests are signed with both keys.
     pub former_key: Option<(Vec<u8>, u64)>,
     pub from: String,
     pub to: Vec<String>,
@@ -62,8 +62,8 @@ fn owner(spec: &ChannelSpec) -> String {
 }
 
 impl Target {
-    /// Encrypts the target with the newest key-encryption key. The ciphertext is bound to the
-    /// channel's tenant and name.
+    /// Encrypts the destination and signing keys with the newest key-encryption key. The ciphertext
+    /// is bound to the channel's tenant and name.
     pub fn seal(&self, env: &Env, keyring: &Keyring, spec: &ChannelSpec) -> Result<Vec<u8>, Problem> {
         let newest = keyring.ring_keys.last_key_value();
         let (id, ring_key) =
@@ -79,7 +79,7 @@ impl Target {
         ))
     }
 
-    /// Decrypts the target of a channel.
+    /// Decrypts the destination and signing keys of a channel.
     pub fn open(keyring: &Keyring, channel: &ChannelV1) -> Result<Self, DeliveryError> {
         let ring_key = keys::wrapped_key_id(&channel.sealed).and_then(|id| keyring.ring_keys.get(&id));
         let opened =

@@ -1,4 +1,4 @@
-//! Context that the notification tasks of a partition's leader share during one term.
+//! Context that the notification tasks of a partition's leader share during one Raft term.
 
 use std::sync::Arc;
 
@@ -8,7 +8,8 @@ use crate::decide::actor::term::LeaderState;
 use crate::decide::replica::PartitionReplica;
 use crate::notifications::Notifications;
 
-/// Handles for one term in which this node leads a partition.
+/// The handles that the notification tasks use during one Raft term in which this node leads a
+/// partition.
 pub(super) struct Term {
     pub notifications: Arc<Notifications>,
     pub replica: Arc<PartitionReplica>,

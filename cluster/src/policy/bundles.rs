@@ -1,5 +1,7 @@
-//! Read-only views of the cluster's policy bundles. They combine this node's view of the control
-//! state with the shadow and canary statistics of all nodes.
+//! Read-only views of the cluster's policy bundles. They combine this node's copy of the
+//! configuration with the statistics that all nodes report for two kinds of trial bundle. A
+//! *shadow* bundle is evaluated but not enforced, and a *canary* bundle is enforced on a percentage
+//! of agents.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -26,8 +28,8 @@ pub fn list(view: &ControlView, reports: &[NodeReportV1]) -> PolicyList {
     PolicyList { bundles: listed(view), agreement: view.store().shadow().map(|digest| agreement(digest, reports)) }
 }
 
-/// Sums the counts of enforced and shadow verdicts that the nodes report for the shadow bundle
-/// `digest`.
+/// Sums the nodes' counts of how the verdicts of the shadow bundle `digest` compared with the
+/// enforced verdicts.
 fn agreement(digest: BundleDigest, reports: &[NodeReportV1]) -> Agreement {
     let mut counts: BTreeMap<(Verdict, Verdict), u64> = BTreeMap::new();
     let counted = reports.iter().filter_map(|report| report.shadow.as_ref()).filter(|shadow| shadow.digest == digest);

@@ -1,16 +1,19 @@
-//! Replays recorded decisions against a candidate bundle and reports the policy verdicts that would
-//! change.
+//! Replays recorded decisions against a *candidate*, which is a policy bundle that is being tested,
+//! and reports the policy verdicts that would change.
 //!
-//! All input comes from the encrypted record bodies: the action, the original detector findings and
-//! the agent's state at the time. If data is missing, the decision is reported as skipped and
-//! nothing is guessed. Decisions made by a canary are included and marked as such.
+//! Each audit record consists of an unencrypted *leaf* and an encrypted *body*. All input comes
+//! from the bodies: the action, the original detector findings and the agent's state at the time.
+//! If data is missing, the decision is reported as skipped and nothing is guessed. Decisions that a
+//! canary bundle made during a gradual rollout are included and marked as such.
 //!
-//! Holds, limits and risk scores are not replayed, because different verdicts would have changed
-//! the agents' later state. A replay is read-only, and each page is limited in both the number of
-//! leaves and the evaluation time.
+//! Holds (kill switches), limits and risk scores are not replayed. They depend on an agent's
+//! history, and that history would have been different with different verdicts. A replay is
+//! read-only. It returns its results in pages, and each page is limited in both the number of
+//! records and the evaluation time.
 //!
-//! The candidate replaces either the cluster's bundle or a tenant's bundle. The other of the two is
-//! the bundle that was active when the decision was made.
+//! A decision is evaluated against the cluster's bundle and the tenant's bundle. The candidate
+//! replaces one of them. For the other, the replay uses the bundle that was active when the
+//! decision was made.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,15 +39,15 @@ use crate::rules::view::ControlView;
 pub mod activation;
 pub mod explain;
 
-/// Number of leaves that are read per batch.
+/// Number of audit records that are read per batch.
 const READ_LEAVES: u64 = 256;
-/// Maximum number of leaves per page.
+/// Maximum number of audit records per page.
 const PAGE_LEAVES: u64 = 2_048;
 /// Maximum evaluation time per page.
 const PAGE_EVALUATION_TIME: Duration = Duration::from_millis(200);
 
-/// The position at which a page starts: a group and a leaf index. If the index is `None`, the page
-/// starts at the group's first leaf in the time range.
+/// The position at which a page starts: a partition and an index in its audit log. If the index is
+/// `None`, the page starts at the partition's first record in the time range.
 type ReplayCursor = (GroupId, Option<u64>);
 
 /// Replays one page of recorded decisions against the candidate bundle `text`.
@@ -60,8 +63,8 @@ pub async fn replay(policy: Arc<Policies>, query: ReplayQuery, text: String) -> 
     let mut time_left = PAGE_EVALUATION_TIME;
     for group in groups.iter().filter(|group| **group >= start.0) {
         if *group > start.0 && policy.reader.replicas.residency().check_partition(*group).is_err() {
-            // This node is outside the partition's residency. End the page here, so that the
-            // request for the next page is redirected.
+            // Data residency does not allow this node to read the partition. End the page here, so
+            // that the request for the next page is redirected to a node that may read it.
             page.out.cursor = Some(group.to_string());
             break;
         }
@@ -99,7 +102,7 @@ pub async fn replay(policy: Arc<Policies>, query: ReplayQuery, text: String) -> 
     Ok(page.out)
 }
 
-/// An encoded leaf and the result of decrypting its body.
+/// An audit record: its encoded leaf and the result of decrypting its body.
 type Record = (Vec<u8>, Opened);
 
 /// The result of [`replay_batch`].
@@ -190,9 +193,9 @@ impl Page {
         self.tenant.is_none_or(|tenant| tenant == found.tenant)
     }
 
-    /// Returns the bundles to replay a decision with: the bundles that made it, with the candidate
-    /// substituted. The flag is `true` if the candidate is identical to the bundle that it
-    /// replaces.
+    /// Returns the cluster and tenant bundles to replay a decision with. These are the bundles that
+    /// made the decision, except that the candidate replaces one of them. The flag is `true` if the
+    /// candidate is identical to the bundle that it replaces.
     ///
     /// `of_cluster` is the id of the cluster bundle that made the decision.
     fn bundles(&self, found: &DecisionLeaf, of_cluster: [u8; 8]) -> Result<(DecidingBundles, bool), String> {
@@ -210,8 +213,8 @@ impl Page {
         Ok((DecidingBundles { cluster, tenant: Some(self.bundle.clone()) }, is_same))
     }
 
-    /// Replays a leaf and adds the result to the page. Returns `false` if the leaf cannot be
-    /// decoded.
+    /// Replays one audit record and adds the result to the page. Returns `false` if the record's
+    /// leaf cannot be decoded.
     fn see(&mut self, bytes: &[u8], opened: &Opened) -> bool {
         let Ok(leaf) = LeafV1::decode(bytes) else { return false };
         if let LeafEvent::Decision(found) = &leaf.event
@@ -252,8 +255,9 @@ impl Page {
             && let Some(what) =
                 bundles.each().find_map(|bundle| bundle.redacted(&input(action, &analysis, evaluation, agent, &[])))
         {
-            // The redacted value is unavailable, but identical bundles would reach the same verdict
-            // as before.
+            // A value was redacted before it was stored, so the decision cannot be evaluated again.
+            // If the candidate is identical to the original bundle, the verdict is still known to
+            // be unchanged.
             return match is_same {
                 true => Ok(None),
                 false => Err(format!("{what} was redacted before it was stored")),

@@ -1,4 +1,5 @@
-//! Read-only views of a tenant's policy bundles, based on this node's view of the control state.
+//! Read-only views of a tenant's policy bundles, based on this node's copy of the cluster's
+//! configuration.
 
 use std::sync::Arc;
 

@@ -1,8 +1,10 @@
-//! Lists the counters of a tenant's limits, with the most heavily used first.
+//! Lists the counters of a tenant's limits, with the most heavily used first. A limit has one
+//! counter for each value of its key, for example one per agent.
 //!
-//! Each partition reports its counters with the highest usage. Ledgers store counter keys only as
-//! keyed ids, so the readable names are taken from the most recent decisions that were charged to
-//! each counter. A name that was erased is reported as unknown.
+//! Each partition reports its counters with the highest usage. Partitions identify a counter only
+//! by an HMAC of the names in its key. The readable names are therefore taken from the audit
+//! records of the most recent decisions that were charged to the counter. A name that was erased is
+//! reported as unknown.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -37,13 +39,14 @@ const TOP_DEFAULT: usize = 20;
 const TOP_MAX: usize = 200;
 /// Maximum number of counters in a response.
 const COUNTERS_MAX: usize = 1_000;
-/// Maximum number of decisions that are read to find a counter's names when its key is not indexed.
+/// Maximum number of decisions that are searched for the names in a counter's key, if the audit
+/// index cannot look up decisions by that key.
 const SEARCHED_MAX: usize = 256;
 /// Number of counters whose names are looked up concurrently.
 const NAMED_AT_ONCE: usize = 8;
 
-/// Returns the most heavily used counters of a tenant's limits. An unused limit is represented by a
-/// single row without key values.
+/// Returns the most heavily used counters of a tenant's limits. A limit that has no counters yet is
+/// represented by a single row that names no agent, session or other key part.
 pub async fn of(quota: Arc<Quota>, query: UsageQuery) -> Result<Vec<LimitUsage>, Problem> {
     let view = quota.rules.view();
     let tenant = quota.rules.tenant(&query.tenant)?;
@@ -113,8 +116,9 @@ fn unused(spec: &LimitSpec) -> LimitUsage {
     }
 }
 
-/// Reconstructs the attributes that limits use from a recorded decision. The leaf does not contain
-/// the user, so the user is set only if `action` is given.
+/// Reconstructs from a recorded decision the attributes that select a limit's counter, such as the
+/// agent and the tool. The audit leaf does not contain the user, so the user is set only if
+/// `action` is given.
 pub fn subject_of(tenant: &Tenant, decided: &DecisionLeaf, action: Option<&Action>) -> Subject<'static> {
     let DecisionLeaf { session, cohort, tool, region, .. } = *decided;
     let user = action.and_then(|action| user_in(&action.context_json));

@@ -1,13 +1,19 @@
 //! The lease protocol between partitions.
 //!
-//! If a partition's lease of a shared limit is too small for an action, its leader requests more
-//! units from the leader of the limit's parent partition. The parent may recall unused units from
-//! other partitions to satisfy the request. Leaders also renew leases in the background, both after
-//! actions and on a timer.
+//! A *lease* is the portion of a shared limit that one partition may spend without coordination. It
+//! is measured in the limit's *units*, such as requests or tokens. One partition, the limit's
+//! *parent*, grants the leases, and the partitions that receive them are its *children*. An action
+//! that is waiting for leases *pins* the units that it needs, which sets them aside for that
+//! action.
 //!
-//! The ledgers on both sides make all decisions when they apply commands, and this module only
-//! exchanges messages. A lost message only causes a delay, because the retried request carries the
-//! same counters and receives the same grant.
+//! If a partition's lease is too small for an action, its leader requests more units from the
+//! leader of the parent. The parent may *recall* (take back) unused units from other children to
+//! satisfy the request. Leaders also renew leases in the background, both after actions and on a
+//! timer.
+//!
+//! This module only exchanges messages. The replicated state machines (ledgers) of the parent and
+//! the child decide what is granted and returned. A lost message only causes a delay: each request
+//! carries the lease's cumulative counters, so a retried request receives the same grant.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,19 +37,23 @@ use crate::replicas::leaders::{call_leader, local_leader};
 use crate::rules::view::ControlView;
 use crate::runtime::rpc::LeaderError;
 
-/// Maximum time that a child waits for the parent's response. It allows for a recall, three commits
-/// of 120 ms and two round trips of 330 ms. Two round trips are needed if the first node contacted
-/// only redirects to the leader.
+/// Maximum time that a child partition waits for the parent partition's response. It allows for one
+/// recall of unused units ([`RECALL_TIMEOUT`]), three Raft commits of 120 ms each and two round
+/// trips of 330 ms each. Two round trips are needed if the first node contacted only redirects to
+/// the leader.
 const PARENT_TIMEOUT: Duration = Duration::from_millis(2_500);
-/// Maximum time that a parent waits for other children to return units. It allows for
-/// [`IN_USE_TIMEOUT`], one commit and two round trips of 330 ms.
+/// Maximum time that a parent partition waits for its children to return unused units. It allows
+/// for [`IN_USE_TIMEOUT`], one Raft commit and two round trips of 330 ms each.
 const RECALL_TIMEOUT: Duration = Duration::from_millis(1_300);
-/// Maximum time that a child waits for its actions to unpin units that it is about to return.
+/// Maximum time that a child partition delays the return of units because waiting actions have
+/// pinned them (set them aside).
 ///
-/// It is slightly longer than an action may pin units that it cannot use yet (`PINNED_AFTER_NS`),
-/// so that another action, which needs only those units, can obtain them.
+/// An action that is waiting for one lease may pin units of other leases for up to
+/// `PINNED_AFTER_NS`. This timeout is slightly longer, so that such a pin expires in time and an
+/// action that can use the units immediately obtains them.
 const IN_USE_TIMEOUT: Duration = Duration::from_millis(400);
-/// Interval at which a child checks whether the units that it is about to return are still in use.
+/// Interval at which a child partition checks whether waiting actions still need the units that it
+/// is about to return.
 const IN_USE_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Timeout for committing an entry to the partition's own log.
 const PROPOSE_TIMEOUT: Duration = Duration::from_millis(1_000);
@@ -51,17 +61,17 @@ const PROPOSE_TIMEOUT: Duration = Duration::from_millis(1_000);
 /// The `Retry-After` value, in milliseconds, when a lease request fails.
 const RETRY_MS: u64 = 500;
 
-/// Concurrently requests all leases that an action is missing.
+/// Concurrently requests more units for every lease that is too small for an action.
 ///
 /// When this function returns, the partition's own log contains a grant or a refusal from each
-/// parent. Concurrent callers share one request, so another caller may already have spent the
-/// granted units. If the caller stops waiting, its requests still complete. The granted units then
-/// remain available until they are spent or the parent recalls them.
+/// parent partition. Concurrent callers share one request, so another caller may already have spent
+/// the granted units. If the caller stops waiting, its requests still complete. The granted units
+/// then remain available until they are spent or the parent recalls them.
 ///
 /// # Errors
 /// Returns `lease-unavailable` if a request failed or timed out and no parent refused. No decision
-/// has been made in that case. A single refusal is enough to decide the action, regardless of the
-/// other parents' responses.
+/// has been made in that case. If one parent refused, failures of the other requests are ignored,
+/// because one exhausted limit is enough to decide the action.
 pub async fn fetch_all(
     quota: &Arc<Quota>,
     leader_state: &Arc<LeaderState>,
@@ -90,8 +100,9 @@ async fn fetch(
     answer.ok().flatten().unwrap_or_else(|| Err(unavailable("this node is no longer the partition's leader")))
 }
 
-/// Starts background requests that renew leases and report overdrafts. The responses are written to
-/// the log. If a response is lost, the next action that uses the lease triggers another request.
+/// Starts background requests that renew leases and report any spending in excess of a lease. The
+/// responses are written to the partition's Raft log. If a response is lost, the next action that
+/// uses the lease triggers another request.
 pub fn fetch_ahead(quota: &Arc<Quota>, leader_state: &Arc<LeaderState>, ahead: &[LeasePrefetchV1]) {
     for one in ahead {
         let request = leader_state.machine().lock().ledger.prefetch_request(one, quota.env.clock.wall_ns());
@@ -101,8 +112,9 @@ pub fn fetch_ahead(quota: &Arc<Quota>, leader_state: &Arc<LeaderState>, ahead: &
     }
 }
 
-/// Periodically renews or returns the leases that become due while no actions arrive, in all
-/// partitions that this node leads. Runs until the node stops.
+/// Periodically renews leases, or returns their unused units, in all partitions that this node
+/// leads. This covers the leases that need attention while no action arrives to trigger it. Runs
+/// until the node stops.
 pub async fn run_renewals(quota: Arc<Quota>) {
     loop {
         quota.env.clock.tick(Duration::from_nanos(SCAN_INTERVAL_NS)).await;
@@ -143,8 +155,8 @@ async fn fetch_and_notify(quota: Arc<Quota>, leader_state: Arc<LeaderState>, lea
     }
 }
 
-/// Returns the unused units of a lease that is about to expire, and reports this to the parent. If
-/// the report fails, the parent counts the units as spent.
+/// Gives up the unused units of a lease that is about to expire, and reports this to the parent
+/// partition. If the report fails, the parent counts the units as spent.
 async fn return_ending(quota: &Arc<Quota>, leader_state: &LeaderState, lease: LeaseKey) {
     let Some(replica) = quota.replicas.partition(leader_state.group()) else { return };
     if give_back(&replica, leader_state, lease).await.is_some() {
@@ -153,10 +165,12 @@ async fn return_ending(quota: &Arc<Quota>, leader_state: &LeaderState, lease: Le
     }
 }
 
-/// Renews a lease or reports its current debt, unless that is no longer necessary.
+/// Renews a lease or reports its *debt*, which is the amount spent in excess of the lease. Does
+/// nothing if neither is necessary any more.
 ///
-/// If the response starts a new lifetime of the lease and debt remains, a second request is sent,
-/// because the debt can be reported only within that lifetime.
+/// A lease is valid for a limited period, its *lifetime*, and debt can be reported only for the
+/// current lifetime. If the parent's response starts a new lifetime and debt remains, a second
+/// request therefore reports that debt.
 async fn prefetch(quota: &Arc<Quota>, leader_state: &Arc<LeaderState>, ahead: LeasePrefetchV1) {
     let now = || {
         let machine = leader_state.machine().lock();
@@ -205,8 +219,8 @@ async fn fetch_once(
     Ok(outcome)
 }
 
-/// Returns the parent partition of a lease, which is in the home of the lease's tenant. For a
-/// counter that spans all tenants, the parent is in the cluster's first home.
+/// Returns the parent partition, which grants a lease. It is one of the partitions in the tenant's
+/// default home. For a counter that spans all tenants, it is in the cluster's first home.
 pub(crate) fn parent_of(quota: &Quota, lease: &LeaseKey) -> Option<GroupId> {
     parent_in(&quota.topology.now(), &quota.rules.view(), lease)
 }
@@ -220,8 +234,8 @@ pub(crate) fn parent_in(topology: &Topology, view: &ControlView, lease: &LeaseKe
     home?.lease_parent(lease.slot)
 }
 
-/// Returns the error for a lease that is used up and cannot be extended right now. No decision has
-/// been made.
+/// Returns the error for an action whose partition has used up its lease and cannot obtain more
+/// units right now. The error means that no decision was made on the action.
 pub fn unavailable(why: &str) -> Problem {
     let detail = format!(
         "this partition has used up its lease (its portion of a shared limit) and could not obtain more: {why}"
@@ -239,8 +253,8 @@ impl LeaseRequestV1 {
     }
 }
 
-/// Grants a lease from the remaining units. If too few remain, recalls unused units from the other
-/// children and tries again.
+/// Grants a lease from the limit's remaining units. If too few remain, recalls unused units from
+/// the other child partitions and tries again.
 async fn grant(
     quota: &Arc<Quota>,
     replica: &PartitionReplica,
@@ -259,10 +273,12 @@ async fn grant(
     let freed = join_all(first.others.iter().map(|child| freed_by(quota, replica, leader_state, *child, rest))).await;
     let everybody = freed.iter().all(Option::is_some);
     let came_back = freed.iter().flatten().any(|noted| noted.freed > 0);
-    // The recalls have brought the other children's reported usage up to date.
+    // The children reported their current usage when they responded to the recalls, so this total
+    // is up to date.
     let used = freed.iter().flatten().map(|noted| noted.used).max().unwrap_or(0);
-    // The first response may only have repeated a lost grant, such as a renewal. In that case, the
-    // parent may have more units even if the recalls freed none.
+    // If the child never received an earlier grant, such as a renewal, the first attempt may only
+    // have repeated that grant. The parent may then have more units to grant, even if the recalls
+    // freed none.
     let may_have_more = came_back || first.given(&request) > 0;
     let again = if may_have_more { granted_in(replica, leader_state, rest).await } else { Ok(first) };
     let again = again.map(|again| LeaseResponse { used: again.used.max(used), ..again });
@@ -280,8 +296,9 @@ async fn grant(
     }
 }
 
-/// Recalls the unused units of one child and records the return in the parent's log. Returns the
-/// parent's result, or `None` if the child did not respond or the return could not be recorded.
+/// Recalls the unused units of one child partition and records their return in the parent's log.
+/// Returns the result of applying that log entry, or `None` if the child did not respond or the
+/// entry could not be recorded.
 async fn freed_by(
     quota: &Arc<Quota>,
     replica: &PartitionReplica,
@@ -380,13 +397,14 @@ impl RecallRequestV1 {
     }
 }
 
-/// Returns the unused units of a lease to the parent, and yields the lease's counters once the
-/// return is committed. A child that has no unused units responds immediately.
+/// Gives the unused units of a lease back to the parent partition. Returns the lease's counters
+/// once this is committed in the child's log. A child that has no unused units responds
+/// immediately.
 ///
-/// If waiting actions have pinned the units, the child first waits for the actions to spend or
-/// unpin them. It also waits for any renewal in flight, so that the parent does not refuse a
-/// request because of units that this child is about to receive. The wait is limited to
-/// [`IN_USE_TIMEOUT`].
+/// If waiting actions have pinned the units (set them aside), the child first waits for the actions
+/// to spend or unpin them. It also waits for any renewal of the lease that is in flight, so that it
+/// can give back the renewed units too. Otherwise, the parent might refuse another child's request
+/// although those units are unused. The wait is limited to [`IN_USE_TIMEOUT`].
 async fn give_back(replica: &PartitionReplica, leader_state: &LeaderState, lease: LeaseKey) -> Option<CountersV1> {
     let until = leader_state.now() + IN_USE_TIMEOUT;
     loop {

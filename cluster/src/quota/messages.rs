@@ -1,4 +1,8 @@
 //! RPC messages for limit usage, leases and settlements.
+//!
+//! A *lease* is one partition's portion of a limit that several partitions share. The limit's
+//! *parent* partition grants leases to the *child* partitions. A *settlement* reports the actual
+//! cost of an action whose estimated cost was reserved.
 
 use nethical_ledger::command::{CountersV1, LeaseDemandV1, LeaseGrantV1, LeaseKey};
 use nethical_ledger::quota::whole::{LimitUsageV1, TotalUsageV1};
@@ -9,7 +13,7 @@ use crate::runtime::message::message;
 use crate::runtime::rpc::leader_responses;
 
 message! {
-    /// Reports the actual usage of an action with a reservation.
+    /// Reports the actual usage of an action whose estimated cost was reserved.
     struct SettleRequestV1 {
         /// The decision that made the reservation.
         pub decision: DecisionId,
@@ -56,7 +60,7 @@ message! {
         pub count: u32,
     }
 
-    /// Requests the state of the leases that a partition holds as a child.
+    /// Asks a partition for the state of the leases that it has received from parent partitions.
     struct SharesRequestV1 {
         /// The Raft group of the partition to query.
         pub group: GroupId,
@@ -74,14 +78,16 @@ message! {
 }
 
 leader_responses! {
-    /// The settlement, which was either just made or made earlier with the same outcome.
+    /// The result of the settlement. If the same outcome was already reported, this is the result
+    /// of the earlier settlement.
     SettleResponseV1 = Settlement;
     /// The grant or refusal, as recorded in the parent's log.
     LeaseResponseV1 = LeaseGrantV1;
     /// The counters of the child's lease after the units were returned.
     RecallResponseV1 = CountersV1;
-    /// The usage, ordered by limit number, and the agent's last decision. The session, cohort, tool
-    /// and region of that decision select the counters.
+    /// The usage, ordered by limit number, and the id of the agent's last decision. If a limit has
+    /// one counter per session, cohort, tool or region, the usage is for the counter that matches
+    /// this decision.
     UsageResponseV1 = (Vec<LimitUsageV1>, Option<DecisionId>);
     /// The counters with the highest usage for each limit.
     CountersResponseV1 = Vec<LimitUsageV1>;

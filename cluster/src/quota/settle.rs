@@ -1,8 +1,10 @@
-//! Settles reservations on the leader of the partition that made the decision. The client's usage
-//! report is converted to a command, and the resulting audit leaf is converted to the response.
+//! Settles reservations, which replaces the estimated cost that a decision reserved with the actual
+//! cost. This runs on the leader of the partition that made the decision. The client's usage report
+//! is converted to a Raft command, and the resulting audit record is converted to the response.
 //!
-//! The decision's leaf contains the tenant and the reserved amounts, so the client does not have to
-//! repeat them. The ledger checks that the reservation is still open when it applies the command.
+//! The decision's audit record contains the tenant and the reserved amounts, so the client does not
+//! have to repeat them. When the partition applies the command, it checks that the reservation is
+//! still open.
 
 use std::sync::Arc;
 
@@ -25,14 +27,15 @@ use crate::replicas::leaders::local_leader;
 use crate::rules::view::Tenant;
 use crate::runtime::rpc::REQUEST_TIMEOUT;
 
-/// The monetary amount that any settlement may report, regardless of its reservation, in millionths
-/// of the currency unit.
+/// A settlement of up to this monetary amount is always considered plausible, however little was
+/// reserved. The amount is in millionths of the currency unit.
 const MONEY_PLAUSIBLE: u64 = 1_000_000_000;
-/// The number of tokens that any settlement may report, regardless of its reservation.
+/// A settlement of up to this many tokens is always considered plausible, however few were
+/// reserved.
 const TOKENS_PLAUSIBLE: u64 = 20_000_000;
 /// Above [`MONEY_PLAUSIBLE`] or [`TOKENS_PLAUSIBLE`], a settlement may report at most this multiple
-/// of the reserved amount. A larger amount is assumed to be a mistake, and would block every agent
-/// that shares the limit.
+/// of the reserved amount. A larger amount is rejected as a mistake, because charging it would
+/// block every agent that shares the limit.
 const OVERRUN_FACTOR_MAX: u64 = 1_000;
 
 impl SettleRequestV1 {
@@ -105,12 +108,12 @@ fn reported(request: &SettleRequestV1) -> &[(String, u64)] {
     }
 }
 
-/// Creates the settlement command, in which units are identified by keyed ids. Each reported unit
-/// must have been reserved.
+/// Creates the settlement command, which identifies each cost unit by an HMAC of its name. The
+/// client may only report units that the decision reserved.
 ///
-/// The command's content MAC covers only the amounts that the client reported, not the amounts
-/// derived from the price. A retry therefore has the same MAC even when the price is no longer
-/// available.
+/// The command contains a MAC of the usage report, by which the partition recognises a retry. The
+/// MAC covers only the amounts that the client reported, not the amounts derived from the model's
+/// price. A retry therefore has the same MAC even when the price is no longer available.
 fn settle_of(
     tenant: &Tenant,
     decided: &DecisionLeaf,

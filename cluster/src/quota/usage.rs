@@ -1,6 +1,8 @@
-//! Reports the usage of the limits that apply to an agent. For a shared limit, this first collects
-//! the lease counters from every partition and then requests the total from the limit's parent
-//! partition.
+//! Reports the usage of the limits that apply to an agent.
+//!
+//! If several partitions share a limit, each of them has a portion of it, called a *lease*, which
+//! the limit's *parent* partition grants. For such a limit, this module first collects the lease
+//! counters from every partition and then requests the total from the parent.
 //!
 //! These queries are read-only. If a partition does not respond, the result lists that partition
 //! and the units that it may have used, so that the caller can tell that the result is incomplete.
@@ -45,7 +47,7 @@ use crate::runtime::rpc::{LeaderError, REQUEST_TIMEOUT};
 pub(super) const RPC_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for searching the audit trail for the agent's last decision.
 const SCAN_TIMEOUT: Duration = Duration::from_secs(1);
-/// The kind byte that identifies an audit leaf as a decision.
+/// The value of an audit record's kind byte that marks the record as a decision.
 pub(super) const DECISION: u8 = 1;
 
 /// Returns the usage and remaining capacity of the limits that apply to one agent.
@@ -109,13 +111,15 @@ fn usage_of(known: &LimitUsageV1, spec: &LimitSpec, wholes: &LeaseTotals, silent
     }
 }
 
-/// Returns the parts of a limit's key whose values can differ between the actions of one agent.
+/// Returns the parts of a limit's key whose values can differ between the actions of one agent,
+/// such as the session.
 fn parts_of(limit: &LimitSpec) -> impl Iterator<Item = KeyPart> {
     limit.key.iter().copied().filter(|part| !matches!(part, KeyPart::Tenant | KeyPart::Agent))
 }
 
-/// Returns the values of the key parts that select the limit's counter. The user comes from the
-/// query, and the other values come from the agent's last action.
+/// Returns the values, such as the session and the user, that identify which of the limit's
+/// counters is reported. The user comes from the query, and the other values come from the agent's
+/// last action.
 fn counted(limit: &LimitSpec, has_acted: bool, body: Option<&BodyV1>, user: &str) -> BTreeMap<String, String> {
     let action = match body {
         Some(BodyV1::Decision { action, .. }) => Some(action),
@@ -176,8 +180,8 @@ async fn wholes(quota: &Arc<Quota>, leases: &[LeaseKey]) -> (LeaseTotals, Vec<u3
     (leases.iter().enumerate().filter_map(with_reserved).collect(), silent)
 }
 
-/// Requests totals from one parent, splitting the request into several messages if the counters of
-/// all partitions do not fit in one.
+/// Requests usage totals from one parent partition. The request carries the lease counters of all
+/// partitions, and is split into several messages if they do not fit in one.
 async fn whole(quota: &Arc<Quota>, mut request: LeaseTotalsRequestV1) -> Option<Vec<(LeaseKey, TotalUsageV1)>> {
     let mut found = Vec::new();
     while !request.told.is_empty() {
@@ -246,7 +250,8 @@ impl SharesRequestV1 {
         let (replica, _) = confirmed_local_leader(&quota.replicas, self.group, RPC_TIMEOUT).await?;
         let machine = replica.machine.lock();
         let now_ns = quota.env.clock.wall_ns();
-        // Do not report debt that has expired, because the parent discards it too.
+        // Debt is the amount spent in excess of a lease. Do not report debt that has expired,
+        // because the parent partition discards it too.
         let lives = |share: &Share| share.counters.debt() == share.debt(now_ns);
         let shares = self.leases.iter().map(|lease| machine.ledger.share(lease));
         let reports = shares.map(|share| if lives(&share) { share.counters } else { CountersV1::default() });

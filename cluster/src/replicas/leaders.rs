@@ -1,4 +1,6 @@
-//! Finds and calls the leaders of groups, and confirms this node's own leadership.
+//! Finds and calls the leaders of Raft groups, and confirms this node's own leadership.
+//!
+//! A *leader hint* is the node that another node has named as the leader in a response.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,27 +23,27 @@ use crate::runtime::rpc::{DataScope, LeaderError, LeaderResponse, RpcRequest};
 /// Delay between two attempts to reach a leader.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// Timeout for a quorum to confirm this node's leadership when it responds to a peer that is
-/// starting.
+/// Timeout for a quorum to confirm this node's leadership. The confirmation is needed before this
+/// node responds to a peer that is starting up.
 const CONFIRM_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// A leader is considered lost if no quorum has responded to it for this many maximum election
-/// timeouts.
+/// A leader is considered to have lost its quorum if no quorum has responded to it for this
+/// multiple of the maximum election timeout.
 const SILENT_ELECTIONS: u32 = 2;
 
 /// Time to wait for a leader's response before checking whether the leader has been replaced.
 const GRACE: Duration = Duration::from_millis(500);
 /// Interval between checks of whether a leader has been replaced.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Minimum time without contact before a node is treated as unresponsive. Nodes that share no Raft
-/// group may only exchange probes, which are sent once per second.
+/// Minimum time without contact before a node is treated as unresponsive. It exceeds one second,
+/// because the only traffic between nodes that share no Raft group may be one probe per second.
 const SILENT_MIN: Duration = Duration::from_millis(1_500);
 
 /// Returns the partition of an agent.
 ///
 /// # Errors
-/// Fails if the tenant does not exist, if the agent's home is not known yet, or if this node is
-/// outside the agent's residency.
+/// Fails if the tenant does not exist, if the agent's home is not known yet, or if data residency
+/// does not allow the agent's data in this node's region.
 pub fn group_of_agent(replicas: &LocalReplicas, tenant: &str, agent: &str) -> Result<GroupId, Problem> {
     let tenant = replicas.rules.tenant(tenant)?;
     let group = replicas.topology.now().partition_of_agent(&tenant.spec, agent).ok_or_else(unknown_home)?;
@@ -55,15 +57,16 @@ pub fn unknown_home() -> Problem {
 }
 
 /// Returns the error for a request that was sent to a partition that does not currently own the
-/// agent's slot.
+/// agent's hash slot.
 pub fn wrong_partition_error() -> Problem {
     Problem::new(Code::NotReady, "the agent's hash slot is being moved to another partition").retry_after_ms(100)
 }
 
-/// Fails if the ledger has released agents in a handoff that the requesting node does not know to
-/// be complete. That node might otherwise find the agents in neither partition.
+/// Fails if this partition has transferred agents to another partition in a *handoff*, and the
+/// requesting node does not know that the handoff is complete. A query by that node might otherwise
+/// find the agents in neither partition.
 ///
-/// `ended_below` is the id below which the requesting node knows all handoffs to be complete. See
+/// The requesting node knows that all handoffs with an id below `ended_below` are complete. See
 /// [`call_owners`].
 pub fn check_handoffs_known(ledger: &Ledger, ended_below: u64) -> Result<(), Problem> {
     if ledger.ownership().last_release.is_some_and(|id| id >= ended_below) {
@@ -108,7 +111,8 @@ pub(crate) fn local_control_replica(replicas: &LocalReplicas) -> Option<SystemRe
 }
 
 /// Returns this node's replica of the control group if it is the leader and has passed the startup
-/// check against the backup. The leadership is not confirmed by a quorum.
+/// check that its log is not older than its backup. This function does not confirm the leadership
+/// with a quorum.
 pub(crate) fn local_control_leader(replicas: &LocalReplicas) -> Option<SystemReplica<ControlMachine>> {
     let is_cleared = replicas.backup.require_backup_checked(GroupId::CONTROL).is_ok();
     local_control_replica(replicas).filter(|control| is_cleared && control.group.leadership().borrow().here)
@@ -132,8 +136,9 @@ pub(crate) fn control_leader(replicas: &LocalReplicas) -> Option<NodeId> {
 /// Chooses the node to try next after `asked` turned out not to lead the control group. `hint` is
 /// the leader that `asked` suggested.
 ///
-/// A removed replica keeps following a former leader forever, so hints can form a cycle. To break
-/// such a cycle, one in four calls ignores the hint and picks a random node.
+/// A replica that was removed from the group keeps naming a former leader forever, so two nodes can
+/// refer the caller to each other. To break such a cycle, one in four calls ignores the hint and
+/// picks a random node.
 pub(crate) fn update_control_hint(replicas: &LocalReplicas, asked: Option<NodeId>, hint: Option<u64>) {
     let mut rng = [0; 2];
     replicas.env.scope.fill(&mut rng);
@@ -146,8 +151,9 @@ pub(crate) fn update_control_hint(replicas: &LocalReplicas, asked: Option<NodeId
 
 /// Returns the other nodes in the topology.
 ///
-/// While this node only has the initial topology, the peers from its configuration are included
-/// too. All initial members may have left in the meantime, or this node may have been the only one.
+/// While this node only knows the cluster's initial topology, the peers from its configuration are
+/// included too. The initial topology alone may name no usable peer: all initial members may have
+/// left since then, or this node may have been the only initial member.
 pub(crate) fn known_peers(replicas: &LocalReplicas) -> BTreeSet<NodeId> {
     let is_initial = replicas.topology.now().epoch == 0;
     let configured = replicas.options.nodes.iter().map(|member| member.node).filter(|_| is_initial);
@@ -174,14 +180,14 @@ pub(crate) async fn confirmed_leader(replicas: &LocalReplicas) -> Result<SystemR
     }
 }
 
-/// Sends a request to the leader of a group, which may be on any node. Follows leader hints until
-/// the leader responds or `max_wait` has elapsed.
+/// Sends a request to the leader of a Raft group, which may be on any node. Follows redirects to
+/// the leader until the leader responds or `max_wait` has elapsed.
 ///
 /// # Errors
 /// - The error that the leader returned.
 /// - `no-quorum` if no leader responded in time. The request may still have been processed.
-/// - `residency-redirect` if the request carries data and this node is outside the partition's
-///   residency.
+/// - `residency-redirect` if the request involves data that must stay in certain regions, and this
+///   node is in another region.
 pub async fn call_leader<T, Q: RpcRequest<Response = LeaderResponse<T>>>(
     replicas: &Arc<LocalReplicas>,
     group: GroupId,
@@ -214,7 +220,8 @@ async fn call_leader_of<T, Q: RpcRequest<Response = LeaderResponse<T>>>(
     let until = clock.now() + max_wait;
     let mut group: GroupId = group_of()?;
     let mut hint: Option<NodeId> = None;
-    // Checking the residency once is enough, because an agent only moves within its home.
+    // Checking data residency once is enough. An agent only moves between partitions of the same
+    // home, and those partitions have the same permitted regions.
     if request.carries() != DataScope::Global {
         replicas.residency().check_partition(group)?;
     }
@@ -262,12 +269,13 @@ pub async fn call_leaders<T, Q: RpcRequest<Response = LeaderResponse<T>>>(
     (answers, awaiting)
 }
 
-/// Like [`call_leaders`], but for a query about all agents in the homes of `groups`. Every agent
-/// appears in at least one response. An agent that moves during the call may appear in two.
+/// Like [`call_leaders`], but for a query that must cover all agents in the homes to which `groups`
+/// belong. Every agent appears in at least one response. An agent that moves to another partition
+/// during the call may appear in two.
 ///
-/// `request` receives the partition and the handoff id that its leader must pass to
-/// [`check_handoffs_known`]. If any partition fails, all partitions are queried again until
-/// `max_wait` has elapsed.
+/// `request` builds the request for each partition. Its second argument is the `ended_below` value
+/// that the partition's leader must pass to [`check_handoffs_known`]. If any partition fails, all
+/// partitions are queried again until `max_wait` has elapsed.
 pub async fn call_owners<T, Q: RpcRequest<Response = LeaderResponse<T>>>(
     replicas: &Arc<LocalReplicas>,
     groups: &[GroupId],
@@ -291,10 +299,11 @@ pub async fn call_owners<T, Q: RpcRequest<Response = LeaderResponse<T>>>(
 }
 
 impl LocalReplicas {
-    /// Awaits a response from `leader`, but returns `None` as soon as the group appears to have
-    /// elected another leader. The outcome of the request is then unknown.
+    /// Awaits a response from `leader`, but returns `None` as soon as the Raft group appears to
+    /// have elected another leader. The outcome of the request is then unknown.
     ///
-    /// This avoids waiting for the full timeout when the old leader is frozen or isolated.
+    /// This avoids waiting for the full timeout when the old leader's process hangs or is cut off
+    /// from the network.
     pub async fn while_leading<T>(&self, group: GroupId, leader: NodeId, answer: impl Future<Output = T>) -> Option<T> {
         let mut answer = std::pin::pin!(answer);
         let mut wait = GRACE;
@@ -320,16 +329,16 @@ impl LocalReplicas {
         }
     }
 
-    /// Returns `true` if this node leads the group and a quorum confirms this now.
+    /// Asks a quorum to confirm that this node leads the Raft group, and returns `true` if it does.
     pub async fn confirms(&self, group: GroupId) -> bool {
         let leads = |group: &Group| group.leadership().borrow().here;
         let Some(replica) = self.replica(group).filter(leads) else { return false };
         matches!(timeout(&*self.env.clock, CONFIRM_TIMEOUT, replica.confirm()).await, Some(Ok(())))
     }
 
-    /// Returns the time since a quorum last responded to this leader, if that was long enough ago
-    /// for the quorum to be considered lost. Always returns `None` on a follower and on a leader
-    /// that is the only voter.
+    /// If this leader has lost its quorum, returns the time since a quorum last responded. The
+    /// quorum is considered lost after [`SILENT_ELECTIONS`] election timeouts without a response.
+    /// Always returns `None` on a follower and on a leader that is the only voter.
     pub fn quorum_lost_for(&self, group: &Group) -> Option<Duration> {
         let max_wait = Duration::from_millis(self.options.timing.election_max_ms) * SILENT_ELECTIONS;
         let silent_for = group.since_quorum_ack().filter(|silent_for| *silent_for > max_wait)?;
@@ -341,8 +350,9 @@ impl LocalReplicas {
         group.leadership().borrow().here && self.quorum_lost_for(group).is_none()
     }
 
-    /// Returns the leader that the local replica of a group follows. Returns `None` if the group is
-    /// not placed on this node, because a removed replica may still follow a former leader.
+    /// Returns the leader that the local replica of a Raft group follows. Returns `None` if the
+    /// topology does not assign the group to this node, because a removed replica may still follow
+    /// a former leader.
     pub fn known_leader(&self, group: GroupId) -> Option<NodeId> {
         let is_wanted = self.topology.placed(group).contains(&self.options.node);
         let replica = self.replica(group).filter(|_| is_wanted)?;

@@ -1,5 +1,6 @@
-//! The state machine of the meta group. It stores only the bootstrap record
-//! ([`crate::runtime::bootstrap`]) and never any tenant data.
+//! The state machine of the meta group. This Raft group stores only the bootstrap record, which
+//! contains the cluster's id and initial members ([`crate::runtime::bootstrap`]). It never stores
+//! tenant data.
 
 use bytes::Bytes;
 

@@ -62,7 +62,8 @@ pub fn table(title: &str, columns: &[(&str, &str)], rows: &[Vec<String>]) -> Mar
 pub fn plot(title: &str, class: &str, days: &[(String, u64)], written: impl Fn(u64) -> String) -> Markup {
     let Some(top) = days.iter().map(|(_, value)| *value).max().filter(|top| *top > 0) else { return Markup::default() };
 
-    // Horizontal positions are in hundredths of a unit, so that a chart can fit 1,000 days.
+    // Horizontal positions are computed in hundredths of an SVG coordinate unit, so that integer
+    // arithmetic is precise enough for a chart of 1,000 days.
     let step = WIDTH * 100 / days.len();
     let middle = |at: usize| LEFT * 100 + at * step + step / 2;
     let width = (step * 4 / 5).min(4_000);

@@ -1,4 +1,5 @@
-//! Reads the approvals, holds and control state changes for a report from the audit trail.
+//! Reads the approvals, holds (kill switches) and configuration changes for a report from the audit
+//! trail.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,11 +19,12 @@ const PAGE: usize = 250;
 const PAGES_MAX: usize = 80;
 /// Maximum length of an action's arguments in the report, in characters.
 const ARGUMENTS_CHARS_MAX: usize = 160;
-/// Number of recent control revisions that are searched to find out which tenant owned a
+/// Number of recent configuration changes that are searched to find out which tenant owned a
 /// credential.
 const REVISIONS_MAX: u64 = 100_000;
-/// Description prefixes of the cluster-level changes that apply to every tenant. Other
-/// cluster-level changes are hidden, because they may name another tenant.
+/// A tenant's report shows a cluster-level change if the change's description starts with one of
+/// these prefixes, because such changes apply to every tenant. Other cluster-level changes are
+/// hidden, because they may name another tenant.
 const SHARED: [&str; 7] = ["policy ", "shadow policy ", "canary ", "quarantine ", "hold ", "signing keys ", "price"];
 
 /// The rows of a table as plain text, oldest first.
@@ -44,7 +46,8 @@ pub struct Lists {
     pub unknown_changes: u64,
 }
 
-/// Fails with `not-ready` if the data of any partition is `missing`.
+/// Fails with `not-ready` if `missing`, the list of partitions whose data is unavailable, is not
+/// empty.
 pub fn require_all(missing: &[u32]) -> Result<(), Problem> {
     if missing.is_empty() {
         return Ok(());
@@ -54,7 +57,7 @@ pub fn require_all(missing: &[u32]) -> Result<(), Problem> {
 }
 
 /// Reads the lists for the tenant and period in the query `own`. Every partition records every
-/// control state change, so the changes are read only from the partition `oldest`.
+/// configuration change, so the changes are read only from the partition `oldest`.
 pub async fn read(reader: &Arc<AuditReader>, own: EntryQuery, oldest: GroupId) -> Result<Lists, Problem> {
     let of = |kind: &str| EntryQuery { kind: Some(kind.to_owned()), ..own.clone() };
     let approvals = list(reader, of("approval-decided"), |entry| vec![approval(reader, entry)]).await?;
@@ -128,7 +131,7 @@ fn hold(entry: &EntryView) -> Vec<String> {
     vec![time, id, or_unreadable(details.agent.as_deref()), state, by, field(entry, "reason")]
 }
 
-/// Decides which control state changes a tenant may see.
+/// Decides which configuration changes a tenant may see.
 #[derive(Default)]
 struct Audience {
     tenant: String,

@@ -59,8 +59,8 @@ impl Step {
     }
 }
 
-/// Returns the steps that restore a policy, limit or setting to its value at `at_ns`. `record` is
-/// the undo record of its first change after that time.
+/// Returns the steps that restore a policy, limit or setting to its value at `at_ns`. `record`
+/// contains that value, which was saved in the undo log by the first change after `at_ns`.
 pub fn steps(view: &ControlView, record: &UndoV1, at_ns: u64) -> Vec<Step> {
     let UndoV1 { tenant, from_ns, before, .. } = record;
     let whole = |message: String| {
@@ -152,7 +152,7 @@ fn cluster_policy(
         let is_gone = digest.is_some_and(|digest| now.get(&digest).is_none());
         steps.push(Step::new(rule, values, change).refuse_if(is_gone, NOT_KEPT));
     };
-    // Activating a bundle also removes the canary.
+    // Activating a bundle also ends any canary rollout.
     let activate = ControlCommandV1::ActivateBundle { digest: active };
     let is_other = now.active() != Some(active);
     if is_other {

@@ -1,9 +1,10 @@
 //! Dry runs, which report how actions would be decided right now. A query goes to the leader of
-//! each partition, which evaluates the actions as it would for a decision and checks them against
-//! its applied state.
+//! each partition. The leader evaluates the actions as it would for a real decision, and checks
+//! them against the partition's current limits and holds.
 //!
-//! A dry run does not write to the log, charge limits, open approvals or update behaviour
-//! baselines. It does not involve the agent's actor.
+//! A dry run does not write to the log, charge limits, create approvals or update the statistics of
+//! an agent's normal behaviour. It bypasses the agent's actor, the task that processes the agent's
+//! real actions in order.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,13 +32,12 @@ use crate::route::{Decider, GroupBatch, Router, Split};
 
 /// Maximum time to wait for a quorum to confirm the leader.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
-/// Delay before retrying actions whose slots are being handed off to another partition.
+/// Delay before retrying actions whose agents are moving to another partition.
 const HANDOFF_PAUSE: Duration = Duration::from_millis(50);
 
 impl Decider {
     /// Evaluates a batch without recording decisions, and returns one result per action, in order.
-    /// As with a decision, an action is routed again if its agent's slot moves to another
-    /// partition.
+    /// As with a decision, an action is routed again if its agent moves to another partition.
     pub fn dry_run(&self, actions: Vec<Action>, max_wait: Duration) -> BoxFuture<'static, Vec<DryRunAnswer>> {
         let decider = self.clone();
         let until = self.router.env.clock.now() + max_wait;
@@ -143,8 +143,10 @@ async fn dry_run_as_leader(router: &Router, leader_state: &LeaderState, actions:
     Ok(answers)
 }
 
-/// Waits until the ledger has processed every expiry that is due at `now_ns`. The leader checks
-/// twice per second whether it must write a tick for this. Returns `false` on a timeout.
+/// Waits until the partition has expired all holds, reservations and approvals that are due to
+/// expire by `now_ns`. They expire only when a log entry advances the partition's clock, so the
+/// leader checks twice per second whether it must write a `Tick` entry. Returns `false` on a
+/// timeout.
 async fn has_expired(leader_state: &LeaderState, now_ns: u64) -> bool {
     let mut position = leader_state.machine().lock().position();
     let is_due = || leader_state.machine().lock().ledger.next_due_ns().is_some_and(|due_ns| due_ns <= now_ns);
@@ -159,8 +161,8 @@ async fn has_expired(leader_state: &LeaderState, now_ns: u64) -> bool {
     timeout(&*leader_state.context().env.clock, 2 * CONFIRM_TIMEOUT, expired).await.unwrap_or(false)
 }
 
-/// Performs the dry run of one action. The action is evaluated again if the agent or the control
-/// state changes in the meantime.
+/// Performs the dry run of one action. The action is evaluated again if the agent's state or the
+/// cluster's configuration changes in the meantime.
 fn judge(router: &Router, leader_state: &LeaderState, action: &Action, now_ns: u64) -> Result<DryRunResult, Problem> {
     let view = router.rules.view();
     let absent = || Problem::new(Code::NotReady, "this partition does not know the tenant yet").retry_after_ms(100);

@@ -1,5 +1,9 @@
-//! Decides actions on the local leader: submits them to their agents' actors, and converts the
-//! actors' replies to responses.
+//! Decides actions in a partition that this node leads. Each agent has an *actor*, a task that
+//! processes the agent's actions in order. This module submits actions to the actors, and converts
+//! the actors' replies to responses.
+//!
+//! If an action exceeds the partition's portion of a shared limit (its *lease*), this module
+//! requests a larger lease and submits the action again.
 
 use std::borrow::Borrow;
 use std::sync::Arc;
@@ -31,8 +35,8 @@ use crate::route::Router;
 use crate::rules::view::Tenant;
 use crate::runtime::spans;
 
-/// Maximum number of times that larger leases are requested for one action. Each round requests all
-/// the leases that are too small.
+/// Maximum number of rounds of lease requests for one action. Each round requests more units for
+/// every lease that is too small.
 const LEASES_ASKED_MAX: u32 = 6;
 
 /// Returns the same error as the result of every action.
@@ -104,9 +108,10 @@ pub fn decide_as_leader(
     .boxed()
 }
 
-/// Awaits the replies of a batch sequentially, so that they share one timer and the task wakes only
-/// once per Raft entry. Stops at the first action that needs larger leases. The remaining actions
-/// are then awaited individually.
+/// Awaits the actors' replies for a batch one after another. This way, all actions share one timer,
+/// and the task wakes once per committed Raft entry instead of once per action. Stops at the first
+/// action that needs a larger lease of a shared limit. The caller then awaits the remaining actions
+/// individually.
 async fn receive_in_order(items: &mut [(ReplyContext, Pending)]) {
     for (_, pending) in items {
         let Pending::Waiting(receiver) = pending else { continue };
@@ -138,8 +143,9 @@ async fn answer(
                         name_unpriced(&mut decision.reasons, &router.rules.view(), &asked.action.name);
                     }
                     add_danger_reasons(&mut decision.reasons, grounds);
-                    // The redacted arguments can be computed again for a retry, because it has the
-                    // same arguments and therefore gets the same result.
+                    // This is a retry of a request that was already decided. It has the same
+                    // arguments as the original request, so redacting them again produces the same
+                    // redacted arguments.
                     if let Some(tenant) = asked.tenant.as_ref().filter(|_| !decision.obligations.is_empty()) {
                         redact::apply_obligations(
                             &router.rules.view().detectors(&router.prepared.detectors),
@@ -213,8 +219,9 @@ async fn applied(
     until: Duration,
 ) -> Result<Decision, Problem> {
     nethical_env::pass(&*router.env.clock, "reply.before").await;
-    // A leader that has been out of contact with the control group for longer than the revocation
-    // bound must not return a verdict, because it may have missed a hold or policy change.
+    // A leader that has had no contact with the control group for longer than the revocation bound
+    // (10 s) must not return a verdict. It may have missed a new hold (kill switch) or a policy
+    // change.
     if leader_state.check_contact().is_err() {
         sometimes!(true, "a verdict was withheld because contact to the control group was lost");
         return Err(Problem::new(Code::OutcomeUnknown, "lost contact with the control group during the decision"));
@@ -257,7 +264,7 @@ async fn applied(
     }
 }
 
-/// Rebuilds the decision for a retried request from the original audit leaf.
+/// Rebuilds the decision for a retried request from the audit record of the original request.
 async fn repeated(
     router: &Arc<Router>,
     leader_state: &Arc<LeaderState>,
@@ -277,9 +284,11 @@ async fn repeated(
     Ok(decision)
 }
 
-/// Returns the inclusion proof of a leaf, against a checkpoint that ends with the leaf's Raft
-/// entry. Returns `None` if this node may not sign. The receipt can also be fetched later, so the
-/// decision is not delayed for it.
+/// Returns a receipt, which proves that an audit record is in the log. The receipt consists of a
+/// Merkle inclusion proof and a signed checkpoint of the log as of the record's Raft entry.
+///
+/// Returns `None` if this node may not sign checkpoints. The decision is then returned without a
+/// receipt instead of being delayed, because the client can fetch the receipt later.
 fn receipt(router: &Router, leader_state: &LeaderState, entry: &AppliedEntry, leaf_index: u64) -> Option<String> {
     let replica = router.replicas.partition(leader_state.group())?;
     let proof = entry.proofs.of(leaf_index, |size, root| signing::sign(&router.signer, &replica.store, size, root));
@@ -311,7 +320,8 @@ pub(super) fn agent_capacity_error() -> Problem {
     Problem::new(Code::TooManyAgents, detail)
 }
 
-/// Appends the explanations of why the rules matched to `reasons`, each with the code `danger`.
+/// Appends a reason with the code `danger` for each string in `grounds`. The strings explain why
+/// the policy rules matched the action.
 pub(super) fn add_danger_reasons(reasons: &mut Vec<Reason>, grounds: Vec<String>) {
     reasons.extend(grounds.into_iter().map(|detail| Reason { code: "danger".to_owned(), detail }));
 }

@@ -8,8 +8,8 @@ use crate::runtime::message::message;
 use crate::runtime::rpc::leader_responses;
 use crate::runtime::spans::TraceParentV1;
 
-/// Message kind with which a listener's node forwards actions to a partition's leader. The request
-/// is a [`ForwardRequestV1`], and the response is a [`ForwardResponseV1`].
+/// The message kind for forwarding actions from the node that received them to their partition's
+/// leader. The request is a [`ForwardRequestV1`], and the response is a [`ForwardResponseV1`].
 pub const KIND_FORWARD: u16 = 48;
 
 message! {

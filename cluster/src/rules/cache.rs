@@ -1,5 +1,5 @@
-//! This node's cached copy of the control state, and the checks that depend on how up to date the
-//! copy is.
+//! This node's cached copy of the control state (the cluster's configuration), and the checks that
+//! depend on how up to date the copy is.
 
 use std::sync::Arc;
 
@@ -40,15 +40,16 @@ impl Rules {
         self.view.read().clone()
     }
 
-    /// Returns the last revision that this node has fetched. The next page must start after this
-    /// revision.
+    /// Returns the last revision that this node has fetched from the control group. The next page
+    /// of configuration changes must start after this revision.
     pub fn fetched_revision(&self) -> ControlRevision {
         let loading = self.loading.lock().as_ref().map(ControlView::revision);
         loading.unwrap_or_else(|| self.view().revision())
     }
 
-    /// Applies a page of the control history and returns the revision of the view in use. A
-    /// snapshot that spans several pages replaces that view only after it has loaded completely.
+    /// Applies a page of configuration changes, and returns the revision of the view that this node
+    /// then uses. If the page is part of a multi-page snapshot, the node keeps using its previous
+    /// view until the last page has been applied.
     pub fn apply_page(&self, page: &RulesPageV1) -> Result<ControlRevision, ViewError> {
         let mut loading = self.loading.lock();
         let current = self.view();
@@ -72,11 +73,11 @@ impl Rules {
         self.contact.check(self.view().revision(), self.env.clock.now())
     }
 
-    /// Returns the view against which callers are authenticated.
+    /// Returns the view of the control state that is used to authenticate callers.
     ///
     /// Fails unless this node was recently up to date, because it might have missed a credential
-    /// revocation. Since an unreachable node thus stops accepting callers, a revocation can be
-    /// acknowledged without that node's confirmation.
+    /// revocation. A node that cannot reach the control group therefore stops accepting callers by
+    /// itself, so a revocation does not have to wait for that node's confirmation.
     pub fn view_for_admission(&self) -> Result<Arc<ControlView>, Problem> {
         let view = self.view();
         self.contact.check_admission(view.revision(), self.env.clock.now())?;
@@ -89,8 +90,8 @@ impl Rules {
         self.view().tenant(name).cloned().ok_or_else(|| self.unknown_tenant_error(name))
     }
 
-    /// Returns the keyed id of the tenant that a query filters by, or `None` if the query has no
-    /// tenant filter.
+    /// Returns the pseudonymous id of the tenant that a query filters by, or `None` if the query
+    /// has no tenant filter.
     pub fn tenant_filter(&self, name: Option<&str>) -> Result<Option<KeyedId>, Problem> {
         name.map(|name| self.tenant(name).map(|tenant| tenant.id)).transpose()
     }
@@ -106,9 +107,10 @@ impl Rules {
 
     /// Checks that an unknown tenant may be created automatically.
     ///
-    /// This is allowed only in an open cluster, and only if the name does not look like a
-    /// misspelling of an existing tenant's name. The error suggests the similar name only in an
-    /// open cluster, so other clusters do not leak tenant names.
+    /// This is allowed only in a cluster without an admin token, such as a development cluster, and
+    /// only if the name does not look like a misspelling of an existing tenant's name. For a
+    /// misspelling, the error suggests the existing name. A cluster with an admin token never makes
+    /// this suggestion, so it does not leak tenant names.
     pub fn may_create(&self, name: &str) -> Result<(), Problem> {
         if !self.options.open_tenants {
             return Err(self.unknown_tenant_error(name));
@@ -128,8 +130,8 @@ impl Rules {
     }
 
     /// Checks that an unknown tenant may be created by its first action. Automatic creation stops
-    /// at `TENANTS_OPEN_MAX` tenants, so that unauthenticated clients cannot use up the capacity
-    /// that administrators need.
+    /// at `TENANTS_OPEN_MAX` tenants, so that unauthenticated clients cannot create so many tenants
+    /// that administrators can add no more.
     pub fn may_appear(&self, name: &str) -> Result<(), Problem> {
         self.may_create(name)?;
         match self.view().tenants().count() < TENANTS_OPEN_MAX {

@@ -15,10 +15,11 @@ use super::ControlCommandV1;
 pub enum ControlEntryV1 {
     /// A change to the control state.
     Change(ChangeV1),
-    /// Checkpoints of partitions' audit logs, to be appended to the cluster log. Each is a signed
-    /// note that carries only the signature of its own log.
+    /// Checkpoints (signed sizes and root hashes) of partitions' audit logs, to be appended to the
+    /// cluster log. Each string is a checkpoint in the C2SP signed note format. It carries only the
+    /// signature of the audit log itself, without any cosignatures.
     Checkpoints(Vec<String>),
-    /// Drops superseded events from the history.
+    /// Drops events from the configuration history that later events have made obsolete.
     Compact {
         /// The revision to compact up to. Every partition must already have applied it.
         through: ControlRevision,

@@ -12,7 +12,8 @@ use super::{ControlState, EventV1, check_name, check_tenant, invalid, or_cluster
 
 /// Maximum number of channels per tenant. The same maximum applies to cluster-wide channels.
 const PER_TENANT_MAX: usize = 16;
-/// Maximum total number of channels. Every partition stores a cursor for each channel.
+/// Maximum total number of channels. The number is limited because every partition stores a
+/// delivery position for each channel.
 const CHANNELS_MAX: usize = 4_096;
 
 /// A notification channel, as stored in the control state.

@@ -19,7 +19,7 @@ use crate::rules::{homes, last_tenant_event, tenants, tools};
 pub(super) mod ending;
 pub(super) mod limit;
 
-/// An active hold and the people who have approved its release so far.
+/// An active hold and the people who have so far approved lifting it.
 struct ActiveHold<'a> {
     spec: &'a HoldSpec,
     approved_by: BTreeSet<&'a str>,
@@ -89,8 +89,8 @@ pub(super) fn put_tenant(
             Err(invalid(format!("tenant {} already exists, and its placement cannot be changed", spec.tenant)))
         }
         Some((old, key)) => {
-            // Settings that the request omits keep their values. The key must also stay the same,
-            // so that previously encrypted data can still be decrypted.
+            // Settings that the request omits keep their values. The tenant's secret key must also
+            // stay the same, so that previously encrypted data can still be decrypted.
             spec.storage_redaction = spec.storage_redaction.or(old.storage_redaction);
             spec.detectors_off = spec.detectors_off.or_else(|| old.detectors_off.clone());
             spec.sla = spec.sla.or(old.sla);
@@ -151,8 +151,9 @@ fn check_detectors(names: &[String]) -> Result<(), Problem> {
     unknown.map_or(Ok(()), |name| Err(unknown_detector(name)))
 }
 
-/// Returns the tenant name that must exist for a hold scope to be valid, even if that name is
-/// empty. Returns `None` only for cluster-wide and region holds that have no tenant.
+/// Returns the name of the tenant that must exist for a hold with this scope to be valid. Returns
+/// `None` for a cluster-wide or region hold that names no tenant. All other scopes require a
+/// tenant, so a missing name is returned as an empty string, which matches no tenant.
 pub fn required_tenant(scope: &HoldScope) -> Option<&str> {
     match scope {
         HoldScope::All | HoldScope::Region { .. } => scope.tenant(),
@@ -175,10 +176,11 @@ pub(super) fn place_hold(state: &ControlState, spec: &HoldSpec) -> Result<Option
     if in_force.values().any(|held| is_same(held.spec, spec) && held.approved_by.is_empty()) {
         return Ok(None);
     }
-    // A tenant may add a hold only while it has fewer holds than there are free slots, so a tenant
-    // with few holds always has room. Partitions share their tables in the same way. Holds placed
-    // with cluster-wide credentials are counted separately, so a tenant cannot crowd them out with
-    // its own holds.
+    // The cluster has room for `HOLDS_MAX` active holds. A tenant may add a hold only while its own
+    // number of holds is below the remaining room, so one tenant cannot use up the room of the
+    // others. Partitions divide their own capacity among tenants by the same rule. Holds that were
+    // placed with cluster-wide credentials are counted separately, so a tenant cannot prevent them
+    // by placing many holds itself.
     let own = in_force.values().filter(|held| held.spec.scope.tenant() == spec.scope.tenant());
     let own = own.filter(|held| held.spec.authority.is_cluster_wide == spec.authority.is_cluster_wide).count();
     if own >= HOLDS_MAX.saturating_sub(in_force.len()) {
@@ -195,8 +197,8 @@ pub(super) fn place_hold(state: &ControlState, spec: &HoldSpec) -> Result<Option
 }
 
 pub(super) fn lift_hold(state: &ControlState, spec: &HoldSpec) -> Result<Option<EventV1>, Problem> {
-    // Each revision lifts one hold. If a scope has several holds, the caller repeats the request
-    // until it has no effect or no hold remains.
+    // One request lifts at most one hold. If a scope has several holds, the caller repeats the
+    // request until it has no effect or no hold remains.
     let mut refused = None;
     let mut in_force = holds(state).into_iter().filter(|(_, held)| held.spec.scope == spec.scope).peekable();
     if in_force.peek().is_none() {
@@ -212,8 +214,9 @@ pub(super) fn lift_hold(state: &ControlState, spec: &HoldSpec) -> Result<Option<
     refused.map_or(Ok(None), Err)
 }
 
-/// Returns the event for one person's request to release a hold. The event either lifts the hold or
-/// records the approval. Returns `None` if this person has already approved.
+/// Returns the event for one person's request to lift a hold. The event lifts the hold, or only
+/// records the person's approval if more approvals are required. Returns `None` if this person has
+/// already approved.
 fn release_event(id: ControlRevision, held: &ActiveHold<'_>, request: &HoldSpec) -> Result<Option<EventV1>, Problem> {
     let approver = request.approver.as_str();
     let names = &held.spec.approver_names;

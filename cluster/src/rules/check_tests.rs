@@ -163,7 +163,8 @@ fn shadow_and_soft_limits_are_leased_like_enforced_limits() {
             );
         }
     }
-    // A limit that cannot be shared is refused in every mode.
+    // A rate limit whose burst is too small to be divided among partitions is refused in every
+    // limit mode.
     for mode in LimitMode::ALL {
         let kind = LimitKind::Rate { amount: 60, period_s: 1, burst: 60 };
         let spec = LimitSpec { id: "steep".into(), kind, mode, ..limit("s", vec![KeyPart::Tenant]) };
@@ -235,8 +236,9 @@ fn a_guarded_hold_needs_distinct_named_approvers_and_each_approval_is_a_revision
 
 const CLUSTER: HoldAuthority = HoldAuthority { is_cluster_wide: true, minted_at: ControlRevision(0) };
 
-/// Returns the authority of a tenant's caller whose API key the tenant created at revision
-/// `minted_at`. Use 0 for a caller that the tenant did not create.
+/// Returns the authority to lift holds for a caller that belongs to a tenant. `minted_at` is the
+/// revision at which the tenant created the caller's API key, or 0 if the tenant did not create the
+/// caller's credential.
 fn of_tenant(minted_at: u64) -> HoldAuthority {
     HoldAuthority { is_cluster_wide: false, minted_at: ControlRevision(minted_at) }
 }

@@ -1,9 +1,11 @@
-//! The cluster log, which the control group maintains as a log of all partitions' audit
-//! checkpoints. A checkpoint is recorded only if it covers more leaves than the previous checkpoint
-//! of the same log.
+//! The *cluster log* is a Merkle log in which the control group records the checkpoints of all
+//! partitions' audit logs. A *checkpoint* is the signed size and root hash of an audit log. A
+//! checkpoint is recorded only if it covers more audit records (leaves) than the previous
+//! checkpoint of the same log.
 //!
-//! Applying entries is deterministic. The proposer has already verified each signature, so this
-//! module only checks that the signing key is valid at this position in the cluster log.
+//! Applying entries is deterministic. The node that proposed an entry has already verified each
+//! signature, so this module only checks that the signing key is valid at this position in the
+//! cluster log.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,7 +22,7 @@ use nethical_audit_store::tail::Record;
 use nethical_env::Fault;
 use nethical_protocol::ids::LogId;
 
-/// Maximum number of checkpoints in one entry, which equals the maximum number of partitions.
+/// Maximum number of checkpoints in one Raft entry. It equals the maximum number of partitions.
 pub const CHECKPOINTS_MAX: usize = 1_024;
 
 /// The newest checkpoint that the cluster log contains for a partition's audit log.
@@ -50,8 +52,8 @@ pub struct ClusterLog {
 }
 
 impl ClusterLog {
-    /// Creates an empty log. Entries that are replayed into it must match the segments already in
-    /// `store`.
+    /// Creates an empty cluster log. When Raft entries are replayed into it, the resulting leaves
+    /// must match the leaves that are already on disk in `store`.
     pub fn new(cluster: &str, store: Arc<AuditStore>) -> Self {
         Self { cluster: cluster.to_owned(), growth: LogAppender::new(store), newest: BTreeMap::new() }
     }
@@ -66,11 +68,12 @@ impl ClusterLog {
         self.newest.get(&log).copied()
     }
 
-    /// Appends a leaf for each checkpoint that is signed with a current key and covers more leaves
-    /// than the previous checkpoint of its log. Returns the number of leaves appended.
+    /// Appends a leaf to the cluster log for each new checkpoint in `notes`, and returns the number
+    /// of leaves appended. A checkpoint is skipped unless it is signed with a current key and is
+    /// larger than the previous checkpoint of the same audit log.
     ///
     /// # Errors
-    /// Fails if the replayed tree differs from the stored segments.
+    /// Fails if replaying an entry produces a Merkle tree that differs from the tree on disk.
     pub fn apply(&mut self, notes: &[String], generations: &Generations) -> Result<u64, Fault> {
         let before = self.growth.size();
         for note in notes.iter().take(CHECKPOINTS_MAX) {
@@ -99,10 +102,11 @@ impl ClusterLog {
         }
     }
 
-    /// Restores the log from a snapshot.
+    /// Restores the cluster log from a snapshot.
     ///
     /// # Errors
-    /// Fails if the snapshot is inconsistent or contradicts the stored segments.
+    /// Fails if the snapshot is inconsistent or contradicts the part of the log that is already on
+    /// disk.
     pub fn restore(&mut self, snapshot: ClusterLogV1) -> Result<(), Fault> {
         let fits = snapshot.newest.values().all(|newest| newest.index < snapshot.leaves);
         let restored = self.growth.restore(snapshot.leaves, snapshot.frontier).filter(|()| fits);

@@ -1,21 +1,23 @@
-//! Compacts the history of control events and serves it in pages.
+//! Compacts the history of configuration events and serves it in pages.
 //!
 //! This is key-based log compaction, as in Apache Kafka. An event is *superseded* if a later event
 //! sets or removes the same configuration item. Superseded events are dropped up to the *compacted*
-//! revision, so that part of the history is a snapshot of the configuration at that revision. The
-//! history after the compacted revision is complete.
+//! revision. The events that remain up to that revision form a snapshot of the configuration at
+//! that point. The history after the compacted revision is complete.
 //!
 //! ```text
 //! revision  1 ............. horizon ...................... compacted ................ latest
 //! retained  current items   | also tombstones, summaries   | every event
 //! ```
 //!
-//! - Every partition has applied the compacted revision, so no partition needs the control update
-//!   of a dropped event.
+//! - Events are dropped only after every partition has applied them, so no partition needs them
+//!   again.
 //! - A lagging node resumes from its own revision. It learns about removed items from the events
-//!   that removed them (tombstones), and about dropped events from their summaries.
-//! - Tombstones and summaries are dropped up to the *horizon*. A node whose revision is older than
-//!   the horizon reloads the whole snapshot (see [`super::view::ControlView::apply_page`]).
+//!   that removed them (tombstones), and about dropped events from their short descriptions
+//!   (summaries).
+//! - Tombstones and summaries are dropped up to an older revision, the *horizon*. A node whose
+//!   revision is older than the horizon reloads the whole snapshot (see
+//!   [`super::view::ControlView::apply_page`]).
 //!
 //! Signing key events are never dropped, because verifiers need every key that was ever used.
 //! Tenant deletions are also retained, because a deleted tenant's name cannot be reused.
@@ -110,7 +112,7 @@ impl ControlState {
     }
 }
 
-/// Returns the disposition of each event, newest first.
+/// Returns what compaction does with each event, starting with the newest event.
 fn dispositions(events: &[RevisedEventV1], horizon: ControlRevision, now_ns: u64) -> Vec<Disposition> {
     let mut later = BTreeSet::new();
     for event in events {
@@ -153,7 +155,8 @@ fn disposition<'a>(
             later.extend(ids.iter().copied().map(RuleKey::Erasure));
             is_recent
         }
-        // Only partitions need the list of agents, and they have already applied it.
+        // This event lists a batch of a deleted tenant's agents. Only the partitions need that
+        // list, and they have already applied it, so only the last batch is kept.
         EventV1::TenantErased(part) => part.is_last,
         EventV1::Credential { credential, replaces } => {
             let is_current = later.insert(RuleKey::Credential(&credential.id));
@@ -161,8 +164,9 @@ fn disposition<'a>(
                 && later.insert(RuleKey::CredentialExpiry(old))
                 && !is_current
             {
-                // This credential has been revoked, but the expiry that it assigned to its
-                // predecessor must be retained.
+                // The credential that this event created has since been revoked. However, the event
+                // also set an expiry time on the credential that it replaced, and that expiry must
+                // be retained.
                 return Disposition::Rewrite(Box::new(EventV1::CredentialExpiry {
                     id: old.clone(),
                     until_ns: *until_ns,
@@ -191,12 +195,13 @@ struct LaterPolicies {
     activated: BTreeSet<BundleDigest>,
     /// Number of activations and canary changes seen so far.
     revisions: usize,
-    /// Whether the retained events already determine the active bundle at each of the newest
-    /// [`POLICY_REVISIONS_KEPT`] policy revisions.
+    /// Whether the scan has gone back far enough to know which bundle was active at each of the
+    /// newest [`POLICY_REVISIONS_KEPT`] policy revisions.
     has_base: bool,
     has_shadow: bool,
-    /// The bundle that most recently became the shadow policy. An activation of this bundle must be
-    /// retained, because activating it turned off the shadow policy.
+    /// The bundle that most recently became the shadow policy. Activating the shadow bundle turns
+    /// off the shadow policy. An event that activates this bundle must therefore be retained, or
+    /// the compacted history would leave the shadow policy on.
     last_shadow: Option<BundleDigest>,
 }
 
@@ -209,8 +214,8 @@ impl LaterPolicies {
         Self { last_shadow: last_shadow.flatten(), ..Self::default() }
     }
 
-    /// Returns the disposition of an event, or `None` if the event is not about the cluster's
-    /// bundles.
+    /// Returns what compaction does with an event, or `None` if the event is not about the
+    /// cluster's bundles.
     fn disposition(&mut self, event: &EventV1, is_recent: bool) -> Option<Disposition> {
         Some(Disposition::keep_if(match event {
             EventV1::Policy { digest, .. } => match (self.needs_activation(digest), self.replaced.insert(*digest)) {
@@ -231,9 +236,10 @@ impl LaterPolicies {
         }))
     }
 
-    /// Returns `true` if this activation must be retained. The newest activations are needed to
-    /// explain past decisions. The last activation of each stored bundle records that the bundle
-    /// was once active, and whether it is the rollback target.
+    /// Returns `true` if the event that activated the bundle `digest` must be retained. The newest
+    /// activations are needed to explain past decisions. The last activation of each stored bundle
+    /// is needed too: it shows that the bundle was once active, and determines whether a rollback
+    /// returns to that bundle.
     fn needs_activation(&mut self, digest: &BundleDigest) -> bool {
         self.revisions += 1;
         let is_new = !self.has_base;

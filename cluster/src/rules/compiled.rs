@@ -1,10 +1,10 @@
 //! A cache of detectors and parsed policy bundles. These objects take milliseconds to build and do
 //! not depend on any node's state.
 //!
-//! Without the cache, a bundle would be parsed when it is accepted, again when its event is
-//! applied, and once per node in the process (the simulator runs many nodes in one process). The
-//! cached objects are immutable, so nodes can share them. The cache also stores the digests of
-//! validated bundles. It affects only performance.
+//! Without the cache, a bundle would be parsed when it is uploaded, and again when each node
+//! applies the change. The simulator runs many nodes in one process, and they can share the cached
+//! objects because these are immutable. The cache also stores the digests of validated bundles. It
+//! affects only performance.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -28,7 +28,8 @@ const VALID_MAX: usize = 64;
 pub enum Owner {
     /// The cluster.
     Cluster,
-    /// A tenant. Tenant bundles have a lower size limit and cannot extend the knowledge base.
+    /// A tenant. Tenant bundles have a lower size limit and cannot extend the knowledge base, which
+    /// describes known programs, paths, tools and secrets.
     Tenant,
 }
 

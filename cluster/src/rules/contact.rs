@@ -1,15 +1,18 @@
-//! Tracks when this node last received a quorum-confirmed response from the control group.
+//! Tracks this node's *contact* with the control group, the Raft group that stores the cluster's
+//! configuration. A contact is a response from the control group that a quorum has confirmed.
 //!
-//! A partition leader refuses to decide actions once it has had no contact for longer than the
-//! revocation bound. A hold can therefore be acknowledged even if a leader is unreachable.
+//! A partition leader refuses to decide actions once it has had no contact for longer than a
+//! timeout, called the *revocation bound*. A hold (the kill switch) can therefore be acknowledged
+//! even if a leader is unreachable, because that leader stops deciding on its own.
 //!
-//! A contact is valid for the node only after the node has applied the revision that the control
-//! group reported in its response. Otherwise, a node that reconnects could accept a credential that
-//! was revoked while the node was disconnected.
+//! Each response reports a *control revision*, which is the version number of the configuration. A
+//! contact is valid for the node only after the node has applied that revision. Otherwise, a node
+//! that reconnects could accept a credential that was revoked while the node was disconnected.
 //!
-//! A contact is valid for a Raft group only if the request listed the group as led by this node,
-//! and the group has applied the reported revision. Otherwise, a new or reconnecting leader could
-//! decide actions with outdated configuration after a change had been acknowledged.
+//! Contact is also tracked for each Raft group that this node leads. A contact is valid for such a
+//! group only if the node's request listed the group, and the group has applied the reported
+//! revision. Otherwise, a new or reconnecting leader could decide actions with outdated
+//! configuration after a change had been acknowledged.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -22,11 +25,12 @@ use nethical_protocol::ids::{ControlRevision, GroupId};
 use nethical_protocol::limits::REVOCATION_BOUND_MS;
 use nethical_protocol::{probe, sometimes};
 
-/// Maximum number of tracked responses whose revisions a group has not applied yet.
+/// Maximum number of responses that are tracked while a Raft group has not yet applied the
+/// revisions that they report.
 const ANSWERS_MAX: usize = 64;
-/// How long a node keeps accepting callers without contact, and therefore how long a credential
-/// revocation waits for an unreachable node. Even with a preceding election, the total is under 10
-/// s.
+/// How long a node keeps accepting callers after it has lost contact with the control group. A
+/// credential revocation must wait this long for an unreachable node. The value is chosen so that a
+/// revocation takes less than 10 s, even if it first has to wait for a leader election.
 const ADMISSION_MAX: Duration = Duration::from_millis(6_500);
 
 /// The last contact with the control group, tracked for this node and for each Raft group that it
@@ -37,8 +41,8 @@ pub struct ControlContact {
     last: Mutex<Option<Duration>>,
     node: Mutex<Answers>,
     groups: Mutex<BTreeMap<GroupId, Answers>>,
-    /// Notified when this node becomes the leader of a group, so that it contacts the control group
-    /// immediately.
+    /// Notified when this node becomes the leader of a Raft group, so that the node contacts the
+    /// control group immediately.
     pub wanted: Notify,
 }
 
@@ -72,9 +76,9 @@ impl Answers {
 }
 
 impl ControlContact {
-    /// Records a quorum-confirmed response. `sent` is the monotonic time at which the request was
-    /// *sent*, and `groups` are the groups that the request listed as led by this node. `revision`
-    /// is the control revision that the response reported.
+    /// Records a quorum-confirmed response from the control group. `sent` is the monotonic time at
+    /// which the request was *sent*, and `revision` is the control revision that the response
+    /// reported. `groups` are the Raft groups that this node claimed to lead in the request.
     pub fn confirmed(&self, sent: Duration, revision: ControlRevision, groups: impl Iterator<Item = GroupId>) {
         let mut last = self.last.lock();
         *last = (*last).max(Some(sent));
@@ -89,8 +93,9 @@ impl ControlContact {
         self.last.lock().map(|sent| now.saturating_sub(sent))
     }
 
-    /// Fails if this node has not been up to date at any time within the revocation bound. `known`
-    /// is the control revision that the node has applied.
+    /// Fails if this node's last valid contact with the control group is older than
+    /// [`revocation_bound`], or if there was none. `known` is the control revision that the node
+    /// has applied.
     pub fn check(&self, known: ControlRevision, now: Duration) -> Result<(), Problem> {
         within(revocation_bound(), self.up_to_date_at(known), now)
     }
@@ -109,8 +114,8 @@ impl ControlContact {
         node.caught_up
     }
 
-    /// Fails if a group that this node leads has not been up to date at any time within the
-    /// revocation bound. `applied` is the control revision that the group has applied.
+    /// Like [`ControlContact::check`], but checks the last contact that is valid for a Raft group
+    /// that this node leads. `applied` is the control revision that the group has applied.
     pub fn check_group(&self, group: GroupId, applied: ControlRevision, now: Duration) -> Result<(), Problem> {
         if probe::planted("contact-of-the-node-counts") {
             return within(revocation_bound(), *self.last.lock(), now);

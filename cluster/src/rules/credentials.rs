@@ -1,7 +1,7 @@
 //! The cluster's credentials, and the validation of their creation and revocation.
 //!
-//! The control group and every node's view build this state from the same events. Listeners
-//! authenticate callers against the local view, so a request never waits for a remote lookup.
+//! The control group and every node build this state from the same events. Listeners authenticate
+//! callers against their own node's copy, so a request never waits for a remote lookup.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -32,7 +32,8 @@ pub struct Credentials {
     held: BTreeMap<String, Credential>,
     /// Maps each client certificate name to its credential id.
     certificates: BTreeMap<String, String>,
-    /// The credentials that recent revocations cascaded to, grouped by cause, oldest first.
+    /// The results of recent cascading revocations, oldest first. Each entry contains the cause
+    /// (the revoked credential or removed issuer) and the credentials that were revoked with it.
     cascades: VecDeque<(String, Vec<Credential>)>,
 }
 
@@ -58,7 +59,8 @@ impl Credentials {
                 self.held.insert(credential.id.clone(), credential.clone());
             }
             EventV1::CredentialRevoked { id, cause } => self.remove(id, cause.as_deref()),
-            // Discard the cascade recorded for any earlier issuer with the same name.
+            // If an earlier issuer had the same name, discard the list of credentials that were
+            // revoked with that issuer.
             EventV1::IssuerRemoved { name } => {
                 let prefix = cascade::issuer_prefix(name);
                 self.cascades.retain(|(cause, _)| *cause != prefix);
@@ -90,7 +92,8 @@ impl Credentials {
         }
     }
 
-    /// Returns the credentials that the recent revocation of `cause` cascaded to.
+    /// Returns the credentials that were revoked together with `cause` in a recent cascading
+    /// revocation.
     pub fn revoked_with(&self, cause: &str) -> &[Credential] {
         let found = self.cascades.iter().find(|(known, _)| known.as_str() == cause);
         found.map(|(_, taken)| taken.as_slice()).unwrap_or_default()
@@ -124,9 +127,9 @@ impl Credentials {
     }
 }
 
-/// Updates each credential's creation event with the parent that the credential has after all
-/// `events`. A change of parent is otherwise derived from the former parent's events, which
-/// compaction drops.
+/// Rewrites each credential's creation event to name the parent that the credential has after all
+/// `events`. A credential gets a new parent when its old parent is removed. That change would
+/// otherwise be lost when compaction drops the old parent's events.
 pub(super) fn record_adoptions(events: &mut [super::RevisedEventV1]) {
     let mut current = Credentials::default();
     events.iter().for_each(|revised| current.fold(&revised.event));
@@ -186,15 +189,16 @@ pub(super) fn put(
     Ok(Some(EventV1::Credential { credential, replaces }))
 }
 
-/// Returns the revision at which a tenant chose the name of a new API key, or 0 if the name was not
-/// chosen by a tenant.
+/// Returns the revision at which a tenant chose the name of a new API key. A tenant chooses the
+/// name by creating the key with a credential that is restricted to that tenant. Returns 0 if no
+/// tenant chose the name.
 fn minted_at(held: &Credentials, asked: &Credential, old: Option<&str>, revision: ControlRevision) -> ControlRevision {
     let by_tenant = match held.get(&asked.by) {
         // A caller who rotates their own key keeps the same identity.
         Some(creator) if old == Some(creator.id.as_str()) => return creator.lineage.minted_at,
         Some(creator) => !creator.tenant.is_empty(),
-        // A token's id does not show whether its bearer is restricted to the tenant, so assume that
-        // it is.
+        // The creator may have used an OIDC token. A token's credential id does not show whether
+        // the caller is restricted to the tenant, so assume that the caller is restricted.
         None => asked.by.contains(':') && !asked.tenant.is_empty(),
     };
     // A rotation keeps the key's name, so it also keeps the record of who chose that name.
@@ -223,8 +227,9 @@ pub(super) fn evictions(state: &ControlState, new: &Credential) -> Vec<EventV1> 
     first.map(|credential| EventV1::CredentialRevoked { id: credential.id.clone(), cause: None }).into_iter().collect()
 }
 
-/// Returns the longest-expired credential of `new`'s tenant that no cascading revocation depends
-/// on. Such a credential has no children and is not in the middle of a chain of key rotations.
+/// Among the credentials of `new`'s tenant, returns the one that expired earliest and can be
+/// evicted without breaking a cascading revocation. Such a credential has no children and is not in
+/// the middle of a chain of key rotations.
 fn evictable<'a>(held: &'a Credentials, new: &Credential, now_ns: u64) -> Option<&'a Credential> {
     let mut parents = BTreeSet::new();
     let mut replaced = BTreeSet::new();
@@ -274,8 +279,8 @@ fn ends(held: &Credentials, old: &str, overlap_s: u64, now_ns: u64) -> Result<(S
 /// given.
 pub(crate) fn check(known: Option<&BTreeMap<&str, Placement>>, asked: &Credential) -> Result<(), Problem> {
     check_name("the credential's name", &asked.name)?;
-    // Every name that contains `:` is reserved, because an issuer with that prefix could be
-    // registered later.
+    // Every name that contains `:` is reserved, because callers with OIDC tokens are named
+    // `issuer:name`, and a matching issuer could be registered later.
     if asked.name == "admin-token" || asked.name.contains(':') {
         return Err(invalid(format!(
             "a credential cannot be named {:?}: admin-token and names with `:` are reserved for tokens",

@@ -1,10 +1,10 @@
 //! Deleted tenants and the progress of their erasure.
 //!
-//! A tenant is deleted in two steps. First, the cluster stops deciding its actions and makes its
-//! records inaccessible. Then the control group's leader finds all of the tenant's agents that have
-//! records (see [`crate::tenants::deletion`]) and requests the destruction of their keys, as in the
-//! erasure of a single agent. A deleted tenant's name can never be reused, because old records and
-//! proofs refer to it.
+//! A tenant is deleted in two steps. First, the cluster stops deciding the tenant's actions and
+//! makes its audit records inaccessible. Then the control group's leader finds all of the tenant's
+//! agents that have records (see [`crate::tenants::deletion`]). It requests the destruction of the
+//! keys that encrypt those agents' records, as in the erasure of a single agent. A deleted tenant's
+//! name can never be reused, because old records and proofs refer to it.
 
 use std::collections::BTreeMap;
 
@@ -17,15 +17,16 @@ use super::{ControlState, EventV1, RevisedEventV1};
 pub struct TenantDeletedV1 {
     /// Name of the tenant.
     pub tenant: String,
-    /// Keyed id of the tenant. It is stored here because the key needed to compute it will be
-    /// destroyed.
+    /// Keyed id (pseudonym) of the tenant. It is stored here because the key needed to compute it
+    /// will be destroyed.
     pub id: KeyedId,
     /// The reason supplied in the request.
     pub reason: String,
     /// Time of the request, in nanoseconds since the Unix epoch on the control group leader's wall
     /// clock.
     pub at_ns: u64,
-    /// Names of the homes that may store the tenant's records. The control group sets this field.
+    /// Names of the homes (sets of partitions) that may store the tenant's records. The control
+    /// group sets this field.
     pub homes: Vec<String>,
 }
 

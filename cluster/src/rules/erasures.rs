@@ -1,10 +1,11 @@
-//! Tracks erasures in the control group. An erasure is *open* until the leader has confirmed that
-//! every partition of the tenant has completed it, and has closed it (see
+//! Tracks erasures in the control group. An erasure makes the audit records of an agent or person
+//! unreadable by destroying their encryption keys. It is *open* at first. The control group's
+//! leader *closes* it after confirming that every partition of the tenant has completed it (see
 //! [`crate::erasure::close`]).
 //!
-//! Only the number of open erasures is limited, and compaction drops closed erasures. They are no
-//! longer needed for enforcement, because the keys are destroyed and each partition records which
-//! keys those were.
+//! Only the number of open erasures is limited, because compaction of the event history drops
+//! closed erasures. A closed erasure no longer needs to be enforced: the keys are gone, and each
+//! partition records which keys it destroyed.
 
 use std::collections::BTreeMap;
 
@@ -26,8 +27,8 @@ pub(super) fn fold(open: &mut OpenErasures, event: &RevisedEventV1) {
     }
 }
 
-/// Returns the event that opens an erasure. A repeated erasure of the same subject gets a new
-/// event, because it also covers the records written since the previous erasure.
+/// Returns the event that opens an erasure. A repeated erasure of the same agent or person gets a
+/// new event, because it also covers the records written since the previous erasure.
 pub(super) fn open(state: &ControlState, erasure: &ErasureV1) -> Result<Option<EventV1>, Problem> {
     check_length("the reason", &erasure.reason)?;
     if state.erasures_open >= ERASURES_OPEN_MAX as u64 {

@@ -1,5 +1,6 @@
-//! Converts limits and holds to the control updates that partitions apply, which contain keyed ids
-//! and numbers instead of names.
+//! Converts limits and holds to *control updates*, the form in which partitions apply configuration
+//! changes. A control update contains no names. It uses keyed ids (HMACs of names) and limit
+//! numbers instead.
 
 use std::collections::BTreeSet;
 

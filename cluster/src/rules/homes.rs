@@ -1,9 +1,11 @@
-//! Validates the home of a tenant and the home assignment rules for its agents. An agent's home
-//! never changes, because its holds and counters are stored there.
+//! Validates a tenant's home and its home assignment rules. A *home* is a set of partitions that is
+//! led from one region. A *home assignment rule* assigns a home to the agents whose names match a
+//! pattern.
 //!
-//! Rules that are added to an existing tenant are therefore *pending* at first. They are activated
-//! or discarded once the partitions have reported whether they would move an existing agent (see
-//! [`crate::agents::homes`]).
+//! An agent's home must never change, because the agent's holds and limit counters are stored
+//! there. Rules that are added to an existing tenant are therefore *pending* at first. The
+//! partitions then check whether these rules would change the home of an existing agent. Depending
+//! on the result, the rules are activated or discarded (see [`crate::agents::homes`]).
 
 use nethical_protocol::control::{AgentHome, Placement, TenantSpec};
 use nethical_protocol::error::{Code, Problem};
@@ -22,15 +24,16 @@ const AGENT_HOMES_MAX: usize = 64;
 pub struct HomeRulesResultV1 {
     /// Name of the tenant.
     pub tenant: String,
-    /// The control revision whose rules and partitions the check was based on.
+    /// The control revision at which the check read the pending rules and the list of partitions.
     pub checked: ControlRevision,
     /// `true` to activate the pending rules, or `false` to discard them.
     pub is_accepted: bool,
 }
 
-/// Fills in a new tenant's default home and privacy mode. Unless the request specifies them, the
-/// tenant gets the home near `asked`, the node that received the request, and that home's privacy
-/// mode. The control group's leader calls this before it proposes the tenant.
+/// Fills in a new tenant's home and privacy mode, unless the request specifies them. `asked` is the
+/// node that received the request. The tenant gets that node's default home, and the privacy mode
+/// of the tenant's home. The control group's leader calls this before it proposes the command that
+/// creates the tenant.
 ///
 /// # Errors
 /// Fails if a home does not exist or has no partition yet.
@@ -118,15 +121,17 @@ fn insert(rules: &mut Vec<AgentHome>, new: &AgentHome) -> Result<(), Problem> {
     }
 }
 
-/// Returns the event that activates or discards a tenant's pending rules. Returns `None` if the
-/// check is outdated, either because the tenant has changed since, or because the check may have
-/// missed agents that moved in a slot handoff.
+/// Returns the event that activates or discards a tenant's pending rules, based on the result of
+/// checking them against existing agents. Returns `None` if that check is outdated. It is outdated
+/// if the tenant has changed since, or if it may have missed agents that were moving between
+/// partitions in a handoff.
 pub(super) fn settle(state: &ControlState, settlement: &HomeRulesResultV1) -> Result<Option<EventV1>, Problem> {
     let HomeRulesResultV1 { tenant, checked, is_accepted } = settlement;
     check_tenant(state, tenant)?;
     let outdates = |later: &RevisedEventV1| match &later.event {
         EventV1::Tenant { spec, .. } => spec.tenant == *tenant,
-        // Compaction may have merged a handoff into this event.
+        // Compaction merges topology changes into one event, so this event may include a handoff
+        // between partitions.
         EventV1::Topology(_) if later.revision <= state.compacted => *is_accepted,
         EventV1::Topology(changed) => *is_accepted && matches!(changed.change, Change::HandoffBegun(..)),
         _ => false,
@@ -214,8 +219,8 @@ mod tests {
         }
     }
 
-    /// The first check is outdated, because a matching agent may have acted between the two
-    /// attempts.
+    /// The same rule is submitted twice. The check of the first submission is outdated, because an
+    /// agent that matches the rule may have acted between the two submissions.
     #[test]
     fn the_check_of_an_earlier_attempt_is_ignored() {
         let mut state = created(&[]);

@@ -1,4 +1,5 @@
-//! Records legal holds in the control state and checks erasures against them.
+//! Records legal holds in the control state and checks erasures against them. A legal hold protects
+//! audit records from expiry and erasure.
 //!
 //! If an erasure and a legal hold race, their order in the control group's log decides the outcome.
 //! Data that was erased before the hold stays erased. While a hold is active, any erasure that
@@ -22,7 +23,8 @@ pub struct LegalHoldV1 {
     pub tenant: String,
     /// Which of the tenant's records are covered. Agents and people are identified by keyed id.
     pub scope: LegalScope,
-    /// Start of the covered period in log time, inclusive.
+    /// Start of the covered period, inclusive. It is in log time, the timestamps that leaders write
+    /// into Raft entries.
     pub from_ns: u64,
     /// End of the covered period in log time, exclusive, or 0 if the period is open-ended.
     pub to_ns: u64,
@@ -42,8 +44,9 @@ impl LegalHoldV1 {
     }
 
     /// Returns `true` if the erasure could remove records that this hold covers. An agent's records
-    /// can be about any person, and the control group does not know which. A hold on an agent
-    /// therefore conflicts with the erasure of any person, and vice versa.
+    /// can be about any person, and the control group does not know which people they are about. A
+    /// hold on an agent therefore conflicts with the erasure of any person, and a hold on a person
+    /// conflicts with the erasure of any agent.
     fn is_touched_by(&self, erasure: &ErasureV1) -> bool {
         let is_in_scope = match self.scope {
             LegalScope::Tenant => true,
@@ -68,8 +71,8 @@ pub struct LegalHoldLiftedV1 {
     pub at_ns: u64,
 }
 
-/// Legal holds, keyed by the revision that set them. A lifted hold also has the revision and the
-/// event that lifted it.
+/// Legal holds, keyed by the revision that set them. The entry of a lifted hold also contains the
+/// revision and the event that lifted it.
 pub type LegalHolds = BTreeMap<ControlRevision, (LegalHoldV1, Option<(ControlRevision, LegalHoldLiftedV1)>)>;
 
 /// Applies an event to the legal holds. Unrelated events are ignored.
@@ -81,7 +84,8 @@ pub(super) fn fold(holds: &mut LegalHolds, event: &RevisedEventV1) {
     }
 }
 
-/// Discards the holds that were lifted at or before the compaction horizon, as compaction does.
+/// Discards the holds that were lifted at or before revision `horizon`. Compaction drops the events
+/// of these holds too.
 pub(super) fn forget_lifted(holds: &mut Arc<LegalHolds>, horizon: ControlRevision) {
     let is_old = |end: &Option<(ControlRevision, _)>| end.as_ref().is_some_and(|(lifted, _)| *lifted <= horizon);
     if holds.values().any(|(_, end)| is_old(end)) {

@@ -1,5 +1,5 @@
-//! The control group's Raft state machine, which applies log entries to the control state and the
-//! cluster log.
+//! The control group's Raft state machine. It applies Raft entries to the control state (the
+//! cluster's configuration) and to the cluster log (the log of all partitions' audit checkpoints).
 
 use bytes::Bytes;
 use rkyv::rancor::Error;

@@ -1,9 +1,10 @@
-//! The cluster's policy bundles, identified by digest. This module tracks which bundles are stored,
-//! which bundle is active, and the order in which old bundles are evicted.
+//! The cluster's policy bundles. A *bundle* is a set of Cedar policies, identified by the digest of
+//! its text. This module tracks which bundles are stored, which bundle is active, and the order in
+//! which old bundles are evicted.
 //!
-//! The control group and every node's view build this state from the same events. Each removal is
-//! recorded as a separate event, so the result never depends on bundle texts that have since been
-//! cleared.
+//! The control group and every node build this state from the same events. The text of a removed
+//! bundle is cleared from the event history, so a node that reads the history later cannot work out
+//! which bundles were evicted for space. Each removal is therefore recorded as a separate event.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,7 +16,8 @@ use nethical_protocol::limits::{POLICY_BUNDLES_MAX, POLICY_STORE_BYTES_MAX};
 
 use super::{EventV1, RevisedEventV1};
 
-/// Number of policy revisions whose bundles a node keeps for explaining older decisions.
+/// Number of recent policy changes for which a node keeps the bundles, so that it can explain older
+/// decisions.
 pub(super) const POLICY_REVISIONS_KEPT: usize = 16;
 
 /// The SHA-256 digest of a bundle's text.
@@ -24,7 +26,8 @@ pub type BundleDigest = [u8; 32];
 /// A stored bundle.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct StoredBundle {
-    /// The bundle's text. It is empty if a later event in the same history removed the bundle.
+    /// The bundle's text. It is empty if the bundle was built from an event history in which a
+    /// later event removes the bundle.
     pub text: Arc<str>,
     /// Revision that stored the bundle.
     pub stored: ControlRevision,
@@ -76,8 +79,8 @@ impl Bundles {
         self.kept.insert(digest, StoredBundle { text: text.into(), stored, was_active: false });
     }
 
-    /// Activates a bundle for all agents. This ends any canary rollout, and turns off the shadow
-    /// policy if it is the same bundle.
+    /// Activates a bundle for all agents and ends any canary rollout. If this bundle is currently
+    /// the shadow policy, the shadow policy is turned off.
     fn activate(&mut self, digest: BundleDigest, revision: ControlRevision) {
         self.previous = self.active().filter(|active| *active != digest).or(self.previous);
         self.active = Some((digest, revision));

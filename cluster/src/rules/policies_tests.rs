@@ -261,7 +261,7 @@ fn a_new_node_loads_the_active_and_shadow_bundles_after_older_texts_are_cleared(
     assert_eq!(view(&state).facts_after(ControlRevision(0), usize::MAX).len() as u64, state.revision().0);
 }
 
-/// Returns the active bundle and the canary at each of the newest policy revisions.
+/// Returns the active bundle and the canary bundle after each of the most recent policy changes.
 fn newest_revisions(state: &ControlState) -> Vec<(ControlRevision, Option<BundleDigest>, Option<Canary>)> {
     let mut bundles = Bundles::default();
     let mut found = Vec::new();

@@ -1,7 +1,7 @@
 //! The model price table.
 //!
-//! An event contains only the prices that changed. Compaction retains the event as long as it is
-//! the newest event for at least one of its models.
+//! Each price event contains only the prices that changed. Compaction of the event history
+//! therefore retains an event as long as it is the newest event for at least one of its models.
 
 use std::collections::BTreeMap;
 

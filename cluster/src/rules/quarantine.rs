@@ -1,5 +1,5 @@
-//! Automatic quarantine rules. This module validates rule sets, tracks the current sets and
-//! converts them to control updates for partitions.
+//! Rules that quarantine (block) an agent automatically. This module validates rule sets, tracks
+//! the current sets and converts them to the control updates that partitions apply.
 
 use std::collections::BTreeMap;
 

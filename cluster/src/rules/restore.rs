@@ -11,12 +11,12 @@ use super::topology::TopologyChangeV1;
 use super::{ChangeResult, ChangeV1, ControlCommandV1, ControlState, EventV1, RevisedEventV1};
 
 impl ControlState {
-    /// Starts a new era after a restore. This records the new topology, retires all signing keys,
-    /// requests a new signing key, and places a hold on all agents that lasts until an operator
-    /// lifts it.
+    /// Starts a new era (the period between two restores). This records the new topology, retires
+    /// all signing keys and requests a new signing key. It also blocks all agents with a hold that
+    /// lasts until an operator lifts it.
     ///
-    /// `leaves` is the size of the cluster log, and `now_ns` is the current time. Log time is
-    /// rewound if the topology's last restore requests it.
+    /// `leaves` is the number of entries in the cluster log, and `now_ns` is the current time. Log
+    /// time is set back to `now_ns` if the latest restore in `topology` asked for such a rewind.
     ///
     /// # Errors
     /// Fails if the hold is refused.
@@ -41,9 +41,10 @@ impl ControlState {
         }
     }
 
-    /// Returns the events that stop a rewind of log time from reactivating expired items. They lift
-    /// the holds that partitions had already expired at the incorrect time `wrong_ns`, and expire
-    /// the credentials that were replaced in a key rotation.
+    /// Returns the events that keep expired items from becoming valid again when log time is
+    /// rewound. `wrong_ns` is the incorrect log time before the rewind. The events lift the holds
+    /// that had already expired at `wrong_ns`, and expire the credentials that were replaced in a
+    /// key rotation.
     fn endings(&self, wrong_ns: u64) -> Vec<EventV1> {
         let mut holds = BTreeMap::new();
         let mut replaced = BTreeMap::new();

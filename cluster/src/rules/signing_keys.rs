@@ -1,11 +1,15 @@
-//! The history of the signing keys, which contains only public keys. It covers each generation of
-//! the cluster's key, with the range of cluster log leaves for which it is valid, and each node's
-//! cosigning keys.
+//! The history of the keys that sign audit checkpoints. It contains only public keys, of two kinds:
+//!
+//! - The cluster's key. Each rotation creates a new *generation* of this key, which is valid for a
+//!   range of leaves (entries) in the cluster log.
+//! - Each node's *cosigning key*, with which the node adds its own signature to checkpoints.
 //!
 //! The history is built from events and is identical on every node. A key rotation is first
-//! requested, then prepared by the leader, and finally committed. The first key is generated
-//! without a request. Retiring the old key after the overlap and destroying its seed (the private
-//! key) are separate events. Seeds are stored by [`crate::audit::signing::signing_seeds`].
+//! requested, then prepared by the control group's leader, and finally committed. The first key is
+//! generated without a request. After a rotation, both the old and the new key sign during an
+//! *overlap period*. One further event then retires the old key, and another records the
+//! destruction of its *seed* (the private key). Seeds are stored by
+//! [`crate::audit::signing::signing_seeds`].
 
 use std::collections::BTreeMap;
 
@@ -29,8 +33,8 @@ pub enum SigningEventV1 {
         /// Log time of the request.
         at_ns: u64,
     },
-    /// A new cluster key took effect. It signs in addition to the previous key, if there is one,
-    /// until that key is retired.
+    /// A new cluster key took effect. If there is a previous key, both keys sign until the previous
+    /// key is retired.
     Turned {
         /// Generation of the new key.
         generation: u32,
@@ -50,14 +54,14 @@ pub enum SigningEventV1 {
         /// Log time of the retirement.
         at_ns: u64,
     },
-    /// The seed of a retired key has been deleted from all nodes.
+    /// The seed (private key) of a retired key has been deleted from all nodes.
     Destroyed {
         /// Generation of the destroyed seed.
         generation: u32,
         /// Log time of the event.
         at_ns: u64,
     },
-    /// A node rotated its cosigning key.
+    /// A node rotated the key with which it cosigns checkpoints.
     Cosigner {
         /// Id of the node.
         node: u64,
@@ -70,8 +74,8 @@ pub enum SigningEventV1 {
         /// Log time of the event.
         at_ns: u64,
     },
-    /// The cluster was restored from a backup. Backups contain no seeds, so all keys are retired
-    /// and a new key is required.
+    /// The cluster was restored from a backup. Backups contain no private keys, so all signing keys
+    /// are retired and a new key is required.
     Restored {
         /// Number of leaves in the restored cluster log.
         leaf: u64,
@@ -91,7 +95,7 @@ pub enum SigningCommandV1 {
         /// Time in seconds during which both the old and the new key sign.
         overlap_s: u64,
     },
-    /// Activates a new key whose seed is already stored on enough nodes.
+    /// Activates a new key whose seed (private key) is already stored on enough nodes.
     Turn {
         /// Generation of the new key.
         generation: u32,
@@ -107,7 +111,7 @@ pub enum SigningCommandV1 {
         /// Generation of the old key.
         generation: u32,
     },
-    /// Records that a retired key's seed has been deleted from all nodes.
+    /// Records that a retired key's seed (private key) has been deleted from all nodes.
     Destroyed {
         /// Generation of the destroyed seed.
         generation: u32,
@@ -147,7 +151,7 @@ pub struct ClusterKey {
     pub retires_ns: Option<u64>,
     /// Time of retirement.
     pub retired_ns: Option<u64>,
-    /// Whether the seed has been deleted from all nodes.
+    /// Whether the seed (private key) has been deleted from all nodes.
     pub is_destroyed: bool,
 }
 

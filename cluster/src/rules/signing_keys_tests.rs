@@ -32,7 +32,8 @@ fn signing(state: &ControlState) -> Signing {
     Signing::of(state.events())
 }
 
-/// Returns each known generation as (number, first leaf, last leaf).
+/// Returns each known key generation as its number and the first and last cluster log leaf for
+/// which it is valid.
 fn known(state: &ControlState) -> Vec<(u32, u64, Option<u64>)> {
     let generations = signing(state).generations().0.into_iter();
     generations.map(|known| (known.number, known.since_leaf, known.until_leaf)).collect()
@@ -134,7 +135,8 @@ fn all_cosigning_keys_are_retained_and_only_the_newest_can_be_rotated() {
     assert_eq!((signing.cosigner(2).map(|key| key.public[0]), signing.cosigner(3)), (Some(3), None));
 }
 
-/// A larger variant would change the layout of all stored events.
+/// An encoded enum is as large as its largest variant, so a larger signing variant would change the
+/// layout of all stored events.
 #[test]
 fn signing_events_and_commands_are_no_larger_than_other_variants() {
     use nethical_protocol::control::LimitSpec;

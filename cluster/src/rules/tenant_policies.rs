@@ -1,13 +1,18 @@
 //! Tenants' own policy bundles: the stored bundles, the active bundle and the previously active
 //! bundle.
 //!
-//! Tenant administrators can generate these events, so the history must not grow with their number.
-//! Each event therefore fully replaces one item, and compaction drops the superseded events.
+//! Tenant administrators can change their bundles as often as they like, and this must not make the
+//! event history grow without limit. Each event therefore fully replaces one item, so that
+//! compaction can drop the earlier events for that item.
 //!
-//! An action is evaluated with the bundle that was active at the control revision that its
-//! partition had applied. The audit leaf records that revision, which identifies the bundle. The
-//! agent's actor includes [`ActiveTenantBundle::until`] in its command, and the ledger refuses the
-//! command as stale if the bundle has changed since.
+//! An action is evaluated with the bundle that was active at the latest control revision that the
+//! action's partition had applied. The audit record contains that revision, which identifies the
+//! bundle.
+//!
+//! The bundle could change between the evaluation and the commit of the decision. The actor that
+//! evaluates the action therefore includes [`ActiveTenantBundle::until`] in the command that it
+//! proposes. The partition's ledger (its state machine) refuses the command as stale if the bundle
+//! has changed since that revision.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -58,8 +63,8 @@ pub struct TenantPolicyCommandV1 {
 pub struct TenantPolicyEventV1 {
     /// Name of the tenant.
     pub tenant: String,
-    /// Keyed id of the tenant. It is stored here because, after compaction, the event that contains
-    /// the tenant's key may come later in the history.
+    /// Keyed id of the tenant. It is stored here because a node may not be able to compute it yet:
+    /// after compaction, the event that contains the tenant's key may come later in the history.
     pub id: KeyedId,
     /// The change to the tenant's bundles.
     pub what: BundleEventV1,
@@ -85,7 +90,7 @@ pub enum BundleEventV1 {
 }
 
 impl TenantPolicyEventV1 {
-    /// Describes the event for the audit trail. Audit leaves contain a digest of this text, so its
+    /// Describes the event for the audit trail. Audit records contain a digest of this text, so its
     /// wording must never change.
     pub(super) fn describe(&self) -> String {
         let policy = |digest: &BundleDigest| format!("policy {} of tenant {}", hex::encode(&digest[..6]), self.tenant);

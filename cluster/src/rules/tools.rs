@@ -1,8 +1,10 @@
 //! Matches the tool names and patterns in limits and holds against the tool that an action calls.
 //!
-//! Partitions compare only keyed ids. A limit or hold contains one id for each tool name or pattern
-//! that it lists. A ledger command contains the ids of all names that can refer to its tool: the
-//! canonical name, the server-qualified name and each active pattern that matches.
+//! Partitions never compare names, only keyed ids (HMACs of names). A limit or hold contains one id
+//! for each tool name or pattern that it lists. The command that submits an action to its partition
+//! contains the ids of all names that can refer to the action's tool. These are the tool's
+//! canonical name, its name with the server as a prefix, and each matching pattern that a limit or
+//! hold uses.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,7 +17,8 @@ use nethical_protocol::ids::KeyedId;
 /// Maximum number of tool aliases per tenant.
 pub(super) const TOOL_ALIASES_MAX: usize = 256;
 
-/// Returns the tool that `name` refers to, if `name` is any spelling of an alias.
+/// If `name` is one of the `aliases`, returns the name of the tool that it refers to. Different
+/// spellings of an alias are treated as equal.
 pub(super) fn alias_target<'a>(aliases: &'a BTreeMap<String, String>, name: &str) -> Option<&'a String> {
     aliases.get(&names::with_server(name)).or_else(|| aliases.get(&names::canonical(name)))
 }

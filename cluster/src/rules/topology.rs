@@ -1,9 +1,9 @@
 //! Records changes to the cluster's topology as control events.
 //!
 //! The first topology event also contains the topology that existed before it. All control group
-//! replicas and all nodes therefore derive the same result, even if their releases would compute
-//! different initial topologies. Compaction stores the preceding topology in the last event in the
-//! same way, and drops the earlier events.
+//! replicas and all nodes therefore derive the same topology, even if they run software versions
+//! that would compute different initial topologies. Compaction keeps only the last topology event,
+//! and likewise stores the preceding topology in it.
 
 use nethical_protocol::error::Problem;
 use nethical_protocol::ids::NodeId;
@@ -80,8 +80,8 @@ pub(super) fn fold(topology: &mut Option<Topology>, event: &EventV1) {
     }
 }
 
-/// Stores the result of all earlier topology changes in the last topology event, which then
-/// supersedes them.
+/// Stores the result of all earlier topology changes in the last topology event, so that the
+/// earlier events can be dropped.
 pub(super) fn fold_into_last(events: &mut [RevisedEventV1]) {
     let last = events.iter().rposition(|revised| matches!(revised.event, EventV1::Topology(_))).unwrap_or(0);
     if let Some(before) = of(&events[..last])

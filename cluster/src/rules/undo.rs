@@ -1,9 +1,10 @@
 //! The undo log, which stores earlier values of policies, limits and tenant settings.
 //!
-//! Compaction drops a superseded event within seconds, so each change also records its time and the
-//! value that it replaces (its before image). The value of an item at a past time is the before
-//! image of the item's first change after that time. Only the control group stores this log, and
-//! only [`crate::revert`] reads it.
+//! The event history cannot provide these values, because compaction drops an event within seconds
+//! once a later event replaces it. Each change therefore adds an undo record, which contains the
+//! time of the change and the value that it replaces (its *before image*). The value of an item at
+//! a past time is the before image of the item's first change after that time. Only the control
+//! group stores this log, and only [`crate::revert`] reads it.
 //!
 //! Records expire after [`UNDO_AGE_S`] seconds. If the log exceeds [`UNDO_BYTES_MAX`], the oldest
 //! records of the tenant that uses the most space are evicted, so a busy tenant cannot evict the
@@ -26,14 +27,15 @@ const AGE_NS: u64 = UNDO_AGE_S * 1_000_000_000;
 /// replaced when a later change has a reliable timestamp.
 const OPEN_END: u64 = u64::MAX;
 
-/// A before image: identifies a configuration item and contains its value before a change.
+/// A configuration item and the value that it had before a change.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub enum PreviousValueV1 {
     /// The tenant did not exist.
     Created,
     /// The change deleted the tenant.
     Deleted,
-    /// The tenant's records up to this record's time were evicted because the log was full.
+    /// The undo log was full, so the tenant's undo records up to the time of this record were
+    /// evicted.
     Dropped,
     /// The tenant's settings.
     Settings(Box<TenantSpec>),
@@ -63,8 +65,8 @@ impl PreviousValueV1 {
             EventV1::Tenant { spec, .. } => last_tenant_event(state, &spec.tenant)
                 .map_or(Self::Created, |(old, _)| Self::Settings(Box::new(old.clone()))),
             EventV1::TenantEnded(_) => Self::Deleted,
-            // A limit that is removed and then recreated gets a new number, so this never finds the
-            // removed limit.
+            // Search by limit number. A limit that is recreated with the same id gets a new number,
+            // so the search never mistakes the removed limit for the previous value.
             EventV1::Limit { number, spec: LimitSpec { id, .. } } | EventV1::LimitRemoved { number, id, .. } => {
                 let old = earlier.find_map(|old| match old {
                     EventV1::Limit { number: own, spec } if own == number => Some(spec),
@@ -158,8 +160,8 @@ impl TenantLog {
         let mut first = BTreeMap::new();
         for record in later {
             match record.before {
-                // The tenant may already have existed at `at_ns`, and it had no earlier
-                // configuration to revert to.
+                // The time of the tenant's creation is uncertain and may be before `at_ns`. Ignore
+                // the creation, because there is no earlier configuration to revert to.
                 PreviousValueV1::Created if record.from_ns <= at_ns => {}
                 PreviousValueV1::Created | PreviousValueV1::Deleted => return vec![record.clone()],
                 _ => drop(first.entry(record.before.key()).or_insert(record)),
@@ -174,7 +176,7 @@ impl TenantLog {
     }
 }
 
-/// The before images of recent changes.
+/// The values that recent changes replaced.
 #[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct UndoLog {
     tenants: BTreeMap<String, TenantLog>,
@@ -182,7 +184,8 @@ pub struct UndoLog {
     dated_ns: u64,
     /// Whether the changes since `dated_ns` were made without a reliable clock.
     is_undated: bool,
-    /// Time of the newest expired record among the tenants whose records have all expired.
+    /// Time of the newest expired record of any tenant that has no records left. Nothing can be
+    /// reverted to an earlier time.
     expired_ns: u64,
 }
 
@@ -212,8 +215,8 @@ impl UndoLog {
         }
     }
 
-    /// Records a change. Deleting a tenant also deletes its earlier records, because limits can
-    /// contain the names of its agents.
+    /// Records a change. Deleting a tenant also deletes its earlier undo records, because the
+    /// limits in those records can contain the names of the tenant's agents.
     pub(super) fn record(&mut self, tenant: &str, before: PreviousValueV1) {
         self.expire();
         let log = self.tenants.entry(tenant.to_owned()).or_default();

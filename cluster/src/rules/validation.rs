@@ -1,4 +1,5 @@
-//! Validates untrusted policy text in a sandbox before this process parses or proposes it.
+//! Validates untrusted policy text in a sandbox before this process parses it or proposes it to the
+//! Raft log.
 //!
 //! Only [`Validator`] can create a [`ValidBundle`], and handlers need a `ValidBundle` to compile a
 //! bundle. The node that receives a request validates the bundle, so an invalid bundle never
@@ -57,7 +58,7 @@ pub enum Validated {
     Invalid(Vec<PolicyError>),
 }
 
-/// The input of the sandbox. Its output is a list of [`PolicyError`]s in JSON.
+/// The input of the sandbox. The sandbox responds with a list of [`PolicyError`]s in JSON.
 #[derive(rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 struct ValidationRequest {
     text: String,
@@ -97,8 +98,8 @@ impl Validator<'_> {
     /// Validates a bundle and returns all of its errors.
     ///
     /// `trial` is an action that the caller intends to evaluate with the bundle. The sandbox
-    /// evaluates it first, because the cost of the bundle's custom regular expressions has no
-    /// static limit.
+    /// evaluates this action first, because it is impossible to tell in advance how long the
+    /// bundle's custom regular expressions will take on it.
     ///
     /// # Errors
     /// Returns `too-large` if the text exceeds the size limit, `overloaded` if the sandbox times

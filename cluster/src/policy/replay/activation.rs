@@ -2,8 +2,9 @@
 //! if it would block most of them.
 //!
 //! The check protects against mistakes and is not a security control: `force` skips it, and
-//! rollbacks are not checked. It reads a bounded sample of the newest leaves in each partition.
-//! Records that cannot be read never cause a bundle to be refused, but the response reports them.
+//! rollbacks are not checked. It reads a bounded sample of the newest audit records in each
+//! partition. Records that cannot be read never cause a bundle to be refused, but the response
+//! reports them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,9 +28,9 @@ use crate::rules::validation::ValidBundle;
 const SAMPLE_MIN: u64 = 10;
 /// Number of decisions to replay, divided equally among the partitions.
 const SAMPLE_DECISIONS: usize = 512;
-/// Number of leaves that are read per batch.
+/// Number of audit records that are read per batch.
 const STEP_LEAVES: u64 = 128;
-/// Maximum number of leaves that are read per partition.
+/// Maximum number of audit records that are read per partition.
 const SCAN_LEAVES_MAX: u64 = 4_096;
 /// Maximum age of a sampled decision, in nanoseconds (24 hours).
 const AGE_NS_MAX: u64 = 24 * 3_600 * 1_000_000_000;
@@ -73,7 +74,8 @@ pub async fn check(
     sampler.tally.judge(percent)
 }
 
-/// Returns a replay of the active bundle that the candidate would replace, if there is one.
+/// Prepares a second replay for comparison, which uses the currently active bundle instead of the
+/// candidate. Returns `None` if there is no active bundle that the candidate would replace.
 fn present(candidate: &Page) -> Option<Page> {
     let view = candidate.view.clone();
     let tenant = candidate.tenant;
@@ -88,7 +90,7 @@ fn present(candidate: &Page) -> Option<Page> {
 struct Sampler {
     candidate: Page,
     present: Option<Page>,
-    /// Decisions before this log time are ignored. In nanoseconds since the Unix epoch.
+    /// Decisions before this time, in nanoseconds since the Unix epoch, are ignored.
     from_ns: u64,
     tally: Tally,
 }
@@ -134,7 +136,8 @@ impl Sampler {
         Ok(())
     }
 
-    /// Returns the leaf's decision if the policy allowed it and the candidate would apply to it.
+    /// Returns the decision in an audit leaf if the policy allowed the action and the candidate
+    /// bundle would apply to it.
     fn allowed<'l>(&self, leaf: &'l LeafV1) -> Option<&'l DecisionLeaf> {
         let LeafEvent::Decision(found) = &leaf.event else { return None };
         (found.policy_verdict <= Verdict::Restrict as u8 && self.candidate.covers(found)).then_some(&**found)
@@ -160,11 +163,12 @@ impl Sampler {
 #[derive(Debug, Default)]
 struct Tally {
     /// The numbers of replayed and of blocked decisions, first for actions and then for
-    /// observations.
+    /// observations. An observation is content that an agent submits for inspection, such as a tool
+    /// result.
     ///
     /// The two kinds are assessed separately. An agent that reports every tool result has as many
-    /// observations as actions, so a bundle that blocks every action would block only half of the
-    /// total.
+    /// observations as actions. If the counts were combined, a bundle that blocks every action
+    /// would block only half of the total and pass the check.
     counts: [(u64, u64); 2],
     /// Number of decisions blocked, by rule id.
     by_rule: BTreeMap<String, u64>,

@@ -46,8 +46,9 @@ pub async fn explain(policy: Arc<Policies>, id: DecisionId) -> Result<Explanatio
     Ok(Explanation { decision, action, rules, incomplete_reason })
 }
 
-/// Returns a reason that identifies the untrusted content from which an action's target came. If
-/// the body of that content's audit record is no longer readable, only the record id is given.
+/// Returns a reason that identifies the untrusted content, such as a web page, that named the
+/// action's target. `id` is the audit record of that content. If the record's body is no longer
+/// readable, the reason gives only the record id.
 async fn source(policy: &Arc<Policies>, id: DecisionId) -> Reason {
     if id.leaf_index == SOURCE_ELSEWHERE {
         let detail =

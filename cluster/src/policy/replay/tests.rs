@@ -1,5 +1,5 @@
 //! Tests the replay of single decisions with unchanged verdicts, changed verdicts and incomplete
-//! bodies.
+//! audit records.
 
 use nethical_audit_store::body::{AnalysisFactsV1, PolicyFactsV1};
 use nethical_ledger::command::{DetectionV1, EvaluationV1, VerdictOrAllow};

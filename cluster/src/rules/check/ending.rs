@@ -10,7 +10,7 @@ use crate::rules::credentials::Credentials;
 use crate::rules::ended::{DeletedTenants, TenantDeletedV1, TenantErasedV1};
 use crate::rules::{ControlState, EventV1, check_length, check_tenant, invalid, last_tenant_event, legal_holds};
 
-/// Fails if the name belongs to a deleted tenant or is the wildcard for all tenants.
+/// Fails if the tenant name belongs to a deleted tenant or is the wildcard for all tenants.
 pub(super) fn check_name_is_free(state: &ControlState, tenant: &str) -> Result<(), Problem> {
     match DeletedTenants::of(state).get(tenant) {
         Some(_) => Err(invalid(format!("tenant {tenant:?} was deleted, and its name cannot be reused"))),

@@ -79,8 +79,8 @@ fn check_names(state: &ControlState, spec: &LimitSpec) -> Result<(), Problem> {
     check_patterns(state, &spec.tenant, &new)
 }
 
-/// Returns the placement of the agents that a limit applies to. A limit on all tenants is treated
-/// as `Spread`.
+/// Returns whether the agents that a limit applies to are in one partition (`Single`) or in several
+/// (`Spread`). A limit on all tenants is treated as `Spread`.
 fn placement_for(state: &ControlState, spec: &LimitSpec) -> Result<Placement, Problem> {
     if spec.tenant == EVERY_TENANT {
         let names_agents = [&spec.agent, &spec.cohort].iter().any(|part| !part.is_empty()) || !spec.except.is_empty();
@@ -99,9 +99,10 @@ fn placement_for(state: &ControlState, spec: &LimitSpec) -> Result<Placement, Pr
     tenants(state).get(spec.tenant.as_str()).copied().ok_or_else(|| Problem::new(Code::UnknownTenant, unknown()))
 }
 
-/// Validates a limit that is shared by agents in several partitions, regardless of the limit's
-/// mode. A shared limit is divided into leases, and part of a rate limit's burst is set aside to
-/// allow for clock skew between partitions. The burst must be larger than that part.
+/// Validates a limit that is shared by agents in several partitions. The check applies whether or
+/// not the limit's mode enforces it. Part of a shared rate limit's burst is set aside to allow for
+/// clock skew between partitions. The burst must be larger than that part, or nothing would be left
+/// to divide among the partitions.
 fn check_leased(spec: &LimitSpec, placement: Placement) -> Result<(), Problem> {
     let is_leased = placement == Placement::Spread && !spec.key.contains(&KeyPart::Agent) && spec.agent.is_empty();
     if !is_leased {

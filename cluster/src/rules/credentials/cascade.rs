@@ -24,13 +24,13 @@ pub fn issuer_prefix(name: &str) -> String {
     format!("{name}:")
 }
 
-/// Returns the additional revocations that a change cascades to. The list is empty unless the
-/// change revokes a credential or removes an issuer.
+/// Returns the events that revoke further credentials as a consequence of a change. The list is
+/// empty unless the change revokes a credential or removes an issuer.
 ///
 /// # Errors
 /// Returns `forbidden` if the caller sets `keep_children` for a subtree that contains the caller.
-/// Returns `invalid-change` if the caller revokes the predecessor of its own key and the cascade
-/// would revoke its own key too.
+/// Returns `invalid-change` if the caller revokes the API key that its own key replaced, and the
+/// cascade would revoke the caller's key too.
 pub(in crate::rules) fn events(state: &ControlState, entry: &ChangeV1) -> Result<Vec<EventV1>, Problem> {
     let (cause, keep_children) = match &entry.change {
         ControlCommandV1::RevokeCredential { id, keep_children } => (id.clone(), *keep_children),
@@ -61,8 +61,9 @@ pub(in crate::rules) fn events(state: &ControlState, entry: &ChangeV1) -> Result
     Ok(taken.map(|id| EventV1::CredentialRevoked { id: id.to_owned(), cause: Some(cause.clone()) }).collect())
 }
 
-/// Returns the ids of an API key and of the chain of keys that it replaced. The chain stops before
-/// a key that has more than one successor, because that key still belongs to its other successor.
+/// Returns the ids of an API key and of the chain of keys that it replaced. The chain excludes an
+/// old key that was rotated more than once, because that key is also the predecessor of a different
+/// key.
 fn generations<'a>(credentials: &'a Credentials, id: &str) -> BTreeSet<&'a str> {
     let mut successors: BTreeMap<&str, usize> = BTreeMap::new();
     for old in credentials.all().filter_map(|held| held.lineage.replaces.as_deref()) {

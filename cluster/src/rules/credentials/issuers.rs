@@ -1,5 +1,6 @@
 //! The registered OIDC issuers (identity providers), and the validation of their registration and
-//! removal. As with credentials, listeners look up issuers in the local node's view.
+//! removal. As with credentials, listeners look up issuers in their own node's copy of the
+//! configuration.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,7 +21,8 @@ pub mod mapping;
 
 /// Maximum length of an issuer's short name.
 const NAME_MAX: usize = 32;
-/// Maximum number of audiences, of authorized parties, and of conditions in one grant.
+/// Maximum length of three lists in an issuer's configuration: the audiences, the authorized
+/// parties, and the conditions of one grant.
 const PARTS_MAX: usize = 16;
 
 /// A registered OIDC issuer.
@@ -144,8 +146,8 @@ fn check(state: &ControlState, spec: &IssuerSpec) -> Result<(), Problem> {
 /// addresses.
 fn check_address(what: &str, url: &str) -> Result<(), Problem> {
     check_name(what, url)?;
-    // Tokens are matched against the URL as a string, so the string must show unambiguously which
-    // host is contacted.
+    // A token's issuer is compared with this URL as a plain string. Reject unusual URL syntax,
+    // which could disguise the host that is actually contacted.
     let is_plain = url.split_once("://").is_some_and(|(_, rest)| !rest.starts_with('/'))
         && !url.contains(|letter: char| letter.is_whitespace() || "?#@\\".contains(letter));
     let parsed = Url::parse(url).ok().filter(|_| is_plain);
@@ -165,8 +167,9 @@ fn is_loopback(host: &Host<&str>) -> bool {
     }
 }
 
-/// Validates an inline JSON Web Key Set (JWKS). Malformed and empty sets are rejected. So are sets
-/// that contain secret keys, because every node reads and stores the control state.
+/// Validates an inline JSON Web Key Set (JWKS). Malformed and empty sets are rejected. Sets that
+/// contain secret keys are also rejected, because every node reads and stores the issuer's
+/// configuration.
 fn check_keys(spec: &IssuerSpec) -> Result<(), Problem> {
     if spec.jwks.is_empty() {
         return Ok(());

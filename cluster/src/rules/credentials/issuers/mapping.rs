@@ -1,4 +1,5 @@
-//! Maps the claims of a verified OIDC token to a caller identity, according to the issuer's grants.
+//! Maps the claims of a verified OIDC token to a caller identity. The mapping is defined by the
+//! issuer's *grants*, which are rules that give access to tokens with matching claims.
 
 use serde_json::{Map, Value};
 use sha2::{Digest, Sha256};
@@ -47,8 +48,8 @@ pub fn caller_of(issuer: &IssuerSpec, claims: &Claims) -> Result<Caller, String>
 }
 
 /// Returns the credential id under which the caller's changes are recorded. Those records are
-/// permanent and replicated in plaintext, so the id contains a hash of the subject instead of a
-/// name.
+/// permanent and replicated in plaintext, so the id contains a hash of the token's subject instead
+/// of the person's name.
 fn id_of(issuer: &IssuerSpec, subject: &str) -> String {
     format!("{}:{}", issuer.name, hex::encode(&Sha256::digest(subject)[..8]))
 }
