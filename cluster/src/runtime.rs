@@ -1,5 +1,5 @@
-//! Infrastructure shared by all features: node options, topology, log time, RPC and supervised
-//! tasks.
+//! Infrastructure shared by all of a node's subsystems (called *features*): node options, topology,
+//! Raft log timestamps, RPC and supervised tasks.
 
 pub mod backup_state;
 pub mod bootstrap;

@@ -1,5 +1,5 @@
-//! Implements [`Service`], the interface for listeners, by delegating each call to the feature that
-//! handles it.
+//! Implements [`Service`], the interface that the client listeners call. Each call is delegated to
+//! the subsystem that handles it.
 
 use std::net::IpAddr;
 use std::sync::Arc;

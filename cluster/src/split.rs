@@ -1,8 +1,10 @@
-//! Splits homes into more partitions by executing the topology planner's decisions. A new partition
-//! is first opened, and then receives slots from existing partitions in handoffs.
+//! Adds partitions to a home (a set of partitions led from one region), as decided by the topology
+//! planner. A new partition is first set up, or *opened*. It then takes over hash slots, and the
+//! agents in them, from existing partitions. Each such transfer is called a *handoff*.
 //!
-//! Each partition's leader derives its next step from the topology and from its ledger. Both are
-//! replicated, so a new leader continues where the previous leader stopped.
+//! Each partition's leader derives its next step from the topology and from the partition's ledger
+//! (its state machine). Both are replicated, so a new leader continues where the previous leader
+//! stopped.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -39,7 +41,7 @@ const REQUEUE_INTERVAL: Duration = Duration::from_millis(50);
 /// immediately.
 const IDLE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Sets up new partitions and hands off slots to them.
+/// Sets up new partitions and transfers hash slots to them.
 pub struct Splits {
     pub env: Env,
     pub topology: Arc<TopologyWatch>,

@@ -1,10 +1,12 @@
-//! Starts a node. It recovers the write-ahead log, determines for each group whether the local
-//! replica is intact, new, corrupt or lost, and spawns all background tasks in the node's scope.
+//! Starts a node. This module recovers the write-ahead log and spawns all of the node's background
+//! tasks. For each Raft group, it determines whether the local replica is intact, new, corrupt or
+//! lost.
 //!
-//! A group is bootstrapped only when all of its initial nodes are ready. If a node has no data for
-//! a group that its peers already know, the replica is considered lost. It rejoins under a new
-//! replica id, because it no longer has the votes and entries that it acknowledged under the old
-//! id.
+//! A Raft group is bootstrapped only when all of its initial nodes are ready. If a node has no data
+//! for a group that its peers already know, the replica is considered *lost*. It rejoins under a
+//! new replica id, because it no longer has the votes and entries that it acknowledged under the
+//! old id. Each such lifetime of a replica is called an *incarnation*, and incarnations are
+//! numbered.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -113,13 +115,14 @@ pub struct Starter {
     /// The Raft logs that were recovered or repaired at startup. A log is removed from the map when
     /// it is deleted.
     recovered: Mutex<BTreeMap<GroupId, RecoveredGroup>>,
-    /// Groups whose replica should exist on this node, but for which the WAL did not even contain a
-    /// vote at startup. A group is removed once its replica is repaired or marked as lost.
+    /// Raft groups whose replica should exist on this node, but for which the write-ahead log
+    /// contained nothing at startup, not even a Raft vote. A group is removed from the set once its
+    /// replica is repaired or marked as lost.
     without_log: Mutex<BTreeSet<GroupId>>,
 }
 
-/// Starts a node and returns its handles. The groups start in the background, and `/readyz` reports
-/// when all of them are running.
+/// Starts a node and returns its handles. The Raft groups start in the background, and `/readyz`
+/// reports when all of them are running.
 pub fn start(
     env: Env,
     prepared: Arc<Prepared>,
@@ -245,8 +248,8 @@ impl Starter {
     }
 
     async fn launch(self: Arc<Self>, group: GroupId) {
-        // Until the node has the bootstrap record, which contains the cluster id, it runs only the
-        // meta group, which stores that record.
+        // Until the node has the bootstrap record, it does not know the cluster id. It therefore
+        // runs only the meta group, the Raft group that stores that record.
         if group != GroupId::META {
             self.handles.topology.bootstrapped().await;
         }
@@ -272,7 +275,8 @@ impl Starter {
     }
 
     /// Starts a replica, retrying until it succeeds, because the disk may be temporarily full.
-    /// `is_restart` is `true` if the replica's previous Raft core has stopped.
+    /// `is_restart` is `true` if the replica ran before and its Raft core (openraft's main task)
+    /// has stopped.
     async fn run(self: Arc<Self>, group: GroupId, replica: ReplicaId, log: LogStore, mut is_restart: bool) {
         let own = self.handles.options.node;
         let runs_here = || self.handles.topology.now().placement(group).is_some_and(|one| one.runs_on(own));
@@ -303,8 +307,8 @@ impl Starter {
         is_restart: bool,
     ) -> Result<(), Fault> {
         if is_restart {
-            // The new Raft core assumes that its log and snapshot are durable, but the previous
-            // core may have stopped because syncing one of them failed.
+            // Sync the log and snapshot first. The new Raft core assumes that they are durable, but
+            // the previous core may have stopped because syncing one of them failed.
             self.handles.replicas.wal.flush().await.map_err(failed("the write-ahead log"))?;
             sync_directories(&self.handles.env).await?;
         }
@@ -354,23 +358,24 @@ impl Starter {
         fetch::first_state(&handles.backups, group).await.map(Some).map_err(|error| Fault(error.to_string()))
     }
 
-    /// Determines the id of the group's local replica. Starts a new incarnation if the replica is
-    /// new or lost.
+    /// Determines the id of this node's replica of a Raft group. A replica that is new or has lost
+    /// data begins a new incarnation, which gives it a new id.
     async fn resolve_incarnation(&self, group: GroupId) -> std::io::Result<ReplicaId> {
         let local = self.recovered.lock().get(&group).cloned();
         let (known, was_lost) = {
             let identity = self.identity.lock().await;
             (identity.replica(group), identity.is_lost(group))
         };
-        // The identity is not locked during the survey, so that an unresponsive peer delays the
-        // groups concurrently instead of one after another. Wait for all peers if possible, because
-        // any of them may know of a later incarnation.
+        // Query the peers without locking `identity`. With the lock held, each Raft group would
+        // wait for an unresponsive peer in turn. Wait for all peers if possible, because any of
+        // them may know of a later incarnation of this replica.
         let mut survey = self.survey_peers(group, |survey, peers| survey.answered == peers, Some(SURVEY_TIMEOUT)).await;
         if known.is_none() && !survey.bootstrapped {
             survey = self.survey_history(group, |survey, peers| survey.bootstrapped || survey.answered == peers).await;
         }
-        // Start an incarnation only after the configuration has been checked against the cluster
-        // and the node has learned of all moves. Otherwise, it could reuse an incarnation number.
+        // Begin an incarnation only after this node has checked its configuration against the
+        // cluster and has the current topology, which records all moves of replicas between nodes.
+        // Otherwise, the node could reuse an incarnation number.
         if known.is_none() && survey.bootstrapped {
             self.handles.topology.bootstrapped().await;
             self.handles.topology.current().await;
@@ -393,8 +398,8 @@ impl Starter {
                 // log of another after a crash.
                 identity.lose(group);
                 identity.save(&self.handles.env.disk).await?;
-                // A group that moved away and is now moving back has lost no data, so no error is
-                // logged for it.
+                // If the Raft group moved away from this node and is now moving back, its data was
+                // deleted on purpose, so no error is logged.
                 if !was_lost || self.handles.topology.is_stable_on_node(group) {
                     tracing::error!(partition = %group, acknowledged = survey.acknowledged, found = ?last, "the replica has lost acknowledged log entries");
                 }
@@ -404,8 +409,8 @@ impl Starter {
         self.begin_incarnation(group, &mut identity, survey.replica.map_or(0, incarnation_of)).await
     }
 
-    /// Deletes a group's log and snapshot, and starts a new incarnation whose number is greater
-    /// than `heard_of`.
+    /// Deletes a Raft group's local log and snapshot, and begins a new incarnation of the replica.
+    /// Its number is greater than `heard_of`, the highest number learned from other nodes.
     async fn begin_incarnation(
         &self,
         group: GroupId,
@@ -414,8 +419,9 @@ impl Starter {
     ) -> std::io::Result<ReplicaId> {
         let before = self.handles.topology.now().placement(group).map_or(0, Placement::incarnations_before);
         let heard_of = heard_of.max(before);
-        // Persist Raft's initial vote before the new incarnation is saved. A replica that later has
-        // no log must then have lost it, and cannot be mistaken for a replica that has never voted.
+        // Write Raft's initial vote to the log before the new incarnation is saved, so that every
+        // saved incarnation has a log. If the log is missing later, it must have been lost, and the
+        // replica cannot be mistaken for one that has never voted.
         let vote = VoteV1 { term: 0, voted_for: identity.next_replica(group, heard_of).0, committed: false };
         self.handles.replicas.wal.forget_group(group);
         self.handles.replicas.wal.save_vote(group, vote.to_bytes()).await?;
@@ -482,8 +488,9 @@ impl Starter {
         Ok(group)
     }
 
-    /// Opens a group's audit segments and starts their segment writer, after stopping the writer
-    /// from any earlier start. If `seed` is given, the audit log is restored from it.
+    /// Opens a Raft group's audit segments and starts the task that writes them, after stopping any
+    /// such task from an earlier start. `seed` is the audit log from a backup, if the group is
+    /// being restored.
     async fn audit_store(&self, group: GroupId, seed: Option<Seed>) -> Result<(Arc<AuditStore>, SealBarrier), Fault> {
         if let Some(former) = self.handles.replicas.audit(group) {
             former.retire();
@@ -534,8 +541,8 @@ async fn supervise_replicas(starter: Arc<Starter>) {
     }
 }
 
-/// Restarts replicas whose Raft core has stopped. openraft stops a core after an internal error.
-/// The restarted replica resumes from its log.
+/// Restarts the replicas whose Raft core (openraft's main task) has stopped, which happens after an
+/// internal error. The restarted replica resumes from its log.
 async fn restart_stopped(starter: &Arc<Starter>) {
     for group in starter.handles.replicas.replicas() {
         let id = group.id();

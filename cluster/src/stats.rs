@@ -74,7 +74,8 @@ impl Stats {
         }
     }
 
-    /// Raises the `hook-bypassed` alarm for an agent. Does nothing if the tenant is unknown.
+    /// Raises the `hook-bypassed` alarm, which means that a coding agent may be running tools
+    /// without requesting decisions. Does nothing if the tenant is unknown.
     pub fn report_missing_hook(&self, tenant: &str, agent: &str) {
         let view = self.rules.view();
         let Some(tenant) = view.tenant(tenant) else { return };

@@ -1,8 +1,15 @@
-//! A node's view of the control state, built from control events. It contains the tenants with
-//! their keys, limits, holds and bundles, all with plaintext names.
+//! A node's *view*, which is its local copy of the control state (the cluster's configuration). It
+//! contains the tenants with their keys, limits, holds and policy bundles, all with plaintext
+//! names.
 //!
-//! The view in use never returns to an older revision. Listeners and actors share it through an
-//! `Arc`. Partition state machines never read it when they apply commands.
+//! The view is built from the control group's events, which the node fetches in pages. Compaction
+//! shortens that event history. Up to the *compacted revision*, it drops the events that later
+//! events have replaced. Up to an older revision, the *compaction horizon*, it also drops the
+//! events that record removals (tombstones) and the summaries of changes.
+//!
+//! A node never replaces the view in use with a view of an older revision. Listeners and actors
+//! share the view through an `Arc`. Partition state machines never read it when they apply
+//! commands.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -49,16 +56,18 @@ pub use tenant::Tenant;
 #[derive(Clone, Default)]
 pub struct ControlView {
     revision: ControlRevision,
-    /// The lowest compacted revision among the applied pages. This view contains no item that was
-    /// removed at or before that revision, so it needs no earlier tombstones.
+    /// The lowest compacted revision that any applied page of events reported. Items that were
+    /// removed at or before that revision never entered this view, so the view does not need the
+    /// events that removed them.
     base: ControlRevision,
-    /// The highest compacted revision among the applied pages.
+    /// The highest compacted revision that any applied page of events reported.
     compacted: ControlRevision,
     tenants: BTreeMap<String, Arc<Tenant>>,
     ended: Arc<DeletedTenants>,
     limits: BTreeMap<LimitNumber, Arc<LimitSpec>>,
     names: BTreeMap<LimitNumber, String>,
-    /// The number of each current limit, keyed by tenant and limit id.
+    /// The number that the control group assigned to each current limit, keyed by tenant and limit
+    /// id.
     numbers: BTreeMap<String, BTreeMap<String, LimitNumber>>,
     holds: BTreeMap<ControlRevision, HeldScope>,
     patterns: Patterns,
@@ -82,10 +91,11 @@ pub struct ControlView {
     prices: Arc<Prices>,
     channels: Arc<Channels>,
     topology: Option<Topology>,
-    /// Control updates after the compacted revision, which partitions may still need.
+    /// The control updates (configuration changes in the form that partitions apply) after the
+    /// compacted revision. Partitions may still need them.
     facts: Arc<Vec<RevisedFact>>,
-    /// The summary of each revision after the compaction horizon. Summaries are immutable, so
-    /// clones of the view share them.
+    /// A human-readable summary of each revision after the compaction horizon. Summaries are
+    /// immutable, so clones of the view share them.
     summaries: Arc<RwLock<BTreeMap<u64, Arc<ChangeSummaryV1>>>>,
 }
 
@@ -98,7 +108,7 @@ pub struct HeldScope {
     pub at_ns: u64,
     /// Log time at which the hold expires, or 0 if it never expires.
     pub until_ns: u64,
-    /// The people who have approved the release so far.
+    /// The people who have so far approved lifting the hold.
     approved_by: BTreeSet<String>,
 }
 
@@ -110,7 +120,7 @@ impl HeldScope {
     }
 }
 
-/// The bundles that are enforced at one policy revision.
+/// The active and canary bundles that are enforced after one policy change.
 #[derive(Clone)]
 struct ActiveBundles {
     active: Arc<Bundle>,
@@ -129,9 +139,9 @@ pub struct ViewError {
 }
 
 impl ControlView {
-    /// Applies a page of the control history. A page that does not continue from this view's
-    /// revision is ignored. If the view is so old that it may have missed removals, it is reset to
-    /// revision 0.
+    /// Applies a page of events from the control group. A page that does not continue from this
+    /// view's revision is ignored. If the view is so old that compaction may have dropped removal
+    /// events that it still needs, the view is reset to revision 0.
     ///
     /// # Errors
     /// Fails if an event cannot be applied. The view must then be discarded.
@@ -159,8 +169,8 @@ impl ControlView {
     }
 
     /// Returns `true` if this view contains exactly the control state at its revision. A view that
-    /// has not yet reached the compacted revision is missing the items that were superseded later,
-    /// and must not be used.
+    /// has not yet reached the compacted revision must not be used. It is missing every item that
+    /// was changed again later, because compaction dropped the item's earlier events.
     pub fn is_complete(&self) -> bool {
         self.revision >= self.compacted
     }
@@ -172,7 +182,7 @@ impl ControlView {
         }
         let refuse = |why: String| ViewError { revision: event.revision, why };
         match &event.event {
-            // An empty key belongs to a tenant that was deleted and whose records were erased.
+            // The tenant's key is empty if the tenant was deleted and its records were erased.
             EventV1::Tenant { wrapped_key, .. } if wrapped_key.is_empty() => {}
             EventV1::Tenant { spec, wrapped_key } => {
                 let keys = TenantKeys::new(&unwrap_with(ring, wrapped_key).map_err(refuse)?);
@@ -251,7 +261,8 @@ impl ControlView {
                 self.collect_patterns(&spec.tenant);
             }
             EventV1::LimitRemoved { number, tenant, id } => {
-                // Compaction may have dropped the event that set the limit.
+                // Record the limit's id here too, because compaction may have dropped the event
+                // that set the limit.
                 self.names.insert(*number, id.clone());
                 self.limits.remove(number);
                 self.numbers.get_mut(tenant).and_then(|of_tenant| of_tenant.remove(id));
@@ -292,8 +303,9 @@ impl ControlView {
         }
     }
 
-    /// Activates a stored bundle together with the current canary. A bundle without text is
-    /// skipped, because it was removed later and a later revision replaces it anyway.
+    /// Activates a stored bundle together with the current canary bundle. A bundle has no text if a
+    /// later event removes it. Such a bundle is skipped, which is harmless because a later revision
+    /// replaces it anyway.
     fn activate_bundle(&mut self, at: ControlRevision, digest: &[u8; 32], prepared: &Prepared) -> Result<(), String> {
         self.policy_rev = at;
         let canary = self.store.canary().map(|(canary, _)| canary.digest);
@@ -381,8 +393,8 @@ impl ControlView {
         &self.ended
     }
 
-    /// Returns the serving partitions that may store a tenant's records. This also works for a
-    /// deleted tenant.
+    /// Returns the partitions that may store a tenant's records, excluding partitions that are
+    /// still being set up. This also works for a deleted tenant.
     pub fn partitions_with_records(&self, topology: &Topology, tenant: &str) -> Vec<GroupId> {
         match (self.tenant(tenant), self.ended.get(tenant)) {
             (Some(tenant), _) => topology.partitions_of_tenant(&tenant.spec),
@@ -401,7 +413,7 @@ impl ControlView {
         self.limits.get(&number)
     }
 
-    /// Returns `true` if several partitions count against the limit.
+    /// Returns `true` if actions in several partitions count against the limit.
     pub fn is_shared(&self, spec: &LimitSpec) -> bool {
         let placement = self.tenant(&spec.tenant).map_or_else(Placement::default, |tenant| tenant.spec.placement);
         placement == Placement::Spread && spec.agent.is_empty() && !spec.key.contains(&KeyPart::Agent)
@@ -434,8 +446,8 @@ impl ControlView {
         self.limit(number).map(|spec| facts::limit_fact(number, spec, self.named(&spec.tenant)))
     }
 
-    /// Maps keyed ids to names for the cost units that a tenant's records are likely to contain:
-    /// model call units, currencies and the units of the tenant's limits.
+    /// Returns the names of the cost units that a tenant's records are likely to contain, by keyed
+    /// id. These are the units of model calls, currencies and the units of the tenant's limits.
     pub fn units_of(&self, tenant: &Tenant) -> BTreeMap<KeyedId, String> {
         let of_limits = self.limits_of(&tenant.spec.tenant).map(|(_, spec)| spec.unit.clone());
         let money = money::CURRENCIES.iter().map(|code| money::counted(code).into_owned());
@@ -454,8 +466,8 @@ impl ControlView {
         &self.quarantine
     }
 
-    /// Returns the bundle that was active at a policy revision, or the canary bundle if `by_canary`
-    /// is set.
+    /// Returns the bundle that was active after the policy change at `revision`. If `by_canary` is
+    /// set, returns the canary bundle at that revision instead.
     pub fn bundle_at(&self, revision: ControlRevision, by_canary: bool) -> Option<Arc<Bundle>> {
         let in_force = self.bundles.get(&revision)?;
         if by_canary { in_force.canary.clone() } else { Some(in_force.active.clone()) }
@@ -496,7 +508,7 @@ impl ControlView {
         recorded.rules.iter().filter_map(|rule| bundles.describe(*rule)).collect()
     }
 
-    /// Returns the current policy revision and the active bundle.
+    /// Returns the revision of the latest policy change, and the active bundle.
     pub fn policy(&self) -> Option<(ControlRevision, Arc<Bundle>)> {
         self.bundle_at(self.policy_rev, false).map(|bundle| (self.policy_rev, bundle))
     }
@@ -522,9 +534,9 @@ impl ControlView {
         self.shadow.as_ref()
     }
 
-    /// Returns how many more approvals are needed to release a scope. If the scope has several
-    /// holds, this is the maximum over those holds. A hold that any one person can lift needs one
-    /// approval.
+    /// Returns how many more approvals are needed to lift the holds on a scope. If the scope has
+    /// several holds, this is the maximum over those holds. A hold that any one person can lift
+    /// needs one approval.
     pub fn missing(&self, scope: &HoldScope, now_ns: u64) -> u8 {
         let of_scope = self.holds(now_ns).filter(|(_, held)| held.spec.scope == *scope);
         of_scope.map(|(_, held)| held.missing()).max().unwrap_or(0)
@@ -541,8 +553,8 @@ impl ControlView {
         &self.erasures
     }
 
-    /// Returns the newest `count` closed erasures after the compaction horizon. If `only` is set,
-    /// returns only the erasure that was requested at that revision.
+    /// Returns the newest `count` completed erasures after the compaction horizon. If `only` is
+    /// set, returns only the erasure that was requested at that revision.
     pub fn closed_erasures(&self, only: Option<u64>, count: usize) -> Vec<(ControlRevision, ErasureV1)> {
         let summaries = self.summaries.read();
         // Summaries are shared between views, so a newer view may have added summaries beyond this
@@ -588,7 +600,7 @@ impl ControlView {
         &self.blocklist
     }
 
-    /// Returns the decision id of an audit leaf, like [`Topology::id_of`].
+    /// Returns the decision id of the audit record at `leaf_index`, like [`Topology::id_of`].
     pub fn id_of(&self, group: GroupId, leaf_index: u64) -> DecisionId {
         let first_era = || DecisionId { log: LogId { group, era: 1 }, leaf_index };
         self.topology().map_or_else(first_era, |topology| topology.id_of(group, leaf_index))

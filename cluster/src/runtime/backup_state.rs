@@ -1,10 +1,12 @@
-//! This node's backup status, shared with the features that depend on it. It records which replicas
-//! have passed the startup check against the backup and may therefore decide and sign. It also
-//! tracks the backup progress of the groups that this node leads.
+//! This node's backup status, shared with the subsystems that depend on it. It tracks the backup
+//! progress of the Raft groups that this node leads. It also records which replicas have passed the
+//! *startup check*, which verifies that the backup contains nothing newer than the group's own log.
+//! A replica may decide actions and sign checkpoints only after it has passed this check.
 //!
-//! The startup check is needed because a disk that was restored from an old copy looks healthy. If
-//! all replicas of a group restart at the same time, only the backup or a witness can reveal that
-//! the end of their log is missing.
+//! The startup check is needed because a disk that was rolled back to an old copy looks healthy. If
+//! all replicas of a group restart at the same time, they cannot tell that the end of their log is
+//! missing. Only the backup or a witness (an independent service that checks checkpoints) can
+//! reveal it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::OnceLock;
@@ -21,7 +23,7 @@ use crate::runtime::bootstrap::BootstrapRecordV1;
 /// Retry delay suggested to callers while a replica has not passed the startup check, in
 /// milliseconds.
 const RETRY_MS: u64 = 1_000;
-/// Maximum time that a leader waits for the backup to catch up.
+/// Maximum time that a leader waits for its latest Raft entries to be backed up.
 pub const WAIT_MAX: Duration = Duration::from_secs(6);
 /// Polling interval while waiting for the backup to catch up.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -32,41 +34,43 @@ pub struct BackupState {
     clearances: RwLock<BTreeMap<GroupId, BackupCheck>>,
     progress: Mutex<BTreeMap<GroupId, Progress>>,
     hurried: Mutex<BTreeSet<GroupId>>,
-    /// The control revision that the backups of all partitions have reached, as far as the control
-    /// group's leader knows.
+    /// The highest control revision that is included in the backup of every partition, as far as
+    /// the control group's leader knows.
     pub revision_of_all: Mutex<ControlRevision>,
     /// Bootstrap record of a restored cluster, once it has been read from the backup.
     pub restored_record: OnceLock<BootstrapRecordV1>,
-    /// Set to the reason once a witness has shown that the data directories were rolled back. From
-    /// then on, no replica may decide or sign.
+    /// Set once a checkpoint witness has shown that the data directories were rolled back, and
+    /// contains the explanation. From then on, no replica may decide actions or sign checkpoints.
     pub witness_refusal: OnceLock<String>,
 }
 
 /// The status of a replica's startup check against the backup, which determines whether the replica
-/// may decide and sign.
+/// may decide actions and sign checkpoints.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum BackupCheck {
     /// The comparison with the backup could not be completed, for the given reason, and will be
     /// retried.
     Pending(String),
-    /// The backup is not ahead of the group, but the leader is still waiting for the results of the
-    /// other groups.
+    /// The backup contains nothing newer than this Raft group's log, but the group's leader is
+    /// still waiting for the results of the other groups.
     Compared,
-    /// The check has passed. Either the backup is not ahead of the group, or a replica has been
-    /// running continuously since that was verified.
+    /// The check has passed. Either the backup was just found to contain nothing newer than the
+    /// Raft group's log, or one of the group's replicas has been running ever since an earlier
+    /// check passed.
     Cleared,
-    /// The backup is ahead of the group, so the check has failed. Only a restart resets this state.
+    /// The check has failed, because the backup contains entries that are missing from the Raft
+    /// group's log. Only a restart resets this state.
     Refused(String),
 }
 
-/// The progress of one group's backup, as tracked by the group's leader.
+/// The progress of one Raft group's backup, as tracked by the group's leader.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Progress {
     /// Raft index up to which the log is backed up.
     pub index: u64,
-    /// Number of audit leaves at that Raft index.
+    /// Number of audit records at the backed-up Raft index.
     pub leaves: u64,
-    /// Control revision at that Raft index.
+    /// Control revision at the backed-up Raft index.
     pub control_revision: ControlRevision,
     /// Time up to which the backup is complete, in nanoseconds since the Unix epoch. It is 0 if
     /// there is no backup.
@@ -78,10 +82,10 @@ pub struct Progress {
     /// Describes the offloaded segments that the object store has lost, if any. Unlike `problem`,
     /// this does not prevent the backup from being updated.
     pub loss: Option<String>,
-    /// Whether the group is excluded from backups because no store is within the residency of its
-    /// home.
+    /// Whether the Raft group is excluded from backups, because no backup store is in a region
+    /// where the group's data may be stored.
     pub is_excluded: bool,
-    /// Whether the next backup must start from a new base instead of extending the current one.
+    /// Whether the next backup must be a full backup (a *base*) instead of an incremental one.
     pub wants_base: bool,
     /// The segments, by first leaf index, whose file in the backup is corrupt. The next base uploads
     /// them again.
@@ -100,8 +104,8 @@ impl BackupState {
         self.is_configured
     }
 
-    /// Fails with `not-ready` unless this node's replica of `group` has passed the startup check
-    /// and may decide and sign.
+    /// Fails with `not-ready` unless this node's replica of `group` has passed the startup check,
+    /// and may therefore decide actions and sign checkpoints.
     pub fn require_backup_checked(&self, group: GroupId) -> Result<(), Problem> {
         if let Some(why) = self.witness_refusal.get() {
             return Err(Problem::new(Code::NotReady, why.clone()).retry_after_ms(RETRY_MS));
@@ -110,8 +114,9 @@ impl BackupState {
             return Ok(());
         }
         let clearances = self.clearances.read();
-        // If the disk was rolled back for one group, it was rolled back for all groups, even those
-        // whose backups are not ahead.
+        // All Raft groups on this node share one disk. If the check shows that the disk was rolled
+        // back for one group, it was rolled back for all groups, even those whose own check has
+        // passed.
         let refusal = clearances.values().find(|clearance| matches!(clearance, BackupCheck::Refused(_)));
         let why = match refusal.or(clearances.get(&group)) {
             Some(BackupCheck::Cleared) => return Ok(()),
@@ -122,7 +127,8 @@ impl BackupState {
     }
 
     /// Returns the first reason why a startup check is pending or has failed, considering only the
-    /// groups for which `counts` returns `true`. A refusal by a witness takes precedence.
+    /// Raft groups for which `counts` returns `true`. If a witness has detected a rollback, that
+    /// reason is returned instead.
     pub fn obstacle(&self, counts: impl Fn(GroupId) -> bool) -> Option<String> {
         let of_backup =
             self.clearances().iter().filter(|(group, _)| counts(**group)).find_map(|(_, clearance)| match clearance {
@@ -188,8 +194,8 @@ impl BackupState {
         }
     }
 
-    /// Requests a new base backup of a group that this node leads. Only a base backup stores closed
-    /// segments.
+    /// Requests a new full backup (a *base*) of a Raft group that this node leads. Only a full
+    /// backup stores the group's closed audit segment files.
     pub fn request_base(&self, group: GroupId) {
         if let Some(progress) = self.progress.lock().get_mut(&group) {
             progress.wants_base = true;

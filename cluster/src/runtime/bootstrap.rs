@@ -1,9 +1,9 @@
 //! The bootstrap record, which contains the settings that all nodes of a cluster must agree on, and
 //! the checks that detect a conflicting configuration.
 //!
-//! The first leader of the meta group writes the record once. Every node keeps a copy in its data
-//! directory, so that it can reject a wrong configuration before starting anything. Member
-//! addresses are not part of the record, because they can change.
+//! The record is stored by a dedicated Raft group, the *meta group*, whose first leader writes it
+//! once. Every node keeps a copy in its data directory, so that it can reject a wrong configuration
+//! before starting anything. Member addresses are not part of the record, because they can change.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -103,9 +103,9 @@ pub async fn check_cluster(disk: &dyn Disk, keyring: &Keyring) -> Result<Option<
             format!("belongs to cluster {}, but the keyring is for cluster {}", short(&found), short(&own))
         }
         (Some(owner), ..) if owner.keyring_id != keyring.id => "was written with a different keyring".to_owned(),
-        // The cluster id is written to the data directory before the keyring, and a new data
-        // directory gets the id from the start. A directory without an id therefore cannot belong
-        // to a keyring that has one.
+        // During bootstrap, the cluster id is written to the data directory before it is written to
+        // the keyring. A data directory that is created later has the id from the start. A
+        // directory without an id therefore cannot belong to a keyring that has one.
         (Some(_), None, Some(own)) => {
             format!("is left over from an unfinished bootstrap, but the keyring is for cluster {}", short(&own))
         }
@@ -136,8 +136,8 @@ pub fn differences(record: &BootstrapRecordV1, options: &Options) -> Vec<String>
         found.push(changed("cluster.restored", short(&restored), short(&record.cluster_id)));
     }
     if options.joins {
-        // A node that joined later lists the members at the time of its invitation, which may
-        // differ from the initial members.
+        // The configuration of a node that joined later lists the members at the time of its
+        // invitation, which may differ from the initial members.
         return found;
     }
     if record.topology.replicas != options.replicas as u32 {

@@ -1,12 +1,13 @@
 //! The checksummed identity file, which records the node and the cluster that own a data directory,
 //! and the ids of the node's replicas.
 //!
-//! Two clusters can have the same name and even the same keys, but never the same id. The id
-//! matters because a node started on another cluster's disk would overwrite acknowledged decisions
-//! with that cluster's log.
+//! Two clusters can have the same name and even the same keys, but never the same cluster id.
+//! Checking the id prevents a node from starting on another cluster's disk. Such a node would
+//! overwrite acknowledged decisions with the other cluster's log.
 //!
-//! A replica that has lost acknowledged entries never rejoins under its old id. It begins a new
-//! *incarnation* with the next number, and the file is saved before that incarnation begins. If a
+//! A replica id consists of the node id and an *incarnation* number. A replica that has lost Raft
+//! entries that it had acknowledged never rejoins its group under the old id. It begins a new
+//! incarnation with the next number, and the file is saved before that incarnation begins. If a
 //! node has no identity file but its peers already know it, the node has lost all its data.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -36,8 +37,8 @@ pub struct Identity {
     #[rkyv(with = AsVec)]
     lost: BTreeSet<GroupId>,
     pub(super) keyring_id: [u8; 32],
-    /// The cluster id. It is `None` until the id has been generated; before that, only the meta
-    /// group runs on this node.
+    /// The cluster id, or `None` until the id has been generated. Until then, this node runs only
+    /// the meta group, the Raft group whose leader generates the id.
     pub cluster_id: Option<[u8; 32]>,
 }
 
@@ -92,7 +93,8 @@ impl Identity {
         Ok(found)
     }
 
-    /// Returns the id of this node's replica of `group`, or `None` if no incarnation has begun.
+    /// Returns the id of this node's replica of `group`, or `None` if the node has never started
+    /// such a replica.
     pub fn replica(&self, group: GroupId) -> Option<ReplicaId> {
         self.incarnations.get(&group).map(|incarnation| replica_id(self.node, *incarnation))
     }
@@ -102,8 +104,9 @@ impl Identity {
         self.lost.contains(&group)
     }
 
-    /// Returns the replica id for the next incarnation. Its number is higher than both the locally
-    /// recorded number and `heard_of`, the highest number learned from other nodes.
+    /// Returns the replica id for the next incarnation. Its incarnation number is higher than the
+    /// locally recorded number. It is also higher than `heard_of`, the highest number learned from
+    /// other nodes.
     pub fn next_replica(&self, group: GroupId, heard_of: u16) -> ReplicaId {
         let own = self.incarnations.get(&group).copied().unwrap_or(0);
         replica_id(self.node, if probe::planted("life-used-again") { own.max(1) } else { own.max(heard_of) + 1 })
@@ -117,8 +120,8 @@ impl Identity {
         replica
     }
 
-    /// Returns the groups whose local replica has begun an incarnation and has not lost
-    /// acknowledged entries.
+    /// Returns the Raft groups for which this node has started a replica, excluding replicas that
+    /// have lost acknowledged entries.
     pub fn live_groups(&self) -> Vec<GroupId> {
         self.incarnations.keys().copied().filter(|group| !self.is_lost(*group)).collect()
     }

@@ -1,9 +1,8 @@
-//! On-disk storage for keys. The keys are stored in two files, called slots, and every update
-//! overwrites both.
+//! On-disk storage for keys. The keys are stored twice, in two files that are called *slots*.
 //!
-//! Both slots must be overwritten, because a key is not destroyed while either slot still contains
-//! it. Some file systems and drives keep old copies of overwritten blocks, which software cannot
-//! erase. The slots are therefore encrypted with a key from the keyring, which is stored
+//! Every update overwrites both files, because a key is not destroyed while either file still
+//! contains it. Some file systems and drives keep old copies of overwritten blocks, which software
+//! cannot erase. The files are therefore encrypted with a key from the keyring, which is stored
 //! separately. This module treats the stored keys as opaque bytes.
 
 use std::io;
@@ -14,24 +13,24 @@ use bytes::Bytes;
 use nethical_audit::keys::key_slot::{self, Kind};
 use nethical_env::{Disk, Scope, read_all};
 
-/// A pair of slot files that store the same keys.
+/// A pair of files, called slots, that store the same keys.
 pub struct Slots {
     /// The disk that stores the slot files.
     pub disk: Arc<dyn Disk>,
     /// Source of random nonces.
     pub scope: Scope,
-    /// The kind of keys that the slots store.
+    /// The kind of keys that the files store.
     pub kind: Kind,
-    /// Key that encrypts the slots.
+    /// Key that encrypts the files.
     pub at_rest: [u8; 32],
     /// The directory that contains the slot files.
     pub dir: &'static str,
-    /// File names of the slots.
+    /// Names of the two files.
     pub names: [&'static str; 2],
 }
 
 impl Slots {
-    /// Returns the contents and sequence number of every valid slot.
+    /// Returns the contents and sequence number of every valid slot file.
     ///
     /// # Errors
     /// Fails on a disk I/O error.
@@ -52,7 +51,7 @@ impl Slots {
         Ok(whole)
     }
 
-    /// Returns the contents and sequence number of every valid slot in this pair.
+    /// Returns the contents and sequence number of every valid file in this pair.
     ///
     /// # Errors
     /// Fails on a disk I/O error.
@@ -60,16 +59,16 @@ impl Slots {
         Self::read(&*self.disk, self.kind, &self.at_rest, self.dir, self.names).await
     }
 
-    /// Overwrites both slots. When this returns, the change is durable and neither slot contains
+    /// Overwrites both files. When this returns, the change is durable and neither file contains
     /// the old contents.
     ///
     /// # Errors
-    /// Fails on a disk I/O error. Each slot may then have either the old or the new contents.
+    /// Fails on a disk I/O error. Each file may then have either the old or the new contents.
     pub async fn write(&self, sequence: u64, contents: &[u8]) -> io::Result<()> {
         let mut nonce = [0; 12];
         self.scope.fill(&mut nonce);
         let bytes = Bytes::from(key_slot::seal(self.kind, sequence, &self.at_rest, nonce, contents));
-        // Write the older slot first, so that one slot is intact after a crash at any point.
+        // Write the older file first, so that one file is intact after a crash at any point.
         let first = (sequence % 2) as usize;
         for name in [self.names[first], self.names[1 - first]] {
             let file = self.disk.open(&format!("{}/{name}", self.dir), true).await?;

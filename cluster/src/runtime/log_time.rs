@@ -1,20 +1,23 @@
 //! Generates log time, the timestamp that a leader writes into each Raft entry, and checks whether
 //! this node's clock is reliable.
 //!
-//! Within a term, log time is `max(last + 1 ns, base + monotonic elapsed)`. It is slewed towards
-//! the wall clock by at most 500 ppm, so it does not follow wall clock jumps. A node may not lead
-//! if its wall clock differs from the median of a quorum by more than ε, the permitted clock error
-//! ([`CLOCK_ERROR_MS_MAX`]).
+//! Within a Raft term, log time is `max(last + 1 ns, base + monotonic elapsed)`. Here, `last` is
+//! the previous timestamp and `base` is the leader's wall clock at the start of the term. Log time
+//! is slewed (adjusted gradually) towards the wall clock by at most 500 ppm, so it does not follow
+//! wall clock jumps. A node may not lead if its wall clock differs from the median clock of a
+//! quorum of nodes by more than ε, the permitted clock error ([`CLOCK_ERROR_MS_MAX`]).
 //!
-//! Log time steps forward instead of slewing in two cases:
+//! Log time jumps forward instead of slewing in two cases:
 //!
-//! - In a single-node cluster, such as on a laptop, it follows the wall clock forward, because
-//!   monotonic time stops while the host is suspended.
-//! - A term that began before a majority confirmed the leader's clock may have started behind the
-//!   true time. It steps forward once, at the first entry for which a majority agrees on the time.
+//! - In a single-node cluster, such as on a laptop, log time follows forward jumps of the wall
+//!   clock, because monotonic time stops while the host is suspended.
+//! - If a term begins before a majority of nodes have confirmed the leader's clock, log time may
+//!   start behind the true time. It then jumps forward once, as soon as a majority agrees with the
+//!   leader's clock.
 //!
-//! Only a restore can move log time backwards. A multi-node cluster therefore makes a large forward
-//! jump only after an operator has confirmed it.
+//! Only a restore from a backup can move log time backwards, so a wrong forward jump is hard to
+//! undo. A multi-node cluster therefore makes a large forward jump only after an operator has
+//! confirmed it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -33,9 +36,10 @@ use nethical_protocol::{probe, sometimes};
 
 /// Maximum adjustment towards the wall clock, in parts per million of elapsed time.
 const SLEW_PPM: u128 = 500;
-/// Maximum age of a clock probe. An older probe may reflect a clock error that has since been
-/// corrected, and two clocks that were wrong at different times must not outvote a correct clock.
-/// Peers are probed every second, and sooner if a probe is missing.
+/// Maximum age of a probe, which is a reading of a peer's clock. An older probe may reflect a clock
+/// error that has since been corrected. With old probes, two clocks that were wrong at different
+/// times could outvote a correct clock. Peers are probed every second, and sooner if a probe is
+/// missing.
 const PROBE_AGE_MAX: Duration = Duration::from_secs(2);
 
 /// Retry delay suggested to callers while this node's clock is unreliable, in milliseconds.
@@ -74,8 +78,9 @@ impl ClockMonitor {
         self.latest_ns.fetch_max(at_ns, Ordering::Relaxed);
     }
 
-    /// Records this node's wall clock as a past time if it is within the permitted jump. This is
-    /// needed because a node without partitions never observes log time.
+    /// Passes this node's wall clock time to [`Self::record_past_time`], unless the clock has
+    /// jumped forward by more than the permitted amount. A node without partitions never observes
+    /// log time, so its latest recorded time would otherwise stop advancing.
     pub fn record_own_clock(&self, clock: &dyn Clock) {
         let latest_ns = self.latest_ns.load(Ordering::Relaxed);
         let wall_ns = clock.wall_ns();
@@ -84,8 +89,8 @@ impl ClockMonitor {
         }
     }
 
-    /// Fails with `clock-uncertain` if this node's clock is so far ahead of log time that the
-    /// clocks of all nodes may be wrong.
+    /// Fails with `clock-uncertain` if this node's clock is ahead of the latest log time by more
+    /// than the permitted jump. Such a jump could mean that the clocks of all nodes are wrong.
     pub fn check_gap(&self, clock: &dyn Clock, cluster_nodes: usize) -> Result<(), Problem> {
         self.check_gap_to(clock.wall_ns(), cluster_nodes)
     }
@@ -116,8 +121,9 @@ impl ClockMonitor {
     }
 
     /// Returns the base time for a new term, which is this node's wall clock in nanoseconds since
-    /// the Unix epoch. Fails with `clock-uncertain` unless the clock is within ε of the median of a
-    /// quorum and within the permitted jump from log time.
+    /// the Unix epoch. Fails with `clock-uncertain` if the clock differs from the median clock of a
+    /// quorum by more than the permitted clock error. Also fails if the clock is ahead of log time
+    /// by more than the permitted jump.
     pub fn base_ns(&self, clock: &dyn Clock, cluster_nodes: usize) -> Result<u64, Problem> {
         let walls = self.walls(clock, cluster_nodes);
         let Some(median_ns) = walls.median_ns else {
@@ -134,8 +140,8 @@ impl ClockMonitor {
     }
 
     /// Like [`ClockMonitor::base_ns`], but also requires a quorum to agree with this node's clock.
-    /// The median alone is not enough: with two clocks it is the earlier one, so it cannot reveal
-    /// that the local clock is behind.
+    /// Comparing with the median is not enough. If only two clocks are known, the earlier clock is
+    /// taken as the median, so a local clock that is behind would go unnoticed.
     pub fn agreed_ns(&self, clock: &dyn Clock, cluster_nodes: usize) -> Result<u64, Problem> {
         let own_ns = self.base_ns(clock, cluster_nodes)?;
         let agreeing = self.walls(clock, cluster_nodes).agreeing();
@@ -147,7 +153,8 @@ impl ClockMonitor {
     }
 
     /// Returns this node's wall clock time if more than half of all nodes agree with it. This is
-    /// stricter than a clock quorum, for which one node out of two is enough.
+    /// stricter than the quorum that the other clock checks use, which accepts a single clock in a
+    /// two-node cluster.
     fn majority_ns(&self, clock: &dyn Clock, cluster_nodes: usize) -> Option<u64> {
         let walls = self.walls(clock, cluster_nodes);
         let is_plausible = || self.check_gap_to(walls.own_ns, cluster_nodes).is_ok();
@@ -161,9 +168,9 @@ impl ClockMonitor {
         walls.median_ns.is_none().then(|| walls.too_few(cluster_nodes))
     }
 
-    /// Returns `true` if this node's clock deviates from the median and a majority of all nodes
-    /// disagree with it. A majority is required because when just two clocks differ, either one may
-    /// be wrong.
+    /// Returns `true` if this node's clock deviates from the median clock and a majority of all
+    /// nodes disagree with this node. A majority is required because when just two clocks differ,
+    /// either one may be wrong.
     pub fn is_skewed(&self, clock: &dyn Clock, cluster_nodes: usize) -> bool {
         self.skew_ms(clock, cluster_nodes).is_some()
     }
@@ -213,8 +220,8 @@ struct WallClocks {
 }
 
 impl WallClocks {
-    /// Returns the number of clocks within ε of this node's clock, including this node's clock
-    /// itself.
+    /// Returns the number of clocks that differ from this node's clock by at most the permitted
+    /// clock error, including this node's clock itself.
     fn agreeing(&self) -> usize {
         1 + self.ahead_ns.values().filter(|ahead_ns| !is_far(**ahead_ns)).count()
     }
@@ -240,7 +247,8 @@ fn is_far(off_ns: i128) -> bool {
     (off_ns / 1_000_000).unsigned_abs() > u128::from(CLOCK_ERROR_MS_MAX)
 }
 
-/// Generates the log timestamps for one Raft term. It is owned by that term's proposer.
+/// Generates the log timestamps for one Raft term. It is owned by the task that proposes the
+/// leader's entries during that term.
 pub struct LogTimeStamper {
     last_ns: u64,
     estimate_ns: u64,
@@ -255,7 +263,7 @@ pub struct LogTimeStamper {
 impl LogTimeStamper {
     /// Begins a term. `last_ns` is the latest applied log time, and `cluster_nodes` returns the
     /// current number of members. Fails with `clock-uncertain` if [`ClockMonitor::base_ns`] fails,
-    /// or if log time is more than ε ahead of this node's clock.
+    /// or if log time is ahead of this node's clock by more than the permitted clock error.
     pub fn begin(
         last_ns: u64,
         monitor: Arc<ClockMonitor>,
@@ -308,8 +316,8 @@ impl LogTimeStamper {
         self.estimate_ns = u64::try_from(slewed).unwrap_or(u64::MAX);
     }
 
-    /// Steps forward to the time that a majority agrees on. Slewing would take 83 days to make up
-    /// one hour.
+    /// Moves log time forward to the time that a majority of nodes agree on, in a single jump.
+    /// Gradual adjustment (slewing) would take 83 days to make up one hour.
     fn step_to_majority(&mut self, clock: &dyn Clock) {
         let cluster_nodes = (self.cluster_nodes)();
         let Some(majority_ns) = self.monitor.majority_ns(clock, cluster_nodes) else { return };

@@ -1,11 +1,12 @@
 //! Health of the hosts and external services that the cluster depends on: low disk space, the
 //! expiry of this node's certificate, and failing services.
 //!
-//! All replicas of a group fill their disks at the same rate. A group therefore stops making
-//! decisions once most of its nodes are low on disk space, while enough space remains for holds,
-//! releases and retention. A single full disk does not stop the group. That node gives up
-//! leadership until it has space again, and rejects log entries that the other replicas can commit
-//! without it.
+//! All replicas of a Raft group fill their disks at the same rate. A group therefore stops making
+//! decisions once most of its nodes are low on disk space. It stops early enough that there is
+//! still space to place and lift holds and to expire old records.
+//!
+//! A single node that is low on space does not stop the group. That node gives up leadership until
+//! it has space again, and rejects log entries that the other replicas can commit without it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
@@ -19,8 +20,8 @@ use nethical_protocol::ids::NodeId;
 /// Retry delay suggested to callers when disks are nearly full, in milliseconds.
 const CAPACITY_RETRY_MS: u64 = 5_000;
 
-/// How long a service failure is reported if no further call fails. Failures expire because the
-/// service may no longer be in use.
+/// How long a service failure is reported if no further call fails. Failures must expire, because a
+/// service that is no longer in use would never have a successful call to clear them.
 const OUTAGE_TTL: Duration = Duration::from_secs(120);
 
 /// The latest known status of disks, this node's certificate and external services.
@@ -73,9 +74,9 @@ impl MachineStatus {
         self.is_full.store(is_full, Ordering::Relaxed);
     }
 
-    /// Returns `true` if this node should reject new log entries for a group. It does so if its
-    /// disk is full, or if it is low on space and the other replicas can form a majority without
-    /// it.
+    /// Returns `true` if this node should reject new log entries for a Raft group. It rejects them
+    /// if its disk is full, or if it is low on space and the other replicas can form a majority
+    /// without it.
     ///
     /// `node` is this node's id. `of_group` returns the group's members and the nodes that are
     /// reachable.

@@ -14,7 +14,8 @@ use crate::runtime::message::message;
 /// Options of a node in a cluster.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// Name of the cluster. It is the first component of every audit log's origin string.
+    /// Name of the cluster. It is the first component of the origin string, which identifies an
+    /// audit log in its checkpoints.
     pub cluster: String,
     /// Id of this node.
     pub node: NodeId,
@@ -31,13 +32,13 @@ pub struct Options {
     /// Total number of partitions at bootstrap, across all homes. `None` means one partition per
     /// node.
     pub partitions: Option<u32>,
-    /// The settings used to create a home for this node's region, if the region does not have one
-    /// yet.
+    /// The settings used to create a home (a set of partitions led from one region) for this node's
+    /// region, if the region does not have one yet.
     pub home: HomeSpec,
     /// Number of seconds that a member may be unreachable before its replicas are moved to other
     /// nodes. 0 means never.
     pub replace_after_s: u64,
-    /// Number of replicas per group.
+    /// Number of replicas per Raft group.
     pub replicas: usize,
     /// Raft timers.
     pub timing: Timing,
@@ -53,18 +54,18 @@ pub struct Options {
     /// The URL at which users reach the cluster. If it is empty, the address of this node's
     /// listener is used.
     pub public_url: String,
-    /// A segment moves to the warm tier once its newest leaf is this many seconds old. 0 means
-    /// never.
+    /// An audit segment moves to the warm storage tier once its newest record is this many seconds
+    /// old. 0 means never.
     pub warm_after_s: u64,
-    /// A warm segment moves from the local disk to the cold tier once its newest leaf is this many
-    /// seconds old, provided that it is in the backup. 0 disables the cold tier.
+    /// A warm audit segment moves from the local disk to the cold tier once its newest record is
+    /// this many seconds old, provided that the segment is in the backup. 0 disables the cold tier.
     pub cold_after_s: u64,
-    /// A segment moves to the archive tier, and loses its text index, once it is this many seconds
-    /// old. 0 disables the archive tier.
+    /// An audit segment moves to the archive tier, and loses its text index, once it is this many
+    /// seconds old. 0 disables the archive tier.
     pub archive_after_s: u64,
     /// Maximum rate at which this node copies audit segments from other nodes, in bytes per second.
     pub copy_bytes_per_s: u64,
-    /// Witnesses for the checkpoints of the cluster log.
+    /// The independent services that check and cosign the checkpoints of the cluster log.
     pub witnesses: Vec<Witness>,
     /// The initial policy bundle of a new cluster.
     pub first_policy: String,
@@ -73,8 +74,8 @@ pub struct Options {
     pub clock_jump_max_s: u64,
     /// Where the cluster is backed up, or `None` if backups are disabled.
     pub backup: Option<BackupLocation>,
-    /// The cluster id, if the cluster was created by a restore. Its initial state is then read from
-    /// the backup.
+    /// The cluster id, if the cluster was created by a restore. The cluster's initial state is then
+    /// read from the backup.
     pub restored: Option<[u8; 32]>,
 }
 
@@ -87,13 +88,14 @@ message! {
         pub region: String,
         /// URL of a separate store for key-encryption keys, if one is configured.
         pub keys_url: Option<String>,
-        /// Pairs of home name and store URL, for homes that have their own store.
+        /// Pairs of home name and store URL, for homes (sets of partitions) that have their own
+        /// backup store.
         pub home_urls: Vec<(String, String)>,
     }
 }
 
-/// Maximum number of witnesses. With this limit, the witness and replica signatures on a checkpoint
-/// stay well below the number of signature lines that verifiers read.
+/// Maximum number of witnesses. Verifiers read only a limited number of signatures per checkpoint.
+/// This maximum keeps the signatures of witnesses and replicas together well below that number.
 pub const WITNESSES_MAX: usize = 16;
 
 /// An independent service that checks the consistency of checkpoints and cosigns them.

@@ -1,4 +1,4 @@
-//! Errors that are shared by several features.
+//! Errors that are shared by several subsystems.
 
 use nethical_protocol::error::{Code, Problem};
 

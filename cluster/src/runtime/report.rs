@@ -31,8 +31,8 @@ message! {
         pub heard: Vec<(u64, u64)>,
         /// Whether the node is ready to make decisions.
         pub ready: bool,
-        /// Warnings that explain why the node's home settings for its region are not in effect, or
-        /// why a replica is not running.
+        /// Warnings that explain why a replica is not running, or why the home settings in the
+        /// node's configuration are not in effect for its region.
         pub warnings: Vec<String>,
         /// Human-readable descriptions of the external services that are failing for this node.
         pub outages: Vec<String>,
@@ -93,7 +93,7 @@ message! {
         pub term: u64,
         /// Index of the last applied Raft log entry.
         pub applied: u64,
-        /// Number of audit leaves that the replica has applied.
+        /// Number of audit records that the replica has applied.
         pub leaves: u64,
         /// Node ids of the group's voters.
         pub voters: Vec<u64>,

@@ -1,7 +1,7 @@
 //! RPC between nodes: the client and the handler table.
 //!
-//! A feature declares its requests with `rpcs!`, which also generates the function that adds them
-//! to the [`RpcHandlers`].
+//! Each *feature* (a subsystem of the node) declares its requests with `rpcs!`. That macro also
+//! generates the function that adds the requests to the [`RpcHandlers`].
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -20,7 +20,7 @@ use crate::runtime::message::Message;
 use crate::runtime::options::Options;
 use crate::runtime::topology::TopologyWatch;
 
-/// Timeout for an RPC that is made on behalf of a caller.
+/// Timeout for an RPC that is made on behalf of an API client.
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The RPC client, which sends requests to nodes of the cluster.
@@ -29,7 +29,7 @@ pub struct Rpc {
     pub options: Arc<Options>,
     pub topology: Arc<TopologyWatch>,
     /// The handlers for requests that this node sends to itself. The reference is weak to avoid a
-    /// cycle, because the handlers own features that own this client.
+    /// cycle: the handlers own the node's subsystems, which in turn own this client.
     pub(crate) handlers: OnceLock<Weak<RpcHandlers>>,
 }
 
@@ -55,7 +55,7 @@ pub trait RpcRequest: Message + Clone + Sync + 'static {
     const LANE: Lane = Lane::Control;
     /// The response type. If it is an `Option`, `None` is sent as an empty body.
     type Response: Message;
-    /// The feature that handles the request.
+    /// The feature (subsystem) that handles the request.
     type Feature: Send + Sync + 'static;
 
     /// Returns whose data the request or its response contains, for the data residency check.
@@ -67,15 +67,15 @@ pub trait RpcRequest: Message + Clone + Sync + 'static {
     fn respond(self, feature: Arc<Self::Feature>, from: NodeId) -> impl Future<Output = Self::Response> + Send;
 }
 
-/// Declares the RPCs of a feature, and defines a `register_rpcs` function that adds them to the
-/// handler table.
+/// Declares the RPCs of a feature (subsystem), and defines a `register_rpcs` function that adds
+/// them to the handler table.
 ///
-/// The first line names the feature type, followed by the handler functions for any message kinds
-/// that the feature decodes itself. Each further line has the form
+/// The first line of the invocation names the feature type, followed by the handler functions for
+/// any message kinds that the feature decodes itself. Each further line has the form
 /// `kind [on Lane]: Request => Response`. A request is handled by its own `handle` method.
 ///
-/// A request whose scope is not [`DataScope::Global`] must declare the scope by appending a clause
-/// such as `, carries |request| Partition(…)`.
+/// A request whose data scope is not [`DataScope::Global`] must declare the scope by appending a
+/// clause such as `, carries |request| Partition(…)`.
 macro_rules! rpcs {
     (
         $feature:ty $(, $raw_kind:ident => $raw_handler:ident)*;
@@ -107,7 +107,7 @@ macro_rules! rpcs {
 }
 pub(crate) use rpcs;
 
-/// A response that only the leader of a group can give.
+/// A response that only the leader of a Raft group can give.
 pub type LeaderResponse<T> = Result<T, LeaderError>;
 
 /// The error returned by a request to a group's leader.
@@ -177,8 +177,8 @@ impl RpcHandlers {
         });
     }
 
-    /// Registers a handler for a request kind that the feature decodes itself. The handler is also
-    /// responsible for checking data residency.
+    /// Registers a handler that receives the raw bytes of a request and decodes them itself. The
+    /// handler is also responsible for checking data residency.
     ///
     /// # Panics
     /// Panics if `kind` already has a handler.
@@ -256,8 +256,8 @@ impl Rpc {
     }
 }
 
-/// Defines leader response types, each written as `Name = Value;`. Every response must have a
-/// different value type.
+/// Defines type aliases for [`LeaderResponse`], each written as `Name = Value;`. No two aliases may
+/// use the same value type.
 macro_rules! leader_responses {
     ($($(#[$doc:meta])* $name:ident = $value:ty;)*) => {$(
         $(#[$doc])*

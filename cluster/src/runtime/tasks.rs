@@ -1,10 +1,11 @@
 //! Supervises a node's background tasks, restarting a task after a failure or at an operator's
 //! request.
 //!
-//! Each task runs in a ractor actor, called its worker, which is linked to a dedicated supervisor.
-//! The strategy is one-for-one with transient children, as in Erlang/OTP: a task that fails is
-//! restarted with exponential backoff, and a task that returns is finished. Tasks derive their work
-//! from replicated state and from the disk, so a restart loses nothing.
+//! Each task runs in an actor of the `ractor` crate, called the task's *worker*, which is linked to
+//! a dedicated supervisor. A task that fails is restarted with exponential backoff, and a task that
+//! returns is finished. In Erlang/OTP terms, this is the one-for-one strategy with transient
+//! children. Tasks derive their work from replicated state and from the disk, so a restart loses
+//! nothing.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -67,8 +68,8 @@ pub(crate) enum ReconcileResult {
 struct Task {
     kind: Kind,
     view: TaskView,
-    /// The task's current worker. It is `None` before the first start, and between an operator's
-    /// restart request and the next start.
+    /// The actor that currently runs the task. It is `None` before the first start, and between an
+    /// operator's restart request and the next start.
     worker: Option<ActorCell>,
 }
 
@@ -77,7 +78,8 @@ struct Task {
 pub struct Tasks(Arc<Mutex<BTreeMap<&'static str, Task>>>);
 
 impl Tasks {
-    /// Runs a task under supervision, until it returns or its scope is killed.
+    /// Runs a task under supervision, until the task returns or its scope (the set of all tasks of
+    /// the node) is killed.
     pub fn spawn(
         &self,
         node: NodeId,
@@ -93,9 +95,9 @@ impl Tasks {
         let spawned = ActorRuntime::spawn_instant(None, Supervisor { name, tasks: self.clone(), worker }, ());
         let (supervisor, _starting) = spawned.expect("ractor refuses only actors with names");
         let tasks = self.clone();
-        // Ractor actors do not belong to a scope, so they must be killed explicitly. The worker is
-        // killed directly instead of through its supervisor, so that the task is never polled after
-        // its scope has ended.
+        // Killing the node's task scope does not stop ractor actors, so they must be killed
+        // explicitly. The worker is killed directly instead of through its supervisor, so that the
+        // task is never polled after the scope has ended.
         scope.on_kill(move || {
             supervisor.kill();
             tasks.update(name, |task| task.worker.iter().for_each(ActorCell::kill));
@@ -196,8 +198,8 @@ impl Backoff {
 
 impl Supervisor {
     async fn start_worker(&self, myself: ActorCell, delay: Duration) -> Result<Backoff, ActorProcessingErr> {
-        // Publish the worker only after it is linked, because ractor reports termination only for
-        // linked actors.
+        // Make the worker available for restart requests only after it is linked to the supervisor,
+        // because ractor reports termination only for linked actors.
         let (worker, _running) = ActorRuntime::spawn_linked(None, self.worker.clone(), delay, myself).await?;
         self.tasks.update(self.name, |task| task.worker = Some(worker.get_cell()));
         Ok(Backoff { delay, until: self.worker.clock.now() + delay })

@@ -72,8 +72,9 @@ impl TopologyWatch {
         self.is_current.send_replace(true);
     }
 
-    /// Adopts `topology` if it is newer than the current one. A topology with homes always replaces
-    /// the placeholder without homes that a node starts with.
+    /// Adopts `topology` if it is newer than the current one. A node starts with a placeholder
+    /// topology that has no homes (sets of partitions). Any topology with homes replaces that
+    /// placeholder.
     pub fn learn(&self, topology: &Topology) {
         self.topology.send_if_modified(|known| {
             let is_first = known.homes.is_empty() && !topology.homes.is_empty();
@@ -153,28 +154,33 @@ impl TopologyWatch {
         self.bootstrap_record.send_replace(Some(Arc::new(record)));
     }
 
-    /// Returns `true` if `group` has an audit log. Partitions and the control group do.
+    /// Returns `true` if `group` has an audit log, which is the case for partitions and the control
+    /// group.
     pub fn has_audit(&self, group: GroupId) -> bool {
         group == GroupId::CONTROL || self.has_partition(group)
     }
 
-    /// Returns the meta group, the control group and all serving partitions.
+    /// Returns the ids of the cluster's Raft groups: the meta group, the control group and all
+    /// partitions that have finished their setup.
     pub fn groups(&self) -> impl Iterator<Item = GroupId> + use<> {
         [GroupId::META, GroupId::CONTROL].into_iter().chain(self.partitions())
     }
 
-    /// Returns the serving partitions. There are none until the bootstrap record is known.
+    /// Returns the partitions that have finished their setup and serve requests. There are none
+    /// until the bootstrap record is known.
     pub fn partitions(&self) -> impl Iterator<Item = GroupId> + use<> {
         self.now().partitions().collect::<Vec<_>>().into_iter()
     }
 
     /// Returns `true` if the cluster has this partition. Partitions that are still being set up are
-    /// included, because they may have started serving since this node's last topology update.
+    /// included, because they may have started serving requests since this node's last topology
+    /// update.
     pub fn has_partition(&self, group: GroupId) -> bool {
         group.is_partition() && self.now().placement(group).is_some()
     }
 
-    /// Returns `true` if the partition is known to be serving.
+    /// Returns `true` if the partition is known to have finished its setup, so that it can serve
+    /// requests.
     pub fn is_open(&self, group: GroupId) -> bool {
         self.now().placement(group).is_some_and(|placement| placement.is_open)
     }
@@ -185,7 +191,7 @@ impl TopologyWatch {
         self.bootstrap_record().is_some_and(|record| record.topology.placement(group).is_none())
     }
 
-    /// Returns `true` if the partition was abandoned before it started serving.
+    /// Returns `true` if the partition was abandoned before its setup had finished.
     pub fn was_dropped(&self, group: GroupId) -> bool {
         let topology = self.now();
         group.is_partition() && group < topology.next_group && topology.placement(group).is_none()
@@ -215,8 +221,9 @@ impl TopologyWatch {
         self.now().active().map(|member| member.node).filter(|node| *node != own).collect()
     }
 
-    /// Returns `true` if `group` is placed on this node and is not being moved. Readiness ignores
-    /// other groups, so that a node stays ready while replicas are added and removed.
+    /// Returns `true` if `group` should have a replica on this node and its replicas are not being
+    /// moved between nodes. The node's readiness check considers only such groups, so that the node
+    /// stays ready while replicas are added and removed.
     pub fn is_stable_on_node(&self, group: GroupId) -> bool {
         let topology = self.now();
         let own = self.own;

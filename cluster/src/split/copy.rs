@@ -1,5 +1,6 @@
-//! Transfers encoded state between partitions in pages. The receiving leader fetches the pages from
-//! the source's leader, and then proposes them to its own Raft log.
+//! Transfers encoded state between partitions in pages. The leader of the receiving partition
+//! fetches the pages from the leader of the source partition, and then proposes them to its own
+//! Raft log.
 
 use std::time::Duration;
 
@@ -22,7 +23,7 @@ use crate::runtime::rpc::RpcRequest;
 use crate::split::Splits;
 use crate::split::messages::{PageResponseV1, PageV1};
 
-/// Timeout for fetching one page or committing one step.
+/// Timeout for fetching one page or committing one step of a transfer.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
 /// Number of pages that are proposed concurrently.
 const PAGES_IN_FLIGHT: usize = 8;
@@ -60,8 +61,8 @@ pub(super) async fn fetch<Q: RpcRequest<Response = PageResponseV1>>(
     Ok(copy)
 }
 
-/// Proposes `copy` page by page to the partition's ledger, which buffers it until a later step
-/// applies it.
+/// Proposes `copy` page by page to the partition's Raft log. The partition's ledger buffers the
+/// pages until a later transfer step installs the complete copy.
 pub(super) async fn stage(replica: &PartitionReplica, leader_state: &LeaderState, copy: &[u8]) -> Result<(), Problem> {
     let bytes = (page_bytes() / 4).max(1);
     for first in (0..copy.len()).step_by(bytes * PAGES_IN_FLIGHT) {

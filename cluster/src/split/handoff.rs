@@ -1,10 +1,13 @@
-//! Hands off slots from one partition (the source) to another (the receiver). This module only
-//! proposes the steps. Their safety is enforced by the two ledgers; see `ledger::handoff` in the
-//! ledger crate.
+//! Transfers hash slots from one partition (the *source*) to another (the *receiver*). The source
+//! first *releases* the slots, which means that it stops serving them and takes a snapshot of their
+//! state. The receiver then *adopts* the slots by installing that snapshot. This module only
+//! proposes these steps. The ledgers (state machines) of the two partitions ensure that the steps
+//! are safe; see `ledger::handoff` in the ledger crate.
 //!
 //! The receiver's leader drives the handoff, so the source never releases slots while the receiver
-//! has no leader. Agents in the affected slots must wait from the release until their routers learn
-//! that the handoff is complete. This takes four commits plus the time to transfer the state.
+//! has no leader. After the release, the agents in these slots must wait until the nodes that route
+//! their requests learn that the handoff is complete. This takes four Raft commits plus the time to
+//! transfer the state.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,17 +32,19 @@ use crate::split::messages::{
     ReleasedPageRequestV1, ReleasedV1,
 };
 
-/// Interval between release requests while none of the offered slots can be moved.
+/// Interval between requests to the source partition while none of the handoff's hash slots can be
+/// moved. A slot cannot move while it has an unfinished reservation or approval.
 const BUSY_INTERVAL: Duration = Duration::from_secs(1);
-/// If none of the offered slots can be moved for this long, the handoff ends without moving any, so
-/// that the planner can offer different slots. A long wait is cheap, because it causes no control
-/// events and blocks no agents.
+/// If none of a handoff's hash slots can be moved for this long, the handoff ends without moving
+/// any, so that the topology planner can choose different slots. A long wait is cheap, because
+/// waiting adds no events to the control group's history and blocks no agents.
 const BUSY_MAX: Duration = Duration::from_secs(600);
-/// Interval between `Tick` proposals while the receiver's log time is behind the time of the
-/// release.
+/// Interval between `Tick` proposals, which advance the receiver's log time until it has passed the
+/// time at which the source released the hash slots.
 const TICK_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Executes the next handoff steps of a serving partition, both as a receiver and as a source.
+/// Executes a partition's next handoff steps, both for the hash slots that it receives and for
+/// those that it gives away.
 pub(super) async fn reconcile(
     splits: &Splits,
     replica: &PartitionReplica,
@@ -62,11 +67,12 @@ pub(super) async fn reconcile(
     Ok(if incoming.is_some() || ended.is_some() { ReconcileResult::Requeue } else { ReconcileResult::Idle })
 }
 
-/// Returns `true` if the backups of the home's other partitions contain all state that these
-/// partitions have adopted.
+/// Returns `true` if every other partition in the source's home has backed up all the state that it
+/// has received in handoffs.
 ///
-/// Until then, the source must keep its copy of the released state, because a restore would need
-/// it. This delays the source's next handoff, but no agents.
+/// Until then, the source must keep its copy of the state that it handed off, because a restore
+/// would need that copy. Keeping the copy delays the source's next handoff, but does not delay any
+/// agent.
 async fn are_receivers_backed_up(splits: &Splits, source: GroupId, topology: &Topology) -> bool {
     let Some(home) = topology.home_of(source).filter(|_| splits.replicas.backup.is_configured()) else { return true };
     let others = topology.partitions_of(&home.spec.name).filter(|group| *group != source);
@@ -77,7 +83,7 @@ async fn are_receivers_backed_up(splits: &Splits, source: GroupId, topology: &To
 
 impl BackedUpRequestV1 {
     /// Waits for the backup to contain everything that this leader has applied, and returns whether
-    /// it caught up.
+    /// the backup caught up in time.
     pub(crate) async fn handle(self, splits: Arc<Splits>, _: NodeId) -> BackedUpResponseV1 {
         let (replica, _) = confirmed_local_leader(&splits.replicas, self.group, TIMEOUT).await?;
         let applied = replica.machine.lock().position().borrow().1;
@@ -85,8 +91,8 @@ impl BackedUpRequestV1 {
     }
 }
 
-/// Adopts the slots of a handoff unless the ledger has already done so, and then reports the
-/// completion to the control group.
+/// Takes over the hash slots of a handoff, unless the partition has already done so. Then reports
+/// the completion to the control group.
 async fn receive(
     splits: &Splits,
     replica: &PartitionReplica,
@@ -126,7 +132,8 @@ fn adopted(replica: &PartitionReplica, id: u64) -> Option<Vec<Slot>> {
     machine.ledger.ownership().adopted.as_ref().filter(|(of, _)| *of == id).map(|(_, slots)| slots.clone())
 }
 
-/// Repeatedly asks the source to release the slots, and returns the release once it is committed.
+/// Repeatedly asks the source partition to release (stop serving) the handoff's hash slots. Returns
+/// the source's response once the source has committed that step.
 async fn released(
     splits: &Splits,
     leader_state: &LeaderState,
@@ -156,8 +163,9 @@ async fn await_revision(splits: &Splits, replica: &PartitionReplica, revision: C
     }
 }
 
-/// Waits until the partition's log time is later than `at_ns`. This is necessary because the clocks
-/// of the two leaders may differ slightly.
+/// Waits until the receiving partition's log time is later than `at_ns`, the time at which the
+/// source released the hash slots. The clocks of the two leaders may differ slightly, and the moved
+/// agents must never see log time decrease.
 async fn await_time(
     splits: &Splits,
     replica: &PartitionReplica,
@@ -178,8 +186,8 @@ async fn await_time(
     Ok(())
 }
 
-/// Returns the release of handoff `id` with the page of its state at `offset`, or `None` if the
-/// ledger does not contain that release.
+/// Describes the hash slots that the source released in handoff `id`, including the page of their
+/// state at `offset`. Returns `None` if the ledger does not contain that state.
 fn release_of(ledger: &Ledger, id: u64, offset: u64) -> Option<ReleasedV1> {
     let released = ledger.ownership().released.as_ref().filter(|released| released.id == id)?;
     let first = copy::page_of(&released.copy, offset);
@@ -187,7 +195,8 @@ fn release_of(ledger: &Ledger, id: u64, offset: u64) -> Option<ReleasedV1> {
 }
 
 impl ReleaseRequestV1 {
-    /// Releases the slots that can be moved, provided that this node leads the source partition.
+    /// Releases (stops serving) those of the handoff's hash slots that can be moved. This node must
+    /// lead the source partition.
     pub(crate) async fn handle(self, splits: Arc<Splits>, _: NodeId) -> ReleaseResponseV1 {
         let Self { handoff: Handoff { id, from, slots, .. }, since, gives_up } = self;
         let (replica, leader_state) = local_leader(&splits.replicas, from)?;
@@ -206,8 +215,8 @@ impl ReleaseRequestV1 {
 }
 
 impl ReleasedPageRequestV1 {
-    /// Returns a page of the released slots' frozen state. That state is immutable and identical on
-    /// all replicas.
+    /// Returns a page of the snapshot that the source partition took when it released the hash
+    /// slots. The snapshot is immutable and identical on all replicas.
     pub(crate) async fn handle(self, splits: Arc<Splits>, _: NodeId) -> PageResponseV1 {
         let (replica, _) = local_leader(&splits.replicas, self.group)?;
         let released = release_of(&replica.machine.lock().ledger, self.id, self.offset);

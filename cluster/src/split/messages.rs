@@ -7,7 +7,8 @@ use crate::runtime::message::message;
 use crate::runtime::rpc::leader_responses;
 
 message! {
-    /// Requests a page of the control state that a partition's ledger has applied.
+    /// Requests a page of the control state (the cluster's configuration) that a partition has
+    /// applied.
     struct RulesCopyRequestV1 {
         /// The partition to copy from.
         pub group: GroupId,
@@ -17,29 +18,36 @@ message! {
         pub offset: u64,
     }
 
-    /// Asks the source of a handoff to release its slots, unless it has already done so.
+    /// Asks the source partition of a handoff to release the hash slots, unless it has already done
+    /// so. To release them, the source stops serving them and takes a snapshot of their state.
     struct ReleaseRequestV1 {
-        /// The handoff whose slots should be released.
+        /// The handoff whose hash slots should be released.
         pub handoff: Handoff,
-        /// The control revision since which the receiver has been recording erasures.
+        /// The control revision since which the receiving partition has been recording erasures.
+        /// The source must reach this revision before it releases the hash slots, so that no
+        /// erasure is missed.
         pub since: ControlRevision,
-        /// Whether to release even if none of the slots can be moved, which ends the handoff.
+        /// Whether the source should end the handoff, without moving anything, if none of the hash
+        /// slots can be moved.
         pub gives_up: bool,
     }
 
-    /// A committed release of slots.
+    /// Confirms that the source partition has released (stopped serving) the hash slots of a
+    /// handoff, and has committed that step.
     struct ReleasedV1 {
-        /// Log time of the release, in nanoseconds since the Unix epoch.
+        /// Log time at which the source released the hash slots, in nanoseconds since the Unix
+        /// epoch.
         pub at_ns: u64,
-        /// The source's control revision at the time of the release.
+        /// The control revision that the source had applied when it released the hash slots.
         pub control_rev: ControlRevision,
-        /// First page of the frozen state.
+        /// First page of the snapshot of the hash slots' state.
         pub first: PageV1,
     }
 
-    /// Requests a page of the frozen state of released slots.
+    /// Requests a page of the snapshot that the source partition took when it released the hash
+    /// slots of a handoff.
     struct ReleasedPageRequestV1 {
-        /// The source of the handoff.
+        /// The source partition of the handoff.
         pub group: GroupId,
         /// Id of the handoff.
         pub id: u64,
@@ -73,6 +81,7 @@ leader_responses! {
     BackedUpResponseV1 = BackedUpV1;
     /// The requested page.
     PageResponseV1 = PageV1;
-    /// The committed release, or `None` if none of the slots can be moved yet.
+    /// The confirmation that the source has released the hash slots, or `None` if none of the slots
+    /// can be moved yet.
     ReleaseResponseV1 = Option<ReleasedV1>;
 }

@@ -1,9 +1,11 @@
-//! Opens a new partition: copies the control state from a serving partition, and then reports to
-//! the control group that the new partition can serve.
+//! Sets up (*opens*) a new partition. The new partition copies the control state (the cluster's
+//! configuration) from a running partition, and then reports to the control group that it can serve
+//! requests.
 //!
-//! The copy is never older than the compacted part of the control history. Every serving partition
-//! has applied the revisions that were compacted before the new partition was added, and further
-//! compaction waits for the new partition.
+//! The new partition can always catch up from this copy, because compaction never drops a control
+//! event that is newer than the copy. Compaction drops only the events that every running partition
+//! has applied. Once the new partition has been added, further compaction waits for that partition
+//! too.
 
 use std::sync::Arc;
 
@@ -24,8 +26,8 @@ use crate::split::Splits;
 use crate::split::copy::{self, TIMEOUT, retry_later_error};
 use crate::split::messages::{PageResponseV1, RulesCopyRequestV1};
 
-/// Loads the control state into the ledger if necessary, and opens the partition once it is able to
-/// make decisions.
+/// Loads the control state into the partition's ledger if necessary. Once the partition is able to
+/// make decisions, reports to the control group that it is open.
 pub(super) async fn open(
     splits: &Splits,
     replica: &PartitionReplica,
@@ -37,8 +39,8 @@ pub(super) async fn open(
         let rules = rules_of_any(splits, topology, group).await?;
         copy::stage(replica, leader_state, &rules).await?;
         nethical_env::pass(&*splits.env.clock, "split.staged").await;
-        // The first partition of a home starts with all slots. A home sets up one partition at a
-        // time, so no other partition can open before this one.
+        // The first partition of a home starts with all hash slots. The partitions of a home are
+        // set up one at a time, so no other partition can open first and also claim the slots.
         let owns_slots = topology.home_of(group).is_some_and(|home| home.slots.is_empty());
         copy::apply(replica, leader_state, TransferV1::LoadRules { owns_slots }).await?;
     }
@@ -51,7 +53,7 @@ pub(super) async fn open(
     Ok(())
 }
 
-/// Fetches the encoded control state from the first serving partition that provides it.
+/// Fetches the encoded control state from the first running partition that provides it.
 async fn rules_of_any(splits: &Splits, topology: &Topology, reader: GroupId) -> Result<Vec<u8>, Problem> {
     let sources: Vec<GroupId> = topology.partitions().collect();
     for group in sources {

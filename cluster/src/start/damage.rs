@@ -1,5 +1,6 @@
-//! Handles corruption that is found at startup. The intact records of each group are saved from the
-//! write-ahead log to a salvage file, and each affected replica is repaired before it runs.
+//! Handles corruption that is found at startup. The records of each Raft group that are still
+//! intact are copied from the write-ahead log to a *salvage file*. Each affected replica is then
+//! repaired before it runs.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -17,18 +18,19 @@ use crate::start::{Starter, no_barrier};
 
 /// Interval between repair attempts.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
-/// Time after which a repair is abandoned, provided that the group has a quorum without the corrupt
-/// replica.
+/// Time after which a repair is abandoned, provided that the Raft group has a quorum without the
+/// corrupt replica.
 const REPAIR_TIMEOUT: Duration = Duration::from_secs(5);
 /// Status message for a replica whose log is missing.
 const LOG_MISSING: &str = "has no log and is waiting for a quorum of other replicas. If there is none, see \
                            docs/operations/disaster-recovery.md";
 
-/// Opens the write-ahead log. Returns it together with all groups for which this node has a log or
-/// a salvage file.
+/// Opens the write-ahead log. Returns it together with all Raft groups for which this node has a
+/// log or a salvage file.
 ///
 /// A corrupt write-ahead log is reset. Before that, each replica's intact records are saved to a
-/// salvage file. If they cannot be salvaged, the replica is marked as lost.
+/// salvage file. If they cannot be salvaged, the replica is marked as lost, so that it rejoins
+/// under a new id.
 pub(super) async fn open_log(
     env: &Env,
     identity: &mut Identity,
@@ -38,8 +40,8 @@ pub(super) async fn open_log(
     let (mut wal, mut recovered) = Wal::open(env.disk.clone(), env.scope.clone(), options.clone()).await?;
     if recovered.has_lost() {
         let mut salvaged = Salvage::from_damaged_log(&*env.disk).await?;
-        // Keep existing salvage files. Their replicas have not run since they were written, so this
-        // log contains nothing newer.
+        // Do not overwrite existing salvage files. A replica with such a file has not run since the
+        // file was written, so the write-ahead log contains nothing newer for it.
         let earlier = Salvage::groups(&*env.disk).await?;
         for group in identity.live_groups().into_iter().filter(|group| !earlier.contains(group)) {
             match &mut salvaged {
@@ -104,9 +106,9 @@ impl Starter {
         tracing::warn!(partition = %group, "the replica will rejoin under a new id");
     }
 
-    /// Returns the salvaged records of a replica that needs repair, or `None` if it needs none. A
-    /// salvage file is also created if the snapshot is corrupt, or if it does not cover the entries
-    /// that were purged from the log.
+    /// Returns the salvaged records of a replica that needs repair, or `None` if it needs no
+    /// repair. If there is no salvage file yet, one is created when the snapshot is corrupt or does
+    /// not cover the entries that were purged from the log.
     async fn salvage(&self, group: GroupId) -> io::Result<Option<Salvage>> {
         let disk = &*self.handles.env.disk;
         if let Some(salvage) = Salvage::load(disk, group).await? {
@@ -124,8 +126,9 @@ impl Starter {
                 if covered >= purged {
                     return Ok(None);
                 }
-                // Without another replica, the repair could never succeed. A salvage file would
-                // also hide a snapshot file that the operator puts back.
+                // If there is no other replica, a repair could never succeed, so fail without
+                // creating a salvage file. That file would also make the node ignore the snapshot
+                // if an operator later puts it back.
                 let topology = &self.handles.topology;
                 if topology.other_replica_nodes(group).is_empty() && !topology.was_dropped(group) {
                     let next = format!("put snap/{group}.snap back or restore from a backup");

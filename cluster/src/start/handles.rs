@@ -99,7 +99,8 @@ pub struct NodeHandles {
     rpc_handlers: OnceLock<Arc<RpcHandlers>>,
 }
 
-/// The state that a node loads from its disk and configuration before its features are constructed.
+/// The state that a node loads from its disk and configuration before its subsystems are
+/// constructed.
 pub(super) struct Opened {
     pub env: Env,
     pub prepared: Arc<Prepared>,
@@ -114,7 +115,7 @@ pub(super) struct Opened {
     pub wal: Wal,
 }
 
-/// Constructs each feature and binds it to a variable of type `Arc<Feature>`.
+/// Constructs each feature (subsystem) and binds it to a variable of type `Arc<Feature>`.
 ///
 /// The fields listed under `uses` are cloned from variables with the same name, and the fields
 /// under `owns` are moved from such variables. The fields under `defaults` get their default
@@ -130,8 +131,8 @@ macro_rules! features {
 }
 
 impl NodeHandles {
-    /// Constructs all features. Each feature refers only to features that were constructed before
-    /// it, so there are no reference cycles.
+    /// Constructs all subsystems of the node. Each refers only to subsystems that were constructed
+    /// before it, so there are no reference cycles.
     pub(super) fn assemble(opened: Opened) -> Arc<Self> {
         let Opened { env, prepared, options, topology, keyring, ring_keys, seeds, texts, wal, .. } = opened;
         let Opened { cluster_id, on_fatal, .. } = opened;
@@ -208,7 +209,7 @@ impl NodeHandles {
     }
 
     /// Builds the service that handles RPCs from other nodes. Also registers the handlers with the
-    /// RPC client, so that it can call this node directly.
+    /// RPC client, so that requests from this node to itself can bypass the network.
     pub(super) fn peer_service(&self) -> Arc<PeerService> {
         let rules = self.rules.clone();
         let topology = self.topology.clone();
@@ -240,7 +241,7 @@ impl NodeHandles {
     }
 
     /// Builds the service that the client listeners use. It contains the API handlers of all
-    /// features, plus any handlers that `add` registers.
+    /// subsystems, plus any handlers that `add` registers.
     pub fn service(&self, add: impl FnOnce(&mut Handlers)) -> ClusterService {
         let mut handlers = Handlers::once_joined(self.topology.clone());
         reader::register(&self.reader, &mut handlers);

@@ -1,6 +1,6 @@
-//! Queries the other nodes of a group while a replica starts. The node asks what they know about
-//! its replica and whether the group has been bootstrapped. It then bootstraps the group or asks to
-//! join it.
+//! Queries the other nodes of a Raft group while this node's replica starts. The node asks what
+//! they know about its replica and whether the group has been bootstrapped. The combined responses
+//! are called a *survey*. The node then bootstraps the group or asks to join it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,7 +22,8 @@ use crate::start::Starter;
 const SURVEY_INTERVAL: Duration = Duration::from_millis(100);
 /// Timeout for one request to a peer.
 const RPC_TIMEOUT: Duration = Duration::from_millis(800);
-/// Interval at which this node repeats its join requests to the leaders of groups that are moving.
+/// Interval at which this node repeats its join requests to the leaders of Raft groups whose
+/// replicas are being moved between nodes.
 const REMIND_EVERY: Duration = Duration::from_secs(1);
 /// Timeout for the leader to add a replica.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -30,13 +31,13 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 const LOST_INTERVAL: Duration = Duration::from_secs(2);
 /// Status message for a partition whose only replica is lost.
 const ONLY_COPY_LOST: &str = "has lost its only replica, which was on this node; restart with the original data";
-/// Status message for a group whose local data is lost, if this node's topology may be too old to
-/// list the group's other replicas.
+/// Status message for a Raft group whose local data is lost. It is used when this node's topology
+/// may be too old to list the group's other replicas.
 const COPIES_UNKNOWN: &str = "has lost its local data and is waiting for the control group to list other replicas";
 /// Advice for a node that has lost its data and does not know any current member.
 const HOW_TO_JOIN: &str = "set cluster.joined, and list the current members in [[peers]]";
 
-/// The combined responses of the peers about one group.
+/// The combined responses of the peers about one Raft group.
 #[derive(Default)]
 pub(super) struct PeerSurvey {
     pub(super) answered: usize,
@@ -55,8 +56,9 @@ pub(super) struct PeerSurvey {
 }
 
 impl Starter {
-    /// Queries the group's other nodes repeatedly until `enough` returns `true`, `timeout` expires
-    /// or the group is abandoned. `enough` receives the survey and the number of peers.
+    /// Queries the Raft group's other nodes repeatedly until `enough` returns `true`, `timeout`
+    /// expires or the group is abandoned. `enough` receives the responses so far and the number of
+    /// peers.
     pub(super) async fn survey_peers(
         &self,
         group: GroupId,
@@ -68,7 +70,8 @@ impl Starter {
         let begun = clock.now();
         let mut survey = PeerSurvey::default();
         loop {
-            // The group may have moved since the last round.
+            // Look up the peers again, because the group may have moved to other nodes since the
+            // last round of queries.
             let peers: Vec<NodeId> =
                 self.handles.topology.holders(group).into_iter().filter(|node| *node != own).collect();
             survey = self.survey_once(group, &peers, survey).await;
@@ -135,18 +138,18 @@ impl Starter {
         survey
     }
 
-    /// Returns `true` if this node may bootstrap groups. It may not if its keyring contains a
-    /// cluster id, because that means that the cluster already exists and this node has lost its
-    /// data.
+    /// Returns `true` if this node may bootstrap Raft groups. Bootstrapping is forbidden if the
+    /// node's keyring contains a cluster id. In that case the cluster already exists, so missing
+    /// data means that this node has lost it.
     fn may_bootstrap(&self) -> bool {
         self.handles.options.bootstrap && self.handles.keyring.cluster_id.is_none()
     }
 
     /// Returns `true` if this node may bootstrap `group`.
     ///
-    /// A partition that was added later must not be bootstrapped again once its placement is
-    /// settled. A node that has lost its data needs a current topology to know whether that is the
-    /// case.
+    /// A partition that was added to a running cluster must not be bootstrapped again once a quorum
+    /// has confirmed its Raft membership. A node that has lost its data needs a current topology to
+    /// know whether that has happened.
     fn may_bootstrap_group(&self, group: GroupId) -> bool {
         let topology = &self.handles.topology;
         let is_current = topology.is_current();
@@ -157,8 +160,8 @@ impl Starter {
         }
     }
 
-    /// Returns `true` if `group` is a partition that is not moving and has its only replica on this
-    /// node.
+    /// Returns `true` if `group` is a partition whose only replica is on this node and is not being
+    /// moved to another node.
     fn is_only_copy(&self, group: GroupId) -> bool {
         let topology = &self.handles.topology;
         group.is_partition() && topology.is_stable_on_node(group) && topology.holders(group).len() == 1
@@ -170,11 +173,11 @@ impl Starter {
         if self.handles.topology.is_current() { ONLY_COPY_LOST } else { COPIES_UNKNOWN }
     }
 
-    /// Returns `true` if the control group's nodes report that a partition whose only replica is on
-    /// this node has run before.
+    /// Returns `true` if this node has lost the only replica of a partition. It finds this out by
+    /// asking the control group's nodes whether the partition has run before.
     ///
     /// A node that lost its disk and was set up again from the files of `nethical init` has no
-    /// other way to find this out. Bootstrapping the partition again would discard its holds and
+    /// other way to detect the loss. Bootstrapping the partition again would discard its holds and
     /// fork its audit log.
     async fn has_lost_only_copy(&self, group: GroupId) -> bool {
         while self.is_only_copy(group) && !self.handles.topology.was_added(group) {
@@ -189,13 +192,15 @@ impl Starter {
         false
     }
 
-    /// Like [`Self::survey_peers`] without a timeout, but safe for callers that rely on the result
-    /// that a group was never bootstrapped. Does not return while the group's only replica is lost.
+    /// Like [`Self::survey_peers`] without a timeout. In addition, if the result says that the Raft
+    /// group was never bootstrapped, the caller can rely on that. Does not return while the group's
+    /// only replica is lost.
     ///
-    /// A node with an empty disk starts with the initial topology. If it had the group's only
-    /// replica in that topology, it has no peer to ask, although the group may have several voters
-    /// by now. Its keyring may have been lost too, so only the `cluster.bootstrap` setting can
-    /// establish that the group is new.
+    /// A plain survey can be wrong, because a node with an empty disk starts with the cluster's
+    /// initial topology. If the node had the group's only replica in that topology, it has no peer
+    /// to ask, although the group may have several voters by now. The node may also have lost the
+    /// keyring that shows that the cluster exists. In this situation, only the `cluster.bootstrap`
+    /// setting can establish that the group is new.
     pub(super) async fn survey_history(
         &self,
         group: GroupId,
@@ -223,8 +228,8 @@ impl Starter {
     pub(super) async fn bootstrap_or_join(&self, group: &Group, state: Option<Vec<u8>>) -> Result<(), Fault> {
         let id = group.id();
         self.handles.replicas.mark_bootstrap_ready(id);
-        // Having a membership is not enough: after a crash, a replica may have a membership in
-        // which it is not a voter.
+        // Check that the replica is a voter. It is not enough that it has stored a Raft membership,
+        // because after a crash that membership may not list the replica as a voter.
         if group.progress().voting.contains_key(&group.replica().0) {
             return Ok(());
         }
@@ -243,8 +248,8 @@ impl Starter {
         if !survey.bootstrapped {
             if placed.first() != Some(&self.handles.options.node) {
                 // The node that bootstraps first wins the first election, so give the preferred
-                // leader a head start. Otherwise, decisions might be made far from the home's
-                // region until leadership is transferred.
+                // leader a head start. Otherwise, decisions might be made far from the partition's
+                // preferred region until leadership is transferred.
                 let mut leadership = group.leadership();
                 let head_start_ms = self.handles.options.timing.election_min_ms / 2;
                 let elected = leadership.wait_for(|now| now.leader.is_some()).map(drop);
@@ -269,12 +274,13 @@ impl Starter {
         Ok(())
     }
 
-    /// Periodically repeats the join request for each local replica whose group is moving. Runs
-    /// until the node stops.
+    /// Periodically repeats the join request for each local replica whose Raft group is being moved
+    /// between nodes. Runs until the node stops.
     ///
-    /// This is needed because a new leader does not have the readiness reports that its predecessor
-    /// received. Also, a replica that was removed and then placed on this node again does not
-    /// notice that it is no longer a voter.
+    /// A join request reports whether the replica is ready to vote, and a new leader does not have
+    /// the reports that its predecessor received. The repetition also helps a replica that was
+    /// removed and then placed on this node again, because such a replica does not notice that it
+    /// is no longer a voter.
     pub(super) async fn reannounce_replicas(self: Arc<Self>) {
         let own = self.handles.options.node;
         loop {
@@ -292,8 +298,9 @@ impl Starter {
     async fn request_join(&self, group: &Group) {
         let id = group.id();
         let own = self.handles.options.node;
-        // Read the applied position before checking readiness. Otherwise, the position could
-        // include a snapshot that the readiness check did not cover.
+        // Read the applied log position before checking whether the replica is ready to vote.
+        // Otherwise, a snapshot could arrive after the check, and the request would report
+        // readiness for a position that was never checked.
         let Progress { applied, applied_term, .. } = group.progress();
         let is_ready = self.is_ready_to_vote(group);
         let request = JoinRequestV2 { group: id, replica: group.replica().0, is_ready, applied, applied_term };
@@ -311,7 +318,7 @@ impl Starter {
 
     /// Returns `true` if this replica has everything that a voter needs: the audit log and the
     /// key-encryption key. A replica that replaces a lost voter on this node is ready immediately,
-    /// because its group is missing that vote.
+    /// because its Raft group is one voter short until then.
     fn is_ready_to_vote(&self, group: &Group) -> bool {
         replaces_voter(&group.progress(), group.replica().0, self.handles.options.node)
             || self.handles.membership.lacks(group.id()).is_none()
@@ -319,11 +326,11 @@ impl Starter {
     }
 }
 
-/// Returns `true` if the replica's node already has a voter in the group, which `replica` would
-/// replace.
+/// Returns `true` if the Raft group's membership already lists a voter on this node, which
+/// `replica` would replace.
 ///
-/// A membership from before `replica` was added is ignored, because the node may have lost that
-/// vote long ago, when the group moved away from it.
+/// A membership that does not include `replica` yet is ignored, because it may be outdated. The
+/// node may have stopped being a voter long ago, when the group moved to other nodes.
 fn replaces_voter(progress: &Progress, replica: u64, own: NodeId) -> bool {
     progress.replicas.contains_key(&replica) && progress.voting.values().any(|node| *node == own)
 }

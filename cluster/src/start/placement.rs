@@ -1,10 +1,12 @@
 //! Starts and deletes this node's replicas as the topology changes.
 //!
-//! When a group is placed on this node, a replica is started, which joins the group in the same way
-//! as the replacement for a lost replica. When a group has finished moving to other nodes, its
-//! local data is deleted and the deletion is reported to the control group. Until that report,
-//! erasures still ask this node about its keys. A partition that was abandoned before it opened is
-//! deleted too.
+//! When the topology assigns a Raft group to this node, the node starts a replica. That replica
+//! joins the group in the same way as the replacement for a lost replica.
+//!
+//! When a group has finished moving to other nodes, its local data is deleted and the deletion is
+//! reported to the control group. Until that report, this node may still have the group's
+//! encryption keys, so erasures still include this node. A partition that was abandoned during its
+//! setup is deleted too.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -24,8 +26,8 @@ use crate::runtime::topology;
 use crate::start::callers::callers;
 use crate::start::{Starter, no_barrier};
 
-/// Seconds after which a starting node switches between the configured and the saved peer
-/// addresses.
+/// Interval in seconds at which a starting node alternates between the peer addresses in its
+/// configuration and those in its saved topology.
 const ADDRESS_SWITCH_S: u64 = 4;
 /// Interval between retries of unfinished steps.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -84,8 +86,9 @@ impl Starter {
             }
             let env = &self.handles.env;
             let is_current = self.handles.topology.is_current();
-            // All peer addresses may have changed while this node was down. Until the topology is
-            // current, alternate between the configured and the saved addresses.
+            // All peer addresses may have changed while this node was down. Until the node has the
+            // current topology, alternate between the addresses in its configuration and those in
+            // its saved topology.
             let turn = env.clock.now().as_secs() / ADDRESS_SWITCH_S % 2 == 1;
             let configured = now.epoch == 0 || (!is_current && turn);
             let configured = if configured { &self.handles.options.addresses[..] } else { &[] };
@@ -99,8 +102,8 @@ impl Starter {
             self.start_placed();
             let is_done = self.leave_settled(&now).await;
             let changed = changes.changed();
-            // The sender lives as long as the node, so the wait ends only on a topology change or a
-            // timeout.
+            // The channel's sender lives as long as the node, so the wait ends only on a topology
+            // change or a timeout.
             if is_done && saved == now.epoch && is_current {
                 let _ = changed.await;
             } else {
@@ -109,8 +112,8 @@ impl Starter {
         }
     }
 
-    /// Destroys the signing seeds and shuts down this node, because it is no longer a member of the
-    /// cluster.
+    /// Destroys the private signing keys on this node and shuts the node down, because it is no
+    /// longer a member of the cluster.
     async fn end_membership(&self) {
         if let Err(error) = self.handles.signer.seeds.destroy(|_, _| true, |_, _| true).await {
             tracing::error!(%error, "failed to delete the signing seeds; destroy this node's disk");
@@ -175,8 +178,8 @@ impl Starter {
         self.handles.replicas.drop_replica(group);
         self.handles.replicas.backup.remove_backup_check(group);
         let mut identity = self.identity.lock().await;
-        // Mark the incarnation as lost first. If the group moves back to this node, it then starts
-        // a new incarnation, even after a crash during the deletion.
+        // Mark the replica as lost first. If the Raft group moves back to this node, the replica
+        // then starts under a new id, even after a crash during the deletion.
         identity.lose(group);
         identity.save(&self.handles.env.disk).await?;
         drop(identity);

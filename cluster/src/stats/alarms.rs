@@ -1,8 +1,10 @@
-//! Collects alarms about coordinated agent behaviour from all nodes. The audit segment writers feed
-//! the correlation in the background, so it never delays a request.
+//! Collects alarms about coordinated agent behaviour from all nodes.
 //!
-//! Each node correlates the audit leaves of its own partitions and stores a limited number of
-//! alarms. A query contacts every node and merges the alarms that describe the same incident.
+//! Each node looks for such behaviour by correlating the audit records of its own partitions, and
+//! stores a limited number of alarms. The tasks that write audit segments supply these records in
+//! the background, so the correlation never delays a request. A query contacts every node and
+//! merges the alarms that describe the same incident.
+//!
 //! Alarms are advisory and never change a verdict. A node misses the activity from before it
 //! started, and any activity that it skips by catching up from a snapshot. The only consequence is
 //! that fewer alarms are raised.
@@ -38,8 +40,9 @@ message! {
 }
 
 impl AlarmsRequestV1 {
-    /// Returns all of this node's alarms. The counts are sent to any node, but the sample of agents
-    /// is omitted if data residency forbids sending it to the requesting node.
+    /// Returns all of this node's alarms. Each alarm contains counts and a sample of the agents
+    /// involved. The counts are sent to any node, but the sample is omitted if data residency
+    /// forbids sending it to the requesting node.
     pub(crate) async fn handle(self, stats: Arc<Stats>, from: NodeId) -> AlarmsResponseV1 {
         let mut alarms = stats.segment_writer.correlation.lock().alarms();
         let view = stats.rules.view();
@@ -57,7 +60,8 @@ impl AlarmsRequestV1 {
 /// Lists the alarms from all nodes, for one tenant or for all tenants.
 pub async fn list(stats: Arc<Stats>, query: AlarmQuery) -> Result<AlarmList, Problem> {
     let only = stats.rules.tenant_filter(query.tenant.as_deref())?;
-    // Prefer a node within the tenant's home, because it can also list the agents.
+    // Prefer a node that may store the tenant's data, because only such a node can also list the
+    // agents involved in an alarm.
     stats.replicas.reach(query.tenant.as_deref(), None)?;
     let (answers, missing_nodes) = stats.rpc.gather(&AlarmsRequestV1 {}, TIMEOUT).await;
     let view = stats.rules.view();
@@ -129,7 +133,7 @@ fn explain(alarm: &Alarm) -> String {
     format!("{agents} {what} (baseline {usual}, alarm threshold {needed})")
 }
 
-/// Merges the alarms that different nodes raised within the same window. Returns the newest
+/// Merges the alarms that different nodes raised within the same time window. Returns the newest
 /// `ALARMS_MAX` alarms, oldest first.
 fn merged(mut reported: Vec<AlarmView>) -> Vec<AlarmView> {
     reported.sort_by(|left, right| (left.first_ns, &left.nodes).cmp(&(right.first_ns, &right.nodes)));

@@ -4,9 +4,10 @@
 //! The steps run in a fixed order:
 //!
 //! 1. **Count.** Each partition reads its hourly aggregates and caps every agent's contribution.
-//!    The set of groups comes from the request, never from the data.
-//! 2. **Charge.** The export is submitted as an action of a reserved agent, with ε as its cost.
-//!    Policies, holds, limits and approvals therefore apply, and the audit trail records it.
+//!    The rows of the result are determined by the request, never by the data.
+//! 2. **Charge.** The export is charged to the tenant's privacy budget. To do this, it is submitted
+//!    as an action of a reserved agent, with ε as its cost. Policies, holds, limits and approvals
+//!    therefore apply to the export, and the audit trail records it.
 //! 3. **Add noise.** The noise is derived from the tenant's key and the audit record of the charge.
 //!
 //! Exact counts never leave this module. `docs/concepts/differential-privacy.md` states the
@@ -108,7 +109,8 @@ pub async fn answer(
     })
 }
 
-/// Rejects the parameters that only exact counts support. Returns the tenant's name.
+/// Fails if the query uses a parameter that is supported only for exact counts. Returns the
+/// tenant's name.
 fn check_query(asked: &StatsQuery) -> Result<&str, Problem> {
     let unsupported = [
         ("agent", asked.agent.is_some()),
@@ -128,9 +130,10 @@ fn check_query(asked: &StatsQuery) -> Result<&str, Problem> {
 
 /// Checks that the counts before `end_hour` can no longer change.
 ///
-/// A repeated request is not charged again and gets the same noise. If the counts could change, the
-/// difference between two responses, or the resulting `request-conflict`, would reveal the new
-/// decisions exactly.
+/// A repeated request is not charged again and gets the same noise. If the counts could change,
+/// subtracting one response from the other would cancel the noise and reveal the new decisions
+/// exactly. Refusing the repetition with `request-conflict` would also reveal that the counts had
+/// changed.
 fn check_final(end_hour: u64, now_ns: u64) -> Result<(), Problem> {
     let final_hour = now_ns.saturating_sub(STATS_FINAL_AFTER_MS * 1_000_000) / HOUR_NS;
     if end_hour > final_hour {
@@ -198,8 +201,8 @@ fn is_budget(limit: &LimitSpec) -> bool {
         && limit.tools_named().all(|tool| tool == EXPORT_ACTION)
         && limit.except.is_empty()
         && limit.cohort.is_empty()
-        // An export is attributed to the leader's region, so a limit keyed by region would give
-        // each region its own budget.
+        // An export's region is the region of the partition leader that decides it. A limit with
+        // one counter per region would therefore give each region its own privacy budget.
         && !limit.key.contains(&KeyPart::Region)
 }
 
@@ -291,7 +294,8 @@ async fn charge(decider: &Decider, action: Action) -> Result<Decision, Problem> 
         return Err(problem);
     }
 
-    // The limit may have been removed since it was first checked.
+    // The limit that serves as the privacy budget may have been removed since it was first checked,
+    // so verify that the export was charged.
     let is_charged = decision.quota.iter().any(|quota| quota.unit == EPSILON_UNIT && quota.mode == LimitMode::Enforce);
     if decision.allowed && !is_charged {
         return Err(no_budget(&tenant));
@@ -299,9 +303,9 @@ async fn charge(decider: &Decider, action: Action) -> Result<Decision, Problem> 
     Ok(decision)
 }
 
-/// Adds noise that is a pseudorandom function of the charge's audit record and arguments, under the
-/// tenant's key. Every node therefore gives the same response to a repeated request, which prevents
-/// a client from averaging out the noise.
+/// Adds noise to the counts. The noise is a pseudorandom function, keyed with the tenant's key, of
+/// the export's audit record and arguments. Every node therefore gives the same response to a
+/// repeated request, which prevents a client from averaging out the noise.
 fn add_noise(tenant: &Tenant, leaf_hash: &str, arguments: &str, counts: &[u64], scale: Scale) -> Vec<i64> {
     let context = [leaf_hash.as_bytes(), arguments.as_bytes()].concat();
     let mut rng = ChaCha12Rng::from_seed(tenant.keys.derive(b"nethical/stats-noise/v1", &context));

@@ -1,6 +1,7 @@
-//! Counts the calls that this node's listeners refused. Similar calls are grouped, and the most
-//! recent groups are kept for each tenant. Refused calls leave no audit record, so this is where an
-//! investigator can find them. The counts reset when the process restarts.
+//! Counts the API calls that this node refused with an error instead of making a decision. Similar
+//! calls are grouped, and the most recent groups are kept for each tenant. Refused calls leave no
+//! audit record, so this is where an investigator can find them. The counts reset when the process
+//! restarts.
 
 use std::collections::BTreeMap;
 
@@ -19,8 +20,8 @@ pub struct Refusals(Mutex<BTreeMap<String, Vec<RefusalV1>>>);
 
 impl Refusals {
     /// Counts a call that was refused at the wall-clock time `now_ns`. `is_known` specifies whether
-    /// the call's tenant exists. Unknown tenants share one entry, so that they cannot evict known
-    /// tenants.
+    /// the call's tenant exists. Calls for tenants that do not exist share one map entry, so that
+    /// made-up tenant names cannot evict the entries of real tenants.
     pub fn note(&self, now_ns: u64, call: &RefusedCall, is_known: bool) {
         let place = if is_known { call.tenant.as_str() } else { "" };
         let mut tenants = self.0.lock();

@@ -1,4 +1,4 @@
-//! Lists the calls that the listeners of all nodes refused.
+//! Lists the API calls that any node refused with an error instead of making a decision.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -34,8 +34,8 @@ impl RefusalsRequestV1 {
     }
 }
 
-/// Redacts the agent name, client address and request id of a refused call, so that a node outside
-/// the agent's home may receive it.
+/// Redacts the agent name, client address and request id of a refused call. The call may then be
+/// sent to a node in a region where data residency forbids storing the agent's data.
 pub(super) fn withhold(call: &mut RefusedCall) {
     for text in [&mut call.agent, &mut call.address, &mut call.request_id] {
         if !text.is_empty() {
@@ -48,7 +48,8 @@ pub(super) fn withhold(call: &mut RefusedCall) {
 pub async fn list(stats: Arc<Stats>, query: RefusalQuery) -> Result<RefusalList, Problem> {
     let count = query.limit.unwrap_or(COUNT_DEFAULT).clamp(1, REFUSALS_PAGE_MAX);
     if let Some(tenant) = query.tenant.as_deref().and_then(|name| stats.rules.tenant(name).ok()) {
-        // Redirect to a node within the tenant's home, which is allowed to show who made the calls.
+        // Data residency allows only some nodes to show who made this tenant's calls. If this node
+        // is not one of them, redirect the request.
         stats.replicas.residency().reach_or_redirect(Some(&tenant.spec), None)?;
     }
     let request = RefusalsRequestV1 { tenant: query.tenant, count: count as u64 };

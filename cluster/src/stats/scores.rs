@@ -1,9 +1,13 @@
-//! Reports the accuracy of the risk scorers, measured against the rule-based verdicts. Each node
-//! updates its counts after a decision is applied, and a query sums the counts of all nodes.
+//! Reports the accuracy of the risk scorers, which try to predict whether the policy's rules will
+//! deny an action. Each node updates its counts of correct and incorrect predictions after a
+//! decision is applied, and a query sums the counts of all nodes.
 //!
-//! These counts never affect a command, response, audit leaf or replicated state. They reset when
-//! the process restarts. The heuristic scorer sees neither the policy verdict nor the action's own
-//! effect on the agent's history, because either would reveal the outcome that it has to predict.
+//! These counts are only for reporting: they never affect a decision, the audit trail or any
+//! replicated state. They reset when the process restarts.
+//!
+//! One of the scorers is a built-in heuristic. It sees neither the policy verdict nor the action's
+//! own effect on the agent's history, because either would reveal the outcome that it has to
+//! predict.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,10 +1,10 @@
-//! Reports service levels. Each node counts its responses to each tenant in sliding windows, and a
-//! query can sum the counts of all nodes.
+//! Reports service levels (availability and latency). Each node counts its responses to each tenant
+//! in sliding windows, and a query can sum the counts of all nodes.
 //!
-//! The counters reset when the process restarts; the audit leaves are the permanent record. The
-//! numbers of tenants, time slots and histogram bins are all limited. The windows use monotonic
-//! time, so adjusting the wall clock does not shift them. Tenant names are sent only to peers and
-//! administrators.
+//! The counters reset when the process restarts; the audit trail is the permanent record. Memory
+//! use is bounded, because the numbers of tenants, time slots and histogram bins are all limited.
+//! The windows use monotonic time, so adjusting the wall clock does not shift them. Tenant names
+//! are sent only to other nodes and to administrators.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -53,8 +53,10 @@ pub async fn list(stats: Arc<Stats>, query: SlaQuery) -> Result<SlaList, Problem
 }
 
 /// Sums the pages from all nodes. Returns the first page of tenants in name order, and whether
-/// there are more. Each node sends its own first page in the same order, so the totals of the
-/// returned tenants are complete.
+/// there are more.
+///
+/// Every node also sorts its tenants by name. A tenant on the merged first page is therefore on the
+/// first page of every node that has counts for it, so its totals are complete.
 fn merge(pages: &[Vec<SlaCountsV1>]) -> (BTreeMap<String, WindowTotals>, bool) {
     let mut sums: BTreeMap<String, WindowTotals> = BTreeMap::new();
     for counts in pages.iter().flatten() {

@@ -1,4 +1,5 @@
-//! Counts the listeners' responses to each tenant in sliding windows.
+//! Counts this node's responses to each tenant in sliding windows, to measure availability and
+//! latency.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -19,7 +20,8 @@ pub mod ring;
 /// Number of windows per tenant.
 pub const WINDOWS: usize = 3;
 
-/// Number of slots and seconds per slot, for windows of 5 minutes, 1 hour and 30 days.
+/// For each window (5 minutes, 1 hour and 30 days), the number of time slots and the length of one
+/// time slot in seconds.
 pub(crate) const SLOTS: [(usize, u64); WINDOWS] = [(10, 30), (12, 300), (30, 86_400)];
 
 /// Length of each window in seconds.
@@ -54,8 +56,9 @@ impl Monitor {
     /// Counts responses at the monotonic time `now`. Returns `false` if there is no room to track
     /// the tenant.
     ///
-    /// If the monitor is full, a `known` tenant evicts the tenant that has been idle the longest.
-    /// An unknown tenant never evicts another tenant.
+    /// `known` specifies whether the tenant exists. If the monitor is full, an existing tenant
+    /// evicts the tenant that has been idle the longest. A tenant that does not exist never evicts
+    /// another tenant.
     pub fn note(&self, now: Duration, answered: &Answered, known: bool) -> bool {
         let Answered { tenant, decided, failed, took } = answered;
         let mut tenants = self.0.lock();
@@ -91,7 +94,7 @@ impl Monitor {
     }
 
     /// Returns the first tenant whose name sorts after `after`, with its counts. Reading one tenant
-    /// at a time keeps listeners from waiting long for the lock.
+    /// at a time holds the lock only briefly, so that request handlers are not delayed.
     pub(crate) fn next(&self, now: Duration, after: &str) -> Option<(String, WindowTotals)> {
         let tenants = self.0.lock();
         let mut behind = tenants.range::<str, _>((Bound::Excluded(after), Bound::Unbounded));
@@ -129,7 +132,7 @@ message! {
 
     /// A node's counts in one window.
     struct SlaWindowV1 {
-        /// Number of decisions and failures.
+        /// Total number of responses: decisions plus failures.
         pub answered: u64,
         /// Number of failures.
         pub failed: u64,

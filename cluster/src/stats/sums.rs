@@ -1,8 +1,11 @@
 //! Handles `GET /v1/stats` using the hourly aggregates of all partitions, and keeps those
-//! aggregates up to date.
+//! aggregates up to date. The aggregates are computed from audit leaves, the permanent parts of
+//! audit records.
 //!
-//! Partition leaders return groups that are identified by keyed ids. This node merges the groups
-//! and then resolves names for the groups that it returns.
+//! A query groups decisions, for example by agent or tool, like `GROUP BY` in SQL. Partition
+//! leaders identify each group by keyed ids, which are pseudonyms (HMACs) of the names. This node
+//! merges the groups from all partitions, and then looks up the real names for the groups that it
+//! returns.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -37,19 +40,21 @@ mod names;
 const TIMEOUT: Duration = Duration::from_secs(15);
 /// Timeout for fetching an hour's aggregate file from another replica.
 const HOUR_TIMEOUT: Duration = Duration::from_secs(5);
-/// Maximum time that a leader spends aggregating outstanding audit leaves before it responds
-/// without them.
+/// Maximum time that a leader spends adding new audit leaves to its aggregates before it responds
+/// to a query. Leaves that are not added by then are missing from the response.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(8);
 /// Interval at which leaders aggregate new audit leaves.
 const LEADER_INTERVAL: Duration = Duration::from_secs(30);
-/// Followers aggregate once per this many leader intervals, so that they are not far behind when
-/// they become leader.
+/// Followers update their aggregates once in this many periods of `LEADER_INTERVAL`, so that they
+/// are not far behind when they become leader.
 const FOLLOWER_INTERVALS: u64 = 60;
 /// Pause between two steps of background aggregation.
 const PAUSE: Duration = Duration::from_millis(5);
-/// Maximum number of groups in a partition's response. The largest groups are returned.
+/// Maximum number of result groups in a partition's response. If there are more, only the largest
+/// groups are returned.
 const GROUPS_MAX: usize = 3_000;
-/// Maximum number of cost units per group in a partition's response.
+/// Maximum number of different cost units, such as currencies, per result group in a partition's
+/// response.
 const UNITS_MAX: usize = 16;
 const ROWS_DEFAULT: usize = 50;
 const ROWS_MAX: usize = 1_000;
@@ -67,11 +72,11 @@ message! {
     struct SumsV1 {
         /// Id of the partition's audit log.
         pub log: LogId,
-        /// The largest groups.
+        /// The largest result groups, each with its totals.
         pub groups: Vec<(GroupKey, Totals)>,
         /// The totals by tenant.
         pub totals: Vec<(Id, Totals)>,
-        /// Whether further groups were omitted.
+        /// Whether further result groups were omitted.
         pub more: bool,
         /// Whether the aggregates cover all audit leaves.
         pub is_complete: bool,
@@ -81,7 +86,7 @@ message! {
     struct HourRequestV1 {
         /// Id of the audit log.
         pub log: LogId,
-        /// Index of the hour's first leaf.
+        /// Index of the first audit leaf that was recorded in the hour.
         pub first: u64,
     }
 }
@@ -113,8 +118,9 @@ pub async fn run(stats: Arc<Stats>) {
     }
 }
 
-/// Copies the next hour's aggregates from another replica if computing them locally would require
-/// reading leaves from the backup. Returns `true` if an hour was copied.
+/// Copies the next hour's aggregates from another replica if that hour's audit leaves have been
+/// offloaded to the backup. This avoids reading the leaves back to aggregate them. Returns `true`
+/// if an hour was copied.
 async fn copy_hour(stats: &Stats, store: &AuditStore) -> bool {
     let Some(first) = store.offloaded_hour().await else { return false };
     let request = HourRequestV1 { log: store.log(), first };
@@ -257,7 +263,8 @@ pub(super) fn query_of(
         (Some(_), None) => Err(malformed(format!("filtering by {purpose} also requires a tenant"))),
         (None, _) => Ok(None),
     };
-    // Log time may be a little ahead of this node's clock.
+    // The timestamps of audit records may be a little ahead of this node's clock, so the period
+    // ends one second from now by default.
     let from_ns = asked.from_ns.unwrap_or(0);
     let to_ns = asked.to_ns.unwrap_or(now_ns.saturating_add(1_000_000_000));
     if from_ns >= to_ns {

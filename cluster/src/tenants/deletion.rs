@@ -1,10 +1,11 @@
 //! Completes tenant deletion by finding every agent that has audit records and requesting the
-//! destruction of its encryption key.
+//! destruction of that agent's encryption key.
 //!
-//! The control group's leader queries the leader of every partition in the tenant's homes. A
-//! partition responds only after it has stopped deciding actions for the tenant, so the list of
-//! agents is complete once every audit log has been read to the end. A new control group leader
-//! restarts the search, but agents that were already found are not listed again.
+//! The search runs on the leader of the control group, the Raft group that stores tenants and other
+//! configuration. That leader queries the leader of every partition that may store the tenant's
+//! records. A partition responds only after it has stopped deciding actions for the tenant, so the
+//! list of agents is complete once every audit log has been read to the end. A new control group
+//! leader restarts the search, but agents that were already found are not listed again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -38,8 +39,8 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 const RECORDS_MAX: usize = 1_000;
 /// Maximum total size of the audit records examined for one response, in bytes.
 const BYTES_MAX: usize = 4 * 1024 * 1024;
-/// Maximum number of agents in one control change. The limit is small because partitions apply many
-/// changes in one batch.
+/// Maximum number of agents that are submitted to the control group in one change. The limit is
+/// small because partitions apply many such changes in one batch.
 const AGENTS_MAX: usize = 256;
 
 message! {
@@ -47,9 +48,9 @@ message! {
     struct AgentsLeftRequestV1 {
         /// The partition to search.
         pub group: GroupId,
-        /// Keyed id of the tenant.
+        /// Keyed id (pseudonym) of the tenant.
         pub tenant: KeyedId,
-        /// The control revision at which the tenant was deleted.
+        /// The sequence number of the configuration change that deleted the tenant.
         pub ended: ControlRevision,
         /// Index of the first audit leaf to examine.
         pub from: u64,
@@ -62,9 +63,9 @@ leader_responses! {
     AgentsLeftResponseV1 = (Vec<KeyedId>, u64, bool);
 }
 
-/// The index of the next leaf to search, keyed by the tenant's deletion revision and the partition.
-/// Searches resume from this index, because reading an offloaded segment may take longer than one
-/// call allows.
+/// The index of the next audit leaf to examine, keyed by the revision that deleted the tenant and
+/// by the partition. A search resumes from this index instead of starting over, because reading
+/// audit records that were offloaded to the backup may take longer than one call allows.
 type Cursors = BTreeMap<(ControlRevision, GroupId), u64>;
 
 /// Completes pending tenant deletions whenever this node leads the control group. Runs until the
@@ -80,8 +81,8 @@ pub async fn run(tenants: Arc<Tenants>) {
             continue;
         }
         let view = tenants.rules.view();
-        // Refresh the topology first: every partition that was serving when one of these tenants
-        // was deleted must be queried.
+        // Refresh the list of partitions first. The search must include every partition that was
+        // handling requests when one of these tenants was deleted.
         view.topology().into_iter().for_each(|topology| tenants.topology.learn(topology));
         cursors.retain(|(ended, _), _| view.ended().all().any(|one| one.revision == *ended && one.last.is_none()));
         for ending in view.ended().all().filter(|ending| ending.last.is_none()) {
@@ -148,8 +149,8 @@ async fn give_up(
 }
 
 impl AgentsLeftRequestV1 {
-    /// Lists the agents of a deleted tenant whose keys still exist. Only the partition's leader
-    /// responds.
+    /// Lists the agents of a deleted tenant whose encryption keys still exist. Only the partition's
+    /// leader responds.
     pub(crate) async fn handle(self, tenants: Arc<Tenants>, _: NodeId) -> AgentsLeftResponseV1 {
         let (replica, _) = confirmed_local_leader(&tenants.replicas, self.group, TIMEOUT).await?;
         if replica.machine.lock().ledger.control_revision() < self.ended {

@@ -1,4 +1,5 @@
-//! Tests the compression ratio of warm segment files, which the warm, cold and archive tiers use.
+//! Tests the compression ratio of the audit trail's compressed segment files. They are called
+//! *warm* segment files, but the cold and archive storage tiers use the same format.
 
 use serde_json::{Map, Value};
 

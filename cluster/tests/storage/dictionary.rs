@@ -1,5 +1,5 @@
-//! Measures how well the built-in zstd dictionaries compress bodies and leaves that were not in
-//! their training data. The dictionaries are trained by the `storage_files` example.
+//! Measures how well the built-in zstd dictionaries compress audit records (bodies and leaves) that
+//! were not in their training data. The dictionaries are trained by the `storage_files` example.
 
 use nethical_audit::body::pack::DICTIONARY_1;
 use nethical_audit::body::{self, BodyKeyIds, OVERHEAD_BYTES};

@@ -14,8 +14,8 @@ use nethical_ledger::command::EvaluationV1;
 use nethical_protocol::action::{Action, ActionKind, Cost};
 use nethical_protocol::control::Redaction;
 
-/// Fixed excerpts from documents that the body dictionary was not trained on. Do not update them,
-/// because the thresholds in the compression tests depend on this text.
+/// Fixed excerpts from documents that were not used to train the zstd dictionary for audit record
+/// bodies. Do not update them, because the thresholds in the compression tests depend on this text.
 pub const CORPUS: &str = include_str!("corpus.txt");
 
 /// The name, action kind and argument names of each generated tool.
@@ -136,7 +136,8 @@ impl Prose {
         }
     }
 
-    /// Generates an action and returns its encoded plaintext body, which is about 1.2 KB.
+    /// Generates an action and returns the body of its audit record, encoded but not encrypted. The
+    /// body is about 1.2 KB.
     pub fn body(&self, rng: &mut StdRng) -> Vec<u8> {
         let body = BodyV1::Decision {
             price: None,

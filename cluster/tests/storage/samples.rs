@@ -1,4 +1,5 @@
-//! Generates bodies and leaves for the storage tests and the example `storage_files`.
+//! Generates the two parts of audit records, bodies and leaves, for the storage tests and the
+//! example `storage_files`.
 
 use rand::rngs::StdRng;
 use rand::{Rng, RngExt, SeedableRng};
@@ -8,7 +9,8 @@ use nethical_protocol::ids::KeyedId;
 
 use crate::made_up::Prose;
 
-/// Size of the body dictionary in bytes, based on zstd's default dictionary size.
+/// Size in bytes of the zstd dictionary for audit record bodies, based on zstd's default dictionary
+/// size.
 pub const DICTIONARY_BYTES: usize = 112 * 1024;
 
 /// Generates the encoded plaintext bodies of `count` actions.
@@ -17,8 +19,8 @@ pub fn bodies(prose: &Prose, seed: u64, count: usize) -> Vec<Vec<u8>> {
     (0..count).map(|_| prose.body(&mut rng)).collect()
 }
 
-/// Generates leaves that are typical of a warm segment, with many tenants and a small set of
-/// frequently active agents.
+/// Generates audit leaves that are typical of a segment file in the warm storage tier, with many
+/// tenants and a small set of frequently active agents.
 pub fn leaves(seed: u64, count: u64) -> Vec<Vec<u8>> {
     let mut rng = StdRng::seed_from_u64(seed);
     let id = |rng: &mut StdRng| KeyedId(std::array::from_fn(|_| rng.random()));

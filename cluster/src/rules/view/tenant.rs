@@ -1,4 +1,5 @@
-//! A node's view of a tenant: its settings and the keys that derive its keyed ids.
+//! A node's copy of a tenant: its settings, and the keys that turn the tenant's names into
+//! pseudonyms (keyed ids).
 
 use nethical_analysis::detect::{self, DetectorSet};
 use nethical_analysis::names::with_server;

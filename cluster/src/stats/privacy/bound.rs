@@ -1,7 +1,7 @@
 //! Contribution bounding, which caps how much one agent can add to a partition's counts.
 //!
-//! The noise is calibrated to this cap (the L1 sensitivity), so the leader refuses any period for
-//! which it cannot enforce the cap.
+//! The differential privacy noise is calibrated to this cap (the L1 sensitivity). A partition's
+//! leader therefore refuses to count any time period for which it cannot enforce the cap.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,7 +27,7 @@ message! {
         pub group: GroupId,
         /// The query. It must cover a single tenant and must not group by agent.
         pub query: SumsQuery,
-        /// The groups to count separately.
+        /// The keys of the result rows, each of which gets its own count.
         pub keys: Vec<GroupKey>,
         /// Keyed id of the reserved agent that submits exports. Its decisions are not counted.
         pub exporter: Id,
@@ -63,8 +63,8 @@ impl BoundedSumsRequestV1 {
         Ok(self.bounded_counts(&grouped.groups))
     }
 
-    /// Sums the per-agent counts of each group. The counts of an agent that exceeds `per_agent_max`
-    /// are first scaled down proportionally.
+    /// Sums the per-agent counts for each result row. If an agent's total exceeds `per_agent_max`,
+    /// its counts are first scaled down proportionally.
     fn bounded_counts(&self, groups: &BTreeMap<GroupKey, Totals>) -> Vec<u64> {
         let other = self.keys.len();
         let mut by_agent: BTreeMap<Id, BTreeMap<usize, u128>> = BTreeMap::new();
@@ -94,12 +94,12 @@ impl BoundedSumsRequestV1 {
     }
 }
 
-/// Fails if agents moved here from another partition during the period. Each partition applies the
-/// cap separately, so such an agent could contribute twice as much as the noise is calibrated to
-/// hide.
+/// Fails if agents moved to this partition from another partition during the period. Each partition
+/// applies the cap separately, so such an agent could contribute twice as much as the noise is
+/// calibrated to hide.
 ///
-/// The hour before the period is also checked, because the previous partition may record an agent's
-/// repeated denials shortly after the move.
+/// The hour before the period is also checked. The previous partition may record an agent's
+/// repeated denials shortly after the move, and those records could fall within the period.
 fn check_no_arrival(arrivals_ns: &[u64], hours: (u64, u64)) -> Result<(), Problem> {
     let checked = hours.0.saturating_sub(1)..hours.1;
     let Some(at_ns) = arrivals_ns.iter().find(|at_ns| checked.contains(&(**at_ns / HOUR_NS))) else { return Ok(()) };
@@ -119,7 +119,8 @@ mod tests {
 
     const EXPORTER: u8 = 99;
 
-    /// Counts rows of (agent, tool, decisions), with tools 1 and 2 as the named groups.
+    /// Computes the bounded counts for rows of (agent, tool, decisions). Tools 1 and 2 each get
+    /// their own count.
     fn counts(rows: &[(u8, u8, u64)], per_agent_max: u32) -> Vec<u64> {
         let key = |tool: u8| GroupKey { tool: [tool; 16], ..GroupKey::default() };
         let groups = rows.iter().map(|&(agent, tool, decisions)| {

@@ -9,7 +9,8 @@
 
 use rand::Rng;
 
-/// The scale of the noise, which is the sensitivity divided by ε, stored as a fraction.
+/// The scale of the Laplace distribution, stored as a fraction. It equals the sensitivity (the most
+/// that one agent can contribute to the counts) divided by the privacy parameter ε.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Scale {
     numerator: u64,
@@ -129,8 +130,8 @@ mod tests {
         for (per_agent, micros, seed) in [(1, 3_000_000, 1), (1, 1_000_000, 2), (10, 1_000_000, 3), (7, 1_300_000, 4)] {
             let scale = Scale::new(per_agent, micros);
             let (statistic, freedom) = chi_square(scale, seed, 100_000);
-            // A correct generator exceeds this value for one seed in ten thousand (Wilson and
-            // Hilferty, 1931).
+            // Compute the chi-square value that a correct generator exceeds for only one seed in
+            // ten thousand, using the approximation of Wilson and Hilferty (1931).
             let part = 2.0 / (9.0 * freedom as f64);
             let critical = freedom as f64 * (1.0 - part + 3.72 * part.sqrt()).powi(3);
             assert!(statistic < critical, "scale {scale:?}: {statistic} of {critical}");

@@ -1,5 +1,6 @@
-//! Tests of differential privacy without a cluster: request validation, budgets, the charged action
-//! and repeatable noise.
+//! Tests of differential privacy that need no cluster. They cover request validation, privacy
+//! budgets, repeatable noise, and the action that is submitted to charge an export of counts to the
+//! budget.
 
 use nethical_audit::keys::TenantKeys;
 use nethical_protocol::control::TenantSpec;
@@ -90,8 +91,9 @@ fn only_a_period_that_has_ended_can_be_requested_repeatably() {
     assert!(check_final(6, final_ns).is_err());
 }
 
-/// A repeated request must produce a byte-identical action. Any difference that changes the
-/// response must produce a different action.
+/// Each export of counts is submitted as an action. Repeating an export request must produce a
+/// byte-identical action. Any change to the query or the counts that would alter the response must
+/// produce a different action.
 #[test]
 fn the_charged_action_is_bound_to_the_counts_and_to_the_query() {
     let tenant = tenant();
@@ -121,8 +123,9 @@ fn the_charged_action_is_bound_to_the_counts_and_to_the_query() {
     assert!(!action.args_json.contains("[1,2]"), "counts are not in the clear: {}", action.args_json);
 }
 
-/// If the action depended on the counts, its audit record or a mismatch with an approval would
-/// reveal that the counts had changed.
+/// An export of counts is submitted as an action. If that action depended on the counts, an
+/// observer could tell that the counts had changed, either from the action's audit record or
+/// because the action no longer matched its approval.
 #[test]
 fn the_action_of_a_request_without_an_id_does_not_depend_on_the_counts() {
     let request = NoiseRequest { request_id: None, ..request() };

@@ -36,8 +36,8 @@ fn counted(monitor: &Monitor, at_s: u64, tenant: &str) -> WindowTotals {
     monitor.0.lock().get(tenant).expect("it was counted").counted(Duration::from_secs(at_s))
 }
 
-/// Returns the expected counts of a window, computed from all samples in the current slot and the
-/// preceding slots of the window.
+/// Returns the expected counts of a window, computed from all samples in the window's time slots,
+/// including the current time slot.
 fn model(samples: &[Sample], now_s: u64, slots: usize, width_s: u64) -> (u64, u64, Vec<u64>) {
     let inside = |sample: &&Sample| sample.at_s / width_s + slots as u64 > now_s / width_s;
     let held: Vec<&Sample> = samples.iter().filter(inside).collect();
@@ -49,8 +49,8 @@ fn model(samples: &[Sample], now_s: u64, slots: usize, width_s: u64) -> (u64, u6
 }
 
 fn samples() -> impl Strategy<Value = Vec<(u64, u64, u64, u64)>> {
-    // Steps between samples range from zero to more than the longest window. Latencies range from
-    // zero to beyond the last bin.
+    // The time between samples ranges from zero to more than the longest window. Latencies range
+    // from zero to beyond the last histogram bin.
     let step = prop_oneof![8 => 0..40u64, 4 => 0..700u64, 2 => 0..90_000u64, 1 => 0..4_000_000u64];
     let us = prop_oneof![4 => 0..400_000u64, 2 => 0..2_000u64, 1 => 0..40_000_000u64];
     prop::collection::vec((step, 0..4u64, 0..2u64, us), 1..120)
@@ -145,7 +145,8 @@ fn an_earlier_time_counts_in_the_newest_slot_and_a_forward_jump_clears_old_slots
     note(&monitor, "t", 3, 0, 5, 100);
     let held = counted(&monitor, 3, "t");
     assert_eq!((held.windows[0].answered, held.windows[0].failed, held.since_s), (10, 5, 0));
-    // The step spans thousands of years. Only the existing slots are cleared.
+    // Jump thousands of years ahead. This must clear each time slot of a window only once, instead
+    // of looping over all of the elapsed time.
     note(&monitor, "t", u64::MAX / 4, 1, 0, 100);
     assert_eq!(counted(&monitor, u64::MAX / 4, "t").windows.map(|window| window.answered), [1, 1, 1]);
     assert_eq!(counted(&monitor, u64::MAX / 4, "t").windows.map(|window| window.failed), [0, 0, 0]);
@@ -250,8 +251,8 @@ fn a_latency_target_is_breached_only_if_the_whole_bin_exceeds_it() {
     assert_eq!(status((150, 100), 9_000_000), SlaStatus::Unknown, "failures are not decisions");
     assert_eq!(status((100, 0), 150_000), SlaStatus::Ok);
     assert_eq!(status((100, 0), 190_000), SlaStatus::Warning);
-    // The 200 ms target lies inside a histogram bin. Samples in that bin may be above or below the
-    // target, so they cause only a warning.
+    // The 200 ms target lies inside a histogram bin. The histogram cannot tell whether samples in
+    // that bin are above or below the target, so they cause a warning instead of a breach.
     assert_eq!((status((100, 0), 200_000), status((100, 0), 203_000)), (SlaStatus::Warning, SlaStatus::Warning));
     assert_eq!(status((100, 0), 205_000), SlaStatus::Breached);
     let mut slow = with((1_000, 0), (98, 0), (0, 0), 10_000);

@@ -1,18 +1,21 @@
-//! Compares a tenant's counts with its SLO targets. Latencies are recorded in histogram bins, so a
-//! latency target is reported as breached only if the percentile's whole bin is above the target.
+//! Compares a tenant's counts with its service level objectives (SLOs).
+//!
+//! Latencies are recorded in histogram bins, so a percentile is only known to lie within a bin. A
+//! latency target is therefore reported as breached only if that whole bin is above the target.
 
 use nethical_protocol::settings::sla::{SlaBudget, SlaStatus, SlaTargets, SlaView, SlaWindow};
 
 use crate::stats::sla_counts::ring::Counts;
 use crate::stats::sla_counts::{WINDOWS, WINDOWS_S};
 
-/// Minimum number of samples needed to report a status. Availability counts all responses, and
-/// latency percentiles count only decisions.
+/// Minimum number of samples needed to report a status. For availability, every response is a
+/// sample. For latency percentiles, only decisions are samples.
 pub const SAMPLES_MIN: u64 = 100;
 /// A warning is reported when more than this fraction of the error budget is used, in thousandths.
 const USED_WARNING: u64 = 750;
-/// A warning is reported when the burn rate, in thousandths, reaches this value over both the last
-/// hour and the last 5 minutes. This rate consumes 2 % of the monthly error budget per hour.
+/// A warning is reported when the error budget's burn rate reaches this value over both the last
+/// hour and the last 5 minutes. The value is in thousandths: a burn rate of 14.4 consumes 2 % of
+/// the monthly error budget per hour.
 const BURN_WARNING: u64 = 14_400;
 /// A warning is reported when latency exceeds this percentage of its target.
 const LATENCY_WARNING_PERCENT: u64 = 90;

@@ -17,11 +17,12 @@ const RESOLUTION_US: u64 = 64;
 /// to this value.
 pub const LATENCY_MAX_US: u64 = (1 << 25) - 1;
 
-// The histogram must cover the slowest response of a listener, including its grace period.
+// The histogram must cover the slowest possible response, which takes the maximum request deadline
+// plus a grace period.
 const _: () = assert!(LATENCY_MAX_US > (DEADLINE_MAX_MS + 2_000) * 1_000);
 
-/// Returns an empty latency histogram. One significant digit gives 16 bins per octave, and 256 bins
-/// in total.
+/// Returns an empty latency histogram. Its precision of one significant digit gives 16 bins for
+/// each doubling of the latency, and 256 bins in total.
 fn histogram<T: Counter>() -> Histogram<T> {
     Histogram::new_with_bounds(RESOLUTION_US, LATENCY_MAX_US, 1).expect("the bounds are constant and valid")
 }
@@ -34,7 +35,7 @@ fn bins_of<T: Counter>(histogram: &Histogram<T>) -> impl Iterator<Item = (u64, u
 /// Response counts and a latency histogram.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Counts {
-    /// Number of decisions and failures.
+    /// Total number of responses: decisions plus failures.
     pub answered: u64,
     /// Number of failures.
     pub failed: u64,
@@ -78,7 +79,8 @@ impl Counts {
     }
 }
 
-/// One time slot. Its histogram is allocated for the first decision and takes one kilobyte.
+/// One time slot. Its histogram takes one kilobyte, and is allocated when the first decision is
+/// recorded in the time slot.
 #[derive(Debug, Default)]
 struct Slot {
     answered: u64,
@@ -134,7 +136,8 @@ impl Ring {
         (tick % self.slots.len() as u64) as usize
     }
 
-    /// Advances the window to `tick` and clears the slots that it passes.
+    /// Advances the window to the time slot numbered `tick`, and clears the time slots that expire
+    /// as a result.
     fn turn(&mut self, tick: u64) {
         let passed = tick.saturating_sub(self.newest).min(self.slots.len() as u64);
         for tick in (tick + 1 - passed)..=tick {

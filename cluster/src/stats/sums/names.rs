@@ -1,8 +1,9 @@
-//! Converts groups that are identified by keyed ids into rows with readable names.
+//! Converts the result groups of a statistics query into rows with readable names. The groups
+//! arrive with only keyed ids, which are pseudonyms (HMACs) of the names.
 //!
-//! A name is read from the body of one of the group's decisions or, for an agent, from the agent
-//! directory. An erasure removes the name from both sources, so a row never reveals the name of an
-//! erased data subject.
+//! A name is read from the encrypted audit record of one of the group's decisions. An agent's name
+//! can also come from the agent directory. Erasing an agent's or a person's data removes the name
+//! from both sources, so a row never reveals an erased name.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,8 +31,8 @@ use crate::stats::Stats;
 
 /// Timeout for lookups in the agent directory.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// Maximum number of groups whose names are resolved so that groups from different tenants can be
-/// merged.
+/// Maximum number of groups whose names are resolved for a query over several tenants. Such a query
+/// needs the names in order to merge the groups of different tenants.
 const NAMED_MAX: usize = 4_000;
 /// Maximum number of decision records that are read to resolve one name.
 const ATTEMPTS: usize = 3;
@@ -122,8 +123,8 @@ impl Names {
         names
     }
 
-    /// Returns the group's ids that have not been resolved to names yet. A rule hash is padded to
-    /// the length of an id.
+    /// Returns the group's ids that have not been resolved to names yet. A rule is identified by a
+    /// shorter hash, which is padded with zeros so that it can be returned as an id too.
     fn unknown<'a>(&'a self, key: &'a GroupKey, group: &'a Group) -> impl Iterator<Item = Id> + 'a {
         let ids = [key.agent, key.tool, key.region]
             .into_iter()
