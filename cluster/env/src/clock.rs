@@ -32,8 +32,8 @@ impl Clock for RealClock {
     }
 
     fn wall_ns(&self) -> u64 {
-        // A system clock set before 1970 is reported as 1970. The node's clock check then rejects
-        // it like any other incorrect clock.
+        // A system clock set before 1970 is reported as 1970. The node's check for clock skew then
+        // detects it like any other incorrect clock.
         SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_nanos() as u64)
     }
 

@@ -42,8 +42,8 @@ pub struct Env {
     pub courier: Arc<dyn courier::NotificationSender>,
     /// This node's data directory.
     pub disk: Arc<dyn Disk>,
-    /// The encrypted keyring file with this node's initial keys. It is stored separately from the
-    /// data.
+    /// The encrypted keyring file that contains this node's initial cryptographic keys. It is
+    /// stored separately from the node's data.
     pub keyring: Arc<dyn KeyringFile>,
     /// A local key-value store whose contents can be rebuilt at any time.
     pub kv: Arc<dyn Kv>,
@@ -51,8 +51,8 @@ pub struct Env {
     pub directory: Arc<dyn Directory>,
     /// Runs long computations outside the async worker threads.
     pub blocking_pool: Arc<dyn BlockingPool>,
-    /// Evaluates actions that contain long strings. It is separate from `blocking_pool`, so that
-    /// decisions never wait for maintenance work.
+    /// Runs the evaluation of actions that contain long strings. This pool is separate from
+    /// `blocking_pool`, so that decisions never wait for maintenance work.
     pub evaluation_pool: Arc<dyn BlockingPool>,
     /// The sandbox in which untrusted policy bundles are validated.
     pub policy_sandbox: Arc<dyn sandbox::Sandbox>,
@@ -63,13 +63,13 @@ pub struct Env {
 /// The object stores of a backup.
 #[derive(Clone)]
 pub struct BackupStores {
-    /// The default store. It backs up the control group and every home that has no store of its
-    /// own.
+    /// The default store. It backs up the control group, which stores the cluster's configuration.
+    /// It also backs up every home (a named set of partitions) that has no store of its own.
     pub main: Arc<dyn ObjectStorage>,
-    /// A separate store for the key-encryption keys. If it is `None`, each key is kept in the same
-    /// store as its partition.
+    /// A separate store for the partitions' key-encryption keys. If it is `None`, each key is kept
+    /// in the same store as its partition's data.
     pub keys: Option<Arc<dyn ObjectStorage>>,
-    /// Dedicated stores for individual homes, keyed by home name.
+    /// The stores of the homes (named sets of partitions) that have their own store, by home name.
     pub homes: BTreeMap<String, Arc<dyn ObjectStorage>>,
 }
 
@@ -82,8 +82,9 @@ pub trait Clock: Send + Sync {
     /// Completes after `wait` of monotonic time.
     fn sleep(&self, wait: Duration) -> BoxFuture<'static, ()>;
 
-    /// Returns the time until the next multiple of `period` that is more than an eighth of a period
-    /// away. The result is therefore at most nine eighths of a period.
+    /// Returns the time until the clock reaches the next multiple of `period`. A multiple that is
+    /// an eighth of a period away or closer is skipped, so the result is at most nine eighths of a
+    /// period.
     ///
     /// Periodic tasks that sleep for this long wake up together, which reduces the wakeups of an
     /// idle node (timer coalescing).
@@ -129,11 +130,11 @@ pub enum Lane {
     Pulse = 0,
     /// Log replication.
     Log = 1,
-    /// Updates to control state, holds and administrative operations.
+    /// Configuration updates, kill-switch holds and administrative operations.
     Control = 2,
     /// Decision requests forwarded from another node.
     Decide = 3,
-    /// Snapshots and segment copies.
+    /// Raft snapshots and copies of audit log files.
     Bulk = 4,
 }
 
@@ -191,10 +192,10 @@ pub trait Transport: Send + Sync {
     /// called yet. This node's own entry is ignored.
     fn set_members(&self, members: &BTreeMap<NodeId, String>);
 
-    /// Binds this node to a cluster id. Only the first call has an effect.
+    /// Binds this node to a cluster id. Calling this method again has no effect.
     ///
-    /// Calls between nodes that are bound to different clusters are never delivered. If only one of
-    /// the two nodes is bound, the call is delivered to [`Service::handle_unbound`].
+    /// RPCs between nodes that are bound to different clusters are never delivered. If only one of
+    /// the two nodes is bound, the RPC is delivered to [`Service::handle_unbound`].
     fn set_cluster_id(&self, cluster_id: [u8; 32]);
 }
 
@@ -203,7 +204,7 @@ pub trait Service: Send + Sync {
     /// Handles one call and returns the response. It must not panic on any input.
     ///
     /// Calls from the same peer on the same lane are passed in arrival order. Work that depends on
-    /// that order must be done before this method returns, and the remaining work in the returned
+    /// that order must be done before this method returns. All other work belongs in the returned
     /// future.
     fn handle(&self, from: NodeId, lane: Lane, kind: u16, body: Bytes) -> BoxFuture<'static, Bytes>;
 
@@ -297,11 +298,12 @@ pub trait File: Send + Sync {
 
 /// The file that stores the node's keyring.
 pub trait KeyringFile: Send + Sync {
-    /// Rewrites the file with the seed of the node's initial cosigning key, or removes the seed if
-    /// `seed` is `None`.
+    /// Rewrites the file so that it contains `seed`, or removes the stored seed if `seed` is
+    /// `None`. The seed is the secret of the first key with which this node cosigns audit
+    /// checkpoints.
     ///
     /// On return, the new file is durable and the old file has been overwritten. A crash at any
-    /// point leaves one of the two intact.
+    /// point leaves one of the two files intact.
     fn set_cosigning_seed(&self, seed: Option<[u8; 32]>) -> BoxFuture<'static, io::Result<()>>;
     /// Rewrites the file with the node's cluster id, with the same crash safety as
     /// [`KeyringFile::set_cosigning_seed`].
@@ -315,8 +317,8 @@ pub trait BlockingPool: Send + Sync {
     fn run(&self, work: Box<dyn FnOnce() + Send>) -> BoxFuture<'static, ()>;
 }
 
-/// A [`BlockingPool`] that runs work immediately on the calling thread. It is meant for
-/// environments in which computation takes no time, such as the simulator.
+/// A [`BlockingPool`] that runs work immediately on the calling thread. It is meant for the
+/// simulator and similar environments, in which the clock does not advance during a computation.
 pub struct InlinePool;
 
 impl BlockingPool for InlinePool {
@@ -372,9 +374,9 @@ pub struct ObjectInfo {
 
 /// An object store shared by all nodes of a cluster.
 ///
-/// Objects are immutable. They are content-addressed, except for the object that identifies the
-/// cluster that owns the store. Callers must not trust the bytes that they read. Every
-/// implementation limits the duration and size of each call.
+/// Objects are immutable, and each object's name is derived from its content. The only exception to
+/// this naming is the object that records which cluster owns the store. Callers must not trust the
+/// bytes that they read. Every implementation limits the duration and size of each call.
 pub trait ObjectStorage: Send + Sync {
     /// Stores an object, atomically replacing any object with the same name. The object is durable
     /// on return.
@@ -388,8 +390,8 @@ pub trait ObjectStorage: Send + Sync {
     fn remove(&self, name: &str) -> BoxFuture<'static, Result<(), ObjectError>>;
 }
 
-/// A local key-value store that may be deleted at any time and is rebuilt at startup. Durable state
-/// must not depend on it.
+/// A local key-value store that may be deleted at any time and is rebuilt at startup. It must never
+/// contain the only copy of any data that has to survive a restart.
 pub trait Kv: Send + Sync {
     /// Returns the value of a key.
     fn get(&self, key: &[u8]) -> Option<Vec<u8>>;

@@ -1,15 +1,16 @@
 //! A rate limiter for node-local limits, such as requests per address, CPU time, configuration
-//! changes, webhook calls and segment copies. It is not used for the limits that users configure
-//! for agents, which are replicated and enforced by the ledger.
+//! changes, webhook calls and copies of audit log files. It is not used for the limits that users
+//! configure for agents, which are replicated and enforced by each partition's state machine.
 //!
 //! It implements the generic cell rate algorithm (GCRA, ITU-T I.371), which is equivalent to a
 //! token bucket. The cost of an operation is a duration: at 100 requests per second, a request
-//! costs 10 ms (see [`cost_of`]). Each charge advances the key's *theoretical arrival time* by its
-//! cost. A key conforms to its rate while that time is at most the *tolerance* ahead of the current
-//! time.
+//! costs 10 ms (see [`cost_of`]). Each key, such as a client address, has a timestamp called its
+//! *theoretical arrival time*. Charging an operation advances that timestamp by the operation's
+//! cost. A key *conforms* to its rate while its timestamp is no further in the future than the
+//! limiter's *tolerance*.
 //!
-//! Callers supply the monotonic time, and eviction depends only on the order of use, so the limiter
-//! is deterministic in the simulator.
+//! The limiter is deterministic in the simulator, because callers pass in the current time and keys
+//! are evicted in least-recently-used order.
 
 use std::hash::Hash;
 use std::num::NonZero;
@@ -20,7 +21,8 @@ use parking_lot::Mutex;
 
 use crate::Clock;
 
-/// Maximum number of keys, at about 100 bytes each. An evicted key starts again with a full burst.
+/// Maximum number of keys that a limiter tracks. Each key takes about 100 bytes. When a key is
+/// evicted, its earlier charges are forgotten, so it may use a full burst again.
 const KEYS_MAX: NonZero<usize> = NonZero::new(16_384).expect("it is not zero");
 
 /// Returns the cost of `units` at a rate of `units_per_s`. A rate of zero is treated as one.
@@ -45,12 +47,14 @@ impl<K: Hash + Eq> Default for RateLimiter<K> {
 }
 
 impl<K: Hash + Eq> RateLimiter<K> {
-    /// Creates a limiter that allows bursts with a total cost of `tolerance`, plus one operation.
+    /// Creates a limiter that allows bursts. A burst may consist of operations with a total cost of
+    /// `tolerance`, plus one more operation.
     pub fn new(tolerance: Duration) -> Self {
         Self { tolerance, delay_max: Duration::MAX, arrivals: Mutex::new(LruCache::sparse(KEYS_MAX)) }
     }
 
-    /// Caps the delay that a key can accumulate. Costs beyond the cap are discarded.
+    /// Limits how long a key can be made to wait. Any cost that would extend the wait beyond
+    /// `delay_max` is not charged.
     pub fn with_delay_max(self, delay_max: Duration) -> Self {
         Self { delay_max, ..self }
     }

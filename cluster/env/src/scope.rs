@@ -193,8 +193,8 @@ mod tests {
         assert_eq!(rx.recv().await, None, "the child was dropped with the scope");
     }
 
-    /// Regression test for simulator seed 8, in which a node's runtime was dropped while its scope
-    /// was still in use.
+    /// Regression test for a bug that the simulator found with seed 8. A node's Tokio runtime was
+    /// dropped while the node's scope was still in use.
     #[test]
     fn a_task_spawned_after_runtime_shutdown_is_dropped_without_leaking() {
         let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
