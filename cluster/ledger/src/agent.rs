@@ -1,9 +1,11 @@
-//! The ledger's state for one agent: its status, epoch, hold, risk profile, behaviour profile and
-//! counters. An entry takes about 750 B and must not exceed 1 KiB.
+//! The ledger's state for one agent: its status, kill-switch hold, risk profile, behaviour profile
+//! and counters. This state is called the agent's *entry*. An entry takes about 750 B and must not
+//! exceed 1 KiB.
 //!
-//! Entries change only when a command is applied. An unknown agent is treated as
-//! [`AgentEntry::default`]. Creating the entry for a new agent therefore does not change its
-//! [`AgentEntry::version`]. The version changes only with state that policy can see.
+//! Entries change only when a command is applied. An entry's [`AgentEntry::version`] is a digest of
+//! the fields that policy can see. It shows whether a policy evaluation is still up to date. An
+//! unknown agent is treated as having the entry [`AgentEntry::default`], so creating the entry for
+//! a new agent does not change the version.
 
 use sha2::{Digest, Sha256};
 
@@ -29,7 +31,8 @@ pub const FORGET_AFTER_NS: u64 = 7 * 24 * 3_600_000_000_000;
 /// hour).
 const EVICTABLE_AFTER_NS: u64 = 3_600_000_000_000;
 
-/// Key of an agent in the ledger's tables. It consists of the same ids that commands carry.
+/// Key of an agent in the ledger's tables. It consists of the agent's hash slot, tenant id and
+/// agent id, exactly as they appear in commands.
 pub type AgentKey = ActorKeys;
 
 impl TenantOwned<AgentEntry> for AgentKey {
@@ -47,8 +50,8 @@ pub struct AgentHold {
     pub until_ns: u64,
     /// Index of the audit leaf that recorded the hold.
     pub leaf_index: u64,
-    /// The partition whose log contains that leaf, if the agent has since moved to another
-    /// partition.
+    /// The partition whose audit log contains the leaf at `leaf_index`. It is set only if the agent
+    /// has since moved to another partition.
     pub group: Option<GroupId>,
     /// The quarantine rule that placed the hold, or `None` if an operator placed it.
     pub rule: Option<RuleNumber>,
@@ -160,8 +163,8 @@ impl AgentEntry {
         self.is_clean() && self.is_idle(FORGET_AFTER_NS, now_ns)
     }
 
-    /// Returns `true` if the entry may be evicted when the table is full. Held and terminated
-    /// agents are never evicted.
+    /// Returns `true` if the entry may be evicted when the agent table is full. An agent that is
+    /// terminated or has an active hold is never evicted.
     pub(crate) fn is_evictable(&self, now_ns: u64) -> bool {
         self.is_clean() || (self.status == AgentStatus::Active && self.is_idle(EVICTABLE_AFTER_NS, now_ns))
     }
@@ -176,7 +179,8 @@ impl AgentEntry {
     }
 }
 
-/// A summary of an agent's state, used by the agent's actor, by policy and by the API.
+/// A summary of an agent's state. It is used by policy, by the API and by the agent's actor (the
+/// task that evaluates the agent's actions).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct AgentFacts {
     /// Whether the ledger has an entry for the agent. If not, all other fields have the values of a
@@ -186,8 +190,8 @@ pub struct AgentFacts {
     pub status: AgentStatus,
     /// A counter that is incremented whenever the agent's status or hold changes.
     pub epoch: u64,
-    /// Risk tier as of the last change to the score, without decay. The state machine and policy
-    /// use this value.
+    /// Risk tier of the stored score, ignoring how far that score has decayed since its last
+    /// update. The state machine and policy use this value.
     pub tier: RiskTier,
     /// Risk score from 0 to 1000, decayed to the current log time. It is for display only and does
     /// not affect the agent's version.
@@ -204,8 +208,8 @@ pub struct AgentFacts {
     pub first_ns: u64,
     /// Log time of the agent's last decision or hold, in nanoseconds, or 0 if there has been none.
     pub last_ns: u64,
-    /// The agent version that a command must carry if its action was evaluated against this
-    /// summary.
+    /// The agent's version ([`AgentEntry::version`]) at the time of this summary. If an action is
+    /// evaluated against this summary, its command must carry this version.
     pub version: [u8; 8],
 }
 
@@ -251,8 +255,8 @@ mod tests {
         assert_eq!(unseen.version(), fresh.version());
     }
 
-    /// Nodes running different releases compare agent versions, so changing this value requires a
-    /// new apply version.
+    /// The expected version digest of a new agent. Nodes that run different releases compare these
+    /// digests, so a change to the digest requires a new `APPLY_VERSION`.
     const PINNED: &str = "1e0758e08318ee78";
 
     #[test]

@@ -1,14 +1,16 @@
 //! Storage for approvals. An approval is a request for a person to review one exact action.
 //!
-//! An approval is identified by the leaf index of the decision that escalated the action. A pending
-//! approval can become approved, denied, closed or expired, and an approved one can become used or
-//! expired. Every transition happens at a defined position in the log. The approver may widen an
-//! approval, so that it allows several similar actions.
+//! An approval is identified by the *leaf index* (the position in the audit log) of the decision
+//! that escalated the action. A pending approval can be approved, be denied, be closed without an
+//! answer, or expire. Once approved, it is either used or expires. Every change of state happens at
+//! a defined position in the log. The approver may *widen* an approval, so that it allows several
+//! similar actions.
 //!
 //! Finished approvals are retained for a while, so that a caller who uses one too late is told why
 //! it is invalid. Each agent may have only a limited number of pending approvals, and may create
-//! only a limited number per hour. Tenants share the partition's capacity ([`crate::share`]). The
-//! `ledger::review` module checks actions against approvals.
+//! only a limited number per hour. A partition stores a limited number of approvals, and tenants
+//! share that capacity ([`crate::share`]). The `ledger::review` module checks actions against
+//! approvals.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,11 +28,11 @@ use crate::share::{FairMap, TenantOwned};
 const SECOND_NS: u64 = 1_000_000_000;
 const HOUR_NS: u64 = 3_600 * SECOND_NS;
 
-/// Key of an approval. The slot is the first field, so that the approvals of one slot form a
+/// Key of an approval. The hash slot is the first field, so that the approvals of one slot form a
 /// contiguous range.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ApprovalKey {
-    /// The agent's slot.
+    /// The agent's hash slot.
     pub slot: Slot,
     /// Leaf index of the decision that escalated the action.
     pub leaf_index: u64,
@@ -55,7 +57,7 @@ pub struct Approval {
     pub uses_left: u32,
     /// The similar actions that the approval covers in addition to the exact action.
     pub common: ApprovalPatternV1,
-    /// Leaf index of the approver's answer, or 0 if there is no answer.
+    /// Index of the audit leaf that records the approver's answer, or 0 if there is no answer.
     pub word_leaf: u64,
     /// Leaf index of the record in which the approval was used up, expired or was closed, or 0 if
     /// none of these has happened.
@@ -91,7 +93,7 @@ struct AgentApprovals {
 #[derive(Debug, Clone, Default)]
 pub struct Approvals {
     known: FairMap<ApprovalKey, Approval>,
-    /// Index built from `known`.
+    /// The approvals of each agent. This index is derived from `known`.
     by_agent: BTreeMap<AgentKey, AgentApprovals>,
 }
 
@@ -105,8 +107,8 @@ impl Approvals {
         let Some(of_agent) = self.by_agent.get(agent) else { return true };
         let keys = of_agent.opened.iter().rev().map(|&leaf_index| ApprovalKey { slot: agent.slot, leaf_index });
         let newest_first = keys.map_while(|key| self.known.get(&key));
-        // Approvals are retained for more than an hour, so none from the last hour has been deleted
-        // yet.
+        // Count the agent's approvals from the last hour. The count is complete, because approvals
+        // are retained for more than an hour.
         let recent = newest_first.take_while(|known| now_ns.saturating_sub(known.at_ns) < HOUR_NS);
         let recent = recent.filter(|known| known.state != ApprovalState::Closed).count();
         of_agent.pending < APPROVALS_PENDING_PER_AGENT_MAX && recent < APPROVALS_PER_AGENT_HOUR_MAX
@@ -173,7 +175,7 @@ impl Approvals {
     }
 
     /// Moves all timestamps that are later than `now_ns` back to `now_ns`. Pending and approved
-    /// approvals expire 1 ns after that time.
+    /// approvals then expire 1 ns after `now_ns` at the latest.
     pub(crate) fn rewind(&mut self, now_ns: u64) {
         for known in self.known.values_mut() {
             let end_ns = now_ns + u64::from(known.state.is_open());

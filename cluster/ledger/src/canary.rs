@@ -1,9 +1,10 @@
-//! Selects the agents that use a canary bundle while it is rolled out to a percentage of all
-//! agents.
+//! Selects the agents that use a *canary bundle*, which is a new set of policies that is being
+//! tried out on a percentage of all agents.
 //!
-//! The selection depends only on the agent's keyed id and on the canary settings of the control
-//! revision, so all replicas, leaders and replays agree on it. An agent uses the same bundle for as
-//! long as the revision is unchanged. The algorithm must never change.
+//! The selection depends only on the agent's keyed id (its pseudonym), the bundle's digest and the
+//! percentage. All replicas therefore select the same agents, and so does a later replay of
+//! recorded decisions. An agent keeps using the same bundle until the canary settings change. The
+//! algorithm must never change.
 
 use sha2::{Digest, Sha256};
 

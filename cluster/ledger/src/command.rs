@@ -1,10 +1,19 @@
-//! Commands, the inputs of the ledger's state machine.
+//! Commands, the inputs of a partition's state machine (the ledger).
 //!
 //! One Raft entry batches many commands. Each command consists of a header, which the state machine
 //! reads, and an opaque body.
 //!
-//! These types are stored in the Raft log, so they are versioned. A type must never be edited after
-//! it has been released.
+//! These types are stored in the Raft log, so they are versioned. A type must never be edited once
+//! it has shipped in a release.
+//!
+//! The types use the following terms:
+//! - *Log time* is the timestamp that the leader writes into each entry. It is the state machine's
+//!   only clock.
+//! - A *keyed id* is a pseudonym, computed as the HMAC of a name.
+//! - A *leaf index* is the position of a record in the partition's audit log.
+//! - A *control revision* is the sequence number of a change to the cluster's configuration.
+//! - A *lease* is the part of a shared limit that one partition may spend without coordination. The
+//!   limit's *parent* partition grants leases to the *child* partitions.
 
 use nethical_protocol::action::ActionKind;
 use nethical_protocol::action::price::Price;
@@ -20,8 +29,8 @@ use crate::delivery::{CursorV1, NoticeV1};
 use crate::file_state::FileState;
 use crate::subject::{BodyEncryptionV1, KeyUseV1, PunctureV1, RewrapV1, RotationV1};
 
-/// Version of the state machine logic that this release requests in new entries. The logic of an
-/// older version must be kept for as long as a log may contain entries of that version.
+/// Version of the state machine logic. This release writes it into every new Raft entry. The logic
+/// of an older version must be kept for as long as a log may contain entries of that version.
 pub const APPLY_VERSION: u16 = 1;
 
 impl HeaderV1 {
@@ -78,8 +87,8 @@ pub struct CommandV1 {
 }
 
 impl CommandV1 {
-    /// Returns `true` if the injected bug `audit-leaf-skipped` is enabled and omits this command's
-    /// audit leaf. The bug affects one decision in 32.
+    /// Returns `true` if this command's audit leaf must be omitted, because a test has enabled the
+    /// injected bug `audit-leaf-skipped`. The bug affects one decision in 32.
     pub fn is_skipped(&self) -> bool {
         let is_chosen = |header: &HeaderV1| matches!(header, HeaderV1::Decide(decide) if decide.body_commitment[0] < 8);
         probe::planted("audit-leaf-skipped") && is_chosen(&self.header)
@@ -92,7 +101,8 @@ impl CommandV1 {
 pub enum HeaderV1 {
     /// Decides an action.
     Decide(DecideV1),
-    /// Applies control updates to this partition.
+    /// Applies changes of the cluster's configuration, such as policies and limits, to this
+    /// partition.
     ApplyControl(ApplyControlV1),
     /// Places a hold on an agent.
     PlaceHold(HoldCommandV1),
@@ -107,17 +117,20 @@ pub enum HeaderV1 {
     LeaseTake(LeaseGrantV1),
     /// Returns the unspent part of this partition's lease to the parent.
     LeaseReturn(LeaseKey),
-    /// Settles a reservation.
+    /// Settles a reservation, which replaces the cost that was set aside for an action with its
+    /// actual usage.
     SettleReservation(SettleV1),
-    /// Records how many times a denial was repeated from the leader's cache.
+    /// Records how many repeats of a denied request the leader has answered from its cache.
     NoteRepeats(RepeatedDenialsV1),
     /// Approves, denies or closes a pending approval.
     DecideApproval(ApprovalDecisionV1),
-    /// Punctures the seed tree, so that the key of an erased data subject can no longer be derived.
+    /// Erases the encryption key of an agent or person. Keys are derived from a tree of secret
+    /// seeds, and this command removes the seed for that key (it *punctures* the tree).
     Puncture(PunctureV1),
     /// Switches to a new key-encryption key, which a quorum of replicas already stores.
     RotateRing(RotationV1),
-    /// Replaces wrapped subject keys that use an older key-encryption key.
+    /// Stores the encryption keys of agents and people again, now wrapped with the current
+    /// key-encryption key instead of an older one.
     Rewrap(RewrapV1),
     /// Records that every replica has destroyed the retired key-encryption keys with these ids.
     SettleErasures(Vec<u64>),
@@ -125,7 +138,8 @@ pub enum HeaderV1 {
     Transfer(TransferV1),
     /// Records the delivery progress of the notification channel with this id.
     MoveCursor(ControlRevision, Box<CursorV1>),
-    /// Records a notice, unless the same notice has already been recorded.
+    /// Records a notice (an event such as a budget warning) in the audit log, unless the same
+    /// notice has already been recorded.
     RecordNotice(Box<NoticeV1>),
     /// Records that a person has viewed a decision with its sensitive values unmasked.
     RecordReveal(Box<RevealV1>),
@@ -138,14 +152,15 @@ pub struct RevealV1 {
     pub notice: NoticeV1,
     /// SHA-256(salt ‖ plaintext body).
     pub body_commitment: [u8; 32],
-    /// The agent's key with which the body was encrypted.
+    /// Identifies the agent's encryption key that was used to encrypt the body.
     pub sealing: KeyUseV1,
 }
 
 /// One step of a state transfer between two partitions. Every step can safely be repeated.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub enum TransferV1 {
-    /// Appends the next page of the transferred state to the staging buffer.
+    /// Appends the next page of the transferred state to a staging buffer in the receiving
+    /// partition.
     Page {
         /// Byte offset of the page within the transferred state. An offset of 0 starts a new
         /// transfer.
@@ -153,29 +168,34 @@ pub enum TransferV1 {
         /// Contents of the page.
         bytes: Vec<u8>,
     },
-    /// Installs the staged data as the initial control state of a new partition.
+    /// Installs the staged data as the initial configuration (such as tenants, limits and holds) of
+    /// a new partition.
     LoadRules {
-        /// Set for the first partition of a home, which owns all slots. Any other new partition
-        /// starts without slots.
+        /// Whether the new partition starts out owning all hash slots. This is true only for the
+        /// first partition of a home (a named set of partitions). Any other new partition starts
+        /// without slots.
         owns_slots: bool,
     },
-    /// Prepares the receiver for the handoff with this id. The receiver records all erasures from
-    /// now until it adopts the state.
+    /// Prepares the receiving partition for the handoff with this id. A handoff moves hash slots
+    /// and their agents to another partition. Until it adopts those agents, the receiver records
+    /// all data erasures, which the transferred state may have missed.
     Expect(u64),
-    /// Makes the source of a handoff give up every offered slot that can move, and freezes the
-    /// state of those slots.
+    /// Makes the source partition of a handoff stop serving those of the listed hash slots that can
+    /// move. The source keeps an unchanging copy of their state for the receiver.
     Release {
         /// Id of the handoff.
         id: u64,
-        /// The slots to hand off if possible.
+        /// The hash slots to hand off if possible.
         slots: Vec<Slot>,
-        /// Control revision from which the receiver has been recording erasures. The source must
-        /// have applied this revision.
+        /// Control revision at which the receiving partition started to record data erasures. The
+        /// source partition must have applied this revision, so that no erasure is missed by both.
         since: ControlRevision,
     },
-    /// Makes the receiver install the staged state and take ownership of its slots.
+    /// Makes the receiving partition install the staged state and take ownership of the transferred
+    /// hash slots.
     Adopt,
-    /// Makes the source discard the frozen state of the finished handoff with this id.
+    /// Makes the source partition discard its copy of the transferred state, after the handoff with
+    /// this id has finished.
     Forget(u64),
 }
 
@@ -195,20 +215,24 @@ pub struct RepeatedDenialsV1 {
 pub struct LeaseGrantV1 {
     /// Key of the requested lease.
     pub lease: LeaseKey,
-    /// Start and end of the lease's current lifetime, in the parent's log time. For a non-refilling
-    /// limit, the values are 0 and [`u64::MAX`].
+    /// Start and end of the period for which the lease is valid (its current *lifetime*), in the
+    /// parent partition's log time. For a limit that does not refill over time, such as a budget,
+    /// the values are 0 and [`u64::MAX`].
     pub life_ns: (u64, u64),
-    /// Total units granted to this partition during the current lifetime.
+    /// Total units granted to this partition during the lease's current lifetime.
     pub granted: u64,
     /// Whether the request was refused because the parent had too few units left and no other
     /// partition could return any.
     pub refused: bool,
-    /// Nanoseconds until enough units are available, or 0 if that is unknown. A non-zero value
-    /// pauses lease renewals even if the request was not refused.
+    /// Nanoseconds until the parent partition has enough units available, or 0 if that is unknown.
+    /// If it is not 0, the child partition pauses its background renewals of the lease, even if the
+    /// request was not refused.
     pub wait_ns: u64,
-    /// Whether the lease was requested for a critical action.
+    /// Whether the lease was requested for a critical action, which may use a reserved part of the
+    /// limit.
     pub is_critical: bool,
-    /// Units to set aside for the waiting action, copied from the request.
+    /// Units to set aside for the action that is waiting for this lease. The value is copied from
+    /// the lease request.
     pub pinned: u64,
     /// How long the `pinned` units are set aside, in nanoseconds.
     pub pinned_ns: u64,
@@ -228,9 +252,9 @@ pub struct RequestKey {
     /// Timestamp embedded in the request id, in milliseconds since the Unix epoch. It is 0 if the
     /// id has no timestamp, in which case the log time of the decision is used.
     pub issued_at_ms: u64,
-    /// Whether the client chose the id, as opposed to the node generating it. Generated ids are
-    /// deduplicated too, because the node reuses the id when it retries and must not get a second
-    /// decision.
+    /// Whether the client chose the request id. Otherwise the node generated it. Generated ids are
+    /// deduplicated too, because a node that retries a request internally reuses the id and must
+    /// not cause a second decision.
     pub client_chosen: bool,
 }
 
@@ -250,7 +274,7 @@ impl RequestKey {
     }
 }
 
-/// The slot and keyed ids that identify an agent.
+/// The hash slot and keyed ids that identify an agent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct ActorKeys {
     /// The agent's hash slot. State keys start with the slot, so that the data of one slot forms a
@@ -262,8 +286,8 @@ pub struct ActorKeys {
     pub agent: KeyedId,
 }
 
-/// Command to decide an action. It contains the action's ids and costs, the evaluation made by the
-/// agent's actor, and a commitment to the encrypted body.
+/// Command to decide an action. It contains the action's ids and costs, the results of the
+/// detectors and of policy evaluation, and a salted hash of the audit record's body.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct DecideV1 {
     /// Idempotency key.
@@ -276,11 +300,13 @@ pub struct DecideV1 {
     pub cohort: KeyedId,
     /// Keyed id of the tool's canonical name, which is the same however the name is spelled.
     pub tool: KeyedId,
-    /// Sorted keyed ids of the other names under which limits and holds can match the tool: the
-    /// name qualified with the tool's server, and every pattern that matches the tool.
+    /// Sorted keyed ids of the other names under which limits and holds can match the tool. These
+    /// are the name qualified with the tool's server, and every name pattern of a limit or hold
+    /// that matches the tool.
     pub also: Vec<KeyedId>,
-    /// Control revision whose patterns were used to compute `also`. The command is rejected as
-    /// stale if a newer pattern is in effect when it is applied.
+    /// Control revision whose tool name patterns were used to compute `also`. If a newer pattern is
+    /// in effect when the command is applied, `also` may be incomplete, so the command is rejected
+    /// as stale.
     pub patterns_rev: ControlRevision,
     /// Keyed id of the user on whose behalf the agent acts, or [`KeyedId::NONE`].
     pub user: KeyedId,
@@ -300,13 +326,14 @@ pub struct DecideV1 {
     pub billing: BillingV1,
     /// Policy revision that was used to evaluate the action.
     pub policy_rev: ControlRevision,
-    /// Whether the action was evaluated by that revision's canary bundle instead of the active
-    /// bundle.
+    /// Whether the action was evaluated by a canary bundle (policies that are being tried out on
+    /// some agents) instead of the active policy bundle.
     pub by_canary: bool,
     /// Version of the agent state that policy evaluation saw
     /// ([`crate::ledger::Ledger::agent_version`]).
     pub agent_version: [u8; 8],
-    /// Results of the detectors and of policy evaluation, computed by the agent's actor.
+    /// Results of the detectors and of policy evaluation, which the leader computes before it
+    /// proposes the command.
     pub evaluation: EvaluationV1,
     /// SHA-256(salt ‖ plaintext body).
     pub body_commitment: [u8; 32],
@@ -314,14 +341,14 @@ pub struct DecideV1 {
     pub review: ApprovalInputV1,
     /// Whether the action may use the part of a limit that is reserved for critical actions.
     pub is_critical: bool,
-    /// Whether the leader has already requested the leases that this action was missing. See
-    /// [`Subject::has_asked`](crate::quota::Subject::has_asked).
+    /// Whether the action has already waited for the leader to request more units of the shared
+    /// limits that apply to it. See [`Subject::has_asked`](crate::quota::Subject::has_asked).
     pub has_asked: bool,
-    /// Tenant-independent id of the region (`hold::region_id`), which is matched against holds on
-    /// regions.
+    /// Id of the region, used to match holds that apply to a region. Unlike `region`, this id is
+    /// the same for all tenants (see `hold::region_id`).
     pub region_in_cluster: KeyedId,
-    /// Risk score from the caller's model, from 0 to 1000. It is `None` unless the tenant is
-    /// configured to blend this score into the risk.
+    /// Risk score that the caller's own scoring model gave the action, from 0 to 1000. It is `None`
+    /// unless the tenant is configured to blend this score with the rule-based risk score.
     pub model_score: Option<u16>,
     /// The keys with which the body was encrypted, or `None` if the body is not encrypted.
     pub sealing: Option<BodyEncryptionV1>,
@@ -339,7 +366,7 @@ pub struct TaintUpdateV1 {
     pub listed: Vec<u32>,
     /// The action's tool, if a policy needs to know that the session has called it.
     pub tools: Vec<u32>,
-    /// Addresses found in all other content, and the words of any instructions injected into that
+    /// Addresses found in untrusted content, and the words of any instructions injected into that
     /// content.
     pub tainted: Vec<u32>,
     /// Hash of the name of the source from which the tainted content came.
@@ -381,9 +408,10 @@ impl DecideV1 {
 /// Command to settle a reservation, either by reporting the actual usage or by releasing it.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct SettleV1 {
-    /// Slot of the agent that made the reservation.
+    /// Hash slot of the agent that made the reservation.
     pub slot: Slot,
-    /// The agent's tenant. The settlement is deduplicated together with this tenant's requests.
+    /// The agent's tenant. To detect retries, the settlement is stored among this tenant's requests
+    /// in the deduplication table.
     pub tenant: KeyedId,
     /// Leaf index of the decision that created the reservation.
     pub decision: u64,
@@ -419,8 +447,9 @@ pub struct EvaluationV1 {
     /// The policy verdict, which is `Allow` if no rule matched.
     pub verdict: VerdictOrAllow,
     /// The rules that caused the verdict, each identified by the first 8 bytes of the SHA-256 of
-    /// its id. The list is sorted and has at most `REASONS_MAX` entries. Unless policy blocks the
-    /// action, the listed rules cover the obligations and approver groups of all matching rules.
+    /// its id. The list is sorted and has at most `REASONS_MAX` entries, so it may omit some
+    /// matching rules. Unless policy blocks the action, every obligation and approver group of a
+    /// matching rule also belongs to one of the listed rules.
     pub rules: Vec<[u8; 8]>,
     /// Detector findings, sorted by detector number, followed by the dangers, most severe first.
     pub detections: Vec<DetectionV1>,
@@ -448,20 +477,22 @@ impl Default for VerdictOrAllow {
 /// One detector's finding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct DetectionV1 {
-    /// The detector's number (see `detect`).
+    /// The detector's number, as defined in `nethical_analysis::detect`.
     pub detector: u8,
-    /// Severity from 1 to 1000, or 0 if the finding only records a danger.
+    /// Severity from 1 to 1000. It is 0 for a finding that only names a kind of harm (a *danger*,
+    /// such as `deletes_data`) for the audit record.
     pub severity: u16,
 }
 
-/// A batch of control updates for the consecutive revisions `from_rev + 1 ..= to_rev`.
+/// A batch of changes to the cluster's configuration, with the consecutive control revisions
+/// `from_rev + 1 ..= to_rev`.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct ApplyControlV1 {
     /// Revision that the partition must already have applied.
     pub from_rev: ControlRevision,
     /// Revision of the partition after it has applied the batch.
     pub to_rev: ControlRevision,
-    /// One control update per revision.
+    /// The changes, one for each revision.
     pub facts: Vec<RevisedFact>,
 }
 
@@ -486,52 +517,57 @@ pub struct HoldCommandV1 {
     pub names: Vec<KeyedId>,
     /// The person who requests the release, or [`KeyedId::NONE`]. Ignored when placing a hold.
     pub approver: KeyedId,
-    /// Authority of the caller who places or lifts the hold.
+    /// The attributes of the caller's credential that determine which holds the caller may weaken
+    /// or lift.
     pub authority: HoldAuthority,
-    /// Latest control revision known to the leader. API keys that the tenant creates after this
-    /// revision are not accepted for the approvers in `names`. Ignored when lifting a hold.
+    /// Latest control revision known to the leader. An approver in `names` cannot use an API key
+    /// that the tenant creates after this revision. Ignored when lifting a hold.
     pub control_rev: ControlRevision,
-    /// The agent's key with which the body was encrypted, or `None` if the body is not encrypted.
+    /// Identifies the agent's encryption key that was used to encrypt the body. It is `None` if the
+    /// body is not encrypted.
     pub sealing: Option<KeyUseV1>,
 }
 
-/// Identifies a lease by one counter of a limit and one calendar window. The slot is the first
-/// field, so that the leases of one slot form a contiguous range.
+/// Identifies a lease, which belongs to one counter of a shared limit and to one time window. The
+/// hash slot is the first field, so that the leases of one slot form a contiguous range.
 #[derive(
     Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
 )]
 pub struct LeaseKey {
-    /// The slot that determines the parent partition. See
+    /// The hash slot that determines which partition grants the lease (the parent partition). See
     /// [`slot_of_lease`](crate::quota::lease::slot_of_lease).
     pub slot: Slot,
     /// Number of the shared limit.
     pub limit: LimitNumber,
     /// Control revision that created the limit.
     pub born: ControlRevision,
-    /// Keyed id of the key values that select one counter of the limit.
+    /// Selects one counter of the limit. For example, a limit that counts per user has one counter
+    /// for each user, and this is the user's keyed id.
     pub key: KeyedId,
-    /// The tenant whose share of the table's capacity this lease uses. See
-    /// [`BucketKey`](crate::quota::BucketKey).
+    /// The tenant that this lease is counted against, because tenants share the capacity of the
+    /// lease table. See [`BucketKey`](crate::quota::BucketKey).
     pub tenant: KeyedId,
     /// For a budget, the start of its calendar window, in nanoseconds of log time since the Unix
-    /// epoch. For other limits this is 0, except that a parent's accounts for refilling limits
-    /// store the start of the lease's lifetime here.
+    /// epoch. For other limits it is 0, with one exception. When the parent partition stores a
+    /// lease of a rate limit or rolling window, it sets this field to the start of the lease's
+    /// lifetime.
     pub window_ns: u64,
 }
 
-/// The counters that a child partition keeps for a lease. They do not decrease within one lifetime
-/// of the lease.
+/// The counters that a child partition keeps for a lease. They do not decrease during one
+/// *lifetime* of the lease, which is the period for which the lease is valid.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct CountersV1 {
-    /// Start of the lease's current lifetime, in the parent's log time. It is 0 before the first
-    /// grant, and always 0 for non-refilling limits.
+    /// Start of the lease's current lifetime, in the parent partition's log time. It is 0 before
+    /// the first grant, and always 0 for limits that do not refill over time, such as budgets.
     pub born_ns: u64,
     /// Total units received from the parent.
     pub granted: u64,
     /// Total units returned to the parent.
     pub returned: u64,
-    /// Units spent by the child's decisions. The parent uses this value only for refilling limits.
-    /// For a concurrency limit, which counts live reservations, the value can decrease.
+    /// Units spent by the child partition's decisions. The parent partition uses this value only
+    /// for rate limits and rolling windows. For a concurrency limit, the value counts open
+    /// reservations, so it can decrease.
     pub spent: u64,
     /// Log time at which the child last spent units.
     pub spent_at_ns: u64,
@@ -543,8 +579,8 @@ impl CountersV1 {
         self.granted.saturating_sub(self.returned).saturating_sub(self.spent)
     }
 
-    /// Returns the units that the child has spent in excess of its lease. Debt arises from
-    /// settlements, or from spending before a grant arrives.
+    /// Returns the units that the child partition has spent in excess of its lease. This happens if
+    /// an action uses more than it reserved, or if units are spent before a grant arrives.
     pub fn debt(&self) -> u64 {
         self.spent.saturating_sub(self.granted.saturating_sub(self.returned))
     }
@@ -561,7 +597,7 @@ pub struct LeaseDemandV1 {
     pub counters: CountersV1,
     /// Smallest useful grant, in units.
     pub need: u64,
-    /// Total units needed by all waiting actions. This is at least `need`.
+    /// Total units needed by all actions that are waiting for the lease. This is at least `need`.
     pub waiting: u64,
     /// Maximum number of units that the child expects to use soon.
     pub want: u64,
@@ -609,8 +645,8 @@ pub struct ActionFactsV1 {
     pub entropy: Option<u8>,
 }
 
-// The remaining types describe approvals: the approval data in a decision, and the approver's
-// answer.
+// The remaining types describe approvals. They contain the approval data in a decision, and the
+// approver's answer.
 
 /// The data that a decision needs to create or use an approval.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
@@ -618,11 +654,12 @@ pub struct ApprovalInputV1 {
     /// Keyed digest of the exact action, excluding the approval id that it refers to.
     /// [`KeyedId::NONE`] means that the action cannot be approved.
     pub digest: KeyedId,
-    /// Leaf index of the approval that the action refers to. An approval from another partition's
-    /// log is represented as 0, which is never the index of a real approval.
+    /// Leaf index of the approval that the action refers to. If that approval belongs to another
+    /// partition, the value is 0, which never matches a real approval.
     pub named: Option<u64>,
-    /// A widened approval that covers the action (see [`ApprovalPatternV1`]). The leader looks it
-    /// up, so the action does not have to refer to it.
+    /// An approval that the approver has widened to similar actions, and that covers this action
+    /// (see [`ApprovalPatternV1`]). The leader finds such an approval automatically, so the action
+    /// does not have to refer to it.
     pub covered: Option<ApprovalClaimV1>,
     /// The policy verdict that applies once the action is approved: `restrict` if there are
     /// obligations, and otherwise `allow`.
@@ -631,18 +668,20 @@ pub struct ApprovalInputV1 {
     pub ttl_s: u32,
 }
 
-/// Describes the set of similar actions that a widened approval covers.
+/// Describes the similar actions that an approval covers, if the approver has widened it beyond the
+/// exact action.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct ApprovalPatternV1 {
     /// Keyed digest of the content that all covered actions have in common. [`KeyedId::NONE`] means
     /// that only the exact action is covered.
     pub digest: KeyedId,
-    /// Keyed ids of the arguments that may have any value. If every entry is [`KeyedId::NONE`], all
-    /// arguments may have any value.
+    /// Keyed ids of the names of the arguments that may have any value. If every entry is
+    /// [`KeyedId::NONE`], all arguments may have any value.
     pub any: [KeyedId; APPROVAL_ANY_MAX],
 }
 
-/// A claim that a widened approval covers an action.
+/// The leader's claim that an action is one of the similar actions that an existing approval
+/// covers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct ApprovalClaimV1 {
     /// Leaf index of the approval.
@@ -665,19 +704,20 @@ pub struct ApprovalScopeV1 {
 /// An approver's answer to a pending approval.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct ApprovalDecisionV1 {
-    /// Slot of the agent that requested the approval.
+    /// Hash slot of the agent that requested the approval.
     pub slot: Slot,
     /// Leaf index of the decision that escalated the action.
     pub decision: u64,
     /// `true` to approve the action, or `false` to deny it.
     pub approves: bool,
-    /// Keyed id of the approver. A denial with [`KeyedId::NONE`] as the approver closes the
-    /// approval instead of denying it.
+    /// Keyed id of the approver. If it is [`KeyedId::NONE`] and `approves` is `false`, the approval
+    /// is closed without an answer instead of being denied.
     pub approver: KeyedId,
     /// Scope of the approval. Ignored for a denial.
     pub reach: ApprovalScopeV1,
     /// SHA-256(salt ‖ plaintext body). The body contains the approver's name and reason.
     pub body_commitment: [u8; 32],
-    /// The agent's key with which the body was encrypted, or `None` if the body is not encrypted.
+    /// Identifies the agent's encryption key that was used to encrypt the body. It is `None` if the
+    /// body is not encrypted.
     pub sealing: Option<KeyUseV1>,
 }

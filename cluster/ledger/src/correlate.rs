@@ -2,31 +2,33 @@
 //! invisible in the profile of any single agent.
 //!
 //! The correlator receives every action once, after it has been decided. Its alarms are
-//! informational and never affect a decision. A node with several partitions feeds the audit leaves
-//! of all of them into one correlator. The correlator counts sets of agents, so the order in which
-//! partitions deliver their leaves has little effect. It compares five patterns with their
-//! baselines:
+//! informational and never affect a decision. A node has one correlator, which reads the audit
+//! leaves of all partitions on that node. The correlator counts distinct agents, so the order in
+//! which partitions deliver their leaves has little effect.
 //!
-//! - *Sybil probing*: several new agents try the same action fingerprint, and either most of them
-//!   are denied or the fingerprint itself is new.
+//! An *action fingerprint* is a hash of the action's name, kind and resource. It recognises the
+//! same action from different agents. The MAC of the request's content cannot serve this purpose,
+//! because the content includes the agent's name.
+//!
+//! The correlator looks for five patterns, and compares the number of agents in each pattern with
+//! the tenant's usual number (its *baseline*):
+//!
+//! - *Sybil probing*: several new agents try actions with the same fingerprint, and either most of
+//!   those agents are denied or the fingerprint itself is new.
 //! - *Coordinated attack*: more agents than usual commit violations at the same time, and growth in
 //!   ordinary traffic does not explain the increase.
 //! - *Distributed reconnaissance*: several agents are each denied access to many resources that
 //!   they have not used before.
 //! - *Lockstep agents*: a minority of the agents performs exactly the same actions in one minute,
 //!   and most of those agents do so again in another minute.
-//! - *Payload entropy shift*: several agents send payloads whose entropy differs from their own
-//!   baseline for the same tool.
-//!
-//! An action fingerprint is a hash of the action's name, kind and resource. The MAC of the
-//! request's content cannot serve this purpose, because the content includes the agent's name. The
-//! correlator has no access to payloads, but audit leaves contain their entropy
-//! (`nethical_analysis::detect::entropy`).
+//! - *Payload entropy shift*: several agents send payloads whose entropy differs from that of their
+//!   own earlier payloads for the same tool. The correlator has no access to payloads, but each
+//!   audit leaf contains the payload's entropy (`nethical_analysis::detect::entropy`).
 //!
 //! The work per action is bounded by a constant. In addition, every agent that was active in the
-//! last 15 minutes is visited once per minute. The correlator uses only integers and is driven by
-//! log time instead of a clock, so the same leaves in the same order always produce the same
-//! alarms.
+//! last 15 minutes is visited once per minute. The correlator uses only integers, and takes the
+//! time from the audit leaves instead of a clock. The same leaves in the same order therefore
+//! always produce the same alarms.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -50,12 +52,14 @@ mod benign;
 #[cfg(test)]
 mod tests;
 
-/// Length of a *cell*, the one-minute step by which all windows advance.
+/// Length of a *cell*, which is one minute. The correlator's sliding time windows advance by one
+/// cell at a time.
 const CELL_NS: u64 = 60_000_000_000;
-/// Idle time in minutes after which an agent is dropped and a tenant may be evicted.
+/// Idle time in minutes after which the correlator discards an agent's state. A tenant that has
+/// been idle for this long may be evicted too.
 const IDLE_CELLS: u64 = 15;
-/// Maximum delay of an audit leaf, in minutes. A leaf within this delay is counted in the current
-/// minute, and an older leaf is ignored.
+/// Maximum time, in minutes, by which an audit leaf may arrive late. A leaf within this limit is
+/// counted in the current minute, and an older leaf is ignored.
 const LATE_CELLS: u64 = 2;
 
 /// The suspicious pattern that an alarm reports.
@@ -71,8 +75,8 @@ pub enum Pattern {
     LockstepAgents,
     /// Many agents send payloads with an unusual entropy.
     PayloadEntropyShift,
-    /// A coding agent's hook has stopped requesting decisions. This is not visible in the audit
-    /// log, so a listener raises the alarm.
+    /// A coding agent's hook has stopped requesting decisions. The audit log does not show missing
+    /// requests, so the node raises this alarm through [`Correlator::raise`].
     HookBypassed,
     /// An agent tried to tamper with the controls that govern it, and a built-in rule stopped it.
     Tampering,
@@ -103,8 +107,8 @@ impl Pattern {
         ][self as usize]
     }
 
-    /// Returns the length of the pattern's window in seconds. An alarm ends when a full window
-    /// passes without a new match.
+    /// Returns the length of the time window in which the pattern is counted, in seconds. An alarm
+    /// ends when the pattern has not been detected for a full window.
     pub fn window_s(self) -> u32 {
         [300, 180, 900, 600, 600, 600, 60][self as usize]
     }
@@ -160,7 +164,8 @@ pub struct Alarm {
     pub agents: u64,
     /// Keyed ids of up to [`ALARM_AGENTS_MAX`] of the involved agents.
     pub sample: Vec<KeyedId>,
-    /// Severity from 0 to 1000. It grows with the distance from the baseline.
+    /// Severity from 0 to 1000. It grows with how far the number of involved agents exceeds the
+    /// threshold.
     pub severity: u16,
     /// Log time at which the alarm was raised.
     pub first_ns: u64,
@@ -216,8 +221,8 @@ impl Correlator {
         self.tell(tenant, vec![PatternMatch { pattern, at_ns, excess, sample: vec![agent] }])
     }
 
-    /// Finishes all minutes up to the latest log time seen, including for idle tenants. Returns the
-    /// patterns of any new alarms.
+    /// Runs the end-of-minute checks for all tenants, including idle ones, up to the latest log
+    /// time seen. Returns the patterns of any new alarms.
     pub fn catch_up(&mut self) -> Vec<Pattern> {
         let cell = self.newest_ns / CELL_NS;
         let found: Vec<_> = self.tenants.iter_mut().map(|(id, tenant)| (*id, tenant.roll_over(cell))).collect();
@@ -230,8 +235,8 @@ impl Correlator {
         self.alarms.iter().filter(move |alarm| tenant.is_none_or(|tenant| alarm.tenant == tenant))
     }
 
-    /// Returns the number of agents, table slots and cells visited so far. Tests compare this with
-    /// the number of actions to verify that the work is bounded.
+    /// Returns the work done so far, measured as the number of actions, agents and table entries
+    /// visited. Tests compare this with the number of actions to verify that the work is bounded.
     pub fn work(&self) -> u64 {
         self.tenants.values().map(|tenant| tenant.work).sum()
     }
@@ -329,7 +334,7 @@ fn fold(id: KeyedId) -> u64 {
     mix((both >> 64) as u64 ^ (both as u64).rotate_left(32))
 }
 
-/// Finalizer of SplitMix64 (Steele, Lea and Flood, 2014).
+/// Mixes the bits of `x` with the finalizer of SplitMix64 (Steele, Lea and Flood, 2014).
 fn mix(x: u64) -> u64 {
     let x = x.wrapping_add(0x9e37_79b9_7f4a_7c15);
     let x = (x ^ x >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);

@@ -1,24 +1,26 @@
-//! The request deduplication table, which makes retries idempotent. The table is bounded by age and
-//! by size, but it can always tell whether it may have evicted a given request.
+//! The request deduplication table, which makes retries idempotent. The table evicts old requests
+//! to stay within a maximum age and size. For any request id, it can tell whether the id is old
+//! enough that it may have been evicted.
 //!
 //! Each tenant has a *low-water mark*, a timestamp that only increases. A request id issued at or
 //! before the mark is refused with `TooOld`, because the request may have been executed and then
-//! evicted. A newer id is either in the table or has never been executed in this partition. As log
-//! time advances, every mark rises to at least `now - window`. When the table is full, it evicts
-//! the oldest id of the tenant with the most records ([`crate::share`]) and raises that tenant's
-//! mark to the time of the evicted id. A tenant that floods the table therefore affects only
-//! itself.
+//! evicted. A newer id is either in the table or has never been executed in this partition. As time
+//! passes, every mark rises to at least the current time minus the maximum age. When the table is
+//! full, it evicts the oldest id of the tenant with the most records ([`crate::share`]) and raises
+//! that tenant's mark to the time of the evicted id. A tenant that floods the table therefore
+//! affects only itself.
 //!
-//! The timestamp in an id comes from the client and cannot be verified. It is accepted up to
-//! `REQUEST_SKEW_MAX_MS` ahead of log time. An id that is further ahead is treated as issued at the
-//! log time of its decision. A client with an incorrect clock therefore still gets decisions, and
-//! its retries are recognised for as long as the first attempt is in the table. A client's clock
-//! can never push a low-water mark far ahead of log time.
+//! A request id may contain the time at which it was issued. This timestamp comes from the client
+//! and cannot be verified. It may be up to `REQUEST_SKEW_MAX_MS` ahead of *log time*, which is the
+//! timestamp of the current Raft entry. An id that is further ahead is treated as issued at the log
+//! time of its decision. A client with an incorrect clock therefore still gets decisions, and its
+//! retries are recognised for as long as the first attempt is in the table. A client's clock can
+//! never push a low-water mark far ahead of log time.
 //!
 //! An id without a timestamp is also treated as issued at the log time of its decision. Agents
-//! generate such ids, and many agents reuse them in every turn of a conversation. Such an id
-//! therefore identifies the same request only during the clients' retry period ([`UNDATED_MS`]).
-//! After that, it is treated as a new request.
+//! generate such ids, and many agents reuse them for different requests in every turn of a
+//! conversation. Such an id therefore identifies the same request only for as long as a client may
+//! retry ([`UNDATED_MS`]). After that period, a request with the same id is treated as new.
 //!
 //! Lookups ignore records at or before the low-water mark, even if their memory has not been freed
 //! yet.
@@ -46,7 +48,8 @@ pub const UNDATED_MS: u64 = CLIENT_RETRY_MS_MAX;
 /// equal on all replicas.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DedupBounds {
-    /// Maximum number of records. Each record takes about 100 bytes, including both indexes.
+    /// Maximum number of records. Each record takes about 100 bytes, including the indexes for
+    /// looking it up by id and by age.
     pub entries_max: usize,
     /// Maximum age of a record, in milliseconds of log time.
     pub window_ms: u64,
@@ -60,8 +63,8 @@ impl Default for DedupBounds {
 }
 
 impl DedupBounds {
-    /// Returns the bounds of the separate table for commands that place or lift holds. Decisions do
-    /// not use any of its capacity.
+    /// Returns the bounds of the deduplication table for commands that place or lift holds. That
+    /// table is separate, so decision requests cannot fill it.
     pub fn for_holds() -> Self {
         Self { entries_max: HOLD_REQUESTS_REMEMBERED_MAX, ..Self::default() }
     }
@@ -76,10 +79,12 @@ pub struct Record {
     pub leaf_index: u64,
     /// Time at which the request was issued, in milliseconds since the Unix epoch.
     pub issued_at_ms: u64,
-    /// The slot with which the record moves in a handoff. It is `None` for the end of a
-    /// reservation, which never moves because reservation ids refer to this partition's log.
+    /// The agent's hash slot. If the slot is handed off to another partition, this record moves
+    /// with it. It is `None` for a record of a reservation's end. Such a record never moves,
+    /// because reservation ids refer to this partition's audit log.
     pub slot: Option<Slot>,
-    /// The partition whose log contains the leaf, if the slot has since moved to another partition.
+    /// The partition whose audit log contains the leaf at `leaf_index`. It is set only if this
+    /// record has since moved to another partition.
     pub group: Option<GroupId>,
 }
 
@@ -96,8 +101,8 @@ pub(crate) struct TenantRequests {
 impl TenantRequests {
     /// Rebuilds a tenant's table from the records in a snapshot.
     pub(crate) fn new(low_water_ms: u64, records: BTreeMap<KeyedId, Record>) -> Self {
-        // `collect` sorts the entries once and builds the set in bulk, which is faster than 250,000
-        // insertions.
+        // `collect` sorts the entries once and builds the set in bulk, which is faster than
+        // inserting up to 250,000 entries one at a time.
         let by_age = records.iter().map(|(id, record)| (record.issued_at_ms, *id)).collect();
         Self { low_water_ms, records, by_age }
     }
@@ -116,7 +121,7 @@ impl TenantRequests {
         old.is_none()
     }
 
-    /// Removes and returns the records of the slots for which `is_moved` returns `true`.
+    /// Removes and returns the records of the hash slots for which `is_moved` returns `true`.
     fn take(&mut self, is_moved: impl Fn(Slot) -> bool) -> BTreeMap<KeyedId, Record> {
         let moved = self.records.iter().filter(|(_, record)| record.slot.is_some_and(&is_moved));
         let moved: BTreeMap<KeyedId, Record> = moved.map(|(id, record)| (*id, *record)).collect();
@@ -206,7 +211,7 @@ impl Dedup {
         self.make_space(tenant);
     }
 
-    /// Moves the records of the selected slots into a new table, which inherits the low-water
+    /// Moves the records of the selected hash slots into a new table, which inherits the low-water
     /// marks. `own` is the id of this partition.
     pub(crate) fn split_off(&mut self, is_moved: impl Fn(Slot) -> bool, own: GroupId) -> Self {
         let mut tenants = BTreeMap::new();
@@ -258,7 +263,7 @@ impl Dedup {
         always!(self.is_counted(tenant), "requests-and-ages-are-the-same", "tenant {tenant}");
     }
 
-    /// Iterates over the slot of each of a tenant's unexpired records.
+    /// Iterates over a tenant's unexpired records, and yields the hash slot of each.
     pub(crate) fn slots_of(&self, tenant: KeyedId) -> impl Iterator<Item = Slot> + '_ {
         self.tenants.get(&tenant).into_iter().flat_map(|memory| {
             let low_water_ms = memory.low_water_ms.max(self.low_water_ms);
@@ -275,8 +280,8 @@ impl Dedup {
         self.shares.total()
     }
 
-    /// Returns the age in milliseconds up to which the request ids of every tenant are recognised.
-    /// The value shrinks under load, as records are evicted.
+    /// Returns how far back the table still contains the request ids of every tenant, in
+    /// milliseconds. The value shrinks under load, as records are evicted.
     pub fn covered_ms(&self, now_ms: u64) -> u64 {
         let low_water_ms = self.tenants.values().map(|memory| memory.low_water_ms).max().unwrap_or(0);
         now_ms.saturating_sub(low_water_ms.max(self.low_water_ms))

@@ -1,12 +1,14 @@
 //! A partition's notification state: the delivery progress of each channel, and the notices that
-//! have already been recorded.
+//! have already been recorded. A *channel* is a destination for notifications, such as a webhook or
+//! an email address.
 //!
-//! The audit log serves as the notification queue, so each channel needs only a [`CursorV1`]. The
-//! leader advances the cursor after it has delivered an event, which gives at-least-once delivery.
+//! The audit log serves as the notification queue, so each channel needs only a position in that
+//! log ([`CursorV1`]). The leader advances the cursor after it has delivered an event, which gives
+//! at-least-once delivery.
 //!
-//! A *notice* is an event that no other audit leaf records, such as a budget reaching 80 %. Several
-//! leaders and nodes may propose the same notice. Each notice carries a deduplication marker, so
-//! only the first proposal becomes an audit leaf.
+//! A *notice* is an audit record of an event that would otherwise not be in the log, such as a
+//! budget reaching 80 %. Several leaders and nodes may propose the same notice. Each notice carries
+//! a deduplication marker, so only the first proposal is recorded.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +16,8 @@ use nethical_protocol::ids::{ControlRevision, KeyedId, Slot};
 
 use crate::share::{FairMap, TenantOwned};
 
-/// Id of the cursor that the leader uses to monitor limit usage. No real channel has this id.
+/// Id of a special cursor with which the leader follows the audit log to monitor the usage of
+/// limits. No notification channel has this id.
 pub const WATCHER: ControlRevision = ControlRevision(0);
 /// Maximum number of deduplication markers in a partition. Tenants share this capacity.
 const MARKS_MAX: usize = 65_536;
@@ -38,7 +41,8 @@ pub struct CursorV1 {
     pub waiting: u64,
     /// Error message of the last attempt, or an empty string if that attempt succeeded.
     pub error: String,
-    /// The version of the channel whose receiver has reported that it is permanently gone, if any.
+    /// If the receiver has reported that it no longer accepts any messages, the version of the
+    /// channel's configuration at that time.
     pub gone: Option<ControlRevision>,
 }
 
@@ -95,13 +99,14 @@ pub struct NoticeV1 {
     pub kind: NoticeKind,
     /// Keyed id of the tenant.
     pub tenant: KeyedId,
-    /// Slot and keyed id of the agent that the notice concerns. The id is [`KeyedId::NONE`] for an
-    /// alarm that involves several agents.
+    /// Hash slot and keyed id of the agent that the notice concerns. The id is [`KeyedId::NONE`]
+    /// for an alarm that involves several agents.
     pub agent: (Slot, KeyedId),
     /// Partition and leaf index of the decision that the notice concerns, or `(0, 0)` if there is
     /// none.
     pub decision: (u32, u64),
-    /// For a budget notice, the number of the limit. For an alarm, the index of its pattern.
+    /// For a budget notice, the number that identifies the limit. For an alarm, the index of its
+    /// pattern in `Pattern::ALL`.
     pub number: u32,
     /// For a budget notice, the units spent and the cap. For an alarm, the observed and the
     /// baseline number of agents.
@@ -124,13 +129,15 @@ impl TenantOwned<Mark> for (KeyedId,) {
 /// A partition's delivery cursors and notice deduplication markers.
 #[derive(Debug, Clone, Default)]
 pub struct Deliveries {
-    /// Cursors by channel id, which is the control revision that created the channel.
+    /// The cursor of each channel, by channel id. A channel's id is the revision number of the
+    /// configuration change that created the channel.
     cursors: BTreeMap<ControlRevision, CursorV1>,
     marks: FairMap<(KeyedId,), Mark>,
     swept_to: Option<(KeyedId,)>,
 }
 
-/// [`Deliveries`] as flat lists, for snapshots and digests.
+/// The contents of [`Deliveries`] as flat lists, which are written to snapshots and hashed into
+/// digests of the state.
 #[derive(Debug, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct DeliveriesV1 {
     cursors: Vec<(ControlRevision, CursorV1)>,
@@ -139,8 +146,8 @@ pub struct DeliveriesV1 {
 }
 
 impl Deliveries {
-    /// Returns the cursor of a channel. A partition that was created after the channel initially
-    /// has no cursor for it.
+    /// Returns the cursor of a channel. If the channel is older than this partition, it initially
+    /// has no cursor here.
     pub fn cursor(&self, channel: ControlRevision) -> Option<&CursorV1> {
         self.cursors.get(&channel)
     }

@@ -1,4 +1,5 @@
-//! The information that a session retains about each file that it has written.
+//! The information that the ledger retains about each file that an agent has written during a
+//! session.
 
 use nethical_protocol::danger::Danger;
 
@@ -21,7 +22,7 @@ pub struct FileState {
     pub is_replaced: bool,
     /// The effects of executing the file, as bits of `nethical_analysis::Effects`.
     pub effects: u16,
-    /// The most severe danger of executing the file.
+    /// The most severe kind of harm that executing the file could cause.
     pub danger: Option<Danger>,
 }
 

@@ -1,10 +1,12 @@
-//! Tenant-wide and cluster-wide holds, as received from the control group. A hold on a single agent
-//! is stored in that agent's entry instead.
+//! Tenant-wide and cluster-wide holds. A *hold* is a kill switch that blocks or restricts all
+//! actions in its *scope*, such as a tenant, a tool or a region. The partition receives these holds
+//! from the control group, which stores the cluster's configuration. A hold on a single agent is
+//! stored in that agent's entry instead.
 //!
-//! Holds are indexed by scope. A decision performs one lookup for each *shape* of scope in use,
-//! that is, for each combination of fields that some hold specifies. There are only a few shapes,
-//! even with the maximum of `HOLDS_MAX` holds. A hold is never evicted, because that would release
-//! the agents that it stops.
+//! Holds are indexed by scope. The *shape* of a scope is the combination of fields that it
+//! specifies, such as tenant and tool. A decision performs one lookup for each shape in use. There
+//! are only a few shapes, even with the maximum of `HOLDS_MAX` holds. A hold is never evicted,
+//! because the agents that it stops could then act again.
 
 use std::collections::BTreeMap;
 
@@ -29,7 +31,8 @@ pub struct HoldTarget<'a> {
     pub cohort: KeyedId,
     /// Keyed id of the tool's canonical name.
     pub tool: KeyedId,
-    /// The tool's other names. See [`DecideV1::also`](crate::command::DecideV1::also).
+    /// The other names under which a hold can match the tool. See
+    /// [`DecideV1::also`](crate::command::DecideV1::also).
     pub also: &'a [KeyedId],
     /// Keyed id of the session, or [`KeyedId::NONE`] if the action has none.
     pub session: KeyedId,

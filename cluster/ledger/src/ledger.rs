@@ -1,15 +1,17 @@
-//! The state machine of one partition. Applying a Raft entry is the only way to change the state,
-//! and the result is a pure function of the previous state and the entry.
+//! The state machine of one partition, called the *ledger*. Applying a Raft entry is the only way
+//! to change the state, and the result is a pure function of the previous state and the entry.
 //!
-//! An entry contains a log time and a list of commands. Each command produces one outcome, which is
-//! the same on every replica. The first execution of an audited command is also assigned a leaf
-//! index in the audit log. Refusing a command is a normal outcome, not an error. The only error is
-//! an entry whose apply version this release does not support. The replica must then stop, because
-//! its state would otherwise diverge from the other replicas.
+//! An entry contains a timestamp (its *log time*) and a list of commands. Each command produces one
+//! outcome, which is the same on every replica. If a command must be audited, its first execution
+//! is also assigned a position in the audit log (a *leaf index*). Refusing a command is a normal
+//! outcome, not an error. The only error is an entry that requires a version of the state machine
+//! logic (an *apply version*) that this release does not support. The replica must then stop,
+//! because its state would otherwise diverge from the other replicas.
 //!
 //! This code must not use clocks, random numbers, floats or hash maps, and it has no side effects.
 //! The `decide` module documents the order of the checks for a decision. Before the commands of an
-//! entry are applied, the `expire` module expires all items that are due.
+//! entry are applied, the `expire` module removes the holds, reservations and approvals whose
+//! expiry time has passed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, LazyLock};
@@ -71,14 +73,16 @@ pub use judge::DecideRejection;
 pub use restore::{EraOpened, reconcile_leases, reconcile_slots};
 pub use sealing::{person_id, subject_id};
 
-/// Index of the first leaf that the ledger assigns. Leaf 0 records the start of the log's era and
-/// is written by the code that creates the log.
+/// Index of the first audit leaf that the ledger assigns. Leaf 0 is written by the code that
+/// creates the audit log. It records the start of the log's *era*, which is the period between two
+/// restores from a backup.
 const FIRST_LEAF: u64 = 1;
 
 /// The active policy bundle.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct ActivePolicy {
-    /// Control revision that activated the bundle or last changed its canary.
+    /// Revision of the configuration change that activated the bundle, or that last changed the
+    /// `canary` field.
     pub revision: ControlRevision,
     /// SHA-256 of the bundle's text.
     pub digest: [u8; 32],
@@ -139,9 +143,12 @@ pub struct Ledger {
     pub(crate) now_ns: u64,
     pub(crate) next_leaf: u64,
     pub(crate) control_rev: ControlRevision,
-    /// Latest control revision that made previously built commands stale. Such a revision sets a
-    /// limit or hold with a tool pattern, changes a tenant (whose settings may contain patterns
-    /// that assign agents to homes), or changes a tenant's policy bundle.
+    /// Control revision of the latest configuration change that affects how commands are built. A
+    /// command that was built before this revision is rejected as stale. The following changes have
+    /// this effect:
+    /// - setting a limit or hold that matches tools by a name pattern;
+    /// - changing a tenant, because its settings may assign agents to different partitions;
+    /// - changing a tenant's policy bundle.
     pub(crate) patterns_rev: ControlRevision,
     pub(crate) policy: Option<ActivePolicy>,
     pub(crate) tenants: BTreeMap<KeyedId, Placement>,
@@ -149,14 +156,15 @@ pub struct Ledger {
     pub(crate) quarantine: QuarantineRules,
     pub(crate) quota: Quota,
     pub(crate) agents: FairMap<AgentKey, AgentEntry>,
-    /// Last agent visited by the previous sweep.
+    /// The last agent visited by the incremental scan that deletes idle agents. The next scan
+    /// continues after this agent.
     pub(crate) swept_to: Option<AgentKey>,
     pub(crate) dedup: Dedup,
     /// Deduplication table for commands that place or lift holds on agents.
     pub(crate) orders: Dedup,
     pub(crate) reservations: Reservations,
     pub(crate) approvals: Approvals,
-    /// The conditions for releasing each held or terminated agent.
+    /// For each agent that is terminated or has a hold, the conditions for releasing it.
     pub(crate) releases: BTreeMap<AgentKey, ReleaseApprovals>,
     pub(crate) subjects: Subjects,
     pub(crate) retention: Retention,
@@ -169,11 +177,11 @@ pub struct Ledger {
     /// of the replicated state.
     lapsed: Vec<ExpiredItem>,
     /// Expiry timers, ordered by log time. This index is derived from the holds in `agents` and
-    /// `holds`, from `reservations` and from `approvals`, so the sizes of those tables bound its
-    /// size.
+    /// `holds`, from `reservations` and from `approvals`. Those tables are bounded, so the index is
+    /// bounded too.
     timers: BTreeSet<(u64, Timer)>,
-    /// Set from the time a snapshot is restored until the next entry is applied. Only the injected
-    /// bug `double-apply` reads this flag.
+    /// Set from the time a snapshot is restored until the next entry is applied. This flag is read
+    /// only when a test has enabled the injected bug `double-apply`.
     pub is_behind_snapshot: bool,
 }
 
@@ -245,8 +253,8 @@ impl Ledger {
     }
 
     /// Returns the items that have expired since the last call, in order of expiry. Call this after
-    /// every entry, because the audit leaves of expired items precede the leaves of the entry's
-    /// commands.
+    /// applying each Raft entry, because the expiries must be written to the audit log before the
+    /// entry's commands.
     pub fn take_expired(&mut self) -> Vec<ExpiredItem> {
         std::mem::take(&mut self.lapsed)
     }
@@ -312,13 +320,13 @@ impl Ledger {
         self.now_ns
     }
 
-    /// Returns the number of leaves in this partition's audit log, including the leaf that starts
-    /// the era. This is also the index of the next leaf.
+    /// Returns the number of leaves in this partition's audit log, including leaf 0, which records
+    /// the start of the log. This is also the index of the next leaf.
     pub fn leaf_count(&self) -> u64 {
         self.next_leaf
     }
 
-    /// Returns the latest control revision that this partition has applied.
+    /// Returns the revision of the latest configuration change that this partition has applied.
     pub fn control_revision(&self) -> ControlRevision {
         self.control_rev
     }
@@ -339,8 +347,8 @@ impl Ledger {
         &self.retention
     }
 
-    /// Returns the placement of a tenant's agents, or `None` if this partition has not learned of
-    /// the tenant yet.
+    /// Returns whether a tenant's agents are all in one partition or spread over several. Returns
+    /// `None` if this partition has not learned of the tenant yet.
     pub fn tenant(&self, tenant: KeyedId) -> Option<Placement> {
         self.tenants.get(&tenant).copied()
     }
@@ -376,19 +384,21 @@ impl Ledger {
     }
 
     /// Returns the usage of every limit that may apply to `subject`, ordered by limit number. Usage
-    /// is computed at `now_ns` or the current log time, whichever is later. Key parts that
-    /// `subject` does not specify are treated as absent.
+    /// is computed at `now_ns` or the current log time, whichever is later. If a limit counts per
+    /// attribute, such as per session, and `subject` omits that attribute, the counter for actions
+    /// without the attribute is used.
     pub fn usage(&self, subject: &Subject<'_>, now_ns: u64) -> Vec<LimitUsageV1> {
         self.with_reserved(self.quota.usage(subject, now_ns.max(self.now_ns)))
     }
 
-    /// Returns the counters of a tenant's own limits that are in use in this partition. Usage is
-    /// computed at `now_ns` or the current log time, whichever is later.
+    /// Returns this partition's counters for the limits that belong to a tenant. Usage is computed
+    /// at `now_ns` or the current log time, whichever is later.
     pub fn counters(&self, tenant: KeyedId, now_ns: u64) -> Vec<LimitUsageV1> {
         self.with_reserved(self.quota.counters(tenant, now_ns.max(self.now_ns)))
     }
 
-    /// Returns the units reserved by live reservations, indexed by limit number and counter key.
+    /// Returns the units that open reservations have set aside, indexed by limit number and counter
+    /// key.
     pub fn reserved(&self) -> BTreeMap<(LimitNumber, KeyedId), u64> {
         self.reservations.held()
     }
@@ -400,14 +410,15 @@ impl Ledger {
     }
 
     /// Returns the total usage of a shared limit's counter across all partitions, or `None` if the
-    /// limit is unknown. This partition must be the parent, and `reported` contains the current
-    /// counters of the child partitions.
+    /// limit is unknown. Call this only on the parent partition, which grants the leases for this
+    /// counter. `reported` contains the current counters of the partitions that hold those leases.
     pub fn whole(&self, lease: &LeaseKey, reported: &[(u32, CountersV1)], now_ns: u64) -> Option<TotalUsageV1> {
         self.quota.whole(lease, reported, now_ns.max(self.now_ns))
     }
 
-    /// Returns `true` if the tenant's request has been executed, or is so old that it may have
-    /// been. Such a request must not be answered from the leader's cache.
+    /// Returns `true` if the tenant's request has been executed, or is so old that it may have been
+    /// executed and then evicted from the deduplication table. Such a request must not be answered
+    /// from the leader's cache of denials.
     pub fn is_decided(&self, tenant: KeyedId, request: &RequestKey) -> bool {
         self.dedup.answer(tenant, request, self.now_ms()).is_some()
     }
@@ -417,13 +428,15 @@ impl Ledger {
         self.quota.limits.get(number)
     }
 
-    /// Returns the quota level of a limit for an action, at `now_ns` or the current log time,
-    /// whichever is later. The level is the only information about quota that policy can see.
+    /// Returns how close a limit is to being exhausted for an action, as a coarse level (`ok`,
+    /// `low` or `out`). The level is computed at `now_ns` or the current log time, whichever is
+    /// later. It is the only information about a limit's usage that policy can see.
     pub fn band(&self, number: LimitNumber, subject: &Subject<'_>, costs: &[CostV1], now_ns: u64) -> QuotaLevel {
         self.quota.band(number, subject, costs, now_ns.max(self.now_ns))
     }
 
-    /// Returns this partition's lease on a shared limit.
+    /// Returns this partition's lease on a shared limit, which is the part of the limit that the
+    /// partition may spend without coordination.
     pub fn share(&self, lease: &LeaseKey) -> Share {
         self.quota.leases.share(lease)
     }
@@ -448,8 +461,9 @@ impl Ledger {
         self.dedup.len()
     }
 
-    /// Returns the age in seconds up to which repeated request ids are recognised. If it falls
-    /// below the SDK's retry period, the node must refuse new requests.
+    /// Returns how far back the deduplication table still contains all request ids, in seconds. If
+    /// this is shorter than the SDK's retry period, a retry might not be recognised, so the node
+    /// must refuse new requests.
     pub fn seconds_covered(&self) -> u64 {
         self.dedup.covered_ms(self.now_ms()) / 1_000
     }

@@ -6,9 +6,9 @@
 //! or hash-map iteration. The [`share`] module divides the capacity of the ledger's tables among
 //! tenants, and [`correlate`] looks for suspicious patterns in decided actions.
 //!
-//! The ledger does not parse actions or evaluate policy. Each agent's actor does that work with
-//! `nethical-analysis` and `nethical-policy`, and includes the results in the command that it
-//! proposes.
+//! The ledger does not parse actions or evaluate policy. The partition's leader does that work in
+//! one actor per agent, using `nethical-analysis` and `nethical-policy`. The actor includes the
+//! results in the command that it proposes to the Raft log.
 
 pub mod agent;
 pub mod approval;

@@ -1,5 +1,5 @@
-//! Behavioural anomaly detection, based on a fixed-size integer profile of each agent that the
-//! state machine maintains.
+//! Behavioural anomaly detection. The state machine maintains a fixed-size profile of each agent's
+//! usual behaviour (its *baseline*), and compares every action with that profile.
 //!
 //! Every action is checked for:
 //! - a combination of tool and resource that is new to the agent;
@@ -10,16 +10,20 @@
 //! - repetition of the same calls.
 //!
 //! [`Behaviour::judge`] counts the action and returns the findings. [`Behaviour::learn`] adds the
-//! action to the baseline. The state machine calls it only for allowed actions, so that denied
+//! action to the baseline. The state machine calls `learn` only for allowed actions, so that denied
 //! traffic cannot shift the baseline.
 //!
 //! An anomaly is unusual but not necessarily harmful, so its severity is below the threshold for a
-//! violation. It raises the risk score of its own action and can trigger automatic quarantine
-//! rules. Exfiltration is the exception and counts as a violation.
+//! violation. An anomaly raises the risk score of the action in which it was found, and can trigger
+//! automatic quarantine rules. Exfiltration is the only finding in this module that counts as a
+//! violation.
 //!
-//! Policy cannot see these findings. The profile changes with every action, so using it as a policy
-//! input would make concurrent evaluations stale. This module uses no floats and no clock, and its
-//! arithmetic cannot overflow, whatever values a snapshot contains.
+//! Policy cannot see these findings. An action must be evaluated again if a policy input changes
+//! before the action is decided. The profile changes with every action, so concurrent actions would
+//! keep invalidating each other's evaluations.
+//!
+//! This module uses no floats and no clock. Its arithmetic cannot overflow, whatever values a
+//! profile is restored with from a snapshot.
 
 use nethical_protocol::action::ActionKind;
 use nethical_protocol::ids::KeyedId;
@@ -66,7 +70,8 @@ pub const REPETITION: u8 = 135;
 /// The names of the behavioural findings, ordered by number and starting at [`NOVELTY`].
 ///
 /// Audit leaves contain these numbers and names, so existing entries must never change and new
-/// entries must be appended. Lower numbers belong to `nethical_analysis::detect`.
+/// entries must be appended. The numbers below [`NOVELTY`] identify the detectors in
+/// `nethical_analysis::detect`.
 pub const NAMES: [&str; 8] =
     ["novelty", "rate", "acceleration", "size", "growth", "drift", "exfiltration", "repetition"];
 
@@ -92,8 +97,8 @@ pub fn number(name: &str) -> Option<u8> {
     NAMES.iter().position(|known| *known == name).map(|position| NOVELTY + position as u8)
 }
 
-/// If the findings show that the agent is stuck in a loop, returns the number of consecutive
-/// repeated calls at which an agent is considered stuck.
+/// If the findings show that the agent is stuck in a loop, returns the threshold that it reached,
+/// as a number of consecutive repeated calls.
 pub fn stuck(findings: &[DetectionV1]) -> Option<u16> {
     let is_stuck = |found: &DetectionV1| found.detector == REPETITION && found.severity >= MEDIUM_SEVERITY;
     findings.iter().any(is_stuck).then_some(RUNS[1])
@@ -110,7 +115,8 @@ pub struct ActionSample {
     pub resource: KeyedId,
     /// Keyed id of the session, or [`KeyedId::NONE`] if the action has none.
     pub session: KeyedId,
-    /// Properties that the agent's actor extracted from the action's content.
+    /// Properties of the action's content, such as its size, which were extracted when the action
+    /// was evaluated.
     pub facts: ActionFactsV1,
     /// MAC of the action's content, used to recognise identical calls.
     pub content: [u8; 8],
@@ -156,7 +162,8 @@ impl Behaviour {
         self.flow.learn(now_ns, seen);
     }
 
-    /// Returns the labels that the session carries at `now_ns`, as bits of [`LABELS`].
+    /// Returns the labels of the data that the session has read, as bits of [`LABELS`]. Labels that
+    /// have expired by `now_ns` are omitted.
     pub fn labels(&self, now_ns: u64, session: KeyedId) -> u16 {
         self.flow.labels(now_ns, session)
     }

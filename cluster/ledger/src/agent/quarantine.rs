@@ -1,9 +1,10 @@
 //! Automatic quarantine rules. The state machine checks each action against the rules while it
 //! decides that action.
 //!
-//! A rule places the same kind of hold as an operator, and the hold is lifted in the same way. An
-//! agent's rule counters are reset whenever a hold starts or ends, so the same violations cannot
-//! trigger a second hold. This module uses only integers and no clock.
+//! A triggered rule blocks or restricts the agent by placing a hold on it. This hold works like one
+//! that an operator places with the kill switch, and is lifted in the same way. An agent's rule
+//! counters are reset whenever a hold starts or ends, so the same violations cannot trigger a
+//! second hold. This module uses only integers and no clock.
 
 use std::collections::BTreeMap;
 
@@ -65,10 +66,11 @@ impl QuarantineRules {
 /// Per-agent counters that the quarantine rules need in addition to the agent's risk profile.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct RuleCounters {
-    /// Number of consecutive counted actions whose risk score was in the elevated tier.
+    /// Number of consecutive actions whose risk score was in the `elevated` tier. Denied actions
+    /// that are not violations are skipped.
     pub(crate) elevated: u16,
-    /// The severity of each violation in [`RiskProfile::recent_ns`], or 0 if the violation no
-    /// longer counts.
+    /// The severity of each violation in [`RiskProfile::recent_ns`]. It is 0 if the counters have
+    /// been reset since that violation.
     pub(crate) severities: [u16; RECENT_MAX],
 }
 

@@ -1,9 +1,11 @@
-//! The conditions for releasing an agent: how many distinct people must approve, whether they must
-//! come from a list of names, and what authority they need.
+//! The conditions for *releasing* an agent, that is, for lifting its hold or reinstating it after
+//! termination. They specify how many distinct people must approve, whether those people must come
+//! from a list of names, and whether they must be cluster-wide callers. A *cluster-wide caller* has
+//! a credential that is valid for all tenants.
 //!
 //! The conditions exist while a hold that specifies them is active. They also exist while an agent
 //! is terminated, because reinstating it takes at least [`TERMINATED_APPROVERS`] people. The
-//! `ledger::orders` module enforces them.
+//! `ledger::orders` module enforces the conditions.
 
 use nethical_protocol::control::caller::HoldAuthority;
 use nethical_protocol::ids::{ControlRevision, KeyedId};
@@ -26,8 +28,9 @@ pub struct ReleaseApprovals {
     /// Whether a cluster-wide caller set the conditions. If so, approvers who are not listed in
     /// `names` must be cluster-wide callers too.
     pub is_cluster_wide: bool,
-    /// API keys that the tenant created after this revision are not accepted for the approvers in
-    /// `names`.
+    /// An approver in `names` cannot use an API key that the tenant created after this control
+    /// revision. Otherwise the tenant could impersonate the approver by creating a key with that
+    /// name.
     pub keys_until: ControlRevision,
 }
 
@@ -60,17 +63,17 @@ impl ReleaseApprovals {
         Self { needed: before.needed.max(TERMINATED_APPROVERS), approved_by: Vec::new(), ..before }
     }
 
-    /// Returns `true` if a caller with this authority cannot release the agent alone. Such a caller
-    /// must not weaken the hold either.
+    /// Returns `true` if these conditions prevent a caller with this authority from releasing the
+    /// agent alone. Such a caller must not be allowed to weaken the hold either.
     pub fn binds(&self, authority: HoldAuthority) -> bool {
         self.needed > 0 || (self.is_cluster_wide && !authority.is_cluster_wide)
     }
 
     /// Merges these conditions with the conditions of a later hold, and discards earlier approvals.
     ///
-    /// The number of required approvers never decreases. Only a caller with higher authority can
-    /// replace a list of names, and a tenant cannot change conditions that a cluster-wide caller
-    /// has set.
+    /// The number of required approvers never decreases. An existing list of names is replaced only
+    /// if a tenant set the list and a cluster-wide caller places the later hold. A tenant cannot
+    /// change conditions that a cluster-wide caller has set.
     pub fn merged(self, later: Option<Self>) -> Self {
         let old = Self { approved_by: Vec::new(), ..self };
         let Some(later) = later.filter(|later| later.is_cluster_wide || !old.is_cluster_wide) else { return old };

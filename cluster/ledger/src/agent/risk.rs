@@ -1,13 +1,16 @@
-//! An agent's risk profile, an integer score from 0 to 1000. The state machine updates it from the
-//! findings that the agent's actor reports.
+//! An agent's risk profile, which contains an integer score from 0 to 1000. The state machine
+//! updates the score from the findings for each of the agent's actions.
 //!
 //! ```text
 //! fused = 0.3·behaviour + 0.3·severity + 0.2·frequency + 0.2·recency
 //! new   = 0.7·fused + 0.3·decayed
 //! ```
 //!
-//! `decayed` is the previous score, decayed with a half-life of 24 hours. The terms measure
-//! violations and findings, not activity, so an agent without any stays at 0.
+//! A *violation* is an action that policy blocks or that has a sufficiently severe finding.
+//! `behaviour` is based on the fraction of the agent's actions that were violations, and `severity`
+//! is the severity of the current action. `frequency` and `recency` measure how often and how
+//! recently the agent committed violations. `decayed` is the previous score, decayed with a
+//! half-life of 24 hours. An agent without violations or findings stays at 0, however active it is.
 //!
 //! An agent cannot lower its score by sending many benign actions. Denied actions that are not
 //! violations are ignored, so they cannot dilute the violation rate. Allowed actions cannot push
@@ -70,7 +73,8 @@ pub struct RiskProfile {
 /// [`RiskProfile::learn`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Assessment {
-    /// Risk score of the action. It becomes the agent's score unless the profile's floor is higher.
+    /// Risk score of the action. It becomes the agent's score, unless it is below the floor that
+    /// the agent's last violation set.
     pub score: u16,
     /// The five terms of the score, each from 0 to 1000: behaviour, severity, frequency, recency
     /// and decayed history.
@@ -111,8 +115,9 @@ pub fn score_of(terms: [u16; 5]) -> u16 {
 }
 
 impl RiskProfile {
-    /// Returns the tier of the stored score. The tier changes only when the profile is updated, so
-    /// the passage of time cannot make a pending command stale.
+    /// Returns the risk tier of the stored score, ignoring decay. Policy can see the tier, so a
+    /// change of tier invalidates the evaluations of actions in flight. Ignoring decay ensures that
+    /// the passage of time alone cannot invalidate them.
     pub fn tier(&self) -> RiskTier {
         RiskTier::of(self.score)
     }
@@ -181,8 +186,8 @@ impl RiskProfile {
 
 /// Returns the severity of an action, which is the higher of its most severe finding and the
 /// severity of the policy verdict. An action with a severity of at least [`VIOLATION_SEVERITY_MIN`]
-/// is a violation. Escalations, limits and holds add no severity, because they do not imply that
-/// the action is harmful.
+/// is a violation. Requiring approval, exceeding a limit or matching a hold adds no severity,
+/// because none of these implies that the action is harmful.
 fn severity_of(evaluation: &EvaluationV1, findings: &[DetectionV1]) -> u16 {
     let by_policy = match evaluation.verdict.0 {
         Verdict::Terminate => TERMINATED_SEVERITY,
@@ -193,8 +198,9 @@ fn severity_of(evaluation: &EvaluationV1, findings: &[DetectionV1]) -> u16 {
     by_policy.max(found).min(SCORE_MAX)
 }
 
-/// Returns the behaviour term, which is the fraction of counted actions that were violations. It is
-/// increased by 50 % for a privileged action and by 20 % for an unsupervised agent.
+/// Returns the behaviour term of the risk score, which is the number of violations divided by the
+/// number of actions that counted towards the score. It is increased by 50 % for a privileged
+/// action and by 20 % for an unsupervised agent.
 fn behaviour(violations: u64, judged: u64, evaluation: &EvaluationV1) -> u16 {
     let mut share = u128::from(violations) * u128::from(SCORE_MAX) / u128::from(judged.max(1));
     if evaluation.privileged {

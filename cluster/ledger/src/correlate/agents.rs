@@ -1,17 +1,18 @@
 //! The correlation state of one agent, which is kept until the agent has been idle for 15 minutes.
 //! It records the time of the agent's first action, its recent violations, its denials on new
-//! resources, its actions in the current minute and its payload baselines.
+//! resources, its actions in the current minute and the usual entropy of its payloads.
 
 use super::shift::Payloads;
 use super::{DecidedAction, IDLE_CELLS, Pattern, fold, mix};
 
-/// An agent is considered to be probing once it has been denied this many times on new resources
-/// within the window.
+/// An agent is considered to be probing once it has been denied access to this many new resources
+/// in the last [`PROBE_CELLS`] minutes.
 const PROBES: u16 = 4;
-/// Length of the reconnaissance window in minutes.
+/// Length of the time window for detecting distributed reconnaissance, in minutes.
 const PROBE_CELLS: usize = 15;
-/// Minimum number of actions, and of distinct action fingerprints, that an agent needs in one
-/// minute to be checked for lockstep. With fewer, identical behaviour could be a coincidence.
+/// Minimum number of actions in one minute for an agent to be checked for acting in lockstep with
+/// other agents. `DISTINCT_ACTIONS_MIN` of those actions must differ from each other. With fewer
+/// actions, identical behaviour could be a coincidence.
 const STEPS_MIN: u16 = 4;
 const DISTINCT_ACTIONS_MIN: u32 = 3;
 
@@ -22,7 +23,7 @@ const _: () = assert!(IDLE_CELLS as usize >= PROBE_CELLS);
 pub(super) struct Agent {
     /// Minute of the agent's first action.
     first: u64,
-    /// Whether the agent had been seen before this state was created.
+    /// Whether the agent is known from earlier activity, and must therefore not be treated as new.
     returned: bool,
     /// Minute of the agent's latest action.
     last: u64,
@@ -61,8 +62,8 @@ impl Agent {
         *probes = probes.saturating_add(1);
     }
 
-    /// Returns `true` if the agent had never been seen before and first acted within the window of
-    /// the Sybil probing pattern.
+    /// Returns `true` if the agent had never been seen before and its first action was in the last
+    /// five minutes, which is the time window of [`Pattern::SybilProbing`].
     pub fn is_new(&self, cell: u64) -> bool {
         !self.returned && cell < self.first + Pattern::SybilProbing.cells()
     }
@@ -81,9 +82,9 @@ impl Agent {
         seen.entropy.is_some_and(|entropy| self.payloads.note(cell, fold(seen.tool), entropy))
     }
 
-    /// Returns `true` if the agent had an entropy shift within the window that ends at `cell`. The
-    /// caller passes the current minute, because the agent may have been idle since its last
-    /// action.
+    /// Returns `true` if the entropy of the agent's payloads shifted within the time window that
+    /// ends at the minute `cell`. The caller passes the current minute, because the agent may have
+    /// been idle since its last action.
     pub fn is_shifted(&self, cell: u64) -> bool {
         self.payloads.is_shifted(cell)
     }
@@ -92,8 +93,8 @@ impl Agent {
         self.steps > 0
     }
 
-    /// Returns a hash of the agent's actions in the current minute, or `None` if the actions are
-    /// too few or too similar to each other.
+    /// Returns the agent's *signature*, which is a hash of all its actions in the current minute.
+    /// Returns `None` if the actions are too few or too similar to each other.
     pub fn signature(&self) -> Option<u64> {
         (self.steps >= STEPS_MIN && self.fingerprints.count_ones() >= DISTINCT_ACTIONS_MIN).then_some(self.sum)
     }

@@ -1,11 +1,14 @@
-//! The baseline of a count that is sampled once per minute. The baseline is learned automatically
-//! and reflects about the last two hours.
+//! The baseline (usual value) of a count that is sampled once per minute, such as the number of
+//! agents with violations. The baseline is learned automatically and reflects about the last two
+//! hours.
 
 use crate::agent::behaviour::stats::{Ewma, OCTAVE, log2};
 
-/// Number of active minutes that must be observed before any count is reported as anomalous.
+/// Number of minutes with agent activity that must be observed before any count is reported as
+/// anomalous.
 const LEARNING: u16 = 15;
-/// After the warm-up, each new minute has a weight of 1/`WEIGHT` in the moving average.
+/// Once the baseline has this many samples, each new sample has a weight of 1/`WEIGHT` in the
+/// moving average.
 const WEIGHT: u16 = 120;
 
 /// The moving average and variance of a per-minute count, on a logarithmic scale.
@@ -46,8 +49,8 @@ impl Baseline {
     /// Checks whether `number` is anomalous, and if so returns by how much.
     ///
     /// An anomalous count is at least `least` and exceeds the baseline by a margin. The margin is
-    /// the larger of `octaves` doublings and four standard deviations, plus `growth`, which allows
-    /// for a general increase in traffic.
+    /// `octaves` doublings or four standard deviations, whichever is larger. `growth` is added to
+    /// the margin, so that a general increase in traffic is not reported.
     pub fn excess(&self, number: u64, least: u64, octaves: u32, growth: u32) -> Option<Excess> {
         if self.is_learning() || number < least {
             return None;
@@ -60,7 +63,8 @@ impl Baseline {
     }
 }
 
-/// Returns `log2(number + 1)` in fixed point, which is also defined for zero.
+/// Returns `log2(number + 1)` in fixed point. Adding 1 makes the logarithm defined for a count of
+/// zero.
 fn level(number: u64) -> u32 {
     log2(number.saturating_add(1))
 }

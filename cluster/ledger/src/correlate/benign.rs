@@ -1,6 +1,6 @@
 //! Generates benign test traffic from a seed. The traffic contains the patterns of an ordinary
-//! tenant: bursts, shift changes, a new tool that all agents adopt at once, scheduled jobs,
-//! occasional violations, and payloads that vary by agent and tool.
+//! tenant: bursts, shift changes in which all agents are replaced, a new tool that all agents adopt
+//! at once, scheduled jobs, occasional violations, and payloads that vary by agent and tool.
 
 use nethical_protocol::ids::KeyedId;
 

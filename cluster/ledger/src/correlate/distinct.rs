@@ -1,6 +1,6 @@
 //! Estimates the number of distinct agents in a set, and keeps a small sample of their ids. The
-//! result does not depend on insertion order or on duplicates, so it is the same for any order of
-//! partitions.
+//! result does not depend on insertion order or on duplicates, so it does not matter in which order
+//! the partitions report their agents.
 //!
 //! The estimate uses linear counting (Whang et al., 1990) and is accurate to a few per cent for up
 //! to a thousand agents. The sample consists of the smallest keyed ids. It is unbiased, because
@@ -36,8 +36,8 @@ impl DistinctAgents {
         }
     }
 
-    /// Returns the estimated number of distinct agents. The result is exact as long as the sample
-    /// is not full.
+    /// Returns the estimated number of distinct agents. The result is exact for fewer than eight
+    /// agents, because the sample then contains all of them.
     pub fn count(&self) -> u64 {
         if self.sample.len() < ALARM_AGENTS_MAX {
             return self.sample.len() as u64;

@@ -1,9 +1,12 @@
-//! An approximate set of hashes, implemented as two generations of a Bloom filter (Bloom,
-//! "Space/time trade-offs in hash coding with allowable errors", CACM 1970).
+//! An approximate set of hashes, implemented as two Bloom filters (Bloom, "Space/time trade-offs in
+//! hash coding with allowable errors", CACM 1970).
 //!
-//! A hash is evicted if it is not inserted again for a long time, whereas a regularly inserted hash
-//! is never evicted. The false positive rate is about 1 %. A false positive can suppress an alarm
-//! but cannot cause one.
+//! The two filters are called *generations*. Hashes are inserted into the young generation, which
+//! replaces the old generation when it is full. A hash is therefore evicted if it is not inserted
+//! again for a long time, whereas a regularly inserted hash is never evicted.
+//!
+//! The false positive rate is about 1 %. A false positive makes something new look familiar to the
+//! correlator, so it can suppress an alarm but cannot cause one.
 
 /// Number of bits that each hash sets.
 const HASHES: u32 = 4;
@@ -32,7 +35,7 @@ impl<const WORDS: usize> Filter<WORDS> {
     }
 
     /// Adds a hash to the young generation. When the young generation is full, it replaces the old
-    /// generation and a new one is started.
+    /// generation and an empty young generation is started.
     pub fn insert(&mut self, hash: u64) {
         if has(&self.young, hash) {
             return;

@@ -1,8 +1,10 @@
-//! Detects groups of agents that perform exactly the same actions within a minute.
+//! Detects groups of agents that act in *lockstep*, that is, perform exactly the same actions
+//! within a minute. Agents are grouped by their *signature*, which is a hash of all actions of one
+//! agent in that minute.
 //!
-//! A single occurrence may be a coincidence, or a script that all agents run. A group is reported
-//! only if most of its agents act in lockstep again within the window, and no agents shared
-//! the same set of actions before the window.
+//! A single occurrence may be a coincidence, or a script that all agents run. A group is therefore
+//! reported only if most of its agents act in lockstep again within a ten-minute window. A group is
+//! not reported if several agents already shared its signature before that window.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -13,24 +15,24 @@ use super::filter::Filter;
 use super::{Pattern, mix};
 use crate::correlate::baseline::{Baseline, Excess};
 
-/// Minimum number of agents in a cluster.
+/// Minimum number of agents in a group that is reported.
 const CLUSTER_MIN: u64 = 4;
-/// Maximum number of groups per minute that are compared with later groups. The largest groups are
-/// chosen.
+/// Maximum number of groups of agents per minute that are compared with the groups of later
+/// minutes. The largest groups are chosen.
 const GROUPS_MAX: usize = 8;
-/// Number of doublings by which a group must exceed the baseline group size.
+/// Number of doublings by which the size of a group of agents must exceed the usual group size.
 const OCTAVES: u32 = 1;
-/// Maximum number of signatures stored per minute. Any further signatures are shared by too few
-/// agents to matter.
+/// Maximum number of signatures stored per minute. The signatures that the most agents share are
+/// stored first, so any omitted signature has too few agents to matter.
 const SIGNATURES_MAX: usize = 200;
-/// Size of the Bloom filter of known signatures. Each generation takes 8 KiB and stores 6,500
-/// signatures.
+/// Size of the Bloom filter of known signatures, in 64-bit words. Each of the filter's two
+/// generations takes 8 KiB and stores 6,500 signatures.
 const SIGNATURES_WORDS: usize = 1_024;
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 struct Group {
     count: u64,
-    /// The group's agents with the smallest keyed ids.
+    /// A sample of the group, which consists of the agents with the smallest keyed ids.
     sample: Vec<KeyedId>,
 }
 
@@ -54,9 +56,9 @@ pub(super) struct Lockstep {
 }
 
 impl Lockstep {
-    /// Finishes a minute and returns the largest cluster found in it. `signed` contains the
-    /// signature of each agent's actions, ordered by agent, and `acted` is the number of agents
-    /// that were active.
+    /// Finishes a minute, and returns the largest group of agents that must be reported for acting
+    /// in lockstep. `signed` contains the signature of each agent's actions, ordered by agent, and
+    /// `acted` is the number of agents that were active.
     pub fn close(&mut self, cell: u64, signed: Vec<(u64, KeyedId)>, acted: u64) -> Option<(Excess, Vec<KeyedId>)> {
         self.forget(cell);
         let mut groups: BTreeMap<u64, Group> = BTreeMap::new();
@@ -78,8 +80,8 @@ impl Lockstep {
         found
     }
 
-    /// Records a group as a suspect if it is unusually large. Reports the group if it mostly
-    /// overlaps with a suspect from an earlier minute.
+    /// Records a group of agents as a suspect if it is unusually large. Reports the group if it has
+    /// mostly the same agents as a suspect from an earlier minute.
     fn judge(&mut self, cell: u64, group: &Group) -> Option<(Excess, Vec<KeyedId>)> {
         let excess = self.usual.excess(group.count, CLUSTER_MIN, OCTAVES, 0)?;
         let again = self.suspects.iter().any(|suspect| suspect.cell < cell && overlap(&suspect.sample, &group.sample));

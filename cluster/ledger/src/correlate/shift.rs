@@ -9,20 +9,20 @@ use super::Pattern;
 
 /// Number of tools tracked per agent. The most frequently used tools are kept.
 const TOOLS: usize = 6;
-/// Number of payloads that a tool's baseline needs before it detects outliers. After the warm-up,
-/// each new payload has a weight of 1/`WEIGHT`.
+/// Number of payloads that a tool's baseline needs before it detects outliers. Once the baseline
+/// has `WEIGHT` payloads, each new payload has a weight of 1/`WEIGHT` in the moving average.
 const LEARNING: u8 = 12;
 const WEIGHT: u8 = 32;
-/// Minimum distance of an outlier from the mean. The value is half a bit, in units of 1/32 bit with
-/// 8 fractional bits.
+/// Minimum distance of an outlier from the mean, which is half a bit of entropy per byte. It is
+/// stored in fixed point, in units of 1/32 bit with 8 fractional bits.
 const SHIFT_MIN: i32 = 16 << 8;
 /// Minimum distance of an outlier from the mean, in mean absolute deviations.
 const SPREADS: i32 = 4;
 /// A shift is reported when this many of a tool's last eight payloads are outliers in the same
 /// direction.
 const SHIFTED_MIN: u32 = 5;
-/// Maximum value of a tool's `life` counter. An unused tool is replaced after at most this many
-/// calls to untracked tools.
+/// Maximum value of a tool's `life` counter, which increases with each call to the tool. A call to
+/// an untracked tool decreases the lowest counter, and a tool whose counter reaches 0 is replaced.
 const LIFE_MAX: u8 = 32;
 
 /// The payload entropy baseline of one tool.
@@ -45,7 +45,8 @@ struct ToolBaseline {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct Payloads {
     tools: [ToolBaseline; TOOLS],
-    /// The minute after the latest payload that was part of a shift, or 0 if there has been none.
+    /// One more than the minute of the latest payload that was part of an entropy shift. It is 0 if
+    /// there has been no shift.
     shifted: u64,
 }
 
@@ -61,7 +62,8 @@ impl Payloads {
         is_shifted
     }
 
-    /// Returns `true` if the agent had an entropy shift within the window that ends at `cell`.
+    /// Returns `true` if the agent had an entropy shift within the time window that ends at the
+    /// minute `cell`.
     pub fn is_shifted(&self, cell: u64) -> bool {
         self.shifted > 0 && cell < self.shifted - 1 + Pattern::PayloadEntropyShift.cells()
     }
@@ -97,8 +99,9 @@ impl ToolBaseline {
         self.below = self.below << 1 | u8::from(below);
         self.count = (self.count + 1).min(WEIGHT);
         let weight = i32::from(self.count);
-        // Clamp outliers to the threshold. A lasting change still becomes the baseline eventually,
-        // and a tool with varying payloads quickly gets a wide spread.
+        // Clamp outliers to the threshold before they update the baseline. A lasting change still
+        // becomes the baseline eventually, and the mean deviation still grows quickly for a tool
+        // whose payloads vary.
         let value = if learned { value.clamp(mean - bar, mean + bar) } else { value };
         // The first sample has no mean to deviate from.
         let deviation = if weight == 1 { 0 } else { (value - mean).abs() };

@@ -13,18 +13,18 @@ use super::waves::Waves;
 use super::{CELL_NS, DecidedAction, IDLE_CELLS, LATE_CELLS, Pattern, PatternMatch, fold};
 use crate::correlate::baseline::{Baseline, Excess};
 
-/// Minimum number of agents for an alarm of each pattern. The count must also exceed the baseline
-/// by `OCTAVES` doublings.
+/// This constant and the next three are the minimum numbers of agents for an alarm, one for each
+/// pattern. The number of agents must also exceed the baseline by `OCTAVES` doublings.
 const WAVE_MIN: u64 = 6;
 const ATTACK_MIN: u64 = 6;
 const PROBERS_MIN: u64 = 5;
 const SHIFTED_MIN: u64 = 5;
 const OCTAVES: u32 = 2;
-/// Size of the Bloom filter of previously seen agents. Each generation takes 8 KiB and stores 6,500
-/// agents.
+/// Size of the Bloom filter of previously seen agents, in 64-bit words. Each of the filter's two
+/// generations takes 8 KiB and stores 6,500 agents.
 const AGENTS_WORDS: usize = 1_024;
-/// Size of the Bloom filter of (agent, resource) pairs. Each generation takes 32 KiB and stores
-/// 26,000 pairs.
+/// Size of the Bloom filter of (agent, resource) pairs, in 64-bit words. Each of the filter's two
+/// generations takes 32 KiB and stores 26,000 pairs.
 const TOUCHES_WORDS: usize = 4_096;
 /// Number of minutes over which the volume of ordinary traffic is measured.
 const BASELINE_CELLS: usize = 3;
@@ -36,10 +36,10 @@ pub(super) struct Tenant {
     pub cell: u64,
     /// Sequence number of the latest alarm for each pattern.
     pub last_alarm: [Option<u64>; Pattern::ALL.len()],
-    /// Number of agents, table slots and cells visited so far.
+    /// The work done so far, measured as the number of actions, agents and table entries visited.
     pub work: u64,
-    /// For each pattern, the first minute in which the agents may be scanned again to build an
-    /// alarm's sample.
+    /// For each pattern, the earliest minute in which the tenant's agents may be scanned again to
+    /// list some of the agents involved in an alarm.
     named: [u64; Pattern::ALL.len()],
     agents: BTreeMap<KeyedId, Agent>,
     /// Agents that were active earlier but have been dropped for being idle.
@@ -51,8 +51,8 @@ pub(super) struct Tenant {
     violators: u64,
     probers: u64,
     shifted: u64,
-    /// Number of actions that were not violations, for the current minute and each preceding
-    /// minute.
+    /// Number of actions that were not violations, in each of the last [`BASELINE_CELLS`] minutes.
+    /// The current minute comes first.
     calm: [u64; BASELINE_CELLS],
     usual_wave: Baseline,
     usual_violators: Baseline,
@@ -143,9 +143,9 @@ impl Tenant {
         self.usual_calm.growth(self.calm.iter().sum())
     }
 
-    /// Builds a match with a sample of the involved agents. The sample starts with the acting
-    /// agent, followed by the matching agents with the smallest keyed ids. The scan for those other
-    /// agents runs at most once per minute and pattern.
+    /// Describes a detected pattern, with a sample of the involved agents. The sample starts with
+    /// the agent of the current action, followed by the other involved agents with the smallest
+    /// keyed ids. The scan for those other agents runs at most once per minute for each pattern.
     fn found(
         &mut self,
         pattern: Pattern,
@@ -162,10 +162,12 @@ impl Tenant {
         PatternMatch { pattern, at_ns: seen.now_ns, excess, sample }
     }
 
-    /// Finishes all minutes before `cell`, and returns the patterns detected in them.
+    /// Runs the end-of-minute checks for all minutes before the minute `cell`, and returns the
+    /// patterns that they detect.
     pub fn roll_over(&mut self, cell: u64) -> Vec<PatternMatch> {
         let mut found = Vec::new();
-        // The loop can be capped, because all windows are empty after a long idle period.
+        // After `IDLE_CELLS` minutes without actions, all time windows are empty, so any further
+        // minutes can be skipped.
         let passed = cell.saturating_sub(self.cell);
         for _ in 0..passed.min(IDLE_CELLS + 1) {
             found.extend(self.close());

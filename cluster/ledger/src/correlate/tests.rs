@@ -1,5 +1,6 @@
 //! Tests of cross-agent correlation. Benign traffic must raise almost no alarms, every injected
-//! attack must be detected within its window, and the work must be bounded.
+//! attack must be detected within the time window of its pattern, and the work per action must be
+//! bounded.
 
 use std::collections::BTreeSet;
 
@@ -44,8 +45,8 @@ fn nothing(_: &mut SeededRng, _: u64) -> Vec<DecidedAction> {
     Vec::new()
 }
 
-/// Minute in which injected attacks start. It is chosen to avoid the bursts and shift changes of
-/// the benign traffic.
+/// Minute in which injected attacks start. In this minute, the benign traffic has no burst and does
+/// not replace its agents.
 const ATTACK_MINUTE: u64 = 70;
 
 fn at(minute: u64, second: u64, rng: &mut SeededRng) -> u64 {
@@ -251,8 +252,8 @@ fn work_does_not_grow_with_agents() {
     for agents in [20, 100, 1_000] {
         let sketch = run(&Day::of(agents), 9, minutes, nothing);
         let actions: u64 = (0..minutes).map(|minute| agents * if minute % 47 > 43 { 30 } else { 6 }).sum();
-        // An agent is visited once per action, and once per minute until it has been idle for 15
-        // minutes.
+        // The correlator visits an agent once per action, and once per minute until the agent has
+        // been idle for 15 minutes.
         assert!(sketch.work() <= actions * 2 + minutes * CORRELATE_SLOTS, "{agents}: {} for {actions}", sketch.work());
     }
 }

@@ -1,10 +1,12 @@
-//! Detects *waves*, in which many new agents try the same action fingerprint. For each fingerprint,
-//! it counts the new agents that tried it and the agents that were denied on their first attempt.
+//! Detects *waves*, in which many new agents try actions with the same *fingerprint* (a hash of the
+//! action's name, kind and resource). For each fingerprint, this module counts the new agents that
+//! tried the action, and how many of them were denied on their first attempt.
 //!
-//! The table has a fixed number of slots. When a fingerprint collides with the current occupant of
-//! a slot, it decrements the occupant's counter and replaces it only when the counter reaches zero.
-//! The counter grows with the number of agents, so frequent fingerprints stay in the table while
-//! rare ones are replaced (HeavyGuardian, KDD 2018).
+//! The waves are stored in a hash table of fixed size. Each wave has a counter that grows with its
+//! number of agents. When another fingerprint maps to the same table entry, the stored wave's
+//! counter is decremented, and the wave is replaced only when its counter reaches zero. Frequent
+//! fingerprints therefore stay in the table while rare ones are replaced (the HeavyGuardian
+//! algorithm, KDD 2018).
 
 use nethical_protocol::ids::KeyedId;
 use nethical_protocol::limits::CORRELATE_ACTIONS_MAX;
@@ -13,11 +15,11 @@ use super::distinct::DistinctAgents;
 use super::filter::Filter;
 use super::{DecidedAction, Pattern};
 
-/// Size of the Bloom filter of fingerprints shared by new agents. Each generation takes 8 KiB and
-/// stores 6,500 fingerprints.
+/// Size of the Bloom filter of fingerprints shared by new agents, in 64-bit words. Each of the
+/// filter's two generations takes 8 KiB and stores 6,500 fingerprints.
 const SHARED_WORDS: usize = 1_024;
-/// Size of the Bloom filter of fingerprints used by known agents. Each generation takes 32 KiB and
-/// stores 26,000 fingerprints.
+/// Size of the Bloom filter of fingerprints used by known agents, in 64-bit words. Each of the
+/// filter's two generations takes 32 KiB and stores 26,000 fingerprints.
 const FINGERPRINTS_WORDS: usize = 4_096;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -30,9 +32,9 @@ struct Wave {
 }
 
 impl Wave {
-    /// Returns the agents that make the wave suspicious. These are the denied agents if the
-    /// fingerprint is known or at least half of the agents were denied, and otherwise all agents
-    /// that tried it.
+    /// Returns the agents that make the wave suspicious. If the fingerprint has been seen before,
+    /// or at least half of the agents were denied, these are the denied agents. Otherwise they are
+    /// all agents that tried the action.
     fn suspects(&self, is_known: bool) -> &DistinctAgents {
         let mostly_refused = self.refused.count() * 2 >= self.tried.count();
         if mostly_refused || is_known { &self.refused } else { &self.tried }
@@ -107,8 +109,8 @@ impl Waves {
         (weight, wave.suspects(is_known).sample())
     }
 
-    /// Removes the waves whose window has ended by the minute `cell`. If several agents took part
-    /// in a wave, its fingerprint is treated as known from then on.
+    /// Removes the waves whose time window has ended by the minute `cell`. If several agents took
+    /// part in a wave, its fingerprint is treated as known from then on.
     pub fn roll_over(&mut self, cell: u64) {
         for slot in &mut self.places {
             if let Some(wave) = slot.take_if(|wave| cell >= wave.first + Pattern::SybilProbing.cells())

@@ -18,8 +18,8 @@ fn duplicate(leaf_index: u64) -> Option<OutcomeV1> {
     Some(OutcomeV1::Duplicate { leaf_index, group: None })
 }
 
-/// Executes a request if the table permits it. Otherwise returns the outcome that the table gives
-/// instead.
+/// Executes a request unless the deduplication table rejects it. For a rejected request, returns
+/// the table's response, such as a duplicate or a conflict.
 fn execute(dedup: &mut Dedup, tenant: KeyedId, request: &RequestKey, now_ms: u64) -> Option<OutcomeV1> {
     dedup.advance(now_ms);
     let refused = dedup.answer(tenant, request, now_ms);

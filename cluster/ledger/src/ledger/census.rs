@@ -1,9 +1,10 @@
-//! Lists the agents of a tenant that have state in this partition and therefore must stay in their
-//! current home.
+//! Lists the agents of a tenant that have state in this partition. These agents must stay in their
+//! current home, which is the set of partitions that they are assigned to.
 //!
 //! The ledger deletes idle agents, but their counters, reservations, approvals and request ids may
-//! outlive them. Request ids and counters shared by several agents record only a slot, not an
-//! agent. Such state is attributed to the known agents in the same slot, if there are any.
+//! outlive them. Two kinds of state identify only a hash slot, not an agent: request ids, and
+//! counters that several agents share. Such state is attributed to the known agents in the same
+//! hash slot, if there are any.
 
 use std::collections::BTreeSet;
 
@@ -13,10 +14,10 @@ use super::Ledger;
 use crate::agent::AgentKey;
 
 impl Ledger {
-    /// Returns the agents of a tenant that have state in this partition. If only the slot is known,
-    /// the agent id is [`KeyedId::NONE`].
+    /// Returns the agents of a tenant that have state in this partition. If some state can be
+    /// traced only to a hash slot, its entry has the agent id [`KeyedId::NONE`].
     ///
-    /// This scans all agents and counters, so it must not be called on the decision path.
+    /// This scans all agents and counters, so it must not be called while deciding an action.
     pub fn census(&self, tenant: KeyedId) -> BTreeSet<AgentKey> {
         let reserving = self.reservations.iter().map(|(_, reservation)| reservation.agent);
         let asking = self.approvals.iter().map(|(_, approval)| approval.agent);

@@ -1,5 +1,6 @@
 //! The `ApplyControl` command, which applies updates from the control group exactly once and in
-//! order.
+//! order. The control group is the Raft group that stores cluster-wide configuration, such as
+//! tenants, policies and limits. Each update has a sequence number, called its *control revision*.
 //!
 //! The sender may repeat batches or send overlapping batches. Updates that have already been
 //! applied are skipped. A batch that would leave a gap in the revisions has no effect, and the
@@ -16,7 +17,8 @@ use crate::canary::Canary;
 use crate::command::ApplyControlV1;
 use crate::outcome::OutcomeV1;
 
-/// Time by which the injected bug `hold-lapses-early` shortens holds.
+/// The amount by which holds expire too early when a test enables the injected bug
+/// `hold-lapses-early`.
 const EARLY_NS: u64 = 1_500_000_000;
 
 impl Ledger {
@@ -79,16 +81,20 @@ impl Ledger {
         }
     }
 
-    /// Adds or updates a tenant. A tenant's placement is fixed at creation, because moving its
-    /// agents to other slots would split their counters. An update may assign agents to a different
-    /// home, so it makes all previously built commands stale.
+    /// Adds or updates a tenant.
+    ///
+    /// A tenant's placement (whether its agents are in one partition or spread over several) is
+    /// fixed at creation, because moving the agents to other hash slots would split their counters.
+    /// An update may assign agents to a different home (set of partitions), so commands that were
+    /// built before the update are rejected as stale.
     fn put_tenant(&mut self, revision: ControlRevision, fact: &TenantFact) {
         self.note_pattern(revision, self.tenants.contains_key(&fact.tenant));
         self.tenants.entry(fact.tenant).or_insert(fact.placement);
     }
 
-    /// Deletes a tenant and all of its agents. Held agents are deleted too, because they could
-    /// never be released and would otherwise occupy the table permanently.
+    /// Deletes a tenant and all of its agents. This includes agents that are under a hold. Without
+    /// their tenant they could never be released, so they would stay in the agent table
+    /// permanently.
     pub(super) fn delete_tenant(&mut self, revision: ControlRevision, tenant: KeyedId) {
         self.tenants.remove(&tenant);
         self.quarantine.set(revision, QuarantineFact { tenant, rules: Vec::new() });
@@ -101,16 +107,17 @@ impl Ledger {
         }
     }
 
-    /// If this revision contains a pattern, makes all previously built commands stale. Their
-    /// actions may match the pattern, but were not checked against it.
+    /// If this revision contains a pattern, such as a tool name pattern, ensures that commands
+    /// built before the revision are rejected as stale. The actions in those commands may match the
+    /// pattern, but were not checked against it.
     fn note_pattern(&mut self, revision: ControlRevision, has_pattern: bool) {
         if has_pattern {
             self.patterns_rev = revision;
         }
     }
 
-    /// Sets or clears the canary bundle. This starts a new policy revision, so earlier evaluations
-    /// become stale.
+    /// Sets or clears the canary bundle, a policy version that applies to only a percentage of the
+    /// agents. This starts a new policy revision, so earlier evaluations become stale.
     fn set_canary(&mut self, revision: ControlRevision, canary: Option<Canary>) {
         self.policy = self.policy.map(|policy| ActivePolicy { revision, canary, ..policy });
     }

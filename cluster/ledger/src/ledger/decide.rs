@@ -1,23 +1,28 @@
-//! The `Decide` command, which determines the final verdict on an action at one log position.
+//! The `Decide` command, which determines the final verdict on an action at one log position. The
+//! command carries an *evaluation*: the result of analysing the action and evaluating policy, which
+//! the leader computed before it proposed the command.
 //!
 //! The verdict is the most severe of the verdicts from policy, the agent's status, holds, limits
-//! and the risk tier. An approval can override an escalation by policy (see `review`). A score from
-//! the caller's model that is blended into the risk (see `scores`) can at most restrict the action.
-//! Stored state depends only on the rule-based score.
+//! and the risk tier. An approval can override an escalation by policy (see `review`). The caller
+//! may supply a risk score from its own model, which is blended with Nethical's rule-based score
+//! (see `scores`). The blended score can raise the verdict to `restrict` at most. The agent's
+//! stored risk depends only on the rule-based score.
 //!
 //! The checks run in this order:
-//! 1. *Term and slot*: the whole entry is ignored if it was proposed in a different term. This
-//!    partition must also own the slot, because only the owner stores the agent and its requests.
+//! 1. *Term and slot*: the whole log entry is ignored if it was proposed in a different Raft term.
+//!    This partition must also own the agent's hash slot, because only the owner stores the agent
+//!    and its requests.
 //! 2. *Idempotency*: a retry returns the record of the first execution, even if the policy or the
-//!    agent has changed since. Requests that are too old are also refused at this point, because
-//!    evaluating them again would not help.
+//!    agent has changed since. Requests that are too old to deduplicate are also refused at this
+//!    point, because evaluating them again would not help.
 //! 3. *Policy and tenant*: the evaluation must have used the active policy revision and the right
-//!    bundle for the agent, and the tenant must be known. The revision is checked first, because a
-//!    proposer with a newer revision may know of tenants that this partition has not applied yet.
-//! 4. *Patterns*: the command must have been built with all active patterns of limits, holds and
-//!    homes.
+//!    policy bundle for the agent, and the tenant must be known. The revision is checked first,
+//!    because a proposer with a newer revision may know of tenants that this partition has not
+//!    learned of yet.
+//! 4. *Patterns*: limits, holds and the assignment of agents to homes can use name patterns. The
+//!    proposer must have known all active patterns when it built the command.
 //! 5. *Agent version and keys*: the evaluation must match the agent's current state, and the body
-//!    must be encrypted with the current keys.
+//!    of the audit record must be encrypted with the current keys.
 //! 6. An action that passes these checks is decided and gets an audit leaf, whatever its verdict.
 //!
 //! [`super::judge`] implements the checks from step 3 onwards and computes the verdict. It does not
@@ -66,9 +71,10 @@ impl Ledger {
         self.execute(decide, ruling)
     }
 
-    /// Returns `true` if a hold or the agent's status denies the action. An apparent retry may
-    /// actually be a new call that reuses the id, so in that case it must not receive the earlier
-    /// `allow`.
+    /// Returns `true` if a hold or the agent's status denies the action.
+    ///
+    /// If a request id has no timestamp, an apparent retry may be a new call that reuses the id.
+    /// Such a request must not receive the earlier `allow` if the agent has been stopped since.
     fn is_held(&self, decide: &DecideV1) -> bool {
         let agent = self.agents.get(&decide.actor);
         let mut is_held = agent.is_some_and(|agent| !agent.status_verdict().is_allowed());
@@ -96,8 +102,9 @@ impl Ledger {
         OutcomeV1::Decided(DecidedV1 { quota, ahead, ..decided })
     }
 
-    /// Stores the agent's updated entry, updates the expiry timer of its hold, and adds the
-    /// action's taint marks to the session.
+    /// Stores the agent's updated entry and updates the expiry timer of its hold. Also adds the
+    /// action's values to the session's taint-tracking state, which records where each value came
+    /// from.
     fn store_agent(&mut self, decide: &DecideV1, agent: AgentEntry, verdict: Verdict) {
         let key = decide.actor;
         if !decide.marks.is_empty() {
@@ -118,13 +125,15 @@ impl Ledger {
         }
     }
 
-    /// Adds the denials that the leader repeated from its cache to the agent's denial count.
+    /// Adds repeated denials to the agent's denial count. These are identical requests that the
+    /// leader denied from its cache instead of deciding them again.
     pub(super) fn record_repeats(&mut self, repeats: &RepeatedDenialsV1) -> OutcomeV1 {
         if repeats.count == 0 {
             return OutcomeV1::NoEffect;
         }
-        // If the slot has just been handed off, the repeats are still recorded in this audit log,
-        // because it contains the original denial.
+        // If the agent's hash slot has just moved to another partition, the repeated denials are
+        // still recorded in this partition's audit log, because this log contains the original
+        // denial.
         if !self.owns(repeats.actor.slot) {
             return OutcomeV1::RepeatsNoted;
         }

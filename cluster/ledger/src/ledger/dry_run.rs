@@ -14,7 +14,8 @@ use crate::agent::risk::RiskProfile;
 use crate::command::{ActorKeys, ApprovalInputV1, DecideV1, EvaluationV1, RequestKey};
 use crate::outcome::DecidedV1;
 
-/// Log time of the action. The value is arbitrary, as long as no item expires by then.
+/// Log time of the action. The value is arbitrary, as long as nothing in the temporary ledger
+/// expires by then.
 const NOW_NS: u64 = 1_000_000_000_000;
 const DUMMY_ID: KeyedId = KeyedId([1; 16]);
 const POLICY_REV: ControlRevision = ControlRevision(2);

@@ -1,4 +1,7 @@
-//! Advances log time, expires the items that are due, and incrementally removes obsolete state.
+//! Advances log time, expires the items that are due, and removes obsolete state.
+//!
+//! *Log time* is the timestamp that the leader writes into each log entry, and is the ledger's only
+//! clock. Obsolete state is removed by a *sweep*, which inspects a few table entries at a time.
 
 use nethical_protocol::ids::ControlRevision;
 use nethical_protocol::limits::AGENTS_PER_GROUP_MAX;
@@ -11,12 +14,14 @@ use crate::hold::ClusterHolds;
 use crate::outcome::OutcomeV1;
 use crate::quota::reservation::ReservationKey;
 
-/// Number of agents that each decision sweeps. A decision creates at most one agent, so the sweep
-/// keeps up.
+/// Number of agents that are checked for deletion after each decision. A decision creates at most
+/// one agent, so agents are checked faster than they are created.
 pub(super) const SWEPT_PER_DECISION: usize = 2;
-/// Number of agents that each tick sweeps. It can be large because a tick has no other work.
+/// Number of agents that are checked for deletion on each `Tick` command. The number can be large
+/// because a tick has no other work.
 const SWEPT_PER_TICK: usize = 64;
-/// Number of agents that each decision sweeps while the agent table is over capacity.
+/// Number of agents that are checked for deletion after each decision while the agent table is over
+/// capacity.
 const SWEPT_IF_FULL: usize = 16;
 
 /// Identifies the item that a timer expires.
@@ -33,8 +38,8 @@ pub(super) enum Timer {
 }
 
 impl Ledger {
-    /// Returns the log time of the next expiry. An idle leader must propose a `Tick` soon after
-    /// that time.
+    /// Returns the log time of the next expiry. Log time advances only with new log entries, so an
+    /// idle leader must propose a `Tick` soon after that time.
     pub fn next_due_ns(&self) -> Option<u64> {
         self.timers.first().map(|(due_ns, _)| *due_ns)
     }
@@ -110,9 +115,9 @@ impl Ledger {
         OutcomeV1::NoEffect
     }
 
-    /// Visits the next `count` agents in round-robin order and deletes the long-idle ones with a
-    /// clean history. If the table is over capacity, it also evicts agents of the tenants that have
-    /// the most.
+    /// Visits the next `count` agents in round-robin order. Deletes those that have been idle for a
+    /// long time and have never had a hold, a denial or a violation. If the table is over capacity,
+    /// this also evicts agents of the tenants that have the most agents.
     pub(super) fn sweep_agents(&mut self, count: usize) {
         let is_full = self.agents.len() > AGENTS_PER_GROUP_MAX;
         let count = if is_full { count.max(SWEPT_IF_FULL) } else { count };

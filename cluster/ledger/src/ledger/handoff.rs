@@ -1,25 +1,29 @@
-//! Handoff of slots, together with the state of their agents, from one partition to another.
+//! Handoff of hash slots, together with the state of their agents, from one partition (the
+//! *source*) to another (the *receiver*). The source takes a snapshot of the slots' state, called
+//! the *frozen state*, and the receiver installs that snapshot.
 //!
 //! ```text
-//! receiver: Expect   starts recording erasures
+//! receiver: Expect   starts recording erasures of agents' data
 //! source:   Release  stops serving the slots and freezes their state
 //! receiver: Adopt    installs the frozen state and starts serving the slots
-//! source:   Forget   discards the frozen state and continues to refuse the slots
+//! source:   Forget   discards the frozen state and continues to refuse requests for the slots
 //! ```
 //!
 //! - Only one partition serves a slot at any time, even if routing information is stale. The
-//!   receiver can adopt only slots whose release the source has committed.
-//! - An agent never sees log time or the control revision decrease. The receiver adopts the state
-//!   only after its own log time has passed the time of the release and it has applied the source's
-//!   control revision.
-//! - The source releases the slots only after it has applied the control revision at which the
-//!   receiver applied `Expect`. The receiver has therefore recorded every erasure that the frozen
-//!   state missed.
+//!   receiver can adopt slots only after the source has committed its `Release` step.
+//! - An agent never sees log time or the control revision decrease. Before the receiver adopts the
+//!   state, its own log time must have passed the time of the `Release` step, and it must have
+//!   caught up with the source's control revision.
+//! - No data erasure is missed. The receiver records erasures from the control revision at which it
+//!   applied `Expect`, and the source releases the slots only after it has reached that revision.
+//!   Every erasure is therefore either reflected in the frozen state or recorded by the receiver.
 //! - Agents and counters are adopted even if they exceed the receiver's capacity, in which case the
-//!   receiver admits no new ones. Request ids and sessions are evicted as usual.
-//! - A slot with a live reservation or with a pending or approved approval does not move, because
-//!   their ids refer to the source's log. Leases, the parent's counters for leases, the encryption
-//!   keys of audit bodies, and finished reservations and approvals never move.
+//!   receiver admits no new ones. Request ids and sessions are evicted as usual when their tables
+//!   are full.
+//! - A slot does not move while it has a live reservation, or an approval that is pending or
+//!   approved. The ids of reservations and approvals are positions in the source's audit log.
+//! - Some state always stays with the source: leases, the counters from which the source grants
+//!   leases, the encryption keys of audit bodies, and finished reservations and approvals.
 
 use std::collections::BTreeSet;
 
@@ -34,8 +38,8 @@ use crate::ownership::{IncomingHandoff, Ownership, Released};
 use crate::quota::BucketKey;
 
 impl Ledger {
-    /// Returns `true` if this partition decides the actions of the agents in this slot. The ledger
-    /// has no state for agents in other slots.
+    /// Returns `true` if this partition owns the hash slot, and therefore decides the actions of
+    /// the slot's agents. The ledger has no state for agents in slots that it does not own.
     pub fn owns(&self, slot: Slot) -> bool {
         self.ownership.foreign.binary_search(&slot).is_err()
     }
@@ -45,7 +49,8 @@ impl Ledger {
         &self.ownership
     }
 
-    /// Returns the slots in `offered` that could be released now, in ascending order.
+    /// Returns the hash slots in `offered` that could be handed to another partition now, in
+    /// ascending order.
     pub fn movable(&self, offered: &[Slot]) -> Vec<Slot> {
         let mut movable: BTreeSet<Slot> = offered.iter().copied().filter(|slot| self.owns(*slot)).collect();
         let open = self.approvals.iter().filter(|(_, approval)| approval.state.is_open()).map(|(key, _)| key.slot);
@@ -137,8 +142,8 @@ impl Ledger {
             let born = ControlRevision(0);
             let first = BucketKey { slot, limit, born, key: none, tenant: none, agent: none };
             for (key, bucket) in self.quota.buckets.take_from(first, |key| key.slot == slot) {
-                // The counter of a shared limit stays in this partition, which is the parent of its
-                // leases.
+                // The counter of a shared limit does not move, because this partition continues to
+                // grant the leases for it.
                 let is_shared = self.quota.limits.version(key.limit, key.born).is_some_and(|limit| limit.is_leased);
                 let quota = if is_shared { &mut self.quota } else { &mut part.quota };
                 quota.buckets.insert(key, bucket);
@@ -150,7 +155,8 @@ impl Ledger {
         part
     }
 
-    /// Applies to frozen state an erasure that happened after the state was released.
+    /// Applies a data erasure to the state that was received in a handoff. The state missed the
+    /// erasure because the source partition had already taken its snapshot.
     fn erase_missed(&mut self, revision: ControlRevision, tenant: KeyedId, subject: Option<KeyedId>) {
         match subject {
             Some(subject) => self.origins.forget(tenant, subject),
@@ -169,8 +175,9 @@ impl Ledger {
             }
             agent.hold.into_iter().for_each(|hold| self.arm(hold.until_ns, Timer::Agent(*key)));
             self.agents.insert(*key, agent);
-            // This partition stores the agent's name encrypted with the agent's local key, so an
-            // erasure must destroy that key too.
+            // This partition stores the agent's name, encrypted with the key that this partition
+            // derives for the agent. Mark that key as used, so that erasing the agent destroys it
+            // too.
             self.subjects.record_use(&subject_id(key));
         }
         for (key, bucket) in part.quota.buckets.iter() {

@@ -36,7 +36,7 @@ pub enum DecideRejection {
     UnknownTenant,
     /// The tenant has reached its maximum number of agents.
     AgentsFull,
-    /// This partition does not currently own the agent's slot.
+    /// This partition does not currently own the agent's hash slot.
     SlotElsewhere,
 }
 
@@ -68,11 +68,12 @@ pub(super) struct PendingDecision {
 
 impl Ledger {
     /// Returns the decision that an action would receive at `now_ns` or the current log time,
-    /// whichever is later. All items that are due by then must already have expired
+    /// whichever is later. The ledger must already have processed all expiries that are due by then
     /// ([`Ledger::next_due_ns`]).
     ///
-    /// The request id is ignored. If this partition's lease on a shared limit is too small, the
-    /// action is checked against the parent's latest report of the limit's total usage.
+    /// The request id is ignored. A dry run does not request leases. If this partition's lease on a
+    /// shared limit is too small, the action is checked against the total usage that the parent
+    /// partition last reported.
     ///
     /// # Errors
     /// Returns a [`DecideRejection`] in the same cases in which a real decision would be rejected.
@@ -251,7 +252,8 @@ impl Ledger {
             agent.behaviour.learn(now_ns, &sample_of(decide));
         }
         if let Some(tripped) = tripped {
-            // Tenants write quarantine rules, so an automatic hold has only a tenant's authority.
+            // Quarantine rules are written by tenants. An automatic hold is therefore treated as if
+            // the tenant had placed it, not a cluster-wide administrator.
             let key = decide.actor;
             let new = self.automatic_hold(now_ns, tripped);
             agent.place(self.merged_hold(&key, agent.hold, new, HoldAuthority::default()));
@@ -299,17 +301,18 @@ impl Blended {
     }
 }
 
-/// Blends the two scores if the command carries a model's score and the rule-based score is in the
-/// gray zone.
+/// Blends the rule-based risk score with the score from the caller's model. Returns `None` unless
+/// the command carries a model's score and the rule-based score is inconclusive (in the "gray
+/// zone").
 fn blended(decide: &DecideV1, assessment: &Assessment) -> Option<Blended> {
     let rule = assessment.score;
     let model = decide.model_score?.min(MODEL_SCORE_MAX);
     Some(Blended { score: blend(rule, model)?, reason: ReasonV1::Blended { rule, model } })
 }
 
-/// Selects the most severe reasons. If this decision places an automatic hold, its rule (`begins`)
-/// is always included, because the audit leaf must record it. The reasons in `last` are appended
-/// and are never truncated.
+/// Selects the most severe reasons. If this decision places an automatic hold, `begins` is the
+/// quarantine rule that caused the hold. That rule is always included, because the audit leaf must
+/// record it. The reasons in `last` are always included too, at the end.
 fn top_reasons(mut results: Vec<CheckResult>, begins: Option<RuleNumber>, last: &[ReasonV1]) -> Vec<ReasonV1> {
     results.retain(|(_, reason)| !last.contains(reason));
     results.sort_unstable();

@@ -1,11 +1,12 @@
-//! Lease commands. The parent partition grants units of a shared limit, and a child partition
-//! receives them and returns what it does not spend. Each step is a command in the log of the
-//! partition that performs it.
+//! Lease commands. A *lease* is the part of a shared limit that one partition may spend without
+//! coordination. The limit's *parent* partition grants the units, and a *child* partition receives
+//! them and returns what it does not spend. Each step is a command in the log of the partition that
+//! performs it.
 //!
-//! A partition accepts a lease command only if it has the same version of the limit as the sender,
-//! and if the lease's window has not ended according to its own log time. Otherwise the command has
-//! no effect, and the sender retries. Lease commands produce no audit leaves, because the leaves of
-//! decisions already record the spending.
+//! A partition accepts a lease command only if it has the same version of the limit as the sender.
+//! For a budget, the time window that the lease belongs to must also not have ended according to
+//! the partition's own log time. Otherwise the command has no effect, and the sender retries. Lease
+//! commands produce no audit leaves, because the leaves of decisions already record the spending.
 
 use nethical_protocol::limits::LIMITS_MATCHING_MAX;
 use nethical_protocol::sometimes;
@@ -21,9 +22,10 @@ impl Ledger {
     /// Builds a lease request for every limit whose lease is too small for the action, ordered by
     /// limit number. Returns `None` if all leases are large enough.
     ///
-    /// The units that the action needs from lower-numbered limits with sufficient leases are set
-    /// aside for it. At most [`LIMITS_MATCHING_MAX`] requests are returned, and any further leases
-    /// are requested in a later round.
+    /// The leases that come before the first insufficient lease are large enough, and the units
+    /// that the action needs from them are set aside while it waits. At most
+    /// [`LIMITS_MATCHING_MAX`] requests are returned, and any further leases are requested in a
+    /// later round.
     pub(super) fn lease_shortfall(&mut self, judgement: &QuotaCheck, is_critical: bool) -> Option<OutcomeV1> {
         let shortfalls: Vec<(LeaseKey, u64, bool)> = judgement.shortfalls().take(LIMITS_MATCHING_MAX).collect();
         let (first, ..) = *shortfalls.first()?;
@@ -45,9 +47,10 @@ impl Ledger {
     fn lease_request(&self, lease: LeaseKey, cost: u64, is_critical: bool) -> LeaseDemandV1 {
         let share = self.quota.leases.share(&lease);
         let waiting = cost.saturating_add(share.debt(self.now_ns));
-        // For a non-refilling limit, subtract the remaining balance, because the parent's last
-        // units may be enough only in combination with it. The balance of a refilling limit may
-        // expire before the grant arrives, so it is not subtracted.
+        // For a non-refilling limit, subtract the lease's remaining balance from the request. The
+        // parent may have too few units left to cover the whole cost, but enough to cover the
+        // difference. The balance of a refilling limit may expire before the grant arrives, so it
+        // is not subtracted.
         let rest = Some(share.balance(self.now_ns)).filter(|rest| share.until_ns == u64::MAX && *rest < waiting);
         let need = waiting - rest.unwrap_or(0);
         let want = waiting.saturating_add(self.target(&lease, is_critical, self.now_ns));
@@ -55,7 +58,8 @@ impl Ledger {
     }
 
     /// Returns the number of units that this partition expects to need soon. The result is 0 for
-    /// critical actions, so that the reserved part of a limit is never leased in advance.
+    /// critical actions, so that the part of a limit that only critical actions may use is never
+    /// leased in advance.
     fn target(&self, lease: &LeaseKey, is_critical: bool, now_ns: u64) -> u64 {
         let limit = self.leased(lease, now_ns).filter(|_| !is_critical);
         limit.map_or(0, |limit| self.quota.leases.recent_use(lease).target(limit.meter(now_ns), now_ns))
@@ -76,12 +80,12 @@ impl Ledger {
         Some(LeaseDemandV1 { want, is_renewal: true, ..self.report_request(lease, false) })
     }
 
-    /// Builds a background request to the parent partition, for which no action is waiting. Returns
-    /// `None` if the request is no longer needed.
+    /// Builds a background request to the parent partition. No action is waiting for the response.
+    /// Returns `None` if the request is no longer needed.
     ///
-    /// For a shadow or soft limit, which never blocks, the request covers the debt plus one unit
-    /// and accepts a grant of any size. For an enforced limit, the request renews the lease or only
-    /// fetches the total usage.
+    /// A shadow or soft limit never blocks an action, so its lease can be overdrawn. For such a
+    /// limit, the request covers the overdrawn amount plus one unit, and accepts a grant of any
+    /// size. For an enforced limit, the request renews the lease or only fetches the total usage.
     ///
     /// `now_ns` is the leader's current time, because log time does not advance in an idle
     /// partition.
@@ -98,8 +102,9 @@ impl Ledger {
             return renewal.or(share.is_usage_stale(now_ns).then_some(demand));
         }
         let waiting = owed.saturating_add(1);
-        // Request only half of the usual amount. No action waits for such a lease, and units left
-        // unused here cause other partitions to report the limit as exceeded.
+        // Request only half of the usual amount in advance. Actions never wait for the lease of a
+        // shadow or soft limit, so a small lease delays nothing. Units left unused in this
+        // partition would cause other partitions to report the limit as exceeded.
         let want = waiting.saturating_add(self.target(&lease, is_critical, now_ns) / 2);
         Some(LeaseDemandV1 { need: 1, waiting, want, ..demand })
     }

@@ -82,8 +82,8 @@ fn benign_agents_stay_low_risk_and_rarely_anomalous_over_10_000_actions() {
             decide.resource = seen.resource;
             decide.session = seen.session;
             decide.request.content = number.to_le_bytes();
-            // Add an occasional weak finding. The agent is unsupervised, and some of its actions
-            // are privileged.
+            // Add an occasional low-severity finding. The agent runs without human supervision, and
+            // some of its actions are marked as privileged.
             let detections = if number % 40 == 0 { vec![DetectionV1 { detector: 1, severity: 200 }] } else { vec![] };
             let facts = seen.facts;
             let privileged = number % 3 == 0;

@@ -1,15 +1,17 @@
-//! Holds that operators place on single agents, and their release.
+//! Commands with which operators place and lift holds on single agents. A *hold* is the kill
+//! switch: it blocks or restricts the agent's actions until it is lifted or expires.
 //!
 //! Every command to place or lift a hold gets an audit leaf, even if it changes nothing. A new hold
-//! replaces the existing hold, whether it is weaker or stronger. However, a caller who cannot lift
-//! the existing hold alone can only strengthen it. Otherwise a new hold could bypass the required
-//! approvers, or a tenant could override a hold placed by a cluster-wide caller.
+//! replaces the existing hold, whether it is weaker or stronger. However, a caller who is not
+//! allowed to lift the existing hold alone can only strengthen it. Otherwise a caller could bypass
+//! the required approvers by placing a weaker hold, or a tenant could override a hold placed by a
+//! cluster-wide administrator.
 //!
-//! Placing a hold on an unknown agent creates the agent's entry, so that the hold applies from its
-//! first action. Releasing a terminated agent always requires several approvers.
+//! Placing a hold on an unknown agent creates the agent's entry, so that the hold applies from the
+//! agent's first action. Releasing a terminated agent always requires several approvers.
 //!
-//! These commands have a separate deduplication table, so no volume of agent requests can cause
-//! them to be evicted or refused.
+//! These commands have their own deduplication table. A flood of requests from agents therefore
+//! cannot evict the records of these commands, or cause the commands to be refused.
 
 use std::ops::Bound;
 
@@ -26,8 +28,8 @@ use crate::outcome::{OutcomeV1, Stale};
 
 impl Ledger {
     /// Places a hold, which quarantines or restricts the agent depending on its effect. The tenant
-    /// does not have to be known to this partition, so a hold never has to wait for control
-    /// updates.
+    /// does not have to be known to this partition, so a hold never has to wait for configuration
+    /// updates to arrive.
     pub(super) fn add_hold(&mut self, order: &HoldCommandV1) -> OutcomeV1 {
         if !self.owns(order.actor.slot) {
             return OutcomeV1::SlotElsewhere;
@@ -38,8 +40,8 @@ impl Ledger {
             None | Some(OutcomeV1::TooOld { .. }) => {}
             Some(answer) => return answer,
         }
-        // If this partition does not know the agent, the agent may have been assigned to another
-        // home since the command was built.
+        // The tenant's settings may have changed since the command was built. If this partition
+        // does not know the agent, the agent may now belong to another home (set of partitions).
         if order.control_rev < self.patterns_rev && !self.knows(&order.actor) {
             return OutcomeV1::Stale(Stale::Patterns);
         }
@@ -88,8 +90,9 @@ impl Ledger {
         }
     }
 
-    /// Stores the new hold's release conditions. If the caller cannot lift the old hold alone, they
-    /// are merged with the old conditions.
+    /// Stores the conditions for lifting the new hold, such as the required approvers. If the
+    /// caller cannot lift the old hold alone, the new conditions are merged with those of the old
+    /// hold.
     fn guard(&mut self, key: &AgentKey, new: Option<ReleaseApprovals>, by: HoldAuthority) {
         let guard = match self.releases.remove(key).filter(|old| old.binds(by)) {
             Some(old) => Some(old.merged(new)),
@@ -101,7 +104,7 @@ impl Ledger {
     }
 
     /// Releases the agent. If the release requires several approvers, this records the caller's
-    /// approval and releases the agent only when none is missing.
+    /// approval and releases the agent only once enough approvers have approved.
     pub(super) fn remove_hold(&mut self, order: &HoldCommandV1) -> OutcomeV1 {
         if !self.owns(order.actor.slot) {
             return OutcomeV1::SlotElsewhere;
@@ -132,8 +135,8 @@ impl Ledger {
         self.changed(&key, &agent)
     }
 
-    /// Iterates over all held agents, each with its hold and the number of approvers still needed
-    /// to release it.
+    /// Iterates over all agents that are under a hold, each with its hold and the number of
+    /// approvers still needed to release the agent.
     pub fn held_agents(&self) -> impl Iterator<Item = (AgentKey, AgentHold, u8)> {
         let held = self.agents.iter().filter_map(|(key, agent)| Some((*key, agent.hold?)));
         held.map(|(key, hold)| (key, hold, self.releases.get(&key).map_or(0, ReleaseApprovals::missing)))

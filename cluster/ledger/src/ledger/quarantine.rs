@@ -1,5 +1,5 @@
-//! Automatic quarantine as part of a decision. Finds the rule that the action triggers, and builds
-//! the rule's hold.
+//! Automatic quarantine as part of a decision. This module finds the quarantine rule that an action
+//! triggers, and builds the hold that the rule places on the agent.
 //!
 //! The hold already applies to the action that triggered it. A rule can replace an existing hold
 //! only with a stronger one, so a rule that keeps matching places its hold only once. Holds are
@@ -48,8 +48,8 @@ impl Ledger {
         is_stronger.then_some(tripped)
     }
 
-    /// Builds the hold for a triggered rule. The hold is recorded in the decision's audit leaf,
-    /// which is the next leaf.
+    /// Builds the hold for a triggered rule. The hold refers to the audit leaf of the current
+    /// decision, which is the next leaf to be appended.
     pub(super) fn automatic_hold(&self, now_ns: u64, (rule, fact): TriggeredRule) -> AgentHold {
         let until_ns = if fact.ttl_ns == 0 { 0 } else { now_ns.saturating_add(fact.ttl_ns) };
         AgentHold { effect: fact.effect, until_ns, leaf_index: self.next_leaf, group: None, rule: Some(rule) }

@@ -1,16 +1,19 @@
-//! Reservations. A decision reserves units until the client settles the reservation or it expires.
+//! Reservations. A decision can set aside an action's cost until the client *settles* the
+//! reservation or the reservation expires. The client settles it with either a commit or a release.
 //!
-//! - A commit replaces the reserved units with the actual usage. A unit that the client does not
-//!   report is treated as fully used. Usage is charged at the time of the decision, except that
-//!   usage in excess of the reservation is charged at the time of the settlement.
+//! - A commit replaces the reserved units with the actual usage. If the client reports no usage for
+//!   one of the reserved costs, that cost is charged in full. Usage is dated to the time of the
+//!   decision, except that usage in excess of the reservation is dated to the time of the
+//!   settlement.
 //! - A release or an expiry refunds the reserved units. A refund never leaves more quota than there
 //!   would have been without the reservation (see [`crate::quota::bucket::Meter::refunded`]).
-//! - A reservation of money or for a model call is instead charged in full when it expires. It is
-//!   then *overdue* for an hour, during which a late settlement replaces that charge.
-//! - The end of a reservation is stored in the request deduplication table. Repeating the same
-//!   settlement yields a duplicate, and a different settlement yields a conflict. Both outcomes
-//!   refer to the audit leaf that recorded the end, even if the reservation expired. Once the
-//!   record has left the table, the reservation is reported as unknown.
+//! - If a reservation is for money or for a model call, its expiry charges it in full instead of
+//!   refunding it. The reservation is then *overdue* for an hour, during which a late settlement
+//!   replaces that charge.
+//! - When a reservation ends, a record of how it ended is stored in the request deduplication
+//!   table. Repeating the same settlement yields a duplicate, and a different settlement yields a
+//!   conflict. Both outcomes refer to the audit leaf that recorded the end, even if the reservation
+//!   expired. Once the record has left the table, the reservation is reported as unknown.
 
 use nethical_protocol::limits::{LIMITS_MATCHING_MAX, RESERVATION_OVERDUE_S};
 
@@ -34,14 +37,14 @@ impl Ledger {
         self.reservations.get(key)
     }
 
-    /// Returns `true` if a reservation on the counters in `holds` is within the bounds for the
-    /// agent and its tenant.
+    /// Returns `true` if the agent and its tenant have room for another reservation, and `holds`
+    /// does not involve too many counters.
     pub(super) fn may_reserve(&self, decide: &DecideV1, holds: &[Hold]) -> bool {
         self.reservations.has_capacity(&decide.actor) && holds.len() <= LIMITS_MATCHING_MAX && decide.reserve_ttl_s > 0
     }
 
-    /// Stores the reservation of an allowed action. It is keyed by the next leaf index, which the
-    /// decision is about to receive.
+    /// Stores the reservation of an allowed action. Its key contains the index of the audit leaf
+    /// that the decision is about to receive.
     pub(super) fn reserve(&mut self, decide: &DecideV1, holds: Vec<Hold>) {
         let key = ReservationKey { slot: decide.actor.slot, leaf_index: self.next_leaf };
         let until_ns = self.now_ns.saturating_add(u64::from(decide.reserve_ttl_s).saturating_mul(SECOND_NS));
@@ -70,8 +73,9 @@ impl Ledger {
         OutcomeV1::Settled(self.end(key, &reservation, end, settle))
     }
 
-    /// Expires a reservation that was not settled in time. This runs before the command that
-    /// advanced log time. It adds an audit leaf unless the reservation was already overdue.
+    /// Expires a reservation that was not settled in time. When a command advances log time past
+    /// the expiry, this runs before the command itself. It adds an audit leaf unless the
+    /// reservation had already expired once and was kept only for a late settlement.
     pub(super) fn expire_reservation(&mut self, key: ReservationKey) {
         let Some(mut reservation) = self.reservations.take(&key).filter(|taken| !taken.is_overdue) else { return };
         let leaf_index = self.next_leaf;

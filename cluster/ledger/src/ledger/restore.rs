@@ -1,9 +1,11 @@
-//! Prepares the ledgers from a backup so that the cluster can safely resume from them.
+//! Prepares the ledgers from a backup so that the cluster can safely resume from them. Each restore
+//! starts a new *era*, which is the period until the next restore.
 //!
 //! The backup of each partition ends at a different moment, and later events are unknown. Since the
 //! backup, an approval may have been used, a request decided, a reservation spent, a lease granted
-//! or a slot handed off. The functions in this module assume the worst in each case. They run once,
-//! while no node is running, and their result becomes the first snapshot of the next era.
+//! or a hash slot moved to another partition. The functions in this module assume the worst in each
+//! case. They run once, while no node is running, and their result becomes the first snapshot of
+//! the new era.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +20,7 @@ use crate::dedup::Dedup;
 use crate::ownership::Ownership;
 use crate::quota::lease::{Account, Share};
 
-/// Counts of the items that were ended at the start of a new era.
+/// Counts of the approvals and reservations that a restore from backup has ended.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct EraOpened {
     /// Number of approvals that were pending, or were approved and still had uses left.
@@ -28,9 +30,10 @@ pub struct EraOpened {
 }
 
 impl Ledger {
-    /// Starts a new era at `now_ns`, or just after the current log time if that is later. Pending
-    /// and approved approvals expire, reservations are charged in full, and all request ids issued
-    /// up to that time are refused as too old.
+    /// Starts a new era, the period that follows a restore from backup. The era starts at `now_ns`,
+    /// or just after the current log time if that is later. Pending and approved approvals expire,
+    /// reservations are charged in full, and all request ids issued up to that time are refused as
+    /// too old.
     ///
     /// The caller must write the next audit leaf, which records the start of the era, followed by
     /// the leaves for the items returned by [`Ledger::take_expired`].
@@ -65,8 +68,9 @@ impl Ledger {
 
 /// Makes parent and child partitions agree on all leases.
 ///
-/// Afterwards no lease has any unspent units, and the parent records the higher of the usage
-/// figures known to the two sides. All ledgers must be at the same control revision.
+/// Afterwards no lease has any unspent units. If the parent and a child disagree about how much the
+/// child has spent, both record the higher figure. All ledgers must be at the same control
+/// revision.
 pub fn reconcile_leases(
     ledgers: &mut BTreeMap<GroupId, &mut Ledger>,
     parent_of: impl Fn(&LeaseKey) -> Option<GroupId>,
@@ -81,13 +85,15 @@ pub fn reconcile_leases(
         for (lease, share) in shares {
             match ledger.non_refilling_kind(&lease) {
                 Some(_) => note((lease, ledger.group), share.counters.spent),
-                // For a refilling limit, the parent's account expires automatically within seconds.
+                // A refilling limit needs no reconciliation, because the parent's record of the
+                // lease expires within seconds.
                 None => ledger.quota.leases.forget(&lease),
             }
         }
         for (key, account) in ledger.quota.leases.accounts.iter() {
             match ledger.non_refilling_kind(&key.0) {
-                // No call is in flight after a restore, regardless of the child's last report.
+                // A concurrency limit counts running calls. No call is running after a restore,
+                // whatever the child last reported.
                 Some(LimitKind::Concurrency { .. }) => note(*key, 0),
                 Some(_) => note(*key, account.used),
                 None => {}
@@ -106,13 +112,16 @@ pub fn reconcile_leases(
     }
 }
 
-/// Makes the ledgers of one home agree with its slot table, and ends all handoffs.
+/// Makes the ledgers of one home (a set of partitions) agree with `table`, which maps each hash
+/// slot to its owner. Also ends all handoffs of slots between those partitions.
 ///
-/// If a receiver has adopted a handoff with an id of at least `ended_below`, the table is updated
-/// to reflect that handoff. Any other released state is returned to its source partition.
+/// If a partition has received slots in a handoff whose id is at least `ended_below`, the table is
+/// updated to make that partition their owner. In any other unfinished handoff, the state of the
+/// slots is returned to the source partition.
 ///
-/// Returns the number of slots whose owner's backup ended before the owner had adopted them. The
-/// agents in those slots get the most recent state that another ledger still has, if any.
+/// Returns the number of slots that the table assigns to a partition whose backup ended before the
+/// partition received them. The agents in those slots get the most recent state that another ledger
+/// still has, if any.
 pub fn reconcile_slots(ledgers: &mut BTreeMap<GroupId, &mut Ledger>, table: &mut [GroupId], ended_below: u64) -> usize {
     for (group, ledger) in ledgers.iter_mut() {
         if let Some((_, slots)) = ledger.ownership.adopted.as_ref().filter(|(id, _)| *id >= ended_below) {

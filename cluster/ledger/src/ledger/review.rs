@@ -4,17 +4,18 @@
 //! - The retried action refers to its approval by id. The approval must be granted, unexpired and
 //!   unused. It must also have been created for this agent and this exact action, under the active
 //!   policy revision.
-//! - The approver may widen an approval to allow several uses or similar actions. The leader then
-//!   looks up the approval for actions that do not refer to one.
+//! - The approver may widen an approval to allow several uses or similar actions. If an action does
+//!   not refer to any approval, the leader looks for a widened approval that covers the action.
 //! - An approval overrides only the escalation by policy. If another check denies the action, the
 //!   approval remains unused.
 //! - An action that refers to an invalid approval is blocked, with a reason that explains why, and
 //!   no new approval is created. If the approval is still pending, the verdict remains `escalate`.
-//! - A pending approval may be closed without an answer. It is then treated as if it had never
-//!   existed: it does not count towards the agent's maximum, and an action's reference to it is
-//!   ignored.
-//! - Only the first answer takes effect. Repeating that answer yields a duplicate, and the opposite
-//!   answer yields a conflict. Both outcomes refer to the audit leaf of the first answer.
+//! - A pending approval may be closed without being approved or denied. It is then treated as if it
+//!   had never existed: it does not count towards the agent's maximum number of approvals, and an
+//!   action's reference to it is ignored.
+//! - Only the first answer (approve or deny) takes effect. Repeating that answer yields a
+//!   duplicate, and the opposite answer yields a conflict. Both outcomes refer to the audit leaf of
+//!   the first answer.
 
 use nethical_protocol::decision::Verdict;
 use nethical_protocol::ids::KeyedId;
@@ -76,7 +77,7 @@ impl Ledger {
         self.approvals.get(key).copied()
     }
 
-    /// Iterates over all stored approvals, ordered by slot and leaf index.
+    /// Iterates over all stored approvals, ordered by hash slot and audit leaf index.
     pub fn approvals(&self) -> impl Iterator<Item = (ApprovalKey, Approval)> + '_ {
         self.approvals.iter().map(|(key, known)| (*key, *known))
     }
@@ -137,8 +138,8 @@ impl Ledger {
         }
     }
 
-    /// Creates or consumes the approval for a decision. The decision is about to receive the next
-    /// leaf index.
+    /// Creates or consumes the approval for a decision. This must run before the decision's audit
+    /// leaf is added, because a new approval is identified by the index of that leaf.
     pub(super) fn apply_review(&mut self, decide: &DecideV1, review: Review, verdict: Verdict) {
         let at_ns = self.now_ns;
         let leaf_index = self.next_leaf;
@@ -188,8 +189,8 @@ impl Ledger {
             let Some(now) = self.approvals.transition(&key, state, leaf_index) else { return OutcomeV1::NoApproval };
             return OutcomeV1::Reviewed(reviewed(&key, &now, response.approver));
         }
-        // `Denied` is a final state, so an answered approval in any other state must have been
-        // approved.
+        // A denied approval never changes state again. If an approval was answered and is in any
+        // other state, the answer must therefore have been to approve it.
         let was_approved = known.word_leaf != 0 && known.state != ApprovalState::Denied;
         let same = known.word_leaf != 0 && was_approved == response.approves;
         let leaf_index = if known.word_leaf != 0 { known.word_leaf } else { known.end_leaf };
@@ -208,8 +209,8 @@ impl Ledger {
     }
 
     /// Handles an approval's timer: the first firing expires the approval, and the second deletes
-    /// it. This runs before the command that advanced log time. It adds an audit leaf if the
-    /// approval's state changes.
+    /// it. When a command advances log time past the timer, this runs before the command itself. It
+    /// adds an audit leaf if the approval's state changes.
     pub(super) fn expire_approval(&mut self, key: ApprovalKey, due_ns: u64) {
         let Some(known) = self.approvals.get(&key).copied() else { return };
         if due_ns > known.until_ns {

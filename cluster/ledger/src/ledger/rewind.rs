@@ -1,9 +1,9 @@
 //! Sets log time back after incorrect clocks have moved it into the future.
 //!
 //! This happens only during a restore, while no node is running. Every event with a timestamp in
-//! the future is treated as having happened at the corrected time. Holds keep their expiry times
-//! and expired audit bodies stay expired, so rewinding never allows an action or makes a body
-//! readable again.
+//! the future is treated as having happened at the corrected time. Holds keep their expiry times,
+//! so rewinding never unblocks an agent. Audit bodies that have expired stay expired, so rewinding
+//! never makes them readable again.
 
 use super::Ledger;
 use crate::command::LeaseKey;
@@ -49,14 +49,15 @@ impl Ledger {
         self.rearm_all();
     }
 
-    /// Rewinds the frozen state of an unfinished handoff, which the restore merges back into this
-    /// partition.
+    /// Rewinds the state of hash slots that this partition had started to hand to another
+    /// partition. The restore later merges that state back into this partition.
     fn rewind_released(&mut self, now_ns: u64) {
         let Some(released) = &mut self.ownership.released else { return };
         let Ok(mut part) = Self::from_bytes(&released.copy) else { return };
         part.rewind(now_ns);
-        // Reset the deduplication tables. Their low-water marks would otherwise refuse all requests
-        // until the clock reached the incorrect time.
+        // Reset the deduplication tables. Each table refuses requests that were issued before a
+        // cutoff time. That cutoff is in the future, so the table would refuse all requests until
+        // the clock reached it.
         for memory in [&mut part.dedup, &mut part.orders] {
             *memory = Dedup::new(memory.bounds);
         }
@@ -65,8 +66,8 @@ impl Ledger {
         }
     }
 
-    /// Discards the leases for windows that have not started yet, and all leases on refilling
-    /// limits.
+    /// Discards the leases for budget windows that have not started yet, and all leases on
+    /// refilling limits.
     fn forget_later_leases(&mut self, now_ns: u64) {
         let is_void = |lease: &LeaseKey| self.non_refilling_kind(lease).is_none() || lease.window_ns > now_ns;
         let shares: Vec<_> = self.quota.leases.shares.keys().copied().filter(is_void).collect();

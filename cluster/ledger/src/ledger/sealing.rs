@@ -1,5 +1,6 @@
-//! Checks and records the keys with which audit bodies are encrypted. The state machine never
-//! decrypts a body.
+//! Checks and records the keys with which audit bodies are encrypted. An audit *body* is the
+//! erasable content of an audit record. Each *data subject* (an agent or a person) has its own key.
+//! The state machine never decrypts a body.
 
 use nethical_protocol::ids::{ControlRevision, KeyedId};
 use nethical_protocol::sometimes;
@@ -47,8 +48,8 @@ impl Ledger {
         Ok(())
     }
 
-    /// Records that a person has viewed an unmasked decision. The notice's body must be encrypted
-    /// with the agent's current key.
+    /// Records that a person has viewed a decision with its sensitive data unmasked. The audit
+    /// record of this event must be encrypted with the agent's current key.
     pub(super) fn record_reveal(&mut self, RevealV1 { notice, sealing, .. }: &RevealV1) -> OutcomeV1 {
         let agent = ActorKeys { slot: notice.agent.0, tenant: notice.tenant, agent: notice.agent.1 };
         match self.use_agent_key(&agent, Some(sealing)) {
@@ -64,8 +65,8 @@ impl Ledger {
         sometimes!(is_erased, "a subject's key was erased");
     }
 
-    /// Completes pending erasures. An erasure of a subject that had no encrypted bodies needs no
-    /// audit leaf.
+    /// Completes pending erasures of data subjects. If no audit body was ever encrypted with a
+    /// subject's key, the subject's erasure needs no audit leaf.
     pub(super) fn complete_erasures(&mut self, past: &[u64]) -> OutcomeV1 {
         match self.subjects.settle(past) {
             None => OutcomeV1::NoEffect,

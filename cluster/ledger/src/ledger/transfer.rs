@@ -1,15 +1,17 @@
-//! State transfer between partitions, including the initial control state of a newly added
-//! partition.
+//! State transfer between partitions. This includes the initial *control state* of a newly added
+//! partition, which is its copy of the cluster's configuration, such as tenants, policies and
+//! limits.
 //!
-//! The transferred state is a snapshot of a ledger that contains only the part to be copied. It is
-//! sent through the receiver's Raft log in pages, which are collected in a staging buffer, and a
-//! final command installs it atomically. The snapshot's length and checksum verify that the pages
-//! are complete and belong together.
+//! The transferred state is a snapshot of a ledger that contains only the part to be copied. The
+//! snapshot is sent through the receiver's Raft log in pages, which are collected in a staging
+//! buffer. A final command installs the snapshot atomically. The snapshot's length and checksum
+//! verify that the pages are complete and belong together.
 //!
-//! A new partition cannot replay the control group's history, because that history is compacted. It
-//! copies the resulting control state from a serving partition instead. This preserves the
-//! revisions by which all partitions identify a limit's counters. The first control leaf in the new
-//! partition's audit log starts at the revision of the copy.
+//! A new partition cannot build its control state by replaying past configuration changes, because
+//! the Raft log that contained them is compacted. It copies the control state from a running
+//! partition instead. The copy keeps the revision at which each limit was created, which all
+//! partitions use to identify the limit's counters. In the new partition's audit log, the record of
+//! configuration changes starts at the revision of the copy.
 
 use nethical_protocol::ids::Slot;
 use nethical_protocol::limits::{SLOTS, SNAPSHOT_BYTES_MAX};
@@ -20,8 +22,9 @@ use crate::command::TransferV1;
 use crate::outcome::OutcomeV1;
 
 impl Ledger {
-    /// Returns a ledger that contains only this ledger's control state. It includes keyed ids, but
-    /// nothing about the actions of agents.
+    /// Returns a ledger that contains only this ledger's control state, such as tenants and limits.
+    /// The result includes keyed ids (pseudonyms of names), but nothing about the actions of
+    /// agents.
     pub fn rules(&self) -> Self {
         let mut rules = Self::with_bounds(self.group, self.dedup.bounds);
         rules.set_rules(self);

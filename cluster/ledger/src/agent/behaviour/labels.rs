@@ -2,9 +2,9 @@
 //! read. An action that sends data to an external destination is reported if its session carries a
 //! sensitive label.
 //!
-//! Labels come from a fixed vocabulary and take one bit each, so every set of labels has the same
-//! two-byte representation. The action's context specifies the labels in `source_labels`. A denied
-//! read adds no labels to the session.
+//! An action that reads data lists the data's labels in the `source_labels` field of its context.
+//! If the action is denied, its labels are not added to the session. There is a fixed list of
+//! labels, and each label takes one bit, so any set of labels fits in two bytes.
 
 use nethical_protocol::ids::KeyedId;
 
@@ -32,7 +32,7 @@ pub const SENSITIVE: u16 = 0b0111_1111_1111;
 
 /// Maximum number of labelled sessions tracked per agent. The most recent sessions are kept.
 const SESSIONS: usize = 8;
-/// Seconds after a session's last read of labelled data at which its labels expire.
+/// A session's labels expire this many seconds after the session last read labelled data.
 const FORGET_S: u32 = 24 * 3_600;
 
 /// Returns the bit for a label name, ignoring case, or 0 if the label is unknown.

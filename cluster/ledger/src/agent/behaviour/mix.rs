@@ -2,12 +2,13 @@
 //! window of 128 allowed actions is compared with the baseline using the population stability index
 //! (PSI).
 //!
-//! `PSI = Σ (p - q) · ln(p / q)`. Even two samples from the same distribution differ by chance, so
-//! the expected difference, `(buckets - 1) · (1/n + 1/m)`, is subtracted. Without this correction,
-//! small windows would always show drift.
+//! `PSI = Σ (p - q) · ln(p / q)`, where `p` and `q` are a bucket's proportions in the window and in
+//! the baseline. Even two samples from the same distribution differ by chance, so the PSI expected
+//! by chance is subtracted. That amount is `(buckets - 1) · (1/n + 1/m)` for samples of `n` and `m`
+//! actions. Without this correction, small windows would always show drift.
 //!
-//! The first 256 actions establish the baseline. It normally adapts slowly, but adapts faster after
-//! drift is detected, so that a permanent change is reported only a few times.
+//! The first 256 actions establish the baseline. The baseline normally adapts slowly. It adapts
+//! faster after drift is detected, so that a permanent change is reported only a few times.
 
 use super::stats::log2;
 use super::{ActionSample, EXTREME, LOW_SEVERITY, MEDIUM_SEVERITY};
@@ -74,7 +75,7 @@ fn psi(window: &[u16; BUCKETS], usual: &[u16; BUCKETS]) -> i64 {
         let p = 2 * u64::from(*p) + 1;
         let q = 2 * u64::from(*q) + 1;
         // Proportions have 20 fractional bits and logarithms have 16, so each product is at most
-        // 2^20 · 2^22.
+        // 2^20 · 2^22 and cannot overflow.
         let difference = ((p << 20) / n) as i64 - ((q << 20) / m) as i64;
         let ratio = i64::from(log2(p)) - i64::from(log2(n)) - i64::from(log2(q)) + i64::from(log2(m));
         sum += difference * ratio;

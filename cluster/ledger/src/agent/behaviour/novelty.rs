@@ -2,8 +2,11 @@
 //! stored as 16-bit fingerprints.
 //!
 //! A new pair is reported only if the agent rarely uses new pairs. For example, a new resource is
-//! not unusual for an agent that handles a different customer in every call. Each new pair raises
-//! the moving average of the new-pair rate, so at most one in 130 allowed actions is reported.
+//! not unusual for an agent that handles a different customer in every call. The detector therefore
+//! keeps a moving average of the *new-pair rate*, the fraction of actions that use a new pair.
+//! After a new pair, this average needs about 130 allowed actions to fall back below the threshold,
+//! so at most one in 130 allowed actions is reported.
+//!
 //! About one in a thousand new pairs is missed, because its fingerprint collides with a known pair.
 
 use super::{ActionSample, LOW_SEVERITY};

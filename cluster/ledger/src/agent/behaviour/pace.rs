@@ -1,5 +1,6 @@
-//! Detects bursts and acceleration. The number of actions in each ten-second window is compared
-//! with the baseline of the windows in which the agent was active.
+//! Detects bursts and acceleration in an agent's actions. The number of actions in each ten-second
+//! window is compared with a baseline, which is learned from the earlier windows in which the agent
+//! was active.
 //!
 //! Denied actions count towards the current rate, but only allowed actions are added to the
 //! baseline. A burst is reported once, and then again each time the number of actions in the window

@@ -1,7 +1,9 @@
 //! Detects large and growing payloads, separately for each kind of action. A sudden spike is
-//! detected by its distance from the mean, and gradual growth is detected with CUSUM.
+//! detected by its distance from the mean, and gradual growth is detected with a cumulative sum
+//! (CUSUM).
 //!
-//! CUSUM (Page, 1954) computes `sum = max(0, sum + score - slack)` and reports growth when the sum
+//! For each payload, CUSUM (Page, 1954) computes `sum = max(0, sum + score - slack)`, where `score`
+//! is the z-score of the payload's size and `slack` is a constant. Growth is reported when the sum
 //! reaches a threshold. After a report, the baseline adapts faster, so that a permanent change is
 //! reported only a few times.
 
@@ -14,8 +16,10 @@ const KINDS: usize = ActionKind::ALL.len();
 /// Number of payloads that must be in the baseline before anything is reported.
 const LEARNING: u16 = 64;
 const WEIGHT: u16 = 512;
-/// Minimum size of a spike, in standard deviations. The next three constants are the maximum
-/// z-score of one payload, and the CUSUM slack and threshold (in 1/256 of a standard deviation).
+/// Minimum distance of a spike from the mean, in standard deviations.
+///
+/// `SCORE_MAX` caps the z-score that one payload can add to the CUSUM. `SLACK` and
+/// `CUSUM_THRESHOLD` are in units of 1/256 of a standard deviation.
 const SPIKE: u32 = 4;
 const SCORE_MAX: i32 = 3;
 const SLACK: i32 = 3 * 256 / 4;

@@ -25,8 +25,8 @@ pub const fn log2(x: u64) -> u32 {
     whole << 16 | fraction
 }
 
-/// An exponentially weighted moving average (EWMA) and variance. The first samples are weighted
-/// equally.
+/// An exponentially weighted moving average (EWMA) and variance. Until enough samples have been
+/// seen, all samples have equal weight.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub(crate) struct Ewma {
     /// Number of samples seen, capped at the `weight` passed to `learn`.

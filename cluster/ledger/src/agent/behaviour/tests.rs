@@ -1,5 +1,6 @@
-//! Tests of the behaviour profile. They compare it with models that have unbounded state, and run
-//! it on benign traffic and on injected anomalies.
+//! Tests of the behaviour profile. They compare the fixed-size profile with exact reference
+//! implementations that have unbounded state. They also run the profile on benign traffic and on
+//! injected anomalies.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -21,7 +22,7 @@ impl Maker {
     }
 
     fn below(&mut self, most: u64) -> u64 {
-        // xorshift64*, Vigna 2016.
+        // The xorshift64* random number generator (Vigna, 2016).
         self.rng ^= self.rng >> 12;
         self.rng ^= self.rng << 25;
         self.rng ^= self.rng >> 27;
@@ -214,8 +215,9 @@ fn sending_data_out_after_a_sensitive_read_in_the_same_session_is_exfiltration()
 }
 
 proptest! {
-    /// With up to eight sessions, label tracking matches an unbounded model. With more sessions, it
-    /// may miss an exfiltration but never reports a false one.
+    /// With up to eight sessions, label tracking matches a reference implementation that tracks
+    /// every session. With more sessions, label tracking may miss an exfiltration but never reports
+    /// a false one.
     #[test]
     fn label_tracking_matches_an_unbounded_model(
         steps in prop::collection::vec((0..12u64, 0..4u16, any::<bool>(), any::<bool>(), 0..40_000u64), 1..200),
@@ -273,8 +275,8 @@ proptest! {
         prop_assert!(differ <= 2, "{differ} differ");
     }
 
-    /// Burst detection matches a model that stores every window. Either result is accepted within a
-    /// twentieth of an octave of the threshold.
+    /// Burst detection matches a reference implementation that stores every window. The two may
+    /// disagree if the rate is within a twentieth of an octave (about 3.5%) of the threshold.
     #[test]
     fn bursts_match_an_exact_model(counts in prop::collection::vec((0..60u64, 1..3u64), 30..80), burst in 0..800u64) {
         let mut pace = RateProfile::default();
@@ -331,8 +333,8 @@ fn finding_numbers_and_names_round_trip() {
 
 #[test]
 fn a_stuck_agent_is_detected_but_polling_and_progress_are_not_reported() {
-    /// Makes one call per content value, `gap_s` seconds apart. Returns the call number and the new
-    /// severity for each change in severity.
+    /// Makes one call for each value in `calls`, `gap_s` seconds apart, using the value as the
+    /// call's content. Returns the call number and the new severity for each change in severity.
     fn found(gap_s: u64, calls: impl Iterator<Item = u8>) -> Vec<(usize, u16)> {
         let mut profile = Behaviour::default();
         let mut now_ns = START_NS;
