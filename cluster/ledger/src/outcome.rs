@@ -1,5 +1,8 @@
 //! The outcomes of ledger commands. Applying a command produces the same outcome on every replica.
 //! Refusing a command is a normal outcome, not an error.
+//!
+//! Some outcomes add an *audit leaf*, which is a permanent record in the partition's audit log. A
+//! *leaf index* is the position of a leaf in that log.
 
 use nethical_protocol::decision::{AgentStatus, LimitMode, Verdict};
 use nethical_protocol::ids::{ControlRevision, GroupId, KeyedId, LimitNumber, Slot};
@@ -14,7 +17,7 @@ pub enum OutcomeV1 {
     Decided(DecidedV1),
     /// The request has already been executed. No audit leaf is added.
     Duplicate {
-        /// Leaf index of the first execution.
+        /// Index of the audit leaf that recorded the first execution.
         leaf_index: u64,
         /// The partition whose log contains that leaf, if the agent has since moved to another
         /// partition.
@@ -22,7 +25,7 @@ pub enum OutcomeV1 {
     },
     /// The request id was already used with different content. No audit leaf is added.
     Conflict {
-        /// Leaf index of the first execution.
+        /// Index of the audit leaf that recorded the first use of the request id.
         leaf_index: u64,
         /// The partition whose log contains that leaf, if the agent has since moved to another
         /// partition.
@@ -40,20 +43,21 @@ pub enum OutcomeV1 {
     Stale(Stale),
     /// This partition has not learned of the tenant yet. No audit leaf is added.
     UnknownTenant,
-    /// A new agent cannot be admitted, because its tenant has too many held or terminated agents,
-    /// which cannot be evicted. No audit leaf is added.
+    /// A new agent cannot be admitted, because its tenant has too many agents that are terminated
+    /// or under a hold. Such agents cannot be evicted to make room. No audit leaf is added.
     AgentsFull,
     /// A hold was placed or lifted. Adds an audit leaf.
     HoldChanged {
         /// Status of the agent after the change.
         status: AgentStatus,
-        /// Epoch of the agent after the change.
+        /// The agent's epoch after the change. The epoch is incremented whenever the agent's status
+        /// or hold changes.
         epoch: u64,
         /// Number of approvers still needed to release the agent. It is 0 if the agent has no hold,
         /// or if one caller can lift the hold alone.
         missing: u8,
     },
-    /// Control updates were applied. Adds an audit leaf.
+    /// Configuration updates from the control group were applied. Adds an audit leaf.
     ControlApplied {
         /// Control revision of the partition after the change.
         revision: ControlRevision,
@@ -63,20 +67,20 @@ pub enum OutcomeV1 {
     NoEffect,
     /// The action would be allowed, but this partition's leases on shared limits are too small.
     ///
-    /// The leader must immediately send these requests to the parent partitions and then evaluate
-    /// the action again. The list is sorted by limit number and has between 1 and
-    /// `LIMITS_MATCHING_MAX` entries. In the meantime, the partition briefly sets aside the leased
-    /// units that it already has. Nothing is charged, and no audit leaf is added.
+    /// The leader must immediately send the listed lease requests to the parent partitions and then
+    /// evaluate the action again. The list is sorted by limit number and has between 1 and
+    /// `LIMITS_MATCHING_MAX` entries. In the meantime, the partition briefly sets aside for this
+    /// action the leased units that it already has. Nothing is charged, and no audit leaf is added.
     LeaseShort(Vec<LeaseDemandV1>),
     /// This partition, as the parent, responded to a lease request. No audit leaf is added.
     LeaseGranted {
-        /// Start and end of the current lifetime of the child's lease. See
+        /// Start and end of the period for which the child's lease is valid (its *lifetime*). See
         /// [`Granted`](crate::quota::lease::Granted).
         life_ns: (u64, u64),
-        /// Total units granted to the child in this lifetime.
+        /// Total units granted to the child during the lease's current lifetime.
         granted: u64,
-        /// Number of units by which the child's lease has shrunk, according to the counters in its
-        /// request.
+        /// Number of units that the child no longer holds, according to the totals that it reported
+        /// in its request.
         freed: u64,
         /// Nanoseconds until enough units are available, or 0 if they are available now or the time
         /// is unknown.
@@ -90,7 +94,7 @@ pub enum OutcomeV1 {
     LeaseChanged(CountersV1),
     /// A reservation was settled. Adds an audit leaf.
     Settled(SettledV1),
-    /// Repeats of a denial were recorded. Adds an audit leaf.
+    /// Identical requests that the leader denied from its cache were recorded. Adds an audit leaf.
     RepeatsNoted,
     /// The reservation does not exist, or ended too long ago. No audit leaf is added.
     NoReservation,
@@ -98,17 +102,18 @@ pub enum OutcomeV1 {
     Reviewed(ApprovalResolvedV1),
     /// The approval does not exist, or ended too long ago. No audit leaf is added.
     NoApproval,
-    /// The key-encryption keys or the wrapped subject keys changed. No audit leaf is added.
+    /// The key-encryption keys changed, or the data subjects' keys that they wrap changed. No audit
+    /// leaf is added.
     KeysChanged,
     /// The keys of these data subjects were destroyed. The list has between 1 and
     /// [`ERASED_PER_LEAF`](crate::subject::ERASED_PER_LEAF) entries. Adds an audit leaf.
     Erased(Vec<ErasedV1>),
     /// A step of a state transfer between partitions took effect. No audit leaf is added.
     Transferred,
-    /// This partition does not currently own the agent's slot, so the command was not executed. No
-    /// audit leaf is added.
+    /// This partition does not currently own the agent's hash slot, so the command was not
+    /// executed. No audit leaf is added.
     SlotElsewhere,
-    /// A notice was recorded. Adds an audit leaf.
+    /// A notice, which reports an event other than a decision, was recorded. Adds an audit leaf.
     Noticed,
 }
 
@@ -141,7 +146,8 @@ pub enum Stale {
     Agent,
     /// No policy bundle is active.
     NoPolicy,
-    /// The body was encrypted with a key that is not the data subject's current key.
+    /// The audit body was encrypted with a key that is no longer the current key of the agent or
+    /// person that the body concerns.
     Keys,
     /// The command was built before the latest change to a tool pattern in a limit or hold, or to
     /// the settings of a tenant.
@@ -158,13 +164,15 @@ pub struct DecidedV1 {
     pub reasons: Vec<ReasonV1>,
     /// Status of the agent after the decision.
     pub status: AgentStatus,
-    /// Epoch of the agent after the decision.
+    /// The agent's epoch after the decision. The epoch is incremented whenever the agent's status
+    /// or hold changes.
     pub epoch: u64,
     /// Risk score of the action, from 0 to 1000, taking the agent's history into account. If the
-    /// rule-based score is in the gray zone and the command carries a model's score, this is a
-    /// blend of both.
+    /// rule-based score is inconclusive (in the "gray zone") and the caller supplied a score from
+    /// its own model, this is a blend of both scores.
     pub risk: u16,
-    /// The agent's risk tier after the decision. The tier depends only on rule-based scores.
+    /// The agent's risk tier after the decision. Scores from the caller's model do not affect the
+    /// tier.
     pub tier: RiskTier,
     /// The five terms of the risk score, each from 0 to 1000: behaviour, severity, frequency,
     /// recency and decayed history.
@@ -214,7 +222,8 @@ pub enum ReasonV1 {
     Approved(u64),
     /// The approval with this leaf index is invalid.
     InvalidApproval(InvalidApproval, u64),
-    /// This limit needs a new counter, but the tenant has reached its maximum number of counters.
+    /// This limit needs a new counter for the action, but the tenant has reached its maximum number
+    /// of counters.
     CountersFull(LimitNumber),
     /// The agent has repeated the same calls at least this many times in a row.
     Repetition(u16),
@@ -268,9 +277,9 @@ impl InvalidApproval {
 pub struct ApprovalResolvedV1 {
     /// The new state: approved, denied, closed or expired.
     pub state: ApprovalState,
-    /// Leaf index of the decision that escalated the action.
+    /// Audit leaf index of the decision that escalated the action.
     pub decision: u64,
-    /// Slot of the agent.
+    /// Hash slot of the agent.
     pub slot: Slot,
     /// Keyed id of the tenant.
     pub tenant: KeyedId,
@@ -314,9 +323,9 @@ impl ReservationEndV1 {
 pub struct SettledV1 {
     /// How the reservation ended.
     pub end: ReservationEndV1,
-    /// Leaf index of the decision that created the reservation.
+    /// Audit leaf index of the decision that created the reservation.
     pub decision: u64,
-    /// Slot of the agent.
+    /// Hash slot of the agent.
     pub slot: Slot,
     /// Keyed id of the tenant.
     pub tenant: KeyedId,
@@ -324,7 +333,7 @@ pub struct SettledV1 {
     pub agent: KeyedId,
     /// MAC of the settlement's content.
     pub content: [u8; 8],
-    /// One `(unit, reserved, used)` tuple per unit, sorted by unit.
+    /// One `(unit, reserved, used)` tuple for each unit of measure, sorted by unit.
     pub costs: Vec<(KeyedId, u64, u64)>,
     /// The state of every active limit on which units were reserved, sorted by limit number.
     pub quota: Vec<SettledQuotaV1>,
@@ -335,8 +344,8 @@ pub struct SettledV1 {
 pub struct SettledQuotaV1 {
     /// State of the limit. Its `violated` flag is never set.
     pub quota: QuotaV1,
-    /// Units used in excess of the reservation that were not charged because of the limit's overrun
-    /// policy.
+    /// Units that were used in excess of the reservation but not charged, because the limit's
+    /// `overrun` setting does not charge such excess.
     pub uncharged: u64,
 }
 
@@ -425,8 +434,8 @@ pub enum ApprovalState {
     Expired = 3,
     /// The approval has allowed an action and has no uses left.
     Used = 4,
-    /// The approval is no longer needed, because the agent's user has handled the approval prompt
-    /// directly.
+    /// The approval is no longer needed, because the agent's user has answered the approval prompt
+    /// directly, outside Nethical.
     Closed = 5,
 }
 
@@ -457,6 +466,7 @@ impl ApprovalState {
 pub struct LeasePrefetchV1 {
     /// Key of the lease.
     pub lease: LeaseKey,
-    /// Whether the request is for a critical action, which may use the reserved part of the limit.
+    /// Whether the request is for a critical action. Such an action may also use the part of the
+    /// limit that is set aside for critical actions.
     pub is_critical: bool,
 }

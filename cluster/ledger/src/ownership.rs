@@ -1,46 +1,50 @@
-//! Tracks which slots a partition owns and the progress of its handoffs (see `ledger::handoff`).
+//! Tracks which hash slots a partition owns, and the progress of its handoffs (see
+//! `ledger::handoff`). In a *handoff*, a source partition *releases* slots, and a receiving
+//! partition *adopts* them together with the state of their agents.
 
 use nethical_protocol::control::ControlFact;
 use nethical_protocol::ids::{ControlRevision, GroupId, KeyedId, Slot};
 
-/// One partition's view of slot ownership.
+/// One partition's view of which hash slots it owns.
 ///
-/// A partition created at bootstrap starts with an empty `foreign` list. No topology ever routes a
-/// slot to a partition that neither owned it initially nor adopted it, so the partition only has to
-/// refuse the slots that it has released.
+/// Requests for a slot are only ever routed to a partition that owns the slot or owned it earlier.
+/// A partition therefore only has to refuse the slots that it has handed to another partition. This
+/// is why a partition created at bootstrap starts with an empty `foreign` list.
 #[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Ownership {
-    /// The slots that this partition refuses to serve, in ascending order.
+    /// The hash slots for which this partition refuses requests, in ascending order.
     pub(crate) foreign: Vec<Slot>,
     /// Lowest handoff id that this partition still accepts. Ids increase, so no handoff can start
     /// twice.
     pub(crate) next_id: u64,
     /// Id of the last handoff in which this partition gave up slots.
     pub last_release: Option<u64>,
-    /// The frozen state of released slots, which is kept until their handoff has finished.
+    /// A snapshot of the slots that this partition is handing to another partition. It is kept
+    /// until the handoff has finished.
     pub released: Option<Released>,
     /// The incoming handoff whose state this partition is waiting for.
     pub expected: Option<IncomingHandoff>,
-    /// Id and slots of the last handoff whose state was adopted.
+    /// Id and slots of the last handoff that this partition received.
     pub adopted: Option<(u64, Vec<Slot>)>,
-    /// Log times at which this partition adopted slots, in nanoseconds since the Unix epoch and in
-    /// ascending order. The list is short, because slots move only when a home grows.
+    /// Log times at which this partition received slots, in nanoseconds since the Unix epoch and in
+    /// ascending order. The list is short, because slots move only when partitions are added to a
+    /// home.
     pub arrivals_ns: Vec<u64>,
     /// Sorted ids of the other partitions whose audit logs may contain earlier records of this
     /// partition's agents.
     pub predecessors: Vec<GroupId>,
 }
 
-/// The frozen state of released slots.
+/// The state of hash slots at the moment when this partition gave them up in a handoff.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Released {
     /// Id of the handoff.
     pub id: u64,
-    /// Log time of the release, in nanoseconds since the Unix epoch.
+    /// Log time at which the slots were given up, in nanoseconds since the Unix epoch.
     pub at_ns: u64,
-    /// Control revision of the source at the time of the release.
+    /// Control revision of the source partition when it gave up the slots.
     pub control_rev: ControlRevision,
-    /// Snapshot of a ledger that contains only the state of the released slots.
+    /// Snapshot of a ledger that contains only the state of these slots.
     pub copy: Vec<u8>,
 }
 
@@ -51,9 +55,9 @@ pub struct IncomingHandoff {
     pub id: u64,
     /// Control revision at which this partition started waiting for the state.
     pub since: ControlRevision,
-    /// Erasures after `since`, which the incoming state may have missed. Each tuple contains the
-    /// revision, the tenant and the data subject, where `None` means the whole tenant. The length
-    /// is bounded by the number of erasures and tenants in the cluster.
+    /// Data erasures after `since`, which the incoming state may have missed. Each tuple contains
+    /// the revision, the tenant and the erased agent or person, where `None` means the whole
+    /// tenant. The length is bounded by the number of erasures and tenants in the cluster.
     pub(crate) erased: Vec<(ControlRevision, KeyedId, Option<KeyedId>)>,
 }
 

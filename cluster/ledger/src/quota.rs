@@ -16,19 +16,21 @@
 //!   usage replaces them ([`Quota::settle_reserved_units`]).
 //! - A concurrency limit counts reservations. An action without a reservation is allowed only if
 //!   there is room for one more reservation, but the action is not counted.
-//! - A limit can set aside part of its cap for critical actions.
+//! - A limit can set aside part of its cap for actions that are marked as *critical*.
 //! - A limit matches only actions that have a cost in the limit's unit. A cluster-wide limit, which
 //!   applies to all tenants, counts each action as 1.
-//! - If monetary limits apply to a model call, at least one of them must be able to count the call
-//!   ([`Quota::unpriced_limit`]).
+//! - If monetary limits apply to a model call, the call must have a cost in the currency of at
+//!   least one of them ([`Quota::unpriced_limit`]).
 //!
-//! Counter keys start with the slot, and counters store absolute log times. Unused counters are
-//! removed a few at a time.
+//! A limit's *key* lists attributes of an action, such as its agent and session. These attributes
+//! are the *key parts*, and the limit has one counter for each combination of their values.
+//! Counters are sorted by hash slot and store absolute log times. A *sweep* removes unused counters
+//! a few at a time.
 //!
-//! A limit that covers several agents has one exact counter if the tenant's placement is `single`.
-//! Otherwise the agents are in different partitions, and the limit is *shared*: each partition
-//! spends a lease of it. See [`lease`], and [`overdraft`] for shared limits in shadow and soft
-//! mode.
+//! A limit that covers several agents has one exact counter if all of the tenant's agents are in
+//! one partition (placement `single`). Otherwise the limit is *shared*: each partition spends from
+//! a *lease*, which is a part of the limit that was granted to that partition. See [`lease`], and
+//! [`overdraft`] for shared limits in shadow and soft mode.
 
 use sha2::{Digest, Sha256};
 
@@ -62,7 +64,8 @@ use bucket::{Bucket, CapacityCheck};
 use lease::{Leases, slot_of_lease};
 use table::{Limit, LimitTable};
 
-/// Number of counters that the sweep visits per decision. This keeps its cost small and constant.
+/// Number of counters that are checked for removal after each decision. A fixed number keeps the
+/// cleanup cost per decision small and constant.
 const SWEPT_PER_DECISION: usize = 2;
 
 /// The attributes of an action that determine which limits match it and which counters it is
@@ -86,8 +89,8 @@ pub struct Subject<'a> {
     /// Whether the action may use the part of a limit that is set aside for critical actions.
     pub is_critical: bool,
     /// Whether the action has already waited for leases of shared limits. If so, it may spend the
-    /// units that are pinned for waiting actions, and a parent partition's refusal applies to it
-    /// for longer.
+    /// units that were set aside (pinned) for waiting actions. If the parent partition refused the
+    /// lease, that refusal also stays in effect longer for this action.
     pub has_asked: bool,
 }
 
@@ -109,22 +112,23 @@ impl Claim {
     }
 }
 
-/// The key of a counter. The slot comes first, so that the counters of a slot form one contiguous
-/// range.
+/// The key of a counter. The hash slot comes first, so that the counters of a slot form one
+/// contiguous range.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct BucketKey {
-    /// The slot of the agents that are counted. For a shared limit, the slot that determines the
-    /// parent partition.
+    /// The hash slot of the agents that are counted. For a shared limit, this is instead the slot
+    /// that determines which partition grants the leases.
     pub slot: Slot,
     /// The limit that the counter belongs to.
     pub limit: LimitNumber,
     /// The control revision that created the limit. It distinguishes the limit's counters from the
     /// counters of a removed limit with the same number.
     pub born: ControlRevision,
-    /// The id of the values of the limit's key parts. See [`Subject::counter`].
+    /// Identifies what is counted, such as one agent or one session, depending on the limit's key.
+    /// See [`Subject::counter`].
     pub key: KeyedId,
-    /// The tenant whose share of counters this counter occupies, or `KeyedId::NONE` if it counts
-    /// the actions of several tenants.
+    /// The tenant whose maximum number of counters this counter counts towards, or `KeyedId::NONE`
+    /// if it counts the actions of several tenants.
     pub tenant: KeyedId,
     /// The agent, if the limit's key includes the agent. Otherwise `KeyedId::NONE`.
     pub agent: KeyedId,
@@ -137,14 +141,15 @@ impl<V> TenantOwned<V> for BucketKey {
 }
 
 impl Subject<'_> {
-    /// Creates a subject for the agent, with no other attributes set.
+    /// Creates a `Subject` for the agent, with no other attributes set.
     pub fn of(actor: ActorKeys) -> Self {
         let (session, cohort, tool, region, user) = Default::default();
         Self { actor, session, cohort, tool, also: &[], region, user, is_critical: false, has_asked: false }
     }
 
-    /// Returns an id for the action's values of the limit's key parts, such as its agent and
-    /// session.
+    /// Returns the id that selects the action's counter within a limit. The limit's key consists of
+    /// parts, such as the agent and the session, and the id is derived from the action's value for
+    /// each part.
     ///
     /// The tenant part is skipped if the limit belongs to a single tenant. If one part remains, its
     /// id is returned unchanged. If several remain, they are hashed in the order in which the limit
@@ -169,8 +174,8 @@ impl Subject<'_> {
 
     /// Returns the key of the counter that `limit` charges for this action.
     pub fn counter(&self, limit: &Limit) -> BucketKey {
-        // Keyed ids differ between tenants, so only a limit with an empty key can have a counter
-        // that spans several tenants.
+        // The same name has a different id in each tenant. A counter can therefore span several
+        // tenants only if the limit's key has no parts.
         let tenant = if limit.fact.key.is_empty() { limit.fact.tenant } else { self.actor.tenant };
         let key = self.key_for(&limit.fact);
         let number = limit.fact.number;
@@ -237,8 +242,8 @@ impl Quota {
         QuotaCheck { now_ns, items }
     }
 
-    /// Returns the first enforced monetary limit that applies to a model call, if no applicable
-    /// monetary limit can count the call.
+    /// Detects a model call that has no cost in the currency of any monetary limit that applies to
+    /// it. Returns the first of those limits that is enforced.
     ///
     /// A limit cannot count a call that has no cost in the limit's unit. Without this check, such a
     /// call would be free.
@@ -251,8 +256,8 @@ impl Quota {
         binding.find(|limit| limit.fact.mode == LimitMode::Enforce).map(|limit| limit.fact.number)
     }
 
-    /// Returns `true` if the limit that `hold` refers to still exists and counts units, which means
-    /// that it is not a concurrency limit.
+    /// Returns `true` if the limit that `hold` refers to still exists and is not a concurrency
+    /// limit.
     pub fn reserves_units(&self, hold: &Hold, now_ns: u64) -> bool {
         let limit = self.limits.version(hold.key.limit, hold.key.born);
         limit.is_some_and(|limit| !limit.meter(now_ns).counts_reservations())
@@ -379,11 +384,11 @@ impl Quota {
     ///
     /// Unused units are refunded, with two exceptions:
     ///
-    /// - The limit's amounts have changed since the reservation was made, so it is unknown how many
-    ///   of the reserved units have already leaked or expired. Lifetime caps and concurrency limits
-    ///   are refunded even in this case.
-    /// - The units were spent from a lease of a rate limit or rolling window, so the parent
-    ///   partition may already have refilled them.
+    /// - The limit's cap, rate or window has changed since the reservation was made. It is then
+    ///   unknown how many of the reserved units the limit has already regained over time. Lifetime
+    ///   caps and concurrency limits are refunded even in this case.
+    /// - The units were spent from a lease of a rate limit or rolling window. The parent partition
+    ///   may already have made them available again.
     pub fn settle_reserved_units(
         &mut self,
         hold: &Hold,

@@ -1,14 +1,16 @@
-//! Retention of audit bodies. This module determines which bodies have expired and which may be
-//! deleted from disk, based on the tenant's retention periods, its legal holds and log time.
+//! Retention of audit bodies. An audit record consists of a permanent *leaf* and a *body*, which is
+//! the record's encrypted content. This module determines which bodies have expired and which may
+//! be deleted from disk, based on the tenant's retention periods, its legal holds and log time.
 //!
-//! A body expires when the retention period for its class has passed since the log time of its
-//! leaf, unless a legal hold protects it. Log time never decreases, and an expired body stays
-//! expired even if the retention period is later extended. A body may be deleted [`grace_ns`] after
-//! it expired. During this grace period, a new legal hold can still protect it. A body that one
-//! replica deletes is therefore permanently expired on all replicas, however far they lag behind.
+//! Each body belongs to a *retention class*, which is determined by its leaf
+//! (`nethical_audit::retention`). A body expires when the retention period for its class has passed
+//! since the log time of its leaf, unless a legal hold protects it. Log time never decreases, and
+//! an expired body stays expired even if the retention period is later extended. A body may be
+//! deleted [`grace_ns`] after it expired. During this grace period, a new legal hold can still
+//! protect it. After the grace period nothing can, so a body that one replica deletes is
+//! permanently expired on all replicas, however far they lag behind.
 //!
-//! This module is pure and neither reads nor deletes bodies. The retention class of a body is
-//! determined by its leaf (`nethical_audit::retention`).
+//! This module is pure and neither reads nor deletes bodies.
 
 use std::collections::BTreeMap;
 
@@ -22,16 +24,16 @@ const CLASSES: usize = RetentionClass::ALL.len();
 /// The attributes of an audit body that determine how long it is retained.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BodyFacts {
-    /// Tenant of the leaf.
+    /// The tenant of the audit record.
     pub tenant: KeyedId,
-    /// Agent of the leaf.
+    /// The agent of the audit record.
     pub agent: KeyedId,
     /// The person whom the body concerns. This is usually `None`, and always `None` for a body that
     /// has been deleted.
     pub person: Option<KeyedId>,
-    /// Retention class of the leaf.
+    /// The retention class of the audit record.
     pub class: RetentionClass,
-    /// Log time of the leaf, in nanoseconds since the Unix epoch.
+    /// Log time of the audit record, in nanoseconds since the Unix epoch.
     pub at_ns: u64,
 }
 
@@ -41,15 +43,17 @@ pub fn grace_ns() -> u64 {
     probe::knob("retention.grace-s", RETENTION_GRACE_S).saturating_mul(1_000_000_000)
 }
 
-/// A tenant's retention periods, and the cutoff times that its earlier periods had already reached.
+/// A tenant's retention periods. Also records which bodies had already expired under the tenant's
+/// previous periods, so that extending a period does not make those bodies readable again.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub(crate) struct Ages {
     pub(crate) ages: RetentionAges,
     /// Log time from which the current periods apply.
     pub(crate) since_ns: u64,
-    /// For each class, bodies older than this time had already expired at `since_ns`.
+    /// For each retention class, bodies older than this time had already expired at `since_ns`.
     pub(crate) expired: [u64; CLASSES],
-    /// For each class, bodies older than this time could already be deleted at `since_ns`.
+    /// For each retention class, bodies older than this time were already eligible for deletion at
+    /// `since_ns`.
     pub(crate) dropped: [u64; CLASSES],
 }
 
@@ -90,8 +94,8 @@ pub struct LegalHold {
     pub since_ns: u64,
     /// Log time at which this partition lifted the hold, or `u64::MAX` while the hold is active.
     pub until_ns: u64,
-    /// For each class, bodies older than this time could already be deleted when the hold was
-    /// placed. The hold does not protect those bodies.
+    /// For each retention class, bodies older than this time were already eligible for deletion
+    /// when the hold was placed. The hold does not protect those bodies.
     pub(crate) dropped: [u64; CLASSES],
 }
 
@@ -101,8 +105,9 @@ impl LegalHold {
         self.until_ns == u64::MAX
     }
 
-    /// Returns `true` if this hold may continue to protect bodies that the hold `earlier`
-    /// protected.
+    /// Returns `true` if this hold may take over the protection of bodies from the hold `earlier`.
+    /// Their scopes must be able to overlap, and this hold must have been placed before the grace
+    /// period after `earlier` ended.
     fn may_continue(&self, earlier: &Self) -> bool {
         let may_overlap = match (self.fact.scope, earlier.fact.scope) {
             (LegalScope::Agent(own), LegalScope::Agent(other))
@@ -127,8 +132,8 @@ impl LegalHold {
 
 /// The retention periods and legal holds of all tenants, as applied by this partition.
 ///
-/// This takes about 120 B per tenant with custom periods, and 130 B per hold. A lifted hold is
-/// retained for as long as a later hold may continue to protect its bodies.
+/// This takes about 120 bytes per tenant with custom periods, and 130 bytes per hold. A lifted hold
+/// stays in the table for as long as a later hold may take over the protection of its bodies.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Retention {
     pub(crate) tenants: BTreeMap<KeyedId, Ages>,
@@ -172,8 +177,9 @@ impl Retention {
         self.tenants.values().map(|ages| ages.since_ns).fold(0, u64::wrapping_add)
     }
 
-    /// Returns the time until which legal holds protect a body, following chains of holds in which
-    /// each continues the previous one. Returns `None` if no hold has ever protected the body.
+    /// Returns the time until which legal holds protect a body. If a hold was placed before the
+    /// grace period after an earlier hold ended, the later hold extends the protection. Returns
+    /// `None` if no hold has ever protected the body.
     fn kept_until(&self, body: &BodyFacts) -> Option<u64> {
         let of_tenant = (body.tenant, ControlRevision(0))..=(body.tenant, ControlRevision(u64::MAX));
         let covering = self.holds.range(of_tenant).map(|(_, hold)| hold).filter(|hold| hold.covers(body));

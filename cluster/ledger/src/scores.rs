@@ -1,5 +1,6 @@
-//! Additional risk scores: a blend of the rule-based score with a model's score, and a heuristic
-//! that is computed only for comparison.
+//! Two risk scores in addition to Nethical's own rule-based score. The first blends the rule-based
+//! score with a score from the caller's model. The second is a heuristic that is computed only for
+//! comparison.
 //!
 //! All arithmetic is pure and uses integers. Only [`blend`] can influence a decision, and only if
 //! the command carries a model's score. The heuristic and its statistics in [`tally`] never affect
@@ -21,7 +22,7 @@ pub const WARN_SCORE_MIN: u16 = 400;
 /// Weights of the rule-based score and the model's score in the blend, in tenths.
 const SHARES: (u32, u32) = (7, 3);
 
-/// Returns `(7·rule + 3·model) / 10`, rounded down, or `None` if `rule` is outside the gray zone.
+/// Returns `(7·rule + 3·model) / 10`, rounded down, or `None` if `rule` is outside [`GRAY_ZONE`].
 pub fn blend(rule: u16, model: u16) -> Option<u16> {
     let (rules, models) = SHARES;
     let model = u32::from(model.min(MODEL_SCORE_MAX));

@@ -21,8 +21,8 @@ use nethical_protocol::ids::KeyedId;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Shares {
     held: BTreeMap<KeyedId, usize>,
-    /// Tenants ordered by size class, which is the base-2 logarithm of their permit count, rounded
-    /// down.
+    /// Tenants ordered by size class. A tenant's size class is the base-2 logarithm of its permit
+    /// count, rounded down.
     by_size: BTreeSet<(u32, KeyedId)>,
     total: usize,
 }
@@ -39,21 +39,23 @@ impl Shares {
     }
 
     /// Returns `true` if the tenant may take another permit from a table with a capacity of `most`.
-    /// It may do so while it holds fewer permits than are free.
+    /// It may do so while the number of permits that it holds is less than the number of free
+    /// permits.
     pub fn admits(&self, tenant: KeyedId, most: usize) -> bool {
         self.of(tenant) < most.saturating_sub(self.total)
     }
 
-    /// Returns the tenant whose items are evicted when `asking` adds to a full table. This is
-    /// `asking` itself if it is [among the largest tenants](Shares::gives), and otherwise one of
-    /// the largest tenants.
+    /// Returns the tenant whose items are evicted when the tenant `asking` adds an item to a full
+    /// table. This is `asking` itself if it is [among the largest tenants](Shares::gives), and
+    /// otherwise one of the largest tenants.
     pub fn giver(&self, asking: KeyedId) -> KeyedId {
         let most = self.by_size.last().filter(|_| !self.gives(asking));
         most.map_or(asking, |(_, tenant)| *tenant)
     }
 
-    /// Returns `true` if the tenant is in the largest size class. Such a tenant holds more than
-    /// half as many permits as any other tenant.
+    /// Returns `true` if the tenant is among those that hold the most permits, comparing counts
+    /// rounded down to a power of two. Such a tenant holds more than half as many permits as any
+    /// other tenant.
     pub fn gives(&self, tenant: KeyedId) -> bool {
         self.of(tenant).checked_ilog2() == self.by_size.last().map(|(size, _)| *size)
     }

@@ -45,8 +45,8 @@ mod subjects;
 const MAGIC: [u8; 4] = *b"NTHS";
 const VERSION: u16 = 2;
 const HEADER_BYTES: usize = 24;
-/// Maximum leaf count that a snapshot may contain. No real log reaches this size, and a larger
-/// value could later overflow the counter.
+/// Maximum number of audit leaves that a snapshot may claim. No real audit log reaches this size,
+/// and a larger value could later overflow the leaf counter.
 const LEAVES_MAX: u64 = 1 << 62;
 
 /// An error from encoding or decoding a snapshot.
@@ -82,8 +82,8 @@ struct SnapshotV2 {
     patterns_rev: ControlRevision,
     policy: Option<ActivePolicy>,
     tenants: Vec<TenantFact>,
-    /// Each limit, with the revision that created it and the revision that last changed its
-    /// amounts.
+    /// Each limit, with the revision that created it and the revision that last changed its cap,
+    /// rate or window.
     limits: Vec<(LimitFact, ControlRevision, ControlRevision)>,
     holds: Vec<HoldFact>,
     agents: Vec<(AgentKey, AgentEntry)>,
@@ -96,9 +96,9 @@ struct SnapshotV2 {
     shares: Vec<(LeaseKey, Share)>,
     accounts: Vec<((LeaseKey, u32), Account)>,
     shares_forgotten_ns: u64,
-    /// Each reservation, with the leaf index of the decision that created it.
+    /// Each reservation, with the audit leaf index of the decision that created it.
     reservations: Vec<(u64, Reservation)>,
-    /// Each approval, with the leaf index of the decision that created it.
+    /// Each approval, with the audit leaf index of the decision that created it.
     approvals: Vec<(u64, Approval)>,
     releases: Vec<(AgentKey, ReleaseApprovals)>,
     quarantine: Vec<(ControlRevision, QuarantineFact)>,

@@ -1,18 +1,21 @@
 //! The encryption keys of data subjects, and their erasure by crypto-shredding.
 //!
-//! A data subject is an agent, or a person whom actions concern. Subject keys encrypt the audit
-//! bodies of actions, and the ledger stores them only in wrapped form. A subject's first key is
-//! derived from one of the partition's seeds (see `seed`), so it takes no space. Seeds are wrapped
-//! with the partition's key-encryption key (KEK) and are never stored in plaintext.
+//! A *data subject* is an agent, or a person whom actions concern. The content of an action's audit
+//! record (its *body*) is encrypted with the keys of its subjects. The ledger stores these keys
+//! only *wrapped*, which means encrypted with the partition's key-encryption key (KEK). A subject's
+//! first key needs no storage, because it is derived from a *seed*, a secret in the partition's key
+//! derivation tree (see `seed`). Seeds are also wrapped with the KEK and are never stored in
+//! plaintext.
 //!
 //! An erasure revokes the subject's key at one log position. From then on, no node decrypts the
-//! bodies that were encrypted with that key. The partition then punctures its seed tree so that the
-//! key can no longer be derived, rotates to a new KEK, and rewraps the remaining keys. The erasure
-//! is complete when every replica has destroyed the old KEK, because the copies of the key in old
-//! logs and snapshots can then never be unwrapped. If an erased subject acts again, it gets a new,
+//! bodies that were encrypted with that key. The partition then *punctures* its seed tree: it
+//! replaces the subject's seed with seeds from which only the other subjects' keys can be derived.
+//! Next, it rotates to a new KEK and rewraps the remaining keys. The erasure is complete when every
+//! replica has destroyed the old KEK, because the copies of the erased key in old logs and
+//! snapshots can then never be unwrapped. If an erased subject acts again, it gets a new,
 //! individually stored key.
 //!
-//! This module is pure bookkeeping. It cannot unwrap or create keys.
+//! This module only keeps track of keys. It cannot unwrap or create them.
 
 use std::collections::BTreeMap;
 
@@ -25,15 +28,15 @@ pub use seed::{Seed, UsageBitmap, WrappedSecret};
 
 /// Size of a wrapped key in bytes.
 pub const WRAPPED_BYTES: usize = 60;
-/// Maximum number of erased subjects that one audit leaf records.
+/// Maximum number of erased subjects that one audit record lists.
 pub const ERASED_PER_LEAF: usize = 16;
 
 /// Id of a data subject, which is an agent or a person whom actions concern.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct SubjectId {
-    /// Keyed id of the tenant.
+    /// Keyed id (HMAC of the name) of the tenant.
     pub tenant: KeyedId,
-    /// Keyed id of the agent or person.
+    /// Keyed id (HMAC of the name) of the agent or person.
     pub subject: KeyedId,
 }
 
@@ -55,16 +58,17 @@ pub struct WrappedV1 {
     pub bytes: [u8; WRAPPED_BYTES],
 }
 
-/// Identifies the subject key with which the proposer encrypted a body.
+/// Identifies the subject key with which the node that proposed a command encrypted the body of the
+/// audit record.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct KeyUseV1 {
-    /// Generation of the key, which is the number of the subject's earlier keys that were erased.
+    /// Generation of the key. It starts at 0 and increases each time the subject's key is erased.
     pub generation: u32,
     /// A newly generated key, if the subject has no stored key and none can be derived from a seed.
     pub fresh: Option<Box<WrappedV1>>,
 }
 
-/// The keys with which a decision's body was encrypted.
+/// The keys with which the body of a decision's audit record was encrypted.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct BodyEncryptionV1 {
     /// Key of the agent.
@@ -83,8 +87,8 @@ pub struct RotationV1 {
     pub root: Option<WrappedV1>,
 }
 
-/// Command to replace the seed from which an erased subject's key is derived with seeds that cover
-/// only the other subjects.
+/// Command to puncture the seed tree for an erased subject. It replaces the subject's seed with
+/// seeds from which only the other subjects' keys can be derived.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct PunctureV1 {
     /// The erased subject.
@@ -92,7 +96,7 @@ pub struct PunctureV1 {
     /// The seed from which the subject's key is derived.
     pub seed: Seed,
     /// The replacement seeds, which are the [siblings](Seed::beside) of the nodes on the path to
-    /// the subject's leaf. They are wrapped with the current key-encryption key.
+    /// the subject's leaf in the seed tree. They are wrapped with the current key-encryption key.
     pub beside: Vec<WrappedV1>,
 }
 
@@ -100,8 +104,8 @@ pub struct PunctureV1 {
 /// key.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct RewrapV1 {
-    /// The id, generation and new wrapping of each key. Keys that have been erased in the meantime
-    /// are ignored.
+    /// The id and generation of each key, and the key wrapped with the new key-encryption key. Keys
+    /// that have been erased since the command was built are ignored.
     pub keys: Vec<(KeyId, u32, WrappedV1)>,
 }
 
@@ -127,8 +131,8 @@ pub(crate) struct KekState {
     pub(crate) current: Option<u64>,
     /// Ids of the retired key-encryption keys whose destruction has not been confirmed yet.
     pub(crate) past: Vec<u64>,
-    /// Control revision at the last rotation of the key-encryption key. The rotation covers all
-    /// erasures up to this revision.
+    /// The control revision (sequence number of the cluster's configuration) at the last rotation
+    /// of the key-encryption key. All erasures up to this revision happened before that rotation.
     pub(crate) rotated_rev: ControlRevision,
     /// Erasures up to this revision are complete.
     pub(crate) done_rev: ControlRevision,
@@ -139,7 +143,8 @@ pub(crate) struct KekState {
 /// Progress of the erasures in a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct ErasureState {
-    /// Latest control revision that the partition has applied.
+    /// Latest control revision (sequence number of the cluster's configuration) that the partition
+    /// has applied. Each erasure is requested at such a revision.
     pub control_rev: ControlRevision,
     /// Revision of the last erasure that removed a key from this partition.
     pub erased_rev: ControlRevision,
@@ -156,15 +161,16 @@ impl ErasureState {
     }
 }
 
-/// The wrapped keys and seeds of one partition. Each takes about 110 B, and only erasures increase
-/// their number.
+/// The wrapped keys and seeds of one partition. Each key or seed takes about 110 bytes, and only
+/// erasures increase their number.
 #[derive(Debug, Clone, Default)]
 pub struct Subjects {
     pub(crate) entries: BTreeMap<KeyId, Entry>,
     /// The parts of the seed tree from which a subject key has been used.
     pub(crate) seen: UsageBitmap,
     pub(crate) ring: KekState,
-    /// Erased keys that have not been recorded in an audit leaf yet, in order of erasure.
+    /// Erased keys whose destruction has not been recorded in the audit log yet, in order of
+    /// erasure.
     pub(crate) erasing: Vec<(ControlRevision, ErasedV1)>,
     /// Number of keys that are still wrapped with a retired key-encryption key. It is derived from
     /// `entries`.
@@ -183,8 +189,8 @@ impl Subjects {
 
     fn seed_above(&self, id: &SubjectId) -> Option<(Seed, WrappedSecret)> {
         let leaf = seed::leaf_of(id.subject);
-        // Seeds cover disjoint ranges of leaves, so only the last seed that starts at or before
-        // this leaf can cover it.
+        // Each seed covers its own range of leaves in the seed tree, and the ranges do not overlap.
+        // Only the last seed that starts at or before this leaf can therefore cover it.
         let before = KeyId::Seed(Seed::ROOT)..=KeyId::Seed(Seed { first: leaf, depth: SEED_DEPTH });
         let (KeyId::Seed(seed), entry) = self.entries.range(before).next_back()? else { return None };
         let wrapped = entry.key.filter(|_| seed.covers(leaf))?;
@@ -192,7 +198,8 @@ impl Subjects {
     }
 
     /// Returns an erased subject whose key can still be derived from a seed, together with that
-    /// seed. The seed must be punctured before the key-encryption key is rotated.
+    /// seed. The seed must be replaced (see [`PunctureV1`]) before the key-encryption key is
+    /// rotated.
     pub fn to_puncture(&self) -> Option<(SubjectId, Seed, WrappedSecret)> {
         let first = self.erasing.iter().filter(|(_, erased)| erased.below == 1);
         let mut due = first.filter_map(|(_, ErasedV1 { subject, .. })| {
@@ -239,17 +246,17 @@ impl Subjects {
         keys.filter(|(_, _, key)| Some(key.ring) != self.ring.current).take(count).collect()
     }
 
-    /// Returns the subjects whose keys have been destroyed, each with the generation below which
-    /// all of its keys are destroyed. No replica can decrypt the bodies that were encrypted with
-    /// those keys.
+    /// Returns the subjects whose keys have been destroyed, each with a generation number. All of
+    /// the subject's keys with a lower generation are destroyed. No replica can decrypt the audit
+    /// records that were encrypted with those keys.
     pub fn gone(&self) -> BTreeMap<SubjectId, u32> {
         let erased = self.entries.iter().filter(|(_, entry)| entry.generation > 0);
         let mut gone: BTreeMap<SubjectId, u32> = erased
             .filter_map(|(id, entry)| if let KeyId::Subject(id) = id { Some((*id, entry.generation)) } else { None })
             .collect();
         for (_, pending) in &self.erasing {
-            // Exclude the generation whose erasure is still in progress. Each erasure removes one
-            // generation, and the earlier generations are either complete or also listed in
+            // Exclude the key whose erasure is still in progress. Each erasure removes one key
+            // generation. The erasures of earlier generations are either complete or also listed in
             // `erasing`.
             if let Some(below) = gone.get_mut(&pending.subject) {
                 *below = (*below).min(pending.below.saturating_sub(1));
@@ -263,8 +270,8 @@ impl Subjects {
         ErasureState { control_rev, erased_rev: self.ring.erased_rev, done_rev: self.ring.done_rev }
     }
 
-    /// Returns `true` if a body encrypted as described by `used` can be decrypted with the key that
-    /// the ledger stores once the command has been applied.
+    /// Returns `true` if `used` identifies the key that the ledger will have for this subject after
+    /// applying the command. Otherwise, the command's audit record could not be decrypted later.
     pub(crate) fn fits(&self, id: &SubjectId, used: &KeyUseV1) -> bool {
         let (generation, held) = self.key(id);
         if used.generation != generation {
@@ -353,8 +360,8 @@ impl Subjects {
         true
     }
 
-    /// Replaces keys that are wrapped with a retired key-encryption key with the same keys wrapped
-    /// with the current one.
+    /// Stores keys that have been rewrapped with the current key-encryption key. Each replaces the
+    /// copy that was wrapped with a retired key-encryption key.
     pub(crate) fn rewrap(&mut self, rewrap: &RewrapV1) -> bool {
         let current = self.ring.current;
         let mut changed = false;

@@ -1,9 +1,10 @@
 //! Quota levels, a coarse measure of a limit's remaining quota. Policies can see only the level,
 //! not the exact amount.
 //!
-//! The leader reads the level before it proposes a decision. The limit itself is checked later,
-//! when the command is applied at its log position. An outdated level therefore neither makes the
-//! evaluation stale nor lets an action exceed the limit.
+//! The leader reads the level before it proposes a decision, so the level may be out of date when
+//! the command is applied. This is harmless, because the limit itself is checked when the command
+//! is applied. An outdated level cannot let an action exceed the limit, and does not require the
+//! action to be evaluated again.
 
 use nethical_protocol::ids::LimitNumber;
 

@@ -1,11 +1,13 @@
 //! The arithmetic of a single counter. It uses exact integers, so counters do not drift, and it
 //! always rounds towards admitting less.
 //!
-//! - *Rate limits* use the generic cell rate algorithm (GCRA; the "continuous-state leaky bucket"
-//!   of ITU-T I.371, equivalent to virtual scheduling with TAT = at + level/amount). The bucket's
-//!   level rises by the cost of each action and leaks at `amount` per period. The level is stored
-//!   in steps of 1/`period_ns` of a unit, so that exactly `amount` steps leak per nanosecond and no
-//!   fraction is lost. In any interval t, the admitted cost is at most `amount/period · t + burst`.
+//! - *Rate limits* use a leaky bucket. The bucket's *level* rises by the cost of each action and
+//!   *leaks* (falls) at `amount` per period. The level is stored in steps of 1/`period_ns` of a
+//!   unit, so that exactly `amount` steps leak per nanosecond and no fraction is lost. In any
+//!   interval t, the admitted cost is at most `amount/period · t + burst`. This is the generic cell
+//!   rate algorithm (GCRA) of ITU-T I.371, in its "continuous-state leaky bucket" form. The
+//!   standard's equivalent "virtual scheduling" form has the theoretical arrival time TAT = at +
+//!   level/amount.
 //! - *Budgets* count usage within consecutive windows; see `quota::calendar`.
 //! - *Rolling windows* count usage within the last `window`; see [`super::rolling`].
 //! - *Lifetime caps* never reset.
@@ -13,8 +15,8 @@
 //!
 //! When a limit is changed, its counters keep their level in units (rounded up) and the time of
 //! their last charge. If a limit is lowered below a counter's level, it admits nothing until enough
-//! units have leaked or expired. Units that were dropped under a shorter window are not counted
-//! again if the window is made longer.
+//! units have leaked or expired. If a window is made longer, units that had already expired under
+//! the shorter window are not counted again.
 
 use nethical_protocol::control::LimitKind;
 use nethical_protocol::limits::CLOCK_ERROR_MS_MAX;
@@ -153,8 +155,8 @@ impl Meter {
         }
     }
 
-    /// Returns a copy of this meter with its cap reduced by `reserve`, for actions that may not use
-    /// the reserve.
+    /// Returns a copy of this meter with its cap reduced by `reserve`, the units that are set aside
+    /// for critical actions. All other actions are checked against this copy.
     pub fn keeping(&self, reserve: u64) -> Self {
         let mut meter = *self;
         match &mut meter {
@@ -172,7 +174,8 @@ impl Meter {
         matches!(self, Self::Lifetime { .. })
     }
 
-    /// Returns `true` for a concurrency limit, which counts reservations instead of their units.
+    /// Returns `true` for a concurrency limit, which counts each reservation as 1 regardless of its
+    /// cost.
     pub fn counts_reservations(&self) -> bool {
         matches!(self, Self::Concurrency { .. })
     }
@@ -252,8 +255,8 @@ impl Meter {
         }
     }
 
-    /// Returns `true` if the budget window that started at `window_at_ns` is so old that no command
-    /// may refer to it any more.
+    /// Returns `true` if the budget window that started at `window_at_ns` ended at least one window
+    /// length ago. Lease commands for such a window are no longer accepted.
     pub fn is_past(&self, window_at_ns: u64, now_ns: u64) -> bool {
         match *self {
             Self::Budget { window, .. } => window.is_past(window_at_ns, now_ns),
@@ -297,14 +300,14 @@ impl Meter {
     }
 
     /// Returns the counter after refunding `units` that were charged at `held_ns`, or `None` if
-    /// nothing changes. The limit's amounts must not have changed since that charge.
+    /// nothing changes. The limit's cap, rate and window must not have changed since that charge.
     ///
     /// The counter never falls below the value that it would have had without the charge:
     ///
     /// - A budget or rolling window refunds only units that are still within its window.
-    /// - A rate limit refunds only units that cannot have leaked since `held_ns`. The bucket leaks
-    ///   at most `amount` per period, so its level still exceeds the level without the charge by at
-    ///   least `units` minus the maximum leak since then. That difference is safe to refund.
+    /// - A rate limit refunds `units` minus the most that can have leaked from the bucket since
+    ///   `held_ns`. The bucket leaks at most `amount` per period, so at least that much of the
+    ///   charge is still in the bucket and is safe to refund.
     pub fn refunded(&self, bucket: &Bucket, units: u64, held_ns: u64, now_ns: u64) -> Option<Bucket> {
         match (*self, bucket) {
             (Self::Rate { amount, period_ns, .. }, Bucket::Rate { .. }) => {

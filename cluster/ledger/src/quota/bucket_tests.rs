@@ -44,8 +44,8 @@ fn a_lowered_limit_keeps_its_usage() {
     let lowered = Meter::of(&LimitKind::Rate { amount: 1, period_s: 60, burst: 2 });
     let used = lowered.used(bucket.as_ref(), 0);
     assert_eq!(lowered.remaining(used), 0);
-    // Nine of the ten units must leak, at one per minute, before another unit fits within the burst
-    // of two.
+    // The bucket contains ten units, but its burst is now two. Nine units must leak out, at one per
+    // minute, before another unit fits.
     assert_eq!(lowered.fit(bucket.as_ref(), 1, 0), CapacityCheck::After(9 * 60 * SECOND_NS));
 }
 

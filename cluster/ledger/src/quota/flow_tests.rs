@@ -1,6 +1,7 @@
-//! Tests of shared refilling limits under clock skew and lost, duplicated and delayed messages, and
-//! with leases that children have discarded. No interval may admit more than the limit, and units
-//! that one child does not use must become available to the others.
+//! Tests of rate limits and rolling windows that several partitions share through leases. The tests
+//! include clock skew, lost, duplicated and delayed messages, and leases that child partitions have
+//! discarded. No interval may admit more than the limit, and units that one child does not use must
+//! become available to the others.
 
 use proptest::prelude::*;
 
@@ -25,7 +26,8 @@ fn fact(kind: LimitKind) -> LimitFact {
     LimitFact { key: vec![KeyPart::Tenant], ..fact }
 }
 
-/// A parent and its children, each with its own clock, and the messages between them.
+/// A parent partition and its child partitions, each with its own clock, and the messages between
+/// them.
 struct World {
     meter: Meter,
     lease: LeaseKey,
@@ -352,8 +354,9 @@ fn a_late_grant_after_a_refusal_does_not_revive_a_discarded_lease() {
 #[test]
 fn resetting_the_counters_of_an_expired_lease_also_discards_its_lifetime() {
     // Regression test for a failure that the property test above found. Overdrawing an expired
-    // lease reset its counters but kept its lifetime. A delayed grant for that lifetime then made
-    // units available that had already been spent.
+    // lease reset its totals, but kept the start time that identifies the lease's lifetime. A
+    // delayed grant for that lifetime was then accepted, and made units available that had already
+    // been spent.
     use Step::{Ask, Hear, Owe, Spend, Take, Wait};
     let begin = [Ask(0, 1, 3), Ask(2, 1, 0), Hear(1), Hear(0), Ask(0, 0, 0), Take(0), Owe(2, 16), Wait(5_000)];
     let again = [Ask(2, 1, 2), Take(1), Hear(2), Ask(0, 1, 3), Ask(2, 0, 0), Hear(2), Wait(5_000), Ask(0, 0, 0)];

@@ -55,7 +55,7 @@ pub struct Hold {
     pub key: BucketKey,
     /// The limit's unit.
     pub unit: KeyedId,
-    /// Control revision that last changed the limit's amounts.
+    /// Control revision that last changed the limit's cap, rate or window.
     pub changed: ControlRevision,
     /// The number of units set aside. Always 1 for a concurrency limit.
     pub amount: u64,
@@ -81,8 +81,9 @@ impl LimitCheck {
 }
 
 impl QuotaCheck {
-    /// Resolves each shared limit whose local lease is too small by using the parent's latest
-    /// report of the total usage. This is for dry runs, which do not contact the parent.
+    /// For each shared limit whose local lease is too small, checks the action against the total
+    /// usage that the parent partition last reported. This is for dry runs, which do not contact
+    /// the parent.
     pub fn resolve_from_last_report(mut self) -> Self {
         for item in self.items.iter_mut().filter(|item| item.fit == CapacityCheck::Short) {
             item.fit =
@@ -129,8 +130,9 @@ impl QuotaCheck {
         shortfalls.filter_map(|item| Some((item.lease?, item.cost, item.takes_space())))
     }
 
-    /// Returns the sufficient leases that come before the first lease that is too small, each with
-    /// the units needed. The action can pin these leases while it waits for the others.
+    /// Returns the leases that come before the first insufficient lease in order of limit number,
+    /// each with the units that the action needs. These leases are large enough, so the action can
+    /// set its units aside (pin them) while it waits for the other leases.
     pub fn covered_before_shortfall(&self) -> impl Iterator<Item = (LeaseKey, u64)> {
         let before = self.items.iter().take_while(|item| item.fit != CapacityCheck::Short);
         before.filter(|item| item.enforces() && item.cost > 0).filter_map(|item| Some((item.lease?, item.cost)))

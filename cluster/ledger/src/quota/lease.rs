@@ -1,9 +1,10 @@
 //! Leases, which let several partitions share a limit without coordinating on every action.
 //!
-//! Each counter of a shared limit has a *parent*, which is the partition that first owned the slot
-//! of (limit, key). The partitions whose agents are charged to the counter are its *children*. The
-//! parent must lease units to a child before the child can spend them. The child's side of a lease
-//! is a [`Share`], and the parent's side is an [`Account`].
+//! Each counter of a shared limit is managed by one partition, its *parent*. The limit's number and
+//! the counter's key are hashed to a slot, and the parent is the partition that first owned that
+//! slot. The partitions whose agents are charged to the counter are its *children*. The parent must
+//! lease units to a child before the child can spend them. The child's side of a lease is a
+//! [`Share`], and the parent's side is an [`Account`].
 //!
 //! The two sides exchange only monotonically increasing totals: *granted*, *returned* and *spent*.
 //! Each side merges a received total by taking the maximum, so lost, duplicated and delayed
@@ -14,20 +15,25 @@
 //! - For *non-refilling limits* (budgets, lifetime caps and concurrency limits), the parent keeps
 //!   the sum of granted − returned over all children at or below the cap. Total spending therefore
 //!   never exceeds the cap, even if nodes crash or become unreachable. A budget has a separate
-//!   lease for each calendar window, and the child selects the window by its own log time, so
-//!   clocks are never compared. Units are never reclaimed by a timeout. Units that a child still
-//!   holds at the end of the window expire.
+//!   lease for each calendar window. The child selects the window by its own log time, so the
+//!   clocks of different partitions are never compared. Units are never reclaimed by a timeout.
+//!   Units that a child still holds at the end of the window expire.
 //! - *Refilling limits* (rate limits and rolling windows, called *flows* in the code) regain
-//!   capacity over time, but only at the parent. See [`super::refill`].
+//!   capacity over time, but only at the parent. Their leases are valid for a short period, called
+//!   a *lifetime*. See [`super::refill`].
 //!
 //! A lease is sized according to the child's recent usage and is renewed before it runs out. See
 //! [`super::recent`] and [`super::renewal`].
 //!
+//! If the parent runs out of units, it can *recall* them, which asks the other children to return
+//! their unused units. An action that is waiting for a lease *pins* the units that it needs, so
+//! that they cannot be recalled.
+//!
 //! Limits in shadow and soft mode also spend leases, but overdraw a lease that is too small. See
 //! [`super::overdraft`].
 //!
-//! Lowering a cap below the units already granted does not revoke any of them. Granted units are
-//! treated as spent.
+//! Lowering a cap below the units already granted does not revoke any of them. The parent counts
+//! all granted units against the new cap.
 
 use sha2::{Digest, Sha256};
 
@@ -41,22 +47,26 @@ use super::{BucketKey, Claim};
 use crate::command::{CountersV1, LeaseDemandV1, LeaseGrantV1, LeaseKey};
 use crate::share::{FairMap, TenantOwned};
 
-/// How long a child relies on the parent's refusal before it sends another request.
+/// How long a child waits after the parent has refused a lease request before it sends another
+/// request.
 const REFUSAL_NS: u64 = 1_000_000_000;
 /// How long a child stops requesting units in advance after it learns that the parent is running
 /// low.
 pub const RENEWAL_PAUSE_NS: u64 = 1_000_000_000;
-/// How long a waiting action pins its leases, up to and including the first lease that is too
-/// small. Pinned units cannot be recalled.
+/// How long a waiting action pins (sets aside) its units, so that the parent cannot take them back.
+/// This applies to the action's leases in order of limit number, up to and including the first
+/// lease that is too small.
 ///
-/// This is long enough for one round of requests in which the parent has to recall units: two round
-/// trips of 330 ms and six commits of 120 ms.
+/// The time is long enough for a lease request in which the parent must first take units back from
+/// other children: two round trips of 330 ms and six Raft commits of 120 ms.
 pub const PINNED_NS: u64 = 1_500_000_000;
-/// How long a waiting action pins the leases that come after the first lease that is too small.
+/// How long a waiting action pins (sets aside) its units in the leases that come after the first
+/// insufficient lease, in order of limit number.
 ///
-/// This covers the usual spread between the grants of one round of requests without a recall. It is
-/// short because recalls have to wait for it. If such a lease is recalled, the action needs another
-/// round of requests.
+/// The action requests all missing leases together. This time covers the usual delay between the
+/// first and the last grant, if no parent has to take units back from other children. It is short
+/// because a parent that needs the pinned units has to wait this long. If a parent takes the units
+/// back afterwards, the action must request them again.
 pub const PINNED_AFTER_NS: u64 = 300_000_000;
 /// Number of leases that are checked for expiry each time a lease changes.
 const SWEPT_PER_CHANGE: usize = 4;
@@ -109,10 +119,10 @@ pub struct Share {
     /// Whether the last refused request was for a critical action. If so, the parent has no units
     /// for any action.
     pub is_refused_to_all: bool,
-    /// Units that are pinned for actions that are waiting for the leases of other limits.
+    /// Units that are set aside for actions that are waiting for the leases of other limits.
     pub pinned: u64,
-    /// Log time until which the pinned units cannot be recalled. Without pinning, actions that need
-    /// several leases could keep taking them from each other (livelock).
+    /// Log time until which the parent cannot take back the pinned units. Without pinning, actions
+    /// that need several leases could keep taking them from each other (livelock).
     pub pinned_until_ns: u64,
     /// Log time at which the debt from overdrawing the lease is discarded, unless the lease itself
     /// expires later. [`u64::MAX`] for non-refilling limits.
@@ -126,8 +136,8 @@ pub struct Share {
     pub word: ParentUsage,
     /// The child's recent usage, carried over from earlier windows and lease lifetimes.
     pub recent: RecentUse,
-    /// Log time until which renewals are paused. A renewal requests units only if the lease was
-    /// used at or after this time.
+    /// Log time until which renewals are paused. After the pause, a renewal requests more units
+    /// only if an action has used the lease at or after this time.
     pub paused_until_ns: u64,
 }
 
@@ -150,7 +160,8 @@ impl Share {
         }
     }
 
-    /// Returns the units that are currently pinned and therefore cannot be recalled.
+    /// Returns the units that are currently set aside for waiting actions. The parent cannot take
+    /// these units back.
     pub fn kept(&self, now_ns: u64) -> u64 {
         if now_ns < self.pinned_until_ns { self.pinned } else { 0 }
     }
@@ -180,13 +191,14 @@ pub struct Account {
     /// Log time at which the lease expires. [`u64::MAX`] for non-refilling limits.
     pub until_ns: u64,
     /// An estimate of the units spent, used for usage reports. It is the spending that the child
-    /// reported plus the units granted to waiting actions.
+    /// reported, plus the granted units that waiting actions are about to spend.
     pub used: u64,
 }
 
 impl Account {
-    /// Returns the units that the child may still spend. For non-refilling limits, this includes
-    /// units that it has already spent.
+    /// Returns the units that the child may still spend, as far as the parent knows. For
+    /// non-refilling limits, the parent does not subtract spending, so the result includes units
+    /// that the child has already spent.
     pub fn outstanding(&self) -> u64 {
         self.granted.saturating_sub(self.returned).saturating_sub(self.spent)
     }
@@ -197,7 +209,7 @@ impl Account {
     }
 
     /// Records the returned and spent units that a child reported for a non-refilling limit. The
-    /// spent amount can decrease when reservations end.
+    /// spent amount can decrease, because a reservation refunds its unused units when it ends.
     pub(super) fn apply_report(&mut self, reported: &CountersV1) {
         self.returned = self.returned.max(reported.returned.min(self.granted));
         self.used = reported.spent;
@@ -207,12 +219,13 @@ impl Account {
 /// The parent's response to a lease request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Granted {
-    /// The start and end of the lease's current lifetime. See [`CountersV1::born_ns`] and
-    /// [`Share::until_ns`].
+    /// The start and end of the period for which the lease is valid (its *lifetime*). See
+    /// [`CountersV1::born_ns`] and [`Share::until_ns`].
     pub life_ns: (u64, u64),
-    /// Total units granted to the child in this lifetime.
+    /// Total units granted to the child during the lease's current lifetime.
     pub granted: u64,
-    /// The decrease in the units that the child holds, according to the totals in its request.
+    /// Number of units that the child no longer holds, according to the totals that it reported in
+    /// its request.
     pub freed: u64,
     /// Nanoseconds until enough units are available, or 0 if they are available now or the time is
     /// unknown.
@@ -228,9 +241,10 @@ pub struct Leases {
     pub(crate) shares: FairMap<LeaseKey, Share>,
     /// The leases that this partition has granted as a parent, keyed by lease and child.
     pub(crate) accounts: FairMap<(LeaseKey, u32), Account>,
-    /// The latest start time of any lease lifetime that this partition has discarded. A grant for
-    /// that lifetime or an earlier one is stale and must be ignored. A lifetime is longer than the
-    /// maximum clock skew, so a grant for a new lease is never mistaken for a stale one.
+    /// The start time of the newest lease that this partition has discarded. A grant for a lease
+    /// that started at or before this time is stale and must be ignored. Leases last longer than
+    /// the maximum clock skew, so a new lease always starts after this time and is never mistaken
+    /// for a stale one.
     pub(crate) forgotten_ns: u64,
 }
 
@@ -248,8 +262,9 @@ impl Leases {
         shares.map(|(_, share)| share.recent).max_by_key(|recent| recent.at_ns).unwrap_or_default()
     }
 
-    /// Iterates over the accounts of a lease, each with the group id of its child. For a refilling
-    /// limit (`is_flow`), this includes the accounts of all lifetimes.
+    /// Iterates over the parent's accounts for a lease, each with the Raft group id of its child. A
+    /// refilling limit (`is_flow`) has a separate account for each lifetime of a child's lease, and
+    /// all of them are included.
     pub fn held(&self, lease: &LeaseKey, is_flow: bool) -> impl Iterator<Item = (u32, Account)> {
         let last = if is_flow { LeaseKey { window_ns: u64::MAX, ..*lease } } else { *lease };
         self.accounts.range((*lease, 0)..=(last, u32::MAX)).map(|((_, child), account)| (*child, *account))
@@ -260,8 +275,8 @@ impl Leases {
         !self.accounts.contains_key(account_key) && !self.accounts.tenants().admits(account_key.0.tenant, LEASES_MAX)
     }
 
-    /// Handles a lease request for a non-refilling limit on the parent. Records the returned units,
-    /// then grants units from the remainder of `cap`.
+    /// Handles a lease request for a non-refilling limit. This runs in the parent partition. It
+    /// records the returned units, then grants units from what is left of `cap`.
     ///
     /// Returns `None` if this partition has no room for another account.
     pub fn grant(&mut self, demand: &LeaseDemandV1, cap: u64) -> Option<Granted> {
@@ -298,8 +313,8 @@ impl Leases {
         Some(Granted { life_ns: (0, u64::MAX), granted, freed, wait_ns: 0, used })
     }
 
-    /// Applies the parent's response on the child, which raises the granted total, starts a new
-    /// lifetime of the lease, or records a refusal.
+    /// Applies the parent's response to a lease request. This runs in the child partition. The
+    /// response raises the granted total, starts a new lifetime of the lease, or records a refusal.
     ///
     /// Returns the updated lease, or `None` if the grant is stale or there is no room for another
     /// lease.
@@ -308,8 +323,8 @@ impl Leases {
             return None;
         }
         let (born_ns, until_ns) = take.life_ns;
-        // Compare lifetimes, because a refusal may have recreated the discarded lease with a
-        // different lifetime.
+        // It is not enough that the lease exists: its lifetime must match the grant's. Recording a
+        // refusal may have recreated a discarded lease with a different lifetime.
         let is_of_share = self.shares.get(&take.lease).is_some_and(|share| share.counters.born_ns == born_ns);
         let is_late = born_ns > 0 && born_ns <= self.forgotten_ns && !is_of_share;
         if is_late {
@@ -320,8 +335,8 @@ impl Leases {
         let share = self.shares.get_or_insert(take.lease, Share::default());
         share.recent = recent;
         let word = ParentUsage::of(take.used, take.told, share.counters.spent, now_ns);
-        // The debt of the previous lifetime carries over to the new one, because the parent does
-        // not know about it yet.
+        // Units that were overdrawn in the lease's previous lifetime carry over to the new
+        // lifetime, because the parent does not know about them yet.
         let spent = share.debt(now_ns);
         if (take.granted > 0 || spent > 0) && born_ns > share.counters.born_ns {
             let spent_at_ns = if spent > 0 { share.counters.spent_at_ns } else { 0 };
@@ -348,13 +363,13 @@ impl Leases {
         Some(*share)
     }
 
-    /// Pins units of a lease while an action waits for the leases of other limits.
+    /// Sets aside (pins) units of a lease while an action waits for the leases of other limits.
     ///
-    /// An action pins its leases for [`PINNED_NS`], up to and including the first lease that is too
-    /// small. While an earlier lease is still missing, later leases are pinned only for
-    /// [`PINNED_AFTER_NS`]. This ensures that one of several competing actions succeeds. They
-    /// cannot keep taking leases from each other (livelock) or block each other indefinitely
-    /// (deadlock).
+    /// Leases are ordered by limit number. An action pins its leases for [`PINNED_NS`], up to and
+    /// including the first lease that is too small. It pins the later leases only for the shorter
+    /// [`PINNED_AFTER_NS`]. Because all actions use the same order, one of several competing
+    /// actions always succeeds. The actions cannot keep taking leases from each other (livelock) or
+    /// block each other indefinitely (deadlock).
     pub fn pin(&mut self, lease: &LeaseKey, amount: u64, now_ns: u64) {
         if let Some(share) = self.shares.get_mut(lease) {
             share.pin(amount, PINNED_NS, now_ns);
@@ -392,7 +407,7 @@ impl Leases {
     }
 
     /// Adds the unused units of a reservation back to the lease, where they can be spent until the
-    /// window ends. Only for non-refilling limits.
+    /// window ends. This must be called only for non-refilling limits.
     pub fn refund_unused(&mut self, lease: &LeaseKey, unused: u64) {
         if let Some(share) = self.shares.get_mut(lease) {
             share.counters.spent = share.counters.spent.saturating_sub(unused);
@@ -406,8 +421,9 @@ impl Leases {
         }
     }
 
-    /// Returns the keys of the next few shares and accounts for the sweep, starting at `after` and
-    /// wrapping around.
+    /// Returns the keys of the next few leases to check for expiry, starting at `after` and
+    /// wrapping around. The first list contains leases that this partition holds, and the second
+    /// contains leases that it has granted.
     pub fn next_after(&self, after: &LeaseKey) -> (Vec<LeaseKey>, Vec<(LeaseKey, u32)>) {
         let shares = self.shares.range(after..).chain(self.shares.range(..after)).map(|(lease, _)| *lease);
         let from = (*after, 0);
@@ -421,9 +437,9 @@ impl Meter {
     /// Like [`Meter::fit`], but checks the cost against this partition's lease of a shared limit.
     /// Only the parent can determine that the limit is exhausted.
     ///
-    /// Units that are pinned for waiting actions are not available to other actions. A refusal
-    /// stays in effect longer for an action that waited for it, so that the action is denied even
-    /// if the response was slow.
+    /// Units that are pinned for waiting actions are not available to other actions. The parent's
+    /// refusal stays in effect longer for an action that waited for the response. That action is
+    /// therefore denied, instead of requesting the lease again, even if the response was slow.
     pub fn check_share(&self, share: &Share, claim: Claim, now_ns: u64) -> CapacityCheck {
         let Claim { cost, is_critical, has_asked } = claim;
         let kept = if has_asked { 0 } else { share.kept(now_ns) };
@@ -458,9 +474,9 @@ impl Meter {
 
 /// Returns how many of the `free` units to grant for a request.
 ///
-/// Nothing is granted unless `need` can be met in full. Next, the other waiting actions receive as
-/// much as possible. Units that the child wants beyond that are limited to a quarter of the
-/// remainder, so that one busy child cannot drain the parent.
+/// Nothing is granted unless the request's minimum (`need`) can be met in full. Next, the child's
+/// other waiting actions receive as much as possible. Units that the child wants beyond that are
+/// limited to a quarter of the remainder, so that one busy child cannot drain the parent.
 pub(super) fn units_to_grant(free: u64, demand: &LeaseDemandV1) -> u64 {
     let Some(left) = free.checked_sub(demand.need).filter(|_| demand.need > 0 || demand.is_renewal) else { return 0 };
     let waited_for = demand.waiting.saturating_sub(demand.need).min(left);

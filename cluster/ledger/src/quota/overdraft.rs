@@ -2,26 +2,28 @@
 //! action, so they must never make an action wait either.
 //!
 //! Such a limit spends its lease in the same way as an enforced limit. If the lease is too small,
-//! it is *overdrawn*: the action is counted anyway, the lease goes into debt, and the leader
-//! requests more units from the parent partition in the background. If the parent refuses, the
-//! limit reports violations until the time at which the parent expects to have enough units again.
-//! During that time, a shadow limit is not charged, and the debt of a soft limit keeps growing.
+//! it is *overdrawn*: the action is counted anyway, and the excess becomes the lease's *debt*. The
+//! leader then requests more units from the parent partition in the background. If the parent
+//! refuses, the limit reports violations until the time at which the parent expects to have enough
+//! units again. During that time, a shadow limit is not charged, and the debt of a soft limit keeps
+//! growing.
 //!
 //! Debt is never lost, and it is counted only once:
 //!
-//! - For a *refilling limit*, the parent records the debt as granted and spent when it receives the
-//!   next request, regardless of how many units it has left (see [`super::refill`]). The parent's
-//!   counter can then exceed the cap, and it leaks like the counter of an unshared limit. The debt
-//!   is therefore short-lived, and the parent grants nothing to any child until the excess has
-//!   leaked.
+//! - For a *refilling limit* (a rate limit or rolling window), the parent records the debt as
+//!   granted and spent when it receives the next request, regardless of how many units it has left
+//!   (see [`super::refill`]). The child's debt is therefore short-lived. The parent's counter can
+//!   then exceed the cap, and it falls over time like the counter of an unshared limit. The parent
+//!   grants nothing to any child until the counter is below the cap again.
 //! - For a *non-refilling limit*, the debt stays with the child, because a reservation may still
 //!   refund units. New grants repay the debt first.
 //!
-//! The total usage that is reported as within the limit is therefore the parent's count plus the
-//! children's debts. Each time the limit fills up, this total can exceed the cap by at most the
-//! actions that arrive at each spending partition during one lease request. A partition that cannot
-//! reach the parent accumulates a debt of at most one cap. Further actions are reported as
-//! violations, and a refilling limit does not count them.
+//! An overdraft lets some actions beyond the cap pass without a reported violation. The total usage
+//! treated as within the limit is the parent's count plus the children's debts. Each time the limit
+//! fills up, this sum can exceed the cap by at most the cost of the actions that each child gets
+//! while it waits for one response from the parent. A partition that cannot reach the parent
+//! accumulates a debt of at most the limit's cap. Further actions are reported as violations, and a
+//! refilling limit does not count them.
 //!
 //! This module must not delay or deny any action, and must not spend units that an enforced limit
 //! could use.
@@ -39,7 +41,8 @@ use crate::quota::refill::LIFE_NS;
 
 /// How long a refusal stays in effect if the parent cannot tell when it will have enough units.
 const UNKNOWN_NS: u64 = 1_000_000_000;
-/// Maximum duration of a refusal for a refilling limit (one day). It ensures that unused leases are
+/// Maximum time for which the parent's refusal stays in effect for a refilling limit (one day). A
+/// lease is kept while a refusal is in effect, so this maximum ensures that unused leases are
 /// eventually removed.
 const REFUSAL_NS_MAX: u64 = 86_400 * 1_000_000_000;
 
@@ -56,8 +59,9 @@ impl Share {
 
     /// Records or clears a refusal according to the parent's response.
     ///
-    /// A refusal of a critical request applies to both critical and ordinary actions. Likewise, a
-    /// grant for an ordinary request clears the refusal for both.
+    /// Critical actions may use more of a limit than ordinary actions. If the parent refuses a
+    /// request for a critical action, the refusal therefore applies to both kinds of action.
+    /// Likewise, a grant for an ordinary action clears the refusal for both kinds.
     pub(super) fn record_refusal(&mut self, take: &LeaseGrantV1, now_ns: u64) {
         let lasts_ns = match take.wait_ns {
             0 if take.life_ns.1 == u64::MAX => u64::MAX,
@@ -117,9 +121,10 @@ impl Leases {
 
     /// Spends `cost` units for an allowed action, even if the lease has too few.
     ///
-    /// The counters of an expired lifetime no longer apply, so they are reset. That lifetime is
-    /// also marked as discarded, because the spent total must never decrease within a lifetime.
-    /// Otherwise, a delayed grant for it would be applied to the reset counters.
+    /// If the lease has expired, its granted, returned and spent totals are reset. The expired
+    /// lifetime of the lease is also marked as discarded, so that a delayed grant for it is
+    /// ignored. Otherwise that grant would be applied to the reset totals, and units that were
+    /// already spent would become available again.
     pub(super) fn overdraw(&mut self, lease: LeaseKey, meter: Meter, cost: u64, now_ns: u64) {
         let share = self.shares.get_or_insert(lease, Share::default());
         if share.is_past(now_ns) {
@@ -169,7 +174,8 @@ impl Quota {
             let share = self.leases.share(&item.lease?);
             let owes_much = share.debt(now_ns) > item.meter.cap() / 2;
             let asks = match item.fit {
-                // The lease of a refilling limit expires too soon for a stale report to matter.
+                // The lease of a refilling limit expires within seconds, so its usage report is not
+                // worth refreshing with a separate request.
                 CapacityCheck::Available => !item.meter.is_flow() && share.is_usage_stale(now_ns),
                 CapacityCheck::Short => false,
                 CapacityCheck::Ahead => true,

@@ -1,12 +1,14 @@
 //! Tracks a partition's recent usage of a shared limit, which determines how large its lease should
 //! be.
 //!
-//! Usage is measured as an exponentially weighted moving sum with the time constant `HORIZON_NS`,
-//! in integer arithmetic. The *target* size of a lease is the sum of two parts:
+//! Usage is measured as an exponentially weighted moving sum, in integer arithmetic. The sum's time
+//! constant, `HORIZON_NS`, is called the *horizon*. The *target* size of a lease is the sum of two
+//! parts:
 //!
-//! - The usage of one horizon. A lease is renewed when it falls to half of its target, and the
-//!   remaining half lasts longer than a request between the most distant regions takes.
-//! - A margin for random variation in arrivals and for times when the parent partition is
+//! - The units that the partition uses within one horizon. A lease is renewed when it falls to half
+//!   of its target. The remaining half lasts until the renewal arrives, even from the most distant
+//!   region.
+//! - A margin for random variation in traffic and for times when the parent partition is
 //!   unavailable. The margin is a small fraction of the cap, so that the margins of many partitions
 //!   do not exhaust the limit.
 //!
@@ -19,16 +21,17 @@ use super::bucket::Meter;
 const HORIZON_NS: u64 = 2_000_000_000;
 /// A lease is considered idle after it has been unused for this long.
 const IDLE_NS: u64 = 30_000_000_000;
-/// Minimum time for which the first use of a lease is retained.
+/// Minimum time for which a single use of a lease is remembered, so that a second use can be
+/// recognized as repeated.
 const FIRST_USE_NS: u64 = 10_000_000_000;
 /// Fixed-point scale of the moving sum. It prevents rounding errors from accumulating over many
 /// small decay steps.
 const SCALE: u64 = 4_096;
-/// The margin includes the usage of this many horizons.
+/// A lease's safety margin includes the usage expected in this many periods of `HORIZON_NS`.
 const MARGIN_HORIZONS: u64 = 4;
-/// The margin also includes the cost of this many actions.
+/// A lease's safety margin also includes the cost of this many actions.
 const MARGIN_ACTIONS: u64 = 16;
-/// The margin is limited to the cap divided by this value.
+/// A lease's safety margin is at most the limit's cap divided by this value.
 const MARGINS_PER_CAP: u64 = 64;
 
 /// The units that a partition's actions have recently requested from one lease.
@@ -40,7 +43,7 @@ pub struct RecentUse {
     sum: u64,
     /// The largest recent cost of a single action. It decays by an eighth with each cheaper action.
     cost: u64,
-    /// Whether the last use followed an earlier use before the lease became idle.
+    /// Whether the last use came within `IDLE_NS` of the use before it.
     is_repeated: bool,
 }
 
@@ -78,8 +81,9 @@ impl RecentUse {
         (consumed + margin.min(meter.cap() / MARGINS_PER_CAP)).min(meter.cap() / 2)
     }
 
-    /// Returns the moving sum at `now_ns`, decayed by one step of Euler's method. Under a steady
-    /// load, the sum equals the usage of exactly one horizon.
+    /// Returns the moving sum at `now_ns`. The exponential decay since the last use is approximated
+    /// linearly (one step of Euler's method). Under a steady load, the sum equals the units used
+    /// within `HORIZON_NS`.
     fn sum_at(&self, now_ns: u64) -> u64 {
         let left_ns = HORIZON_NS.saturating_sub(now_ns.saturating_sub(self.at_ns));
         (u128::from(self.sum) * u128::from(left_ns) / u128::from(HORIZON_NS)) as u64

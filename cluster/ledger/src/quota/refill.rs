@@ -1,33 +1,36 @@
-//! Leases of refilling limits, which are rate limits and rolling windows. Only the parent partition
-//! refills such a limit.
+//! Leases of refilling limits, which are rate limits and rolling windows. Only the parent
+//! partition, which grants the leases, refills such a limit.
 //!
-//! The parent stores the limit's counter and grants units from it. Let P be the units left at the
-//! parent and H the units held by the children. Their sum must not exceed the capacity: P + H ≤
-//! burst. The parent does not know H exactly. It knows only the outstanding units O = granted −
-//! returned − spent, according to the children's reports, and O is never less than H. Therefore:
+//! The parent stores the limit's counter and grants units from it to child partitions. Let P be the
+//! units left at the parent and H the units held by the children. Their sum must not exceed the
+//! capacity: P + H ≤ burst. The parent does not know H exactly. From the children's reports, it
+//! knows only the outstanding units O = granted − returned − spent, and O is never less than H. The
+//! parent therefore counts O as used:
 //!
-//! - The level of a *rate limit* never leaks below O, so at most `rate · t + burst` units are
-//!   admitted in any interval t. Proof: let G be the units granted during the interval, and take H
-//!   and the level at its start. Then admitted ≤ G + H, G ≤ burst − level + rate · t, and level ≥ O
-//!   ≥ H. When a child reports units that it spent earlier, they leak from that earlier time.
-//! - The usage of a *rolling window* is the reported spending, counted from the time of the report,
-//!   plus O.
+//! - A *rate limit* is a leaky bucket, whose level rises with each grant and leaks (falls) over
+//!   time. The level never falls below O, so at most `rate · t + burst` units are admitted in any
+//!   interval t. Proof: let G be the units granted during the interval, and let H, O and the level
+//!   be the values at its start. Then admitted ≤ G + H, G ≤ burst − level + rate · t, and level ≥ O
+//!   ≥ H. When a child reports spent units, the parent lets them leak from the time at which they
+//!   were spent, not from the time of the report.
+//! - The usage of a *rolling window* is O plus the reported spending. Spending enters the window at
+//!   the time of the report.
 //!
-//! A child can report more spending than it was granted, because of a settlement or an overdraft
-//! (see [`super::overdraft`]). The parent records the excess as granted and spent, regardless of
-//! how many units it has left. Its counter can then exceed the burst or cap, and it grants nothing
-//! until the excess has leaked. The excess is never part of G, so it does not cause any additional
-//! action to be admitted.
+//! A child can report more spending than it was granted, because an action used more than it
+//! reserved or because the lease was overdrawn (see [`super::overdraft`]). The parent records the
+//! excess as granted and spent, regardless of how many units it has left. Its counter can then
+//! exceed the burst or cap, and it grants nothing until the excess has leaked. The excess was spent
+//! before it was recorded, so recording it does not cause any additional action to be admitted.
 //!
-//! A lease consists of consecutive *lifetimes*. A lifetime ends [`LIFE_NS`] after the parent last
-//! granted or renewed the lease, and its unspent units then expire. To allow for clock error, they
-//! expire slightly earlier on the child and slightly later on the parent. An unreachable child
-//! therefore ties up units only briefly. A child discards an expired lease, and its next grant
-//! starts a new lifetime.
+//! A lease is valid for a limited period, called a *lifetime*. A lifetime ends [`LIFE_NS`] after
+//! the parent last granted or renewed the lease, and its unspent units then expire. An unreachable
+//! child therefore ties up units only briefly. To allow for clock error, the units expire slightly
+//! earlier on the child and slightly later on the parent. A child discards an expired lease, and
+//! its next grant starts a new lifetime.
 //!
-//! The clocks of two partitions can differ by up to `CLOCKS_NS` over an interval. To compensate,
-//! shared rate limits have a smaller burst and shared rolling windows are longer. As a result, no
-//! window admits more than the limit, measured in the log time of any partition.
+//! Two partitions' measurements of the same interval can differ by up to `CLOCKS_NS`. To
+//! compensate, shared rate limits have a smaller burst and shared rolling windows are longer. As a
+//! result, no window admits more than the limit, measured in the log time of any partition.
 //!
 //! This module uses only costs and counters. It must not depend on tenants or verdicts.
 
@@ -56,7 +59,8 @@ pub(super) struct ReportDelta {
     ahead: u64,
     /// Leased units that the child spent.
     spent: u64,
-    /// The latest time at which the child can have spent those units, in the parent's log time.
+    /// The latest time at which the child can have spent the units in `spent`, in the parent's log
+    /// time.
     spent_by_ns: u64,
 }
 
@@ -67,8 +71,8 @@ impl ReportDelta {
 }
 
 impl Quota {
-    /// Handles a lease request for a refilling limit on the parent. Records the spent and returned
-    /// units, then grants units from the remaining capacity.
+    /// Handles a lease request for a refilling limit. This runs in the parent partition. It records
+    /// the spent and returned units, then grants units from the remaining capacity.
     ///
     /// Returns `None` if this partition has no room for another account.
     pub fn grant_refilling(&mut self, meter: Meter, demand: &LeaseDemandV1, now_ns: u64) -> Option<Granted> {
@@ -93,8 +97,9 @@ impl Quota {
         let grant = if is_heard { units_to_grant(free, demand) } else { 0 };
         sometimes!(grant > 0, "a share of a flow was granted");
         let freed = delta.returned + delta.spent;
-        // An empty grant normally creates no account. The exception is a child in debt, which needs
-        // a lease lifetime in which to report the debt.
+        // The parent normally creates no account for a child to which it grants nothing. The
+        // exception is a child that has overdrawn its lease, because the parent needs an account to
+        // record that debt.
         if grant == 0 && known.is_none() && (demand.need == 0 || reported.debt() == 0) {
             return Some(Granted { life_ns: (0, 0), granted: 0, freed, wait_ns, used });
         }
@@ -149,8 +154,9 @@ impl Quota {
         delta
     }
 
-    /// Applies the changes from a report to the counter. If nothing changed, the counter is left
-    /// untouched, because only a report can change its lower bound.
+    /// Applies the changes from a child's report to the counter. If the report changes nothing, the
+    /// counter is not rewritten, because the number of leased units, which is the counter's lower
+    /// bound, is still the same.
     fn apply_delta(&mut self, meter: Meter, counter: BucketKey, delta: &ReportDelta, now_ns: u64) {
         if delta.void == 0 && delta.returned == 0 && delta.spent == 0 && delta.ahead == 0 {
             return;
@@ -204,8 +210,9 @@ pub(super) fn counter_of(lease: &LeaseKey) -> BucketKey {
     BucketKey { slot, limit, born, key, tenant, agent: KeyedId::NONE }
 }
 
-/// Returns the key of the account for a request. The key refers to the lifetime that the request
-/// names, or to a new lifetime if the named one has expired or is unknown.
+/// Returns the key of the account for a request. Each lifetime of a lease has its own account. The
+/// key refers to the lifetime that the request names, or to a new lifetime if the named one has
+/// expired or is unknown.
 fn account_key_of(leases: &Leases, demand: &LeaseDemandV1, now_ns: u64) -> (LeaseKey, u32) {
     let named = (LeaseKey { window_ns: demand.counters.born_ns, ..demand.lease }, demand.child);
     let lives = leases.accounts.get(&named).is_some_and(|account| !is_expired(account, now_ns));
@@ -231,8 +238,8 @@ fn note(account: &mut Account, reported: &CountersV1, delta: &mut ReportDelta, n
     account.used = spent;
 }
 
-/// Returns the updated counter of a rate limit. The level leaks over time, but never below the
-/// units that the children held at that time.
+/// Returns the updated counter of a rate limit. The bucket's level falls over time, but never below
+/// the number of units that the children hold.
 fn level(meter: Meter, bucket: Option<&Bucket>, delta: &ReportDelta, now_ns: u64) -> Bucket {
     let (Meter::Rate { amount, period_ns, .. }, floor) = (meter, |units: u64| meter.scaled(units)) else {
         return Bucket::Lifetime { spent: u64::MAX };

@@ -7,11 +7,13 @@
 //! the lease of a refilling limit is not renewed, it is returned before it expires, because the
 //! parent has to count expired units as spent.
 //!
-//! A renewal is an ordinary grant, so it cannot cause a limit to be exceeded. It also must not
-//! prevent the limit from being fully used. A renewal therefore receives at most a quarter of the
-//! remaining units, never recalls units from other partitions, and is never answered with a
-//! refusal. After a recall, a refusal or an empty grant, the partition pauses renewals, and
-//! requests more units only when an action arrives after the pause.
+//! A renewal is an ordinary grant, so it cannot cause a limit to be exceeded. A renewal must also
+//! not tie up units that other partitions need. It therefore receives at most a quarter of the
+//! remaining units, and never takes units back from other partitions. If no units are left, the
+//! parent responds with an empty grant instead of a refusal.
+//!
+//! A partition pauses renewals when it has had to return units, or has received a refusal or an
+//! empty grant. It requests more units only when an action arrives after the pause.
 
 use super::Quota;
 use super::bucket::{CapacityCheck, Meter};
@@ -24,8 +26,9 @@ use crate::outcome::LeasePrefetchV1;
 /// Interval at which a leader scans for leases that are due for renewal or return even though no
 /// action has arrived.
 pub const SCAN_INTERVAL_NS: u64 = 1_000_000_000;
-/// How long before the end of a budget window or lease lifetime the leader starts preparing for it.
-/// This allows for one scan interval, one request and clock skew.
+/// How long before a budget window or a lease ends the leader acts, by requesting the next window's
+/// lease or by returning unused units. This allows for one scan interval, one request and clock
+/// skew.
 const LEAD_NS: u64 = 3 * SCAN_INTERVAL_NS;
 
 impl Share {

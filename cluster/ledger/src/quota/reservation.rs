@@ -1,10 +1,11 @@
 //! Live reservations. A reservation is the units that an allowed action sets aside in the counters
 //! of its limits until its actual usage is known.
 //!
-//! A reservation is identified by the leaf index of its decision. It ends at a definite log
-//! position, when it is settled or expires. Ended reservations are stored in the same deduplication
-//! table as requests (`dedup`), so a repeated settlement receives the record of the first one. Each
-//! ended reservation occupies one of the tenant's entries in that table.
+//! A reservation is identified by the audit leaf index of its decision. It ends when it is settled
+//! or expires, which happens at the same log position on every replica. Ended reservations are
+//! stored in the same deduplication table as requests (`dedup`), so a repeated settlement receives
+//! the record of the first one. Each ended reservation occupies one of the tenant's entries in that
+//! table.
 //!
 //! The number of reservations is bounded per agent, and each tenant has a fair share of the
 //! partition's capacity ([`crate::share`]). This module only tracks reservations; the `quota`
@@ -21,23 +22,24 @@ use crate::command::{BillingV1, CostV1, RequestKey};
 use crate::quota::judgement::Hold;
 use crate::share::{FairMap, TenantOwned};
 
-/// The value that is stored for an expired reservation instead of a settlement's content MAC. The
-/// probability that a real MAC equals it is 1 in 2^64.
+/// A placeholder MAC for expired reservations. The deduplication table normally stores the MAC of
+/// the settlement, but an expired reservation has no settlement. The probability that a real MAC
+/// equals this value is 1 in 2^64.
 pub const EXPIRED: [u8; 8] = *b"expired.";
 
-/// The key of a reservation. The slot comes first, so that the reservations of a slot form one
+/// The key of a reservation. The hash slot comes first, so that the reservations of a slot form one
 /// contiguous range.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ReservationKey {
-    /// The slot of the agent that made the reservation.
+    /// The hash slot of the agent that made the reservation.
     pub slot: Slot,
-    /// The leaf index of the decision that made the reservation.
+    /// The audit leaf index of the decision that made the reservation.
     pub leaf_index: u64,
 }
 
 impl ReservationKey {
-    /// Returns the key under which the end of this reservation is stored in the deduplication
-    /// table. Its id cannot collide with the id of a client request.
+    /// Returns the key under which the deduplication table records how this reservation ended. The
+    /// id in the key cannot collide with the id of a client request.
     pub fn request(&self, content: [u8; 8], now_ms: u64) -> RequestKey {
         let digest = Sha256::new_with_prefix(b"nethical reservation 1").chain_update(self.leaf_index.to_le_bytes());
         let mut id = KeyedId::NONE;
@@ -55,7 +57,7 @@ pub struct Reservation {
     pub at_ns: u64,
     /// Log time at which the reservation expires, in nanoseconds (exclusive).
     pub until_ns: u64,
-    /// The reserved cost in each unit.
+    /// The reserved cost in each unit of measure.
     pub costs: Vec<CostV1>,
     /// The units set aside in each limit.
     pub holds: Vec<Hold>,
@@ -87,8 +89,9 @@ impl Reservations {
         is_admitted && self.count_of(agent) < RESERVATIONS_PER_AGENT_MAX
     }
 
-    /// Returns `true` if the tenant has room to keep another overdue reservation. The check uses
-    /// half of the usual capacity, so that overdue reservations never use up all of it.
+    /// Returns `true` if the tenant has room to keep another overdue reservation, which has expired
+    /// but can still be settled. The check uses half of the table's capacity, so that overdue
+    /// reservations always leave room for new ones.
     pub fn may_keep_overdue(&self, tenant: KeyedId) -> bool {
         self.live.tenants().admits(tenant, RESERVATIONS_PER_GROUP_MAX / 2)
     }
@@ -114,7 +117,8 @@ impl Reservations {
     }
 
     /// Returns the total units that live reservations have set aside in each counter. A counter is
-    /// identified by its limit and the id of its key parts.
+    /// identified by its limit number and by the id of what it counts, such as an agent or a
+    /// session.
     pub fn held(&self) -> BTreeMap<(LimitNumber, KeyedId), u64> {
         let mut held = BTreeMap::new();
         for hold in self.live.values().filter(|one| !one.is_overdue).flat_map(|one| &one.holds) {

@@ -19,10 +19,11 @@ pub struct Limit {
     pub fact: LimitFact,
     /// The control revision at which the limit's counters started counting.
     pub born: ControlRevision,
-    /// The control revision that last changed the limit's amounts. Units that were reserved under
-    /// earlier amounts are not refunded.
+    /// The control revision that last changed the limit's cap, rate or window. Units that were
+    /// reserved before that change are not refunded.
     pub changed: ControlRevision,
-    /// The limit's meter. For a calendar budget, it does not contain the current window.
+    /// The limit's parameters and counter arithmetic. For a calendar budget, this value does not
+    /// contain the current window, which depends on the time.
     meter: Meter,
     /// Whether the limit counts agents in several partitions. If so, each partition spends a lease
     /// of the limit.
@@ -71,8 +72,8 @@ pub struct LimitTable {
 }
 
 impl LimitTable {
-    /// Adds a limit, or replaces the limit with the same number. `placement` is the placement of
-    /// the limit's tenant.
+    /// Adds a limit, or replaces the limit with the same number. `placement` specifies whether the
+    /// tenant's agents are in one partition or spread over several.
     ///
     /// A replaced limit keeps its counters, unless its tenant, unit or kind has changed.
     pub fn set(&mut self, fact: LimitFact, revision: ControlRevision, placement: Placement) {

@@ -1,10 +1,11 @@
 //! Reporting of the total usage of a shared limit.
 //!
-//! The parent partition knows how many units its children have reported as spent or still hold. It
-//! also treats units that it granted to waiting actions as spent. Every response to a lease request
-//! includes this total. A child reports the latest total from the parent plus its own spending
-//! since then, so the figures in a decision can miss recent spending by other partitions.
-//! [`Quota::whole`] computes the exact total from current reports of all children.
+//! The parent partition, which grants the limit's leases, knows how many units its children have
+//! reported as spent or still hold. If it granted units for actions that were already waiting, it
+//! treats those units as spent too. Every response to a lease request includes the resulting total
+//! usage. In a decision, a child shows the latest total from the parent plus its own spending since
+//! then, so the figure can miss recent spending by other partitions. [`Quota::whole`] computes the
+//! exact total from current reports of all children.
 //!
 //! This module only reports usage. It must not grant, refuse or charge anything.
 
@@ -26,7 +27,8 @@ const USAGE_STALE_AFTER_NS: u64 = 2_000_000_000;
 pub struct LimitUsageV1 {
     /// The number of the limit.
     pub limit: LimitNumber,
-    /// The id of the values of the counter's key parts. See [`Subject::key_for`].
+    /// Identifies what the counter counts, such as one agent or one session. See
+    /// [`Subject::key_for`].
     pub key: KeyedId,
     /// The agent, if the limit's key includes the agent. Otherwise `KeyedId::NONE`.
     pub agent: KeyedId,
@@ -39,8 +41,8 @@ pub struct LimitUsageV1 {
     /// Nanoseconds until the full amount is available again, or [`u64::MAX`] if the limit never
     /// resets.
     pub reset_ns: u64,
-    /// For a shared limit, the lease to query on all partitions to get the total usage. If it is
-    /// set, the other fields reflect only what this partition knows.
+    /// For a shared limit, the lease to query on all partitions to get the total usage. If this
+    /// field is set, the other fields reflect only what this partition knows.
     pub lease: Option<LeaseKey>,
 }
 
@@ -136,7 +138,8 @@ impl Quota {
         Some(TotalUsageV1 { used: meter.units(used), unknown, reset_ns: meter.time_until_unused_ns(used, now_ns) })
     }
 
-    /// Records a child's report. Returns the units that the child spent but that no account covers.
+    /// Records a child's report. Returns the units that the child spent but that the parent could
+    /// not record, because it has no account for the child's lease.
     fn apply_report(&mut self, meter: Meter, lease: &LeaseKey, child: u32, reported: CountersV1, now_ns: u64) -> u64 {
         if meter.is_flow() {
             self.advance(meter, lease, Some((child, reported)), now_ns);
@@ -150,9 +153,9 @@ impl Quota {
         0
     }
 
-    /// Returns the usage of every limit that can apply to the subject's actions, without changing
-    /// any state. Key parts that are not set in `subject` select the counter for actions that lack
-    /// those parts.
+    /// Returns the usage of every limit that can apply to the actions described by `subject`,
+    /// without changing any state. If a limit counts by an attribute that is not set in `subject`,
+    /// such as the session, the result shows the counter for actions without that attribute.
     pub fn usage(&self, subject: &Subject<'_>, now_ns: u64) -> Vec<LimitUsageV1> {
         let binds = |limit: &&Limit| limit.fact.agent.is_none() || limit.fact.agent == subject.actor.agent;
         let bound = self.limits.binding(subject.actor.tenant).filter(binds);

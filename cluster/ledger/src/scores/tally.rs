@@ -1,6 +1,7 @@
-//! Statistics that compare a candidate risk score with the rule-based score and with policy
-//! verdicts. They cover agreement, a confusion matrix, calibration, and the checks that a candidate
-//! must pass to be promoted.
+//! Statistics that compare a *candidate* risk score, which is an alternative scoring method under
+//! evaluation, with the rule-based score and with policy verdicts. The statistics cover agreement,
+//! a confusion matrix and calibration. They also include the checks that a candidate must pass to
+//! be *promoted*, that is, considered good enough for use in decisions.
 //!
 //! All counters only increase and can be summed across nodes. This module stores nothing about
 //! individual actions and uses no floats. The statistics never affect a decision.
@@ -12,7 +13,8 @@ pub const AGREE_WITHIN: u16 = 100;
 /// Number of calibration bins. Each bin is 200 points wide.
 pub const BINS: usize = 5;
 const BIN_WIDTH: u16 = 200;
-/// Minimum number of gray-zone samples required to promote a candidate score.
+/// A candidate score can be promoted only after at least this many samples whose rule-based score
+/// was inconclusive (in the "gray zone").
 pub const GATE_GRAY_MIN: u64 = 100;
 /// Maximum difference between the false positive rates of the candidate score and the rule-based
 /// score, in thousandths.
@@ -101,15 +103,16 @@ impl Bin {
 pub struct Tally {
     /// Number of decisions for which the candidate score was available.
     pub samples: u64,
-    /// Number of samples within [`AGREE_WITHIN`] of the rule-based score.
+    /// Number of samples whose candidate score is within [`AGREE_WITHIN`] of the rule-based score.
     pub agreed: u64,
-    /// Number of samples whose rule-based score is in the gray zone.
+    /// Number of samples whose rule-based score is inconclusive (in the "gray zone").
     pub gray: u64,
     /// Sum of the samples' confidence values, each from 0 to 1000.
     pub confidence: u64,
     /// The candidate score compared with the policy verdict.
     pub confusion: Confusion,
-    /// The rule-based score compared with the policy verdict, on the same samples.
+    /// The rule-based score compared with the policy verdict, for the decisions that `samples`
+    /// counts.
     pub baseline: Confusion,
     /// The calibration bins, from `0..200` to `800..=1000`.
     pub bins: [Bin; BINS],
@@ -198,8 +201,8 @@ pub struct Check {
     /// The measured value. Depending on the check, it is the false positive rate in thousandths,
     /// the number of true positives, or the number of gray-zone samples.
     pub found: u64,
-    /// The value that `found` is compared with. It is the same measure for the rule-based score, or
-    /// [`GATE_GRAY_MIN`] for the `gray-samples` check.
+    /// The value that `found` is compared with. This is the rule-based score's false positive rate
+    /// or number of true positives, or [`GATE_GRAY_MIN`] for the `gray-samples` check.
     pub bound: u64,
 }
 

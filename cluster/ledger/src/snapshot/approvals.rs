@@ -1,4 +1,5 @@
-//! Validates the approvals and the agent release conditions in a snapshot.
+//! Validates the approvals in a snapshot, and the conditions for lifting the hold (kill switch) on
+//! an agent.
 
 use nethical_protocol::ids::KeyedId;
 use nethical_protocol::limits::{APPROVAL_USES_MAX, HOLD_APPROVER_NAMES_MAX, HOLD_APPROVERS_MAX};

@@ -14,7 +14,8 @@ pub(super) struct RequestsV1 {
     entries_max: u64,
     window_ms: u64,
     low_water_ms: u64,
-    /// The id, low-water mark and records of each tenant.
+    /// The id, low-water mark and deduplication records of each tenant. The low-water mark is a
+    /// time: requests that were issued up to that time are refused as too old.
     tenants: Vec<(KeyedId, u64, Vec<RecordV1>)>,
 }
 

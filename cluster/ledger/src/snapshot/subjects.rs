@@ -1,4 +1,5 @@
-//! Snapshot encoding of wrapped subject keys and the ids of key-encryption keys.
+//! Snapshot encoding of the data subjects' wrapped encryption keys, and of the ids of the
+//! key-encryption keys that wrap them.
 
 use nethical_protocol::ids::ControlRevision;
 use nethical_protocol::limits::RETIRED_KEKS_MAX;
@@ -9,7 +10,8 @@ use crate::subject::{Entry, ErasedV1, KekState, KeyId, Subjects, UsageBitmap};
 #[derive(Debug, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub(super) struct SubjectsV1 {
     keys: Vec<(KeyId, Entry)>,
-    /// The words of the bitmap of used seed tree regions, each with its index.
+    /// The [`UsageBitmap`], stored as 64-bit words with their indexes. It records the parts of the
+    /// seed tree from which a key has been used.
     seen: Vec<(u32, u64)>,
     ring: KekState,
     erasing: Vec<(ControlRevision, ErasedV1)>,
@@ -43,8 +45,8 @@ mod tests {
     use super::*;
     use crate::subject::SubjectId;
 
-    /// Deleting a tenant erases all of its agents at once, so this many erasures can be in
-    /// progress.
+    /// Deleting a tenant erases all of its agents at once, so 100,000 erasures can be in progress
+    /// at the same time.
     #[test]
     fn a_snapshot_with_a_hundred_thousand_unfinished_erasures_can_be_read() {
         let mut subjects = Subjects::default();

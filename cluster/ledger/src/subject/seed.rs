@@ -23,11 +23,11 @@ use nethical_protocol::limits::SEED_DEPTH;
 
 use super::WrappedV1;
 
-/// Number of leading bits of a leaf number that [`UsageBitmap`] distinguishes.
+/// Number of leading bits of a leaf number that select a bit in [`UsageBitmap`].
 const SEEN_DEPTH: u8 = 23;
 
-/// Returns a subject's leaf number, which consists of the leading bits of its pseudorandom keyed
-/// id.
+/// Returns the number of a subject's leaf in the seed tree. It consists of the leading bits of the
+/// subject's keyed id, which is a pseudorandom hash of its name.
 pub(super) fn leaf_of(subject: KeyedId) -> u64 {
     let first = u64::from_be_bytes(*subject.0.first_chunk().expect("a keyed id has 16 bytes"));
     first >> (64 - SEED_DEPTH)
@@ -66,8 +66,7 @@ impl Seed {
         })
     }
 
-    /// Returns the first leaf of the subtree that contains `leaf` and is rooted at this seed's
-    /// depth.
+    /// Returns the first leaf under the ancestor of `leaf` that has the same depth as this seed.
     fn above(self, leaf: u64) -> u64 {
         let below = SEED_DEPTH - self.depth;
         leaf >> below << below
@@ -102,11 +101,12 @@ impl WrappedSecret {
     }
 }
 
-/// A bitmap of the regions of the seed tree from which a key has ever been used. It is indexed by
-/// the first `SEEN_DEPTH` bits of the leaf number and takes at most 3 MB.
+/// A bitmap that records the subtrees of the seed tree from which a key has ever been used. It is
+/// indexed by the first `SEEN_DEPTH` bits of the leaf number and takes at most 3 MB.
 ///
-/// The bitmap makes it free to erase a subject that has no records in this partition, except in the
-/// rare case that another subject in the same region has records.
+/// If a subject has no records in this partition, its bit is normally clear, so erasing the subject
+/// needs no work. The exception is the rare case that another subject in the same subtree has
+/// records.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct UsageBitmap(pub(crate) std::collections::BTreeMap<u32, u64>);
 

@@ -161,9 +161,9 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 proptest! {
-    /// A key is reported as destroyed only if it was erased, and only once. Every wrapped copy of
-    /// the key, and of every seed from which it can be derived, uses a destroyed key-encryption
-    /// key.
+    /// A key is reported as destroyed only if it was erased, and it is reported only once. By then,
+    /// every key-encryption key that has wrapped the key, or a seed from which the key can be
+    /// derived, has been destroyed.
     #[test]
     fn a_key_reported_as_destroyed_cannot_be_recovered(steps in proptest::collection::vec(step(), 1..120)) {
         let mut subjects = Subjects::default();

@@ -1,5 +1,6 @@
-//! Taint marks. A mark is a short keyed hash of a word, and the mark of a tainted word also encodes
-//! the word's origin.
+//! Taint marks. A mark is a short keyed hash of a word, such as an address, in the content that an
+//! agent has read. A word is *tainted* if it did not come from the user or another trusted source.
+//! The mark of a tainted word also encodes the word's origin.
 
 /// The first 30 bits of SHA-256(key ‖ word). In the mark of a tainted word, the remaining two bits
 /// encode its [`Origin`].

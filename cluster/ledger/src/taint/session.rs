@@ -1,5 +1,12 @@
-//! The taint-tracking state of one session. Its size is bounded, but taint marks and sensitive
-//! files are never discarded to make room, so flooding a session cannot clear them.
+//! The taint-tracking state of one session.
+//!
+//! It consists of *marks*, which are keyed hashes of words that the agent has seen, and of the
+//! state of the files that the agent has written. A file is *sensitive* if a later action on it
+//! could be risky, for example because it contains a secret.
+//!
+//! The size of the state is limited. However, the marks of tainted words and the entries for
+//! sensitive files are never discarded to make room, so an attacker cannot clear them by flooding
+//! the session.
 
 use nethical_protocol::danger::Danger;
 
@@ -7,8 +14,8 @@ use super::{Origin, SOURCE_ELSEWHERE, WordHash};
 use crate::command::TaintUpdateV1;
 use crate::file_state::FileState;
 
-/// Maximum number of marks of each kind that a session stores exactly. This is also the maximum
-/// number in one command.
+/// Maximum number of marks in each of a session's lists, not counting its Bloom filters. This is
+/// also the maximum number of marks in one ledger command.
 pub const MARKS_MAX: usize = 512;
 /// Size of each Bloom filter in 64-bit words. With 2,000 marks in a filter, one lookup in 200 is a
 /// false positive.
@@ -21,7 +28,7 @@ pub struct Taint {
     mark: WordHash,
     /// Keyed hash of the name of the content's source.
     pub source: WordHash,
-    /// Leaf index of the content's audit record, or [`SOURCE_ELSEWHERE`].
+    /// Index of the content's record in the audit log, or [`SOURCE_ELSEWHERE`].
     pub leaf_index: u64,
 }
 
@@ -35,9 +42,9 @@ pub struct Session {
     listed: Vec<WordHash>,
     tools: Vec<WordHash>,
     tainted: Vec<Taint>,
-    /// Bloom filters (Bloom, 1970) of the marks that overflowed from `tainted` on the session's
-    /// latest active day and on the active day before. Each filter is allocated when it receives
-    /// its first mark.
+    /// Two Bloom filters (Bloom, 1970) for the marks that no longer fit in `tainted`. The first
+    /// covers the last day on which the session was active, and the second covers the active day
+    /// before that. Each filter is allocated when it receives its first mark.
     older: [Vec<u64>; 2],
     files: Vec<(u64, FileState)>,
 }
@@ -67,7 +74,8 @@ impl Session {
         self.trusted.contains(&word)
     }
 
-    /// Returns `true` if a trusted source has listed the value with this mark.
+    /// Returns `true` if the value with this mark was returned by a tool in a structured field, or
+    /// is an address that the agent wrote itself.
     pub fn is_listed(&self, mark: WordHash) -> bool {
         self.listed.contains(&mark)
     }
@@ -87,8 +95,8 @@ impl Session {
         !self.files.is_empty()
     }
 
-    /// Returns the content in which the word appeared with this origin, or `None` if the word has
-    /// no such taint.
+    /// Returns a reference to the content in which the word appeared. Returns `None` if the session
+    /// has not seen the word with this origin.
     pub fn taint(&self, word: WordHash, origin: Origin) -> Option<Taint> {
         let mark = origin.mark(word);
         let has_it = |filter: &Vec<u64>| !filter.is_empty() && bits(mark).all(|(at, bit)| filter[at] & bit != 0);
@@ -107,11 +115,11 @@ impl Session {
         MARKS_MAX.saturating_sub(self.files.iter().filter(|(_, state)| state.is_sensitive()).count())
     }
 
-    /// Removes the marks that would not change the session from an update. As a result, most
+    /// Returns the update without the marks that the session already has. As a result, most ledger
     /// commands carry no marks.
     pub fn news(&self, mut marks: TaintUpdateV1) -> TaintUpdateV1 {
-        // Keep or drop each list as a whole. Sending only the new marks could evict the known marks
-        // that appeared with them.
+        // Keep or drop each list as a whole. Sending a known mark again protects it from eviction.
+        // If only the new marks were sent, they could evict known marks from the same content.
         for (list, known) in
             [(&mut marks.trusted, &self.trusted), (&mut marks.listed, &self.listed), (&mut marks.tools, &self.tools)]
         {
@@ -124,8 +132,8 @@ impl Session {
         if marks.is_empty() { TaintUpdateV1::default() } else { marks }
     }
 
-    /// Returns a copy of the session for use in another partition. Leaf indexes are meaningless
-    /// there, so they are replaced with [`SOURCE_ELSEWHERE`].
+    /// Returns a copy of the session for use in another partition. That partition has its own audit
+    /// log, so the indexes of audit records are replaced with [`SOURCE_ELSEWHERE`].
     pub(super) fn moved(&self) -> Self {
         let tainted = self.tainted.iter().map(|taint| Taint { leaf_index: SOURCE_ELSEWHERE, ..*taint }).collect();
         Self { tainted, ..self.clone() }
@@ -150,8 +158,8 @@ impl Session {
     }
 
     /// Records a write to a file. If the session already tracks the maximum number of sensitive
-    /// files, the write is not recorded. In that case the actor has marked the action as not fully
-    /// analysed, so that it requires approval.
+    /// files, the write is not recorded. In that case, the evaluation has already marked the action
+    /// as not fully analysed, so the action requires approval.
     fn write(&mut self, path: u64, state: FileState) {
         if let Some((_, known)) = self.files.iter_mut().find(|(known, _)| *known == path) {
             *known = rewritten(*known, state);
@@ -181,7 +189,7 @@ fn rewritten(known: FileState, later: FileState) -> FileState {
 }
 
 /// Moves or appends the marks in `more` to the end of a list, and evicts the oldest marks beyond
-/// the maximum. Eviction is safe, because these marks can only permit actions.
+/// the maximum. Eviction is safe, because the marks in these lists can only permit actions.
 fn renew(list: &mut Vec<WordHash>, more: &[WordHash]) {
     list.retain(|mark| !more.contains(mark));
     list.extend(more);

@@ -1,7 +1,12 @@
 //! Tests of shared limits in every mode, over a simulated network.
 //!
-//! Limits in shadow and soft mode must report the same violations as a single exact counter, within
-//! the error bound that `quota::overdraft` describes. They also must not affect other limits.
+//! Several partitions, the *children*, count against a shared limit. A *parent* partition grants
+//! each child a *lease*, a number of units that the child may spend without coordination.
+//!
+//! Limits in shadow and soft mode report violations but never deny an action. A child may therefore
+//! spend more than its lease, and the excess is its *debt*. Such limits must report the same
+//! violations as a single exact counter, within the error bound that `quota::overdraft` describes.
+//! They also must not affect other limits.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -115,8 +120,8 @@ impl Cluster {
     fn prefetch_request(&mut self, child: usize, lease: LeaseKey, now_ns: u64) {
         let ask = self.children[child].ledger.prefetch_request(&LeasePrefetchV1 { lease, is_critical: false }, now_ns);
         let Some(ask) = ask.filter(|_| !self.is_cut) else { return };
-        // Requests for an enforced limit are answered immediately, so that its verdicts do not
-        // depend on the random delays drawn for other limits.
+        // Lease requests for an enforced limit are answered immediately, so that the limit's
+        // verdicts do not depend on the random delays drawn for other limits.
         if ask.waiting == 0 {
             let take = self.answer(child, &ask, now_ns);
             self.children[child].apply(HeaderV1::LeaseTake(take));
@@ -162,9 +167,9 @@ impl Cluster {
         }
     }
 
-    /// Responds to a lease request as the parent's leader does. If the first grant is too small, it
-    /// recalls units from the other children and tries again. If that is still not enough, it
-    /// refuses.
+    /// Responds to a lease request as the parent partition's leader does. If the first grant is too
+    /// small, it takes back unspent units from the other children and tries again. If that is still
+    /// not enough, it refuses the request.
     pub fn answer(&mut self, child: usize, ask: &LeaseDemandV1, now_ns: u64) -> LeaseGrantV1 {
         let given = |take: &LeaseGrantV1| {
             take.granted.saturating_sub(if take.life_ns.0 == ask.counters.born_ns { ask.counters.granted } else { 0 })
@@ -243,8 +248,8 @@ impl Cluster {
 /// The time, child partition and cost of each action.
 type Demand = Vec<(u64, usize, u64)>;
 
-/// Generates actions at random children. Each phase is given as (actions per second, duration in
-/// seconds).
+/// Generates actions, each on a randomly chosen child partition. Each phase is given as (actions
+/// per second, duration in seconds).
 fn demand(phases: &[(u64, u64)], costs: u64, seed: u64) -> Demand {
     let mut rng = seed | 1;
     let mut now_ns = START_NS + SECOND_NS;
@@ -266,8 +271,9 @@ fn report(decided: &DecidedV1, number: u32) -> QuotaV1 {
     *decided.quota.iter().find(|quota| quota.limit == LimitNumber(number)).expect("it matches")
 }
 
-/// Creates a ledger with an unshared limit that has the same effective amounts as a shared limit of
-/// this kind, including the adjustment for clock skew.
+/// Creates a ledger with an unshared limit that serves as an exact reference for a shared limit of
+/// this kind. A shared limit is slightly stricter than configured to allow for clock skew, so the
+/// reference gets the same adjustment.
 fn exact(kind: LimitKind, mode: LimitMode) -> Bench {
     let kind = match kind {
         LimitKind::Rate { amount, period_s, burst } => {
@@ -279,8 +285,8 @@ fn exact(kind: LimitKind, mode: LimitMode) -> Bench {
     ready(9, Placement::Single, &[in_mode(1, kind, mode)])
 }
 
-/// Returns the units that the partitions report as violations, and the units that a single exact
-/// counter reports as violations.
+/// Returns the total cost of the actions that are reported as violations, first by the child
+/// partitions and then by a single exact counter.
 fn violated(kind: LimitKind, mode: LimitMode, demand: &Demand, seed: u64) -> (u64, u64) {
     let mut cluster = Cluster::new(&[in_mode(1, kind, mode)], seed);
     let mut one = exact(kind, mode);
@@ -300,8 +306,8 @@ fn violated(kind: LimitKind, mode: LimitMode, demand: &Demand, seed: u64) -> (u6
     sums
 }
 
-/// Returns the maximum number of units that can arrive at all partitions during three consecutive
-/// lease requests, plus the cost of one action per partition.
+/// Returns the maximum total cost of the actions that can arrive at all partitions during three
+/// consecutive lease requests, plus the cost of one action per partition.
 fn in_flight(per_second: u64, costs: u64) -> u64 {
     (per_second * 6 * WAY_MS_MAX / 1_000 + CHILDREN as u64) * costs
 }
@@ -324,8 +330,9 @@ fn phases() -> impl Strategy<Value = Vec<(u64, u64)>> {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 60, failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// A rate limit compensates for overdrafts over time, so the error bound applies once per load
-    /// phase. A limit with a window can incur the error again each time that it fills up.
+    /// A rate limit makes up for overspent leases over time, so the test allows one counting error
+    /// per load phase. A limit with a time window can miscount again each time that its cap is
+    /// reached.
     #[test]
     fn violations_are_counted_like_a_single_exact_counter(
         (mode, phases, costs, seed) in (modes(), phases(), 1..4u64, any::<u64>())
@@ -367,8 +374,8 @@ proptest! {
     }
 
     /// The limit alternates between enforce mode and shadow or soft mode. While it is enforced, it
-    /// admits no more than its amount, regardless of the usage counted in the other mode. It also
-    /// never stays exhausted permanently.
+    /// admits no more than its configured amount, regardless of the usage counted in the other
+    /// mode. It also never stays exhausted permanently.
     #[test]
     fn a_limit_that_switches_modes_is_never_exceeded_while_enforced(
         (mode, kind, phases, seed) in (modes(), prop_oneof![Just(RATE), Just(ROLLING), Just(BUDGET)], phases(), any::<u64>())
@@ -389,10 +396,11 @@ proptest! {
             total = now_ns;
         }
         check_never_over(&kind, &admitted);
-        // Let the last windows end, and let any debt leak or expire.
+        // Wait until the limit's last time windows have ended, and any overspent units have drained
+        // or expired.
         cluster.fact(&in_mode(1, kind, LimitMode::Enforce));
-        // The parent notices expired leases only when it receives these requests. It counts their
-        // units as spent at that time.
+        // The parent partition notices expired leases only when it receives these lease requests.
+        // At that time, it counts the units of the expired leases as spent.
         let later_ns = total + 3_600 * SECOND_NS;
         (0..CHILDREN).for_each(|child| drop(cluster.decide(child, 1, later_ns + child as u64)));
         let later_ns = later_ns + 40 * SECOND_NS;
@@ -400,8 +408,9 @@ proptest! {
     }
 }
 
-/// Runs `times` actions that each cost one unit at the first child. Returns the units that were
-/// reported as within the limit, and the debt of each child.
+/// Runs `times` actions on the first child partition, each with a cost of one unit. Returns how
+/// many were reported as within the limit, and each child's debt (the units that it spent beyond
+/// its lease).
 fn counted(cluster: &mut Cluster, times: u64, now_ns: u64) -> (u64, Vec<u64>) {
     let had_capacity = (0..times).filter(|turn| !report(&cluster.decide(0, 1, now_ns + turn * MS), 1).violated).count();
     let lease = LeaseKey {
@@ -423,7 +432,8 @@ fn an_isolated_partition_owes_at_most_one_cap_and_the_debt_expires() {
         cluster.is_cut = true;
         assert_eq!(counted(&mut cluster, 500, START_NS + SECOND_NS), (60, vec![60, 0, 0]));
         cluster.is_cut = false;
-        // The debt is discarded after ten seconds, without ever being reported to the parent.
+        // The child discards its debt (the units that it spent without a lease) after ten seconds,
+        // without ever reporting it to the parent partition.
         let (had_capacity, owed) = counted(&mut cluster, 1, START_NS + 3_600 * SECOND_NS);
         assert_eq!((had_capacity, &owed[1..]), (1, &[0, 0][..]));
         cluster.run_to(START_NS + 3_601 * SECOND_NS);
@@ -440,8 +450,8 @@ fn debt_on_a_non_refilling_limit_is_repaid_before_more_is_admitted() {
     assert_eq!(counted(&mut cluster, 30, START_NS + SECOND_NS), (30, vec![30, 0, 0]));
     cluster.is_cut = false;
     cluster.fact(&lifetime(LimitMode::Enforce));
-    // The first child has used 30 of the 50 units. Its first grant repays that debt, which leaves
-    // 20 units for all children together.
+    // The first child partition has used 30 of the 50 units without a lease. Its first lease must
+    // cover those 30 units, which leaves 20 units for all children together.
     let at = |turn: u64| START_NS + (5 + 2 * turn) * SECOND_NS;
     assert!(cluster.decide(0, 15, at(0)).verdict.is_allowed());
     assert!(!cluster.decide(1, 6, at(1)).verdict.is_allowed());
@@ -463,7 +473,7 @@ fn extreme_costs_do_not_overflow() {
     }
 }
 
-/// Prints the figures in docs/concepts/shared-limits.md.
+/// Prints the measurements that are quoted in docs/concepts/shared-limits.md.
 #[test]
 fn figures() {
     for mode in [LimitMode::Shadow, LimitMode::Soft] {

@@ -71,13 +71,14 @@ fn submit(bench: &mut Bench, asked: &mut Vec<Asked>, step: Step, named: Option<u
     decide.review.digest = id(ACTIONS[action]);
     decide.review.ttl_s = ttl_s;
     decide.review.named = named.map(|at| asked[at].leaf_index);
-    // Sometimes a hold blocks the action.
+    // In some steps, a hold (kill switch) blocks the action.
     let is_blocked = what % 9 == 0;
     if is_blocked {
         bench.apply(HeaderV1::PlaceHold(bench.order(AGENTS[agent], Default::default(), 0)));
         decide.agent_version = bench.ledger.agent_version(&decide.actor);
     }
-    // Advance log time first, so that the next leaf belongs to this command and not to an expiry.
+    // Advance the ledger's clock first, so that the next audit record belongs to this command and
+    // not to an expiring approval.
     bench.apply(HeaderV1::Tick);
     let policy = decide.policy_rev;
     let leaf_index = bench.ledger.leaf_count();

@@ -1,5 +1,6 @@
-//! Tests of automatic quarantine against a model that records every action. A hold must be placed
-//! on an agent exactly when a quarantine rule matches, and only once.
+//! Tests of automatic quarantine against a model that records every action. A hold (kill switch)
+//! must be placed on an agent if and only if a quarantine rule matches, and it must be placed only
+//! once.
 
 use proptest::prelude::*;
 
@@ -12,13 +13,13 @@ use nethical_protocol::settings::quarantine::{HoldEffect, QuarantineFact, Quaran
 
 use crate::bench::{Bench, SECOND_NS, id};
 
-/// The events since a hold was last placed or lifted.
+/// The agent's history since a hold (kill switch) was last placed on it or lifted.
 #[derive(Default)]
 struct Model {
     /// The time and severity of each violation.
     violations: Vec<(u64, u16)>,
-    /// The risk tier after each action that counts towards the rules, which is any action that was
-    /// a violation or was not blocked by a hold.
+    /// The agent's risk tier after each action that the quarantine rules count. They count every
+    /// action, except one that was blocked by a hold and was not a violation.
     tiers: Vec<RiskTier>,
     held: Option<HoldEffect>,
 }
@@ -61,7 +62,7 @@ proptest! {
         rules in prop::collection::vec(any_rule(), 1..5),
         cluster_wide in 0..5usize,
         // Each step consists of the severity (0 for no finding), the seconds since the previous
-        // action, and whether to release the agent first.
+        // action, and whether to release the agent from quarantine first.
         steps in prop::collection::vec((prop_oneof![Just(0u16), 1..1_001u16], 0..15u64, any::<bool>()), 1..80),
     ) {
         let mut bench = Bench::ready();

@@ -19,7 +19,8 @@ use sha2::{Digest, Sha256};
 pub const START_NS: u64 = 1_767_225_600 * SECOND_NS;
 pub const SECOND_NS: u64 = 1_000_000_000;
 
-/// Returns the keyed id of a name, or `KeyedId::NONE` for an empty name.
+/// Returns the keyed id (the hash that the ledger stores instead of a name), or `KeyedId::NONE` for
+/// an empty name.
 pub fn id(name: &str) -> KeyedId {
     let mut id = KeyedId::NONE;
     if !name.is_empty() {
@@ -28,8 +29,8 @@ pub fn id(name: &str) -> KeyedId {
     id
 }
 
-/// Returns the keys of an agent. All agents of a tenant are in the same slot, as with placement
-/// `single`.
+/// Returns the ids that identify an agent in the ledger. All agents of a tenant are in the same
+/// hash slot, as with the placement setting `single`.
 pub fn actor(tenant: &str, agent: &str) -> ActorKeys {
     ActorKeys { slot: slot_of(tenant, agent, Placement::Single), tenant: id(tenant), agent: id(agent) }
 }
@@ -59,7 +60,7 @@ pub struct Bench {
 }
 
 impl Bench {
-    /// Creates a bench with this ledger.
+    /// Creates a test harness for this ledger.
     pub fn empty(ledger: Ledger) -> Self {
         Self { ledger, now_ns: START_NS }
     }
@@ -69,7 +70,7 @@ impl Bench {
         Self::ready_with(Ledger::new(2))
     }
 
-    /// Creates a bench with this ledger, and adds tenant `t` and a policy to it.
+    /// Creates a test harness for this ledger, and adds tenant `t` and a policy to the ledger.
     pub fn ready_with(ledger: Ledger) -> Self {
         let mut bench = Self::empty(ledger);
         bench.fact(ControlFact::Tenant(TenantFact { tenant: id("t"), placement: Placement::Single }));
@@ -82,7 +83,7 @@ impl Bench {
         self.ledger.apply_entry(1, &entry).expect("our own apply version").remove(0)
     }
 
-    /// Applies a control update as the next control revision.
+    /// Applies an update to the cluster's configuration, using the next revision number.
     pub fn fact(&mut self, fact: ControlFact) -> Applied {
         let from = self.ledger.control_revision().0;
         self.apply(control(from, from + 1, vec![fact]))

@@ -1,6 +1,7 @@
-//! Tests that apply the same history under each setting for blending model scores into the risk
-//! score. `off` and `shadow` produce identical commands. `enforce` changes an action's risk score
-//! and may restrict the action, but does not change the ledger's state.
+//! Tests of blending, which mixes the score from a caller's scoring model into the rule-based risk
+//! score. The tests apply the same history under each blending setting. `off` and `shadow` produce
+//! identical commands. `enforce` changes an action's risk score and may restrict the action, but
+//! does not change the ledger's state.
 
 use proptest::prelude::*;
 
@@ -14,8 +15,8 @@ use nethical_protocol::settings::model::ModelBlending;
 use crate::bench::Bench;
 use crate::survival::{any_rng, header_of};
 
-/// Returns the command that a tenant with this setting would propose, given this score from the
-/// caller's model.
+/// Returns the ledger command that results from this blending setting and this score from the
+/// caller's scoring model.
 fn under(setting: ModelBlending, header: &HeaderV1, score: Option<u16>) -> HeaderV1 {
     let mut header = header.clone();
     if let HeaderV1::Decide(decide) = &mut header {
@@ -24,7 +25,7 @@ fn under(setting: ModelBlending, header: &HeaderV1, score: Option<u16>) -> Heade
     header
 }
 
-/// Checks that blending changes only the permitted parts of a decision.
+/// Checks that blending changes only a decision's verdict, risk score and reasons.
 fn check_blended(plain: &DecidedV1, mixed: &DecidedV1, model: u16) -> Result<(), TestCaseError> {
     let rule = score_of(plain.risk_terms);
     prop_assert_eq!((plain.risk, mixed.risk), (rule, blend(rule, model).unwrap_or(rule)));

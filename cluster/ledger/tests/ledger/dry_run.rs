@@ -18,7 +18,8 @@ pub fn ready(placement: Placement) -> Bench {
     bench
 }
 
-/// Obtains a lease from the parent. In these tests, one partition is both the parent and the child.
+/// Obtains a lease (a share of a shared limit) from the parent partition that grants it. In these
+/// tests, the same partition both grants and spends the lease.
 pub fn fetch(bench: &mut Bench, ask: LeaseDemandV1) {
     let LeaseDemandV1 { lease, is_critical, pinned, pinned_ns, counters, .. } = ask;
     let OutcomeV1::LeaseGranted { life_ns, granted, wait_ns, used, .. } =
@@ -48,7 +49,8 @@ proptest! {
                 bench.apply(header);
                 continue;
             };
-            // Apply a tick, as the leader would, so that all due items expire first.
+            // Advance the ledger's clock with a tick, as the leader would, so that everything that
+            // is due to expire does so before the dry run.
             bench.apply(HeaderV1::Tick);
             let before = bench.ledger.digest();
             let foretold = bench.ledger.dry_run(bench.now_ns, decide);
@@ -85,15 +87,16 @@ fn a_dry_run_checks_a_shared_limit_against_the_parents_last_report() {
     bench.fact(ControlFact::Limit(limit(1, "requests", LimitKind::Lifetime { cap: 1 })));
     let decide = bench.decision("a");
     assert_eq!(bench.ledger.dry_run(bench.now_ns, &decide).map(|decided| decided.verdict), Ok(Verdict::Allow));
-    // The partition requests the only unit, spends it, and is refused when it requests another.
+    // The limit has a cap of one unit. The partition obtains a lease for that unit, spends it, and
+    // is refused when it requests another.
     for has_asked in [false, true, false] {
         let decide = DecideV1 { has_asked, ..bench.decision("a") };
         if let OutcomeV1::LeaseShort(asks) = bench.apply(HeaderV1::Decide(decide)).outcome {
             asks.into_iter().for_each(|ask| fetch(&mut bench, ask));
         }
     }
-    // Long after the refusal, a real decision would send another lease request. A dry run uses the
-    // parent's last report instead.
+    // Long after the refusal, a real decision would send another lease request. A dry run instead
+    // relies on the parent partition's last response.
     bench.now_ns += 60_000_000_000;
     let decided = bench.ledger.dry_run(bench.now_ns, &bench.decision("a")).expect("it fits");
     assert_eq!((decided.verdict, decided.reasons.len()), (Verdict::Block, 1));

@@ -1,4 +1,5 @@
-//! Parses the arguments of script commands, and the commands that represent control updates.
+//! Parses the arguments of the commands in test scripts. Also parses the script commands that
+//! update the cluster's configuration (control updates).
 
 use std::error::Error;
 
@@ -19,8 +20,8 @@ use crate::bench::{SECOND_NS, START_NS, id, limit, nanoseconds};
 /// The error of a failed script command.
 pub type Failure = Box<dyn Error>;
 
-/// Parses a script command as a control update. Each update is applied as the next control
-/// revision.
+/// Parses a script command as an update to the cluster's configuration. Each update is applied with
+/// the next revision number.
 pub fn fact(name: &str, words: &mut Words<'_>) -> Result<ControlFact, Failure> {
     Ok(match name {
         "tenant" => {

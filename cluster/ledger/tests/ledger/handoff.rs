@@ -1,5 +1,5 @@
-//! Tests of handoffs. All agents of the test tenant are in one slot, which is migrated between
-//! partitions.
+//! Tests of handoffs, which migrate hash slots and the state of their agents from one partition to
+//! another. All agents of the test tenant are in the one hash slot that is migrated.
 
 use proptest::prelude::*;
 
@@ -21,7 +21,8 @@ pub fn slot() -> Slot {
     actor("t", "a").slot
 }
 
-/// Creates a partition that has the same control state and time as `of`, but owns no slots.
+/// Creates a partition that has the same cluster configuration and time as `of`, but owns no hash
+/// slots.
 pub fn sibling(of: &Bench) -> Bench {
     let mut new = Bench { ledger: Ledger::new(3), now_ns: of.now_ns };
     stage(&mut new, &rules_of(of));
@@ -33,7 +34,8 @@ fn release(id: u64, since: u64) -> TransferV1 {
     TransferV1::Release { id, slots: vec![slot()], since: ControlRevision(since) }
 }
 
-/// Performs the steps of a handoff up to, but not including, the receiver's adoption of the slot.
+/// Performs all steps of a handoff before the one in which the receiving partition takes ownership
+/// of the hash slot.
 pub fn begin(id: u64, from: &mut Bench, to: &mut Bench) {
     assert!(step(to, TransferV1::Expect(id)));
     assert!(step(from, release(id, to.ledger.control_revision().0)));
@@ -110,8 +112,8 @@ fn open_reservations_and_approvals_block_a_handoff_and_ended_ones_stay_behind() 
     assert_eq!(receiver.apply(settle).outcome, OutcomeV1::NoReservation, "leaf 3 is a different record there");
 }
 
-/// Regression test: the parent's counter was migrated with its slot, so the full cap was granted a
-/// second time.
+/// Regression test. The parent partition's usage counter for a shared limit used to be migrated
+/// with its hash slot, so the limit's full cap was granted a second time.
 #[test]
 fn a_shared_limit_stays_exhausted_when_the_slot_of_its_leases_moves() {
     let mut parent = ready(Placement::Spread);
@@ -170,8 +172,9 @@ fn neither_side_proceeds_until_it_has_the_other_sides_control_revision() {
     assert!(step(&mut receiver, TransferV1::Adopt));
 }
 
-/// Returns a random command that does not refer to a leaf and does not create a reservation or
-/// approval, which would prevent the slot from moving.
+/// Returns a random command that works in either partition. It does not refer to an audit record by
+/// index. It also creates no reservation or approval, because those would prevent the hash slot
+/// from moving.
 fn portable(bench: &Bench, draws: Draws) -> HeaderV1 {
     match header_of(bench, draws) {
         HeaderV1::Decide(mut decide) => {
@@ -184,7 +187,7 @@ fn portable(bench: &Bench, draws: Draws) -> HeaderV1 {
     }
 }
 
-/// Returns the outcome with its partition and leaf index cleared.
+/// Returns the outcome without its partition and its audit log index.
 fn unplaced(outcome: OutcomeV1) -> OutcomeV1 {
     match outcome {
         OutcomeV1::Duplicate { .. } => OutcomeV1::Duplicate { leaf_index: 0, group: None },
@@ -209,7 +212,7 @@ proptest! {
                 hand_over(at, &mut owner, &mut other);
                 std::mem::swap(&mut owner, &mut other);
             }
-            // The two ledgers may sweep empty counters at different times. That is observable only
+            // The two ledgers may delete empty counters at different times. That is observable only
             // if the limit changes later, so each limit is set only once.
             let header = match portable(&whole, draws) {
                 HeaderV1::ApplyControl(control) if changes_limit(&whole, &control.facts[0].fact) => HeaderV1::Tick,

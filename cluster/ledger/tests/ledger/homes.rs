@@ -1,6 +1,6 @@
-//! Tests of the ledger's role in assigning a tenant's agents to another home. The ledger reports
-//! which agents have state in this partition, and afterwards rejects commands that would create an
-//! agent under the previous assignment rules.
+//! Tests of the ledger's role in assigning a tenant's agents to another home (a set of partitions
+//! that is led from one region). The ledger reports which agents have state in this partition.
+//! Afterwards, it rejects commands that would create an agent under the previous assignment rules.
 
 use nethical_ledger::agent::FORGET_AFTER_NS;
 use nethical_ledger::command::HeaderV1;
@@ -52,7 +52,8 @@ fn an_evicted_agent_has_state_while_one_of_its_counters_is_in_use() {
         bench.decide(bench.decision("idle"));
         assert_eq!(census(&bench), [id("idle")]);
         bench.now_ns += FORGET_AFTER_NS;
-        // The first sweep may start after the agent's key, so two ticks are needed.
+        // Each tick scans for idle agents to delete. The first scan may start past this agent's
+        // key, so two ticks are needed.
         bench.apply(HeaderV1::Tick);
         bench.apply(HeaderV1::Tick);
         assert!(!bench.ledger.knows(&actor("t", "idle")));

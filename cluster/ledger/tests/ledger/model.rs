@@ -16,8 +16,8 @@ use crate::bench::{Bench, SECOND_NS, START_NS, id, limit, request};
 /// The time and cost of each charge that one limit admitted.
 pub type History = Vec<(u64, u64)>;
 
-/// Computes the level of a rate limit from the complete history, in steps of 1/`period_ns` of a
-/// unit.
+/// Computes the fill level of a rate limit's leaky bucket from the complete history. The result is
+/// scaled by `period_ns`, so that it is an integer.
 pub fn level(history: &History, amount: u64, period_ns: u64, now_ns: u64) -> u128 {
     let mut level = 0u128;
     let mut last_ns = 0u64;
@@ -48,8 +48,8 @@ pub fn has_capacity(kind: &LimitKind, history: &History, cost: u64, now_ns: u64)
     }
 }
 
-/// Returns the usage of a rolling window. Each charge expires one window length after the latest
-/// charge in the same sub-window, which is 1/32 of the window.
+/// Returns the usage of a rolling window. The window is divided into 32 sub-windows. All charges in
+/// a sub-window expire together, one window length after the latest of them.
 pub fn rolled(history: &History, window_ns: u64, now_ns: u64) -> u64 {
     let part = |ns: u64| ns / window_ns.div_ceil(32);
     let latest = |at_ns: u64| history.iter().map(|(at, _)| *at).filter(|at| part(*at) == part(at_ns)).max();
@@ -57,7 +57,8 @@ pub fn rolled(history: &History, window_ns: u64, now_ns: u64) -> u64 {
     history.iter().filter(|(at_ns, _)| counts(*at_ns)).map(|(_, cost)| cost).sum()
 }
 
-/// Asserts that no interval admits more than the limit (guarantee G5 in ARCHITECTURE.md).
+/// Asserts that the usage admitted in any time interval does not exceed the limit (guarantee G5 in
+/// ARCHITECTURE.md).
 pub fn check_never_over(kind: &LimitKind, history: &History) {
     for first in 0..history.len() {
         let mut sum = 0u128;
@@ -154,8 +155,8 @@ fn step(bench: &mut Bench, limits: &mut [Modelled], step: &Step) {
     let mut decide = bench.decision(AGENTS[step.agent]);
     decide.costs = vec![CostV1 { unit: id("requests"), amount: step.cost, is_reserved: false }];
     if step.policy_blocks {
-        // An escalation denies the action without being a violation, so the agent's risk score does
-        // not change.
+        // Deny the action by escalating it. Unlike a block, an escalation is not a violation, so
+        // the agent's risk score does not change.
         decide.evaluation.verdict.0 = Verdict::Escalate;
     }
     let probe = bench.ledger.clone();

@@ -1,6 +1,9 @@
-//! Tests of lease renewal, with partitions that are 15 to 330 ms away from the parent and take 120
-//! ms per commit. The tests check that few actions wait for a lease, that limits stay exact, and
-//! that renewals eventually stop.
+//! Tests of lease renewal. A lease is the share of a shared limit that a parent partition grants to
+//! a child partition.
+//!
+//! The simulated children are 15 to 330 ms away from the parent and take 120 ms per commit. The
+//! tests check that few actions wait for a lease, that limits are never exceeded, and that renewals
+//! eventually stop.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +23,8 @@ const BEGIN_NS: u64 = START_NS + 86_390 * SECOND_NS;
 const RATE: LimitKind = LimitKind::Rate { amount: 1_000, period_s: 1, burst: 3_000 };
 const LARGE_RATE: LimitKind = LimitKind::Rate { amount: 10_000, period_s: 1, burst: 30_000 };
 
-/// A simulated event at a child, or the arrival of a child's request at the parent.
+/// A simulated event on a child partition, or the arrival of a child's lease request at the parent
+/// partition.
 enum Event {
     Action { user: u64, has_asked: bool },
     Scan,
@@ -31,27 +35,28 @@ enum Event {
 /// The combined lease request of a batch of waiting actions, and the users of those actions.
 type Waiters = Option<(LeaseDemandV1, Vec<u64>)>;
 
-/// Simulated partitions whose leaders follow the protocol in `cluster/src/quota/lease.rs`. Recalls
-/// complete instantly.
+/// Simulated partitions whose leaders follow the lease protocol in `cluster/src/quota/lease.rs`.
+/// When the parent takes back unspent units from a child, there is no network delay.
 struct Regions {
     cluster: Cluster,
     events: BTreeMap<(u64, u64), (usize, Event)>,
     scheduled: u64,
-    /// For each child and lease, the users who are waiting for the request in flight, and the next
-    /// queued request.
+    /// For each child partition and lease, this stores the users who are waiting for the lease
+    /// request in flight. It also stores the request that will be sent next.
     in_flight: BTreeMap<(usize, LeaseKey), (Vec<u64>, Waiters)>,
     now_ns: u64,
     is_parent_dead: bool,
     admitted: History,
     /// The time of each action, and whether it waited for a lease.
     actions: Vec<(u64, bool)>,
-    /// Background requests, for which no action waited, with the times at which they were sent.
+    /// The lease requests that were sent in the background while no action was waiting for them,
+    /// each with the time at which it was sent.
     background: Vec<(u64, LeaseDemandV1)>,
 }
 
 impl Regions {
-    /// Schedules `actions` actions at random children and at random times within `seconds`. Each
-    /// action has a different user.
+    /// Schedules `actions` actions on random child partitions and at random times within `seconds`.
+    /// Each action has a different user.
     fn new(kind: LimitKind, key: KeyPart, children: usize, actions: u64, seconds: u64) -> Self {
         let fact = LimitFact { key: vec![key], ..limit(1, "requests", kind) };
         let mut regions = Self {
@@ -164,8 +169,8 @@ impl Regions {
         }
     }
 
-    /// Returns how many of the actions from this second on waited for a lease, and how many actions
-    /// there were in total.
+    /// Counts the actions from `second` seconds into the simulation onwards. Returns how many of
+    /// them waited for a lease, and their total number.
     fn waited_from(&self, second: u64) -> (usize, usize) {
         let late = self.actions.iter().filter(|(at_ns, _)| *at_ns >= BEGIN_NS + second * SECOND_NS);
         (late.clone().filter(|(_, has_waited)| *has_waited).count(), late.count())

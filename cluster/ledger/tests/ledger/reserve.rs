@@ -1,6 +1,7 @@
-//! Tests of reservations against a model that stores the complete history. In the model, an ended
-//! reservation counts with its final charge, dated at the time of its decision. A live reservation
-//! counts with its reserved units.
+//! Tests of reservations, which set aside quota for an action until its actual cost is known. The
+//! ledger is compared with a model that stores the complete history. In the model, an open
+//! reservation is charged its reserved amount. A reservation that has ended is charged its final
+//! amount, as if that had been spent at the time of the decision.
 
 use proptest::prelude::*;
 
@@ -17,7 +18,8 @@ struct Held {
     at: usize,
     leaf_index: u64,
     until_ns: u64,
-    /// The settled amount, if the reservation was settled. `Some(None)` means that it was released.
+    /// The actual cost that was reported for the reservation, if any. `Some(None)` means that the
+    /// reservation was cancelled.
     settled: Option<Option<u64>>,
     is_over: bool,
 }
@@ -94,7 +96,8 @@ fn decide(bench: &mut Bench, model: &mut Model, amount: u64, ttl_s: Option<u32>)
     let is_reserved = ttl_s.is_some();
     decide.costs = vec![CostV1 { unit: id("tokens"), amount, is_reserved }];
     decide.reserve_ttl_s = ttl_s.unwrap_or(0);
-    // Advance log time first, so that the next leaf belongs to this command and not to an expiry.
+    // Advance the ledger's clock first, so that the next audit record belongs to this command and
+    // not to an expiring reservation.
     bench.apply(HeaderV1::Tick);
     let leaf_index = bench.ledger.leaf_count();
     let allowed = bench.decide(decide).verdict.is_allowed();

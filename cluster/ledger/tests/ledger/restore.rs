@@ -93,8 +93,8 @@ fn a_slot_has_one_owner_and_keeps_its_hold_if_backups_end_during_its_handoff() {
         let case = (from, to, has_ended);
         assert_eq!([0, 1].map(|at| benches[at].ledger.owns(slot())), [owner == 0, owner == 1], "{case:?}");
         let is_held = benches[owner].ledger.agent_view(&actor("t", "a")).status == AgentStatus::Quarantined;
-        // The state is lost only if the source has already discarded it and the receiver has not
-        // adopted it yet.
+        // The agent's state is lost only if the source partition's backup was taken after it
+        // discarded the state, and the receiving partition's backup before it adopted the state.
         assert_eq!(is_held, from < 2 || to == 2, "{case:?}");
         assert!(is_held || cut == 1, "the loss is reported: {case:?}");
     }
@@ -106,8 +106,8 @@ fn state_released_with_a_wrong_clock_does_not_refuse_new_requests() {
     let right_ns = source.now_ns + SECOND_NS;
     source.now_ns += YEAR_NS;
     source.decide(source.decision("a"));
-    // Opening an era advances the deduplication low-water marks, just as the end of a deduplication
-    // window does.
+    // `open_era` is called after a restore from backup. It advances the time up to which requests
+    // are refused as too old, just as the end of a deduplication window does.
     source.ledger.open_era(source.now_ns);
     source.now_ns += SECOND_NS;
     let mut receiver = sibling(&source);

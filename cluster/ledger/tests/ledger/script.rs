@@ -111,8 +111,8 @@ impl Script {
     }
 
     /// Runs a `grant`, `take` or `return` command on the lease of a tenant-wide limit. By default,
-    /// the command refers to the current window and to a limit that was created at control revision
-    /// 3.
+    /// the command refers to the limit's current time window, and to a limit that was created by
+    /// the third configuration update (control revision 3).
     fn lease(&mut self, name: &str, words: &mut Words<'_>) -> Result<String, Failure> {
         let number = LimitNumber(words.next()?.parse()?);
         let window: u64 = nanoseconds(words.key("window").ok_or("window=")?)?;
@@ -125,8 +125,9 @@ impl Script {
         let born = ControlRevision(count("born")?.max(3));
         let at_ns = count("windows")? * window + self.bench.now_ns;
         let key = KeyedId::NONE;
-        // The lease of a refilling limit has no window. Scripts give its lifetime and the time of
-        // its last charge in seconds since the start of the script.
+        // The lease of a limit that refills over time, such as a rate limit, is not tied to a time
+        // window. Scripts give the start and end of the lease, and the time of its last charge, in
+        // seconds since the start of the script.
         let window_ns = if window == 0 { 0 } else { at_ns - at_ns % window };
         let since_start = |seconds: u64| if seconds == 0 { 0 } else { START_NS + seconds * 1_000_000_000 };
         let born_ns = since_start(count("life")?);

@@ -17,7 +17,7 @@ use nethical_protocol::settings::retention::{Age, LegalHoldFact, LegalScope, Ret
 use crate::bench::{Bench, SECOND_NS, actor, command, control, entry, id, limit, request};
 
 /// The random numbers from which a command is generated. The command also depends on the ledger's
-/// current state, as it does for a real proposer.
+/// current state, as it does when a real leader builds one.
 pub type Draws = (u8, u8, u8, u16);
 
 pub fn any_rng() -> impl Strategy<Value = Draws> {
@@ -153,8 +153,8 @@ fn any_fact(number: LimitNumber, how: u8, much: u16) -> nethical_protocol::contr
     fact
 }
 
-/// Applies random commands in small entries, some of which are from a stale term. Returns the log,
-/// the results and the final state.
+/// Applies random commands in small log entries, some of which were proposed in an earlier Raft
+/// term. Returns the log, the results and the final state.
 fn history(rng: &[Draws]) -> (Vec<(u64, EntryV1)>, Vec<Vec<Applied>>, Bench) {
     let mut bench = Bench::ready();
     let mut log = Vec::new();
@@ -202,8 +202,9 @@ proptest! {
     #[test]
     fn leaves_are_numbered_without_gaps(rng in prop::collection::vec(any_rng(), 3..200)) {
         let (_, answers, mut bench) = history(&rng);
-        // The first three leaves record the start of the era, the tenant and the policy. Any gaps
-        // between the leaves of commands are filled by expiries.
+        // The first three audit records are for the start of the log's era (the period until the
+        // next restore), the tenant and the policy. Any later index that does not belong to a
+        // command must belong to the record of an expiry.
         let mut expected = 3;
         let mut lapsed = bench.ledger.take_expired().into_iter().map(|lapsed| lapsed.leaf_index).peekable();
         for applied in answers.iter().flatten() {
@@ -256,8 +257,8 @@ fn every_bit_flip_and_truncation_of_a_snapshot_is_rejected() {
     for bit in 0..bytes.len() * 8 {
         let mut bad = bytes.clone();
         bad[bit / 8] ^= 1 << (bit % 8);
-        // This includes the reserved bytes: two are covered by the checksum, and the other four
-        // must be zero.
+        // A flipped bit must be detected even in the snapshot's reserved bytes. Two of them are
+        // covered by the checksum, and the other four must be zero.
         assert!(Ledger::from_bytes(&bad).is_err(), "bit {bit} flipped and accepted");
     }
     for cut in 0..bytes.len() {
@@ -289,8 +290,8 @@ fn the_digest_covers_every_kind_of_state() {
     let decide = bench.decision("a");
     let mut remembered = decide.clone();
     remembered.request = request("r1", "x", bench.now_ns / 1_000_000);
-    // These commands are applied after the control updates below, so they must carry the latest
-    // control revision.
+    // These commands are applied after the configuration updates below, so they must carry the
+    // revision number of the last update.
     let last = ControlRevision(6);
     let order = HoldCommandV1 { control_rev: last, ..bench.order("b", HoldEffect::Block, SECOND_NS) };
     let mut reserving = bench.decision("c");
@@ -337,8 +338,8 @@ fn the_digest_covers_every_kind_of_state() {
 
 #[test]
 fn the_digest_of_a_known_history_is_pinned() {
-    // The deduplication bounds are part of the state, so they are set explicitly instead of using
-    // the defaults.
+    // The size and age limits of the deduplication table are part of the ledger's state. They are
+    // set explicitly, so that the state does not depend on the defaults.
     let bounds = DedupBounds { entries_max: 262_144, window_ms: 3_600_000 };
     let mut bench = Bench::ready_with(Ledger::with_bounds(2, bounds));
     for agent in ["a", "b", "a"] {
@@ -347,7 +348,7 @@ fn the_digest_of_a_known_history_is_pinned() {
         bench.now_ns += SECOND_NS;
     }
     // If this digest changes, replicas that run different releases would diverge. Such a change
-    // requires a new apply version.
+    // requires a new apply version, the number that identifies how log entries are applied.
     assert_eq!(hex::encode(bench.ledger.digest()), PINNED_DIGEST);
 }
 
