@@ -37,7 +37,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_millis(200);
 const INNER: &str = "0.0.0.0/8, 10.0.0.0/8, 100.64.0.0/10, 127.0.0.0/8, 169.254.0.0/16, 172.16.0.0/12, 192.0.0.0/24, \
     192.168.0.0/16, 198.18.0.0/15, 224.0.0.0/3, ::/96, 64:ff9b::/32, 2001::/32, 2002::/16, fc00::/7, fe80::/9, ff00::/8";
 
-/// Determines which IP addresses notifications may be sent to.
+/// Determines the IP addresses to which notifications may be sent.
 struct AddressPolicy {
     inner: Vec<Network>,
     permitted: Vec<Network>,
@@ -142,8 +142,8 @@ impl RealNotificationSender {
         Err(DeliveryError { why: format!("the receiver responded with status {status}{redirect}"), outlook })
     }
 
-    /// Sends an email. TLS is required unless the server has a loopback address, or has a private
-    /// address and the URL contains no password.
+    /// Sends an email. TLS is required, with two exceptions: the server has a loopback address, or
+    /// the server has a private address and the URL contains no password.
     async fn mail(&self, url: Url, message: Message) -> Result<(), DeliveryError> {
         let host = url.host().ok_or_else(|| DeliveryError::transient("the URL has no host"))?;
         let addresses = self.policy.resolve(host.clone()).await.flatten().map_err(DeliveryError::transient)?;

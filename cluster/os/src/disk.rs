@@ -35,8 +35,9 @@ fn private() -> fs::DirBuilder {
 /// disk is full.
 type Reserve = Option<Arc<Path>>;
 
-/// Number of bytes released from the reserve file at a time. The step is small because another
-/// process that is filling the disk will consume any released space that this node does not use.
+/// Number of bytes by which the reserve file is shrunk at a time. The step is small, because if
+/// another process is filling the disk, it will consume any freed space that this node does not
+/// use.
 const PART_BYTES: u64 = 4 * 1024 * 1024;
 
 /// Shrinks the reserve file by 4 MiB to free disk space. Returns `false` if the file was already
@@ -154,7 +155,8 @@ impl nethical_env::BlockingPool for RealBlockingPool {
         let permits = self.permits.clone();
         Box::pin(async move {
             let _held = permits.acquire_owned().await;
-            // A panic can be ignored here, because the caller detects that no result was sent.
+            // A panic in `work` can be ignored here, because the caller detects that no result was
+            // sent.
             let _ = tokio::task::spawn_blocking(work).await;
         })
     }
@@ -250,12 +252,14 @@ impl Disk for RealDisk {
     }
 }
 
-/// Size of each write when a file is filled with zeros, in bytes. It is kept small because Linux
-/// caches a file in folios as large as the write that created them, and every later write and sync
-/// iterates over all blocks in its folio.
+/// Size of each write when a file is filled with zeros, in bytes.
+///
+/// Linux caches a file in *folios* (groups of pages) that are as large as the write that created
+/// them. Every later write and sync iterates over all blocks in its folio, so large writes here
+/// would slow those operations down.
 const ZEROS_BYTES: u64 = 64 * 1024;
-/// Number of zero bytes written between syncs. It limits how much data the syncs of other files
-/// have to wait for.
+/// Number of zero bytes written between syncs. An fsync of another file may have to wait for this
+/// data, so the amount is limited.
 const ZEROS_SYNCED_BYTES: u64 = 16 * ZEROS_BYTES;
 
 /// An open file in the local file system.
@@ -313,8 +317,8 @@ impl File for RealFile {
     fn settle(&self) -> BoxFuture<'static, io::Result<()>> {
         self.unblock(|file| {
             file.sync_data()?;
-            // A file system may ignore `DontNeed`, but the file systems commonly used for databases
-            // honour it.
+            // Evict the file from the page cache. A file system may ignore `DontNeed`, but the file
+            // systems commonly used for databases honour it.
             rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed).map_err(io::Error::from)
         })
     }
@@ -415,8 +419,9 @@ mod tests {
         assert_eq!((error.kind(), left()), (io::ErrorKind::StorageFull, 0));
     }
 
-    /// Regression test. A task may still be running while its node shuts down. An audit segment
-    /// writer that was signing at that moment used to get a disk error and terminate the process.
+    /// Regression test. A task may still be running while its node shuts down. If the task that
+    /// writes audit log files was signing one at that moment, it used to get a disk error and
+    /// terminate the process.
     #[test]
     fn runtime_shutdown_is_not_reported_as_a_disk_failure() {
         let directory = tempfile::tempdir().unwrap();

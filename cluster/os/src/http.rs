@@ -29,8 +29,9 @@ impl RealHttpClient {
     /// # Errors
     /// Fails if the HTTP client cannot be created.
     pub fn new() -> Result<Self, reqwest::Error> {
-        // This client needs no root certificates. Witnesses are contacted over plain HTTP, because
-        // the data sent to them is public and signed.
+        // This client needs no root certificates. It uses plain HTTP to contact witnesses (the
+        // independent parties that check the audit log), because the data sent to them is public
+        // and signed.
         Ok(Self { client: client(rustls::RootCertStore::empty())?, trusting: OnceLock::new() })
     }
 }

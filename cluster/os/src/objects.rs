@@ -1,5 +1,5 @@
-//! The cluster's object store, which holds old audit segments. It can be a directory, S3 or an
-//! S3-compatible service, Google Cloud Storage or Azure Blob Storage.
+//! The cluster's object store, which holds old segment files of the audit log. It can be a
+//! directory, S3 or an S3-compatible service, Google Cloud Storage or Azure Blob Storage.
 //!
 //! This is the only module that uses the `object_store` crate, which supports all of these
 //! backends. The module adds the guarantees of [`ObjectStorage`]:
@@ -198,8 +198,8 @@ impl Inner {
     }
 
     /// Returns an empty result if a read failed because its range starts at or after the end of the
-    /// object. It checks the object's size, because each store rejects such a range with a
-    /// different message.
+    /// object. Each store reports this case with a different message, so the function detects it
+    /// from the object's size instead.
     async fn empty_if_past_end(&self, path: &Path, start: u64, error: Error) -> Result<Bytes, ObjectError> {
         if let Error::Generic { .. } = &error
             && let Ok(found) = self.store.head(path).await

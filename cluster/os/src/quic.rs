@@ -1,8 +1,9 @@
 //! The production [`Transport`], which carries calls between nodes over QUIC with mutual TLS.
 //!
 //! All calls between two nodes, such as forwarded decisions and log replication, are sent as opaque
-//! bytes. The transport never retries a call and never reorders calls within a lane. It returns
-//! `NotSent` only if the call certainly did not leave this host.
+//! bytes. Each call uses a *lane*, an ordered channel for one class of traffic (see [`Lane`]). The
+//! transport never retries a call and never reorders calls within a lane. It returns `NotSent` only
+//! if the call certainly did not leave this host.
 //!
 //! ```text
 //! client:  call ─▶ bounded lane queue ─▶ lane task ─▶ stream, one write per batch
@@ -11,23 +12,26 @@
 //! client:  stream ─▶ caller with the matching call number
 //! ```
 //!
+//! The *gate* drops calls that arrive on a connection that a newer one has replaced.
+//!
 //! A peer's address is a `host:port` name that is resolved before each connection attempt. Only the
 //! cluster members passed to [`Transport::set_members`] may call a node.
 //!
-//! Each node opens two connections to each peer: one for [`Lane::Pulse`] and one for all other
-//! lanes. A node sends calls only on the connections that it opened. Each lane is one long-lived
-//! stream, which starts with a hello frame that identifies the lane and the cluster. If a
-//! connection fails, its in-flight calls fail with `Lost`. Calls that have not been written yet
-//! wait for the next connection, and fail with `NotSent` if that connection attempt fails.
+//! Each node opens two connections to each peer: one for [`Lane::Pulse`], which carries Raft votes
+//! and heartbeats, and one for all other lanes. A node sends calls only on the connections that it
+//! opened. Each lane is one long-lived stream, which starts with a hello frame that identifies the
+//! lane and the cluster. If a connection fails, its in-flight calls fail with `Lost`. Calls that
+//! have not been written yet wait for the next connection, and fail with `NotSent` if that
+//! connection attempt fails.
 //!
 //! # Limitations
 //! - A failed host is detected only after three seconds without traffic, so callers set their own
 //!   deadlines.
-//! - A body larger than 4 KiB is a slice of the 64 KiB buffer in which it arrived. Copy any part
-//!   that you need to keep.
+//! - A received message body larger than 4 KiB is a slice of the 64 KiB read buffer, and keeps that
+//!   whole buffer in memory. Copy any part that you need to keep.
 //! - There is no certificate revocation list. The certificate of a removed node stays valid until
-//!   it expires, but members reject that node. The stolen private key of a current member is
-//!   accepted.
+//!   it expires, but members reject that node. An attacker who steals the private key of a current
+//!   member can connect as that member.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -80,8 +84,8 @@ pub use tls::node_of_certificate;
 pub struct QuicOptions {
     /// Id of this node.
     pub node: NodeId,
-    /// Id of the cluster's keyring. Nodes with a different keyring are rejected, even if they use
-    /// the same certificate authority.
+    /// Id of the cluster's keyring (its set of secret keys). Nodes with a different keyring are
+    /// rejected, even if they use the same certificate authority.
     pub keyring_id: [u8; 32],
     /// The socket on which this node listens, the resolver for peer addresses and the TLS crypto
     /// provider.
@@ -118,8 +122,8 @@ pub enum QuicError {
     Socket(io::Error),
 }
 
-/// The QUIC transport of one node. Its tasks are cancelled when the scope passed to
-/// [`QuicPeerTransport::bind`] is killed.
+/// The QUIC transport of one node. Its tasks belong to the [`Scope`] passed to
+/// [`QuicPeerTransport::bind`], and are cancelled when that scope is killed.
 pub struct QuicPeerTransport {
     local: Arc<LocalEndpoint>,
     provider: Arc<CryptoProvider>,
@@ -219,7 +223,7 @@ impl QuicPeerTransport {
             if refusing.len() * 2 > peers.len() {
                 return refusing;
             }
-            // This cannot fail, because the sender lives as long as `self`.
+            // This cannot fail, because the channel's sender lives as long as `self`.
             let _ = changes.changed().await;
         }
     }
@@ -275,8 +279,8 @@ impl Transport for QuicPeerTransport {
         };
         if let Some(why) = peer.refuses(lane) {
             // The circuit breaker is open because connections to the peer keep failing. Fail
-            // quickly, so that the caller can try another node. The short delay prevents a caller
-            // that retries this peer from spinning.
+            // quickly, so that the caller can try another node. The short delay prevents a busy
+            // loop if the caller retries this peer instead.
             let pause = self.local.clock.sleep(deadline.min(dial::BREAKER_PAUSE));
             return pause.map(move |()| Err(TransportError::NotSent { to, why })).boxed();
         }
@@ -291,7 +295,8 @@ impl Transport for QuicPeerTransport {
         self.local.scope.spawn(accept::PeerAcceptor::new(self.local.clone(), service).run());
     }
 
-    /// Reconnects to members whose address has changed. Pending calls to a removed member fail.
+    /// Replaces the set of cluster members, and reconnects to members whose address has changed.
+    /// Pending calls to a removed member fail.
     fn set_members(&self, members: &BTreeMap<NodeId, String>) {
         let others = || members.iter().filter(|(node, _)| **node != self.local.node);
         let mut peers = self.peers.write();

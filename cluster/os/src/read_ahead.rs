@@ -21,8 +21,8 @@ use rustix::fs::{Advice, fadvise};
 /// Passes the contents of the files to `consume`, in order. If `consume` returns early, the
 /// remaining files are not read.
 ///
-/// At most two files are in memory at a time: the current file and the next. A segment file is
-/// about 64 MiB.
+/// At most two files are in memory at a time: the current file and the next. A segment file of the
+/// audit log is about 64 MiB.
 pub fn read_ahead<T>(paths: &[PathBuf], consume: impl FnOnce(&mut dyn Iterator<Item = Vec<u8>>) -> T) -> T {
     thread::scope(|scope| {
         // The channel is unbuffered, so the reader thread waits for each file to be taken before it

@@ -144,7 +144,8 @@ fn failure(status: ExitStatus, stderr: &str, limits: Limits) -> SandboxError {
 /// Fails if a limit cannot be set, or if the parent has closed a pipe.
 pub fn serve(limits: Limits, function: fn(&[u8]) -> Vec<u8>) -> io::Result<()> {
     lower_limit(Resource::Core, 0, 0)?;
-    // `RLIMIT_CORE` does not apply if core dumps are piped to a program.
+    // Also mark the process as not dumpable, because `RLIMIT_CORE` does not prevent core dumps that
+    // are piped to a program.
     #[cfg(target_os = "linux")]
     rustix::process::set_dumpable_behavior(rustix::process::DumpableBehavior::NotDumpable)?;
     // Exceeding the soft limit raises SIGXCPU, and exceeding the hard limit raises SIGKILL.

@@ -28,7 +28,7 @@ use nethical_os::objects::{RealObjectStorage, StoreLocation};
 
 /// An object count that exceeds one page of a listing.
 const MANY: usize = 1_003;
-/// An object size that exceeds the size limit for non-range responses.
+/// An object size that exceeds the transport's size limit for responses other than range reads.
 const LARGE_BYTES: usize = 9 * 1024 * 1024 + 17;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

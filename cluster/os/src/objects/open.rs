@@ -19,7 +19,7 @@ use crate::http;
 
 /// Maximum number of retries of a failed request. It is small because callers retry later.
 const RETRIES_MAX: usize = 2;
-/// A call is no longer retried once it has taken this long.
+/// A request is no longer retried once this much time has passed since its first attempt.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(20);
 /// The delay before the first retry, and the maximum delay before later retries.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(2));

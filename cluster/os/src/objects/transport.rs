@@ -72,8 +72,8 @@ impl HttpService for Hyper {
             HttpError::new_boxed(kind, chain(&error).into())
         })?;
         let (head, body) = answer.into_parts();
-        // The caller limits the size of a range response. Other responses are read fully into
-        // memory, so they are limited here.
+        // For a range request, the caller has already limited the size of the response. Other
+        // responses are read fully into memory, so their size is limited here.
         let bytes_max = if asks_for_range && head.status.is_success() { usize::MAX } else { ANSWER_BYTES_MAX };
         let body = Limited::new(body, bytes_max)
             .map_err(|error| HttpError::new_boxed(HttpErrorKind::Interrupted, chain(error.as_ref()).into()));

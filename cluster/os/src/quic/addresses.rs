@@ -25,8 +25,8 @@ const ADDRESSES_MAX: usize = 16;
 /// Resolves `host:port` to its current addresses, in order of preference. It is never called with
 /// an IP address.
 ///
-/// The resolver needs no timeout of its own. Each dialer limits how long it waits and runs only one
-/// lookup at a time.
+/// The resolver needs no timeout of its own. Each task that connects to a peer limits how long it
+/// waits, and runs only one lookup at a time.
 pub type Resolve = dyn Fn(&str) -> BoxFuture<'static, Resolution> + Send + Sync;
 
 /// The addresses that a hostname resolves to, or the resolver's error.
@@ -38,7 +38,8 @@ pub(super) fn system_resolve(name: &str) -> BoxFuture<'static, Resolution> {
     async move { Ok(tokio::net::lookup_host(name).await?.collect()) }.boxed()
 }
 
-/// One dialer's state for resolving and selecting a peer's addresses.
+/// The state that one connection task (dialer) uses to resolve a peer's hostname and select an
+/// address.
 pub(super) struct Addresses {
     scope: Scope,
     clock: Arc<dyn Clock>,

@@ -1,9 +1,9 @@
-//! The server side of one lane from one peer. It passes calls to the service in order and sends
-//! responses as they become ready.
+//! The server side of one lane (an ordered stream of calls) from one peer. It passes calls to the
+//! service in order and sends responses as they become ready.
 //!
-//! Each call holds permits from the stream's budget until its response has been written. When the
-//! budget is exhausted, the stream is no longer read, and QUIC flow control applies backpressure to
-//! the peer.
+//! Each stream has a *budget*, a semaphore that limits its calls in flight. A call holds permits
+//! from the budget until its response has been written. When the budget is exhausted, the stream is
+//! no longer read, and QUIC flow control applies backpressure to the peer.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -28,12 +28,14 @@ use super::transport::{self, CLOSE_CLUSTER, CLOSE_MALFORMED, CLOSE_STREAM, CLOSE
 const TAKEN_ANSWERS_MAX: usize = 256;
 /// Responses are batched into one write until it reaches this size, in bytes.
 const WRITE_BYTES: usize = 64 * 1024;
-/// Number of request bytes that one permit covers. Every call takes at least one permit.
+/// A call takes one semaphore permit for this many bytes of its request. Every call takes at least
+/// one permit.
 const UNIT_BYTES: usize = 8 * 1024;
 
-/// Returns the number of permits in a stream's budget. It limits the number of in-flight calls and,
-/// through [`UNIT_BYTES`], the total size of their requests to 32 MiB. [`Lane::Bulk`] has large
-/// responses, so it is limited to 16 MiB and 16 snapshot chunks.
+/// Returns the number of permits in a stream's semaphore. This limits the number of in-flight
+/// calls. Each permit covers [`UNIT_BYTES`], so it also limits the total size of their requests to
+/// 32 MiB. [`Lane::Bulk`] has large responses, such as snapshot chunks, so it is limited to 16 MiB
+/// of requests and 16 calls.
 fn units(lane: Lane) -> usize {
     match lane {
         Lane::Pulse | Lane::Log | Lane::Control | Lane::Decide => 4_096,
@@ -79,8 +81,8 @@ impl Stream {
                 transport::close(connection, CLOSE_SUPERSEDED, "a newer connection took over");
             }
             End::OtherCluster => {
-                // Every lane sends a hello frame, but the rejection is counted only once per
-                // connection.
+                // Each of the connection's streams starts with a hello frame and is rejected
+                // separately. Count the rejection only once per connection.
                 if connection.close_reason().is_none() {
                     counters.refused();
                     tracing::debug!(peer = %from, "rejecting a node that belongs to another cluster");
@@ -119,8 +121,8 @@ impl Stream {
                 Ok(Some(frame)) => {
                     let price = price(lane, frame.body.len());
                     let Ok(paid) = budget.clone().acquire_many_owned(price).await else { return End::Peer };
-                    // Check again, because this node may have learned its cluster id since the
-                    // hello frame arrived.
+                    // Check the peer's cluster again, because this node may have learned its own
+                    // cluster id since the hello frame arrived.
                     if self.local.is_foreign(&hello) {
                         return End::OtherCluster;
                     }
@@ -140,9 +142,9 @@ impl Stream {
     /// Passes one call to the service, in order. Returns `false` if a newer connection has taken
     /// over the lane.
     ///
-    /// The future is polled once inline, because many responses are ready immediately. Spawning a
-    /// task for every call would add about 50% to the cost of a call, so only calls that are still
-    /// pending get a task.
+    /// The future that the service returns is polled once inline, because many responses are ready
+    /// immediately. Spawning a task for every call would add about 50% to the cost of a call, so
+    /// only calls that are still pending get a task.
     fn handle(
         &self,
         gate: &Gate,
@@ -166,8 +168,8 @@ impl Stream {
         };
         let mut work = AssertUnwindSafe(work).catch_unwind();
         match (&mut work).now_or_never() {
-            // The channel cannot be full, because its capacity equals the number of permits in the
-            // budget.
+            // The channel cannot be full. Every response holds at least one of the stream's
+            // permits, and the channel's capacity equals the number of permits.
             Some(body) => drop(answers.try_send(answer(body.ok()))),
             None => {
                 let answers = answers.clone();
@@ -182,7 +184,7 @@ impl Stream {
 enum End {
     /// The peer ended the stream, or the connection broke.
     Peer,
-    /// A newer connection serves the lane.
+    /// A newer connection from the same peer has replaced this one.
     Superseded,
     /// The peer belongs to another cluster.
     OtherCluster,

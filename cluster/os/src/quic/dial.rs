@@ -1,7 +1,8 @@
-//! Maintains one connection to one peer. The dialer connects, verifies the peer's identity, waits
-//! until the connection fails and reconnects with exponential backoff.
+//! Maintains one connection to one peer. A task called the *dialer* connects, verifies the peer's
+//! identity, waits until the connection fails and reconnects with exponential backoff.
 //!
-//! The dialer does not send calls. The lane tasks use the connection that it publishes in [`Link`].
+//! The dialer does not send calls. It publishes the connection in [`Link`], and the tasks in the
+//! `lane` module send calls on it.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -19,19 +20,22 @@ use super::local::LocalEndpoint;
 use super::warnings::Warnings;
 use super::{duplicate, tls, transport};
 
-/// Timeout for a connection attempt. It allows the initial packet to be sent three times.
+/// Timeout for a connection attempt. It is long enough for the initial packet to be sent three
+/// times.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
 /// Backoff after the first failed connection attempt. It doubles with each further failure.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 /// Maximum backoff between connection attempts.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// How long a connection must last to be considered successful. Completing the handshake is not
-/// enough, because a peer that rejects this node's certificate reports that only afterwards.
+/// enough, because a peer that rejects this node's certificate reports the rejection only after the
+/// handshake.
 const STABLE_AFTER: Duration = Duration::from_secs(1);
 /// Delay before a call is rejected while the peer's circuit breaker is open.
 pub(super) const BREAKER_PAUSE: Duration = Duration::from_millis(10);
 
-/// The state of one connection to a peer, which the dialer publishes to the lane tasks.
+/// The state of one connection to a peer. The dialer publishes it to the tasks that send calls on
+/// the connection.
 #[derive(Clone)]
 pub(super) enum Link {
     /// Connected.
@@ -39,7 +43,7 @@ pub(super) enum Link {
     /// Not connected.
     Down {
         /// Total number of connection attempts that failed or were rejected. Each time it
-        /// increases, the lane tasks fail their queued calls.
+        /// increases, all calls that are queued for this connection fail.
         failed: u64,
         /// Number of failed attempts and short-lived connections since the last stable connection.
         failed_in_a_row: u32,
@@ -53,7 +57,8 @@ pub(super) enum Link {
 pub(super) struct Dialer {
     pub(super) local: Arc<LocalEndpoint>,
     pub(super) to: NodeId,
-    /// Rate limiter for warnings, shared by the two dialers of a peer.
+    /// Rate limiter for warnings. A node has two connections to each peer, and their dialers share
+    /// this limiter.
     pub(super) warnings: Arc<Warnings>,
 }
 
@@ -178,8 +183,8 @@ fn failed(why: impl ToString) -> DialError {
     DialError { kind: DialErrorKind::Failed, why: why.to_string() }
 }
 
-/// Converts a connection error to a [`DialError`]. Errors other than a rejection get the kind
-/// `otherwise`.
+/// Converts a connection error to a [`DialError`]. If either side rejected the other's identity,
+/// the error kind is `Hopeless`. For any other error, the kind is the argument `otherwise`.
 fn dial_error(error: &ConnectionError, otherwise: DialErrorKind) -> DialError {
     let kind = if transport::is_refusal(error) { DialErrorKind::Hopeless } else { otherwise };
     DialError { kind, why: error.to_string() }

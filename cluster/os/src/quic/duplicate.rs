@@ -1,10 +1,10 @@
 //! Detects another process that is running with this node's id, for example after a host was cloned
-//! or an invitation was used twice. This is unsafe because both processes would vote and
-//! acknowledge entries as the same node.
+//! or an invitation to join the cluster was used twice. A duplicate is unsafe because both
+//! processes would vote and acknowledge Raft log entries as the same node.
 //!
-//! A node probes its known addresses before it binds its own socket, so any process that presents
-//! its certificate there must be a duplicate. A node cannot probe addresses that it does not know,
-//! so its peers also check for duplicates.
+//! Before a node binds its socket, it tries to connect to its own known addresses. Any process that
+//! answers with this node's certificate must be a duplicate. A duplicate may also run at an address
+//! that the node does not know, so the node's peers check for duplicates too.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::sync::Arc;

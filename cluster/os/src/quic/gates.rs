@@ -1,5 +1,6 @@
-//! Preserves the order of a peer's calls across reconnects. Once a newer connection has opened a
-//! lane, calls that still arrive on the older connection are ignored.
+//! Preserves the order of a peer's calls across reconnects. Calls travel on *lanes*, which are
+//! ordered streams for each class of traffic. Once a newer connection has opened a lane, calls that
+//! still arrive on that lane of the older connection are ignored.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,7 +10,8 @@ use parking_lot::Mutex;
 use nethical_env::Lane;
 use nethical_protocol::ids::NodeId;
 
-/// The sequence number, in accept order, of the connection that currently serves a lane.
+/// The sequence number of the connection that currently serves a lane. Connections are numbered in
+/// the order in which they were accepted.
 type Holder = Arc<Mutex<u64>>;
 
 /// Tracks which connection serves each lane of each peer.

@@ -14,8 +14,8 @@ use super::framing::Frame;
 /// the cluster id (32 bytes). A node that learns its cluster id later sends another hello frame
 /// before its next call.
 pub(super) const KIND_HELLO: u16 = 0xFFFF;
-/// Frame kind that replaces a response when the call arrived but its response cannot be sent. The
-/// body contains the reason as text.
+/// Kind of the frame that is sent instead of a response, when the call arrived but its response
+/// cannot be sent. The frame's body contains the reason as text.
 pub(super) const KIND_NO_ANSWER: u16 = 0xFFFE;
 
 /// Content of a hello frame.

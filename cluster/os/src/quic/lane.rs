@@ -1,5 +1,5 @@
-//! The client side of one lane to one peer. It writes queued calls in order, batching many into
-//! each write, and delivers the responses to the callers.
+//! The client side of one lane (an ordered stream of calls) to one peer. A task writes the queued
+//! calls in order, batching many into each write, and delivers the responses to the callers.
 //!
 //! The task outlives individual connections. If a connection is lost, the calls written to it fail
 //! with `Lost`. Calls that have not been written yet wait for the next connection, and fail with
@@ -32,8 +32,8 @@ const WRITE_BYTES: usize = 64 * 1024;
 /// Maximum number of in-flight calls per lane, each of which uses about 60 bytes. At this limit the
 /// lane stops sending, and its queue fills up.
 const UNANSWERED_MAX: usize = 8_192;
-/// Interval at which a full table of in-flight calls is scanned for callers that have stopped
-/// waiting.
+/// While the table of in-flight calls is full, it is scanned at this interval for callers that have
+/// stopped waiting.
 const SWEEP_EVERY: Duration = Duration::from_millis(10);
 
 /// The task that sends one lane's calls to one peer.
@@ -81,7 +81,7 @@ impl LaneTask {
     }
 
     /// Sends calls on one connection until it fails. Any stream error closes the whole connection,
-    /// so that all lanes on it see the same state.
+    /// so that all lanes that share the connection see the failure.
     async fn session(&mut self, connection: Connection) {
         let Ok((mut send, receive)) = connection.open_bi().await else { return };
         let _closed = send.set_priority(transport::priority(self.lane));
@@ -167,7 +167,7 @@ struct Table {
 
 impl InFlightCalls {
     /// Encodes calls from the front of `held` and registers them as in flight. Encodes nothing if
-    /// the table is full.
+    /// the table of in-flight calls is full.
     ///
     /// Returns two chunks to write. A large body ends the batch and is returned as the second
     /// chunk, so that it is not copied.

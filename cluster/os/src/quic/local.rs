@@ -1,5 +1,5 @@
-//! The local QUIC endpoint, and the state that the transport's dialers, lanes and incoming streams
-//! share.
+//! The local QUIC endpoint, and the state that is shared by the transport's tasks for connecting,
+//! sending calls and receiving calls.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};

@@ -1,8 +1,8 @@
 //! The client-side state for one peer: its address, two persistent connections and a send queue for
-//! each lane.
+//! each lane (class of traffic).
 //!
-//! Dropping a [`Peer`] stops its tasks. The dialers exit when the address channel closes, and the
-//! lane tasks exit when the dialers have exited.
+//! Dropping a [`Peer`] stops its tasks. It closes the channel that carries the peer's address,
+//! which ends the tasks that maintain the connections. The tasks that send calls then exit too.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! Runs quinn's tasks inside the node's scope, so that killing the scope also closes the sockets.
+//! Runs quinn's tasks inside the [`Scope`] that owns all tasks of the node, so that killing the
+//! scope also closes the sockets.
 //!
 //! Without this, a node that a test has killed would still respond to packets. Timers and sockets
 //! are provided by Tokio.

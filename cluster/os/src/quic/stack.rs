@@ -1,8 +1,9 @@
 //! The socket, DNS resolver and TLS crypto provider that the transport uses.
 //!
-//! In production they are backed by the operating system. The simulator provides a socket on its
-//! simulated network and a crypto provider with seeded randomness, but verifies certificates in the
-//! same way. The transport gets the time from its clock and all other randomness from its scope.
+//! In production they are backed by the operating system. The simulator that tests the cluster
+//! provides a socket on its simulated network and a crypto provider with seeded randomness. It
+//! verifies certificates just as production does. The transport gets the time from the `Clock` that
+//! it is given, and all other randomness from the node's `Scope`.
 
 use std::io;
 use std::net::{SocketAddr, UdpSocket};
@@ -15,8 +16,8 @@ use super::QuicError;
 use super::addresses::{self, Resolve};
 
 /// Requested size of the kernel's send and receive buffers, which Linux caps at `net.core.wmem_max`
-/// and `net.core.rmem_max`. The default of 208 KiB drops packets with a few hundred concurrent
-/// calls, and recovering a lost packet costs more than the call itself.
+/// and `net.core.rmem_max`. With the default of 208 KiB, a few hundred concurrent calls cause
+/// dropped packets. Recovering a lost packet costs more than the call itself.
 const SOCKET_BUFFER_BYTES: usize = 4 * 1024 * 1024;
 
 /// A bound socket, a resolver and a cryptography provider.

@@ -40,8 +40,8 @@ impl Authority {
     }
 }
 
-/// Creates a scope with a new seed each time, because a restarted node must not reuse its old
-/// connection ids.
+/// Creates a `Scope` whose random number generator has a new seed each time, because a restarted
+/// node must not reuse its old connection ids.
 fn fresh_scope() -> Scope {
     static SEED: AtomicU8 = AtomicU8::new(0);
     Scope::new([SEED.fetch_add(1, Ordering::Relaxed); 32])

@@ -30,9 +30,9 @@ const INITIAL_RTT: Duration = Duration::from_millis(100);
 /// Flow control window of a stream, in bytes. It fits one frame of the maximum size, and allows 20
 /// MB/s at a round-trip time of 200 ms.
 const STREAM_WINDOW_BYTES: u32 = 4 * 1024 * 1024;
-/// Flow control window of a connection, in bytes. It covers the stream windows of all four lanes
-/// that share a connection, so that no lane can starve another. In the worst case, when 64 peers
-/// fill their windows and the node reads nothing, this uses 1 GiB.
+/// Flow control window of a connection, in bytes. It is the sum of the windows of the four streams
+/// (one per lane) that share a connection, so that no stream can starve another. In the worst case,
+/// when 64 peers fill their windows and the node reads nothing, this uses 1 GiB.
 const CONNECTION_WINDOW_BYTES: u32 = 4 * STREAM_WINDOW_BYTES;
 /// Maximum number of unsent or unacknowledged bytes per connection.
 const SEND_WINDOW_BYTES: u64 = 16 * 1024 * 1024;
@@ -69,7 +69,8 @@ pub(super) fn close(connection: &Connection, code: VarInt, why: &str) {
     }
 }
 
-/// Returns `true` if the peer closed the connection because it belongs to another cluster.
+/// Returns `true` if the peer closed the connection because the two nodes belong to different
+/// clusters.
 pub(super) fn is_of_other_cluster(error: &ConnectionError) -> bool {
     matches!(error, ConnectionError::ApplicationClosed(close) if close.error_code == CLOSE_CLUSTER)
 }
@@ -119,9 +120,9 @@ pub(super) fn priority(lane: Lane) -> i32 {
     }
 }
 
-/// Returns `true` if a lane's writer yields to other tasks before writing, so that their messages
-/// can join the same write. The log lane does not yield, because appends are already batched and
-/// every decision waits for them.
+/// Returns `true` if the task that writes a lane's stream yields before writing, so that messages
+/// from other tasks can join the same write. The lane for Raft log replication does not yield,
+/// because its messages are already batched and every decision waits for them.
 pub(super) fn gathers_writes(lane: Lane) -> bool {
     lane != Lane::Log
 }
@@ -134,8 +135,8 @@ pub(super) fn reset_secret(key: &PrivateKeyDer<'_>) -> hmac::Key {
     hmac::Key::new(hmac::HMAC_SHA256, hmac::sign(&own, b"nethical peer reset 1").as_ref())
 }
 
-/// Applies the flow control settings, timeouts and the scope's randomness to the server and client
-/// configurations.
+/// Applies the flow control settings, the timeouts and the random number generator of `scope` to
+/// the server and client configurations.
 pub(super) fn configured(
     scope: &Scope,
     mut server: ServerConfig,
@@ -148,7 +149,8 @@ pub(super) fn configured(
 }
 
 /// Creates a QUIC endpoint on the socket, and returns it with the client configuration. All
-/// randomness for connection ids, token keys and padding comes from the scope.
+/// randomness for connection ids, token keys and padding comes from the random number generator of
+/// `scope`.
 pub(super) fn endpoint(
     scope: &Scope,
     socket: Arc<dyn AsyncUdpSocket>,
