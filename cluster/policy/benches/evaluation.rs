@@ -65,8 +65,8 @@ fn scan_action(bencher: Bencher<'_, '_>) {
     each(bencher, &actions(), |action| black_box_drop(detectors.scan_action(action)));
 }
 
-/// Scans 64 KiB of text that consists of one repeated string. Every string except the first targets
-/// the worst case of a detector.
+/// Scans 64 KiB of text that consists of one repeated string. The first string is ordinary JSON,
+/// and each of the others is the slowest input for one of the detectors.
 #[divan::bench(args = [r#"{"user": "ann_lee", "amount": 250} "#, "ignore ", "41 ", "@", ":a", "YWJj", "ｉｇ日本"])]
 fn scan_64_kib(bencher: Bencher<'_, '_>, piece: &str) {
     let detectors = Detectors::new();
@@ -130,8 +130,8 @@ fn thousand_rules_cached(bencher: Bencher<'_, '_>, is_cached: bool) {
     });
 }
 
-/// Builds the command for a decision and applies it to the ledger, including the risk and behaviour
-/// updates.
+/// Builds the ledger command for a decision and applies it, including the updates to the agent's
+/// risk score and behaviour statistics.
 #[divan::bench(sample_count = 10_000)]
 fn apply_decision(bencher: Bencher<'_, '_>) {
     let mut ledger = fixture::Bench::ready();

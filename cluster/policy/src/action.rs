@@ -1,6 +1,6 @@
-//! Evaluates an action on behalf of the agent's actor. The action is analysed, scanned by the
-//! detectors and checked against the policy bundle. The resulting evaluation becomes part of the
-//! ledger command.
+//! Evaluates an action. The action is analysed, scanned by the detectors and checked against the
+//! policy bundle. The resulting evaluation becomes part of the command that is sent to the ledger,
+//! the partition's replicated state machine.
 
 use std::sync::Arc;
 
@@ -26,8 +26,8 @@ const KEY_SEVERITY_MIN: u16 = 900;
 
 /// The part of an agent's state that policies can read, together with the current time.
 ///
-/// The ledger command contains a digest of this state, so that the ledger can detect a stale
-/// evaluation when it applies the command.
+/// The ledger command contains a digest of this state. When the ledger applies the command, it can
+/// therefore detect that the agent's state has changed since the evaluation.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct AgentFacts {
     /// The agent's status.
@@ -50,7 +50,7 @@ pub struct Evaluated<'a> {
     /// The obligations of all matching rules. Unless the action is blocked, they can also be
     /// recovered by calling `Bundle::describe` on the rules in `evaluation`.
     pub obligations: Vec<Arc<str>>,
-    /// A human-readable reason for each recorded rule.
+    /// A human-readable reason for each rule that is recorded in the audit log.
     pub reasons: Vec<Arc<str>>,
     /// Whether the policy result came from the cache.
     pub remembered: bool,
@@ -63,7 +63,7 @@ pub struct Evaluated<'a> {
     pub findings: Findings,
     /// The taint tracking data that the action adds to its session.
     pub marks: TaintUpdateV1,
-    /// The leaf index of the untrusted content that the action's target came from, if any.
+    /// The audit log index of the untrusted content that the action's target came from, if any.
     pub tainted_by: Option<u64>,
     /// The indices of all matching rules in the bundle that evaluated the action.
     pub(crate) matches: Arc<[u16]>,
@@ -71,8 +71,8 @@ pub struct Evaluated<'a> {
 
 /// Analyses an action, runs the detectors on it and evaluates it against `bundle`.
 ///
-/// The result depends only on the arguments. `bands` contains the quota level of each limit, in the
-/// order of [`Bundle::limits_named`].
+/// The result depends only on the arguments. `bands` indicates roughly how much quota each limit
+/// has left, in the order of [`Bundle::limits_named`].
 pub fn evaluate_action<'a>(
     detectors: &Detectors,
     bundle: &Bundle,
@@ -108,7 +108,8 @@ pub fn evaluate_in_session<'a>(
     }
     let tainted_by = session.as_ref().and_then(|session| session.recall(action, &mut analysis));
     let marks = session.map(|mut session| session.marks(action, &analysis, source.as_ref())).unwrap_or_default();
-    // Check the fuel again, because taint tracking also classifies paths and may have exhausted it.
+    // Check the analysis's work budget (fuel) again, because taint tracking also classifies paths
+    // and may have exhausted the budget.
     analysis.found.check_fuel();
     findings.add_danger(&analysis);
     let Flags { automated, privileged } = Flags::of(action);
@@ -196,12 +197,13 @@ struct Flags {
 }
 
 impl Flags {
-    /// Parses the flags from the action's context. Code execution and lifecycle actions are always
-    /// privileged. If the context mentions a flag but cannot be parsed, both flags are treated as
-    /// set.
+    /// Parses the `automated` and `privileged` flags from the action's context. Actions of the
+    /// kinds code execution and lifecycle are always privileged. If the context mentions a flag but
+    /// cannot be parsed, both flags are treated as set.
     fn of(action: &Action) -> Self {
         let context = &action.context_json;
-        // A JSON key can be written with escapes, so any backslash forces a full parse.
+        // Skip parsing if the context mentions neither flag. A JSON key can be written with
+        // escapes, so a context that contains a backslash is always parsed.
         let marked = ["automated", "privileged", "\\"].iter().any(|mark| context.contains(mark));
         let claimed = if marked {
             serde_json::from_str(context).unwrap_or(Self { automated: true, privileged: true })

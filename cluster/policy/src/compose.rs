@@ -1,18 +1,19 @@
 //! Combines matching rules into a single result, in which the most severe verdict wins. The rules
 //! come either from one bundle, or from both the cluster's and the tenant's bundle.
 //!
-//! An audit leaf records at most [`REASONS_MAX`] rules. Responses, retried requests, approvals and
-//! notifications all derive their *requirements* (obligations and approver groups) from those
-//! recorded rules. This module therefore maintains two invariants:
+//! A rule can have *requirements*: obligations for the caller, and groups that must approve the
+//! action. A decision's audit record lists at most [`REASONS_MAX`] rules. Responses, retried
+//! requests, approvals and notifications all derive the requirements from those recorded rules.
+//! This module therefore maintains two invariants:
 //!
 //! 1. Unless the action is blocked, the recorded rules cover every requirement of every matching
-//!    rule. A rule is omitted only if it adds no requirement. If the requirements might not fit,
-//!    the action is blocked by [`TOO_MANY_REQUIREMENTS`].
+//!    rule. A rule is omitted only if it adds no requirement. If the requirements might not fit in
+//!    the audit record, the action is blocked by [`TOO_MANY_REQUIREMENTS`].
 //! 2. An additional matching `forbid` never makes the result more permissive.
 //!
 //! For example, suppose that 300 rules escalate, 100 of them with `@approvers("finance")`, and that
-//! one more rule has `@obligation("sandbox")`. The leaf then records one finance rule, the sandbox
-//! rule and six other rules.
+//! one more rule has `@obligation("sandbox")`. The audit record then lists one finance rule, the
+//! sandbox rule and six other rules.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -27,11 +28,12 @@ use super::{PolicyResult, TENANT_PREFIX};
 #[cfg(test)]
 mod tests;
 
-/// Maximum number of rules that a leaf can record in order to cover requirements. The one remaining
-/// position is reserved for a rule with the final verdict.
+/// Maximum number of rules that an audit record can list for the sake of their obligations or
+/// approver groups. The one remaining position is reserved for a rule with the final verdict.
 const REQUIREMENTS_MAX: usize = REASONS_MAX - 1;
 
-/// The built-in rule that blocks an action whose requirements do not fit in a leaf.
+/// The built-in rule that blocks an action if the matching rules have more obligations and approver
+/// groups than an audit record can represent.
 pub(super) static TOO_MANY_REQUIREMENTS: LazyLock<RuleText> = LazyLock::new(|| RuleText {
     id: "built-in-too-many-requirements".into(),
     reason: format!(
@@ -82,14 +84,17 @@ fn requirements(rule: &RuleText) -> BTreeSet<Requirement<'_>> {
     all
 }
 
-/// Returns `true` if [`select_recorded`] is guaranteed to cover all requirements with at most
-/// [`REQUIREMENTS_MAX`] rules.
+/// Returns `true` if [`select_recorded`] is guaranteed to cover all requirements (obligations and
+/// approver groups) with at most [`REQUIREMENTS_MAX`] rules.
 ///
-/// Each selected rule adds a new requirement, and therefore also has a new combination of
-/// requirements. The number of distinct requirements and the number of distinct combinations are
-/// thus both upper bounds on the size of the selection. The actual size would be a tighter bound,
-/// but it is not monotonic: adding a `forbid` that combines the obligations of two other rules
-/// could unblock the action.
+/// Each selected rule adds a new requirement, so no two selected rules have the same combination of
+/// requirements. The selection therefore has no more rules than there are distinct requirements,
+/// and no more than there are distinct combinations.
+///
+/// The function checks these two bounds instead of the selection's actual size, because an
+/// additional rule can make the selection smaller. For example, a `forbid` that combines the
+/// obligations of two other rules could replace both. Adding that `forbid` could then unblock the
+/// action.
 fn requirements_fit(matched: &[&RuleText]) -> bool {
     let combinations: BTreeSet<BTreeSet<Requirement<'_>>> =
         matched.iter().map(|rule| requirements(rule)).filter(|combination| !combination.is_empty()).collect();
@@ -98,7 +103,8 @@ fn requirements_fit(matched: &[&RuleText]) -> bool {
 }
 
 /// Returns the shortest approval TTL among the escalating rules. A rule without `@approval_ttl` is
-/// treated as having the default TTL, so that another rule cannot extend it.
+/// treated as having the default TTL, so that another rule cannot extend the approval beyond the
+/// default.
 fn approval_ttl_s(matched: &[&RuleText]) -> u32 {
     let default_s = APPROVAL_TTL_S_DEFAULT as u32;
     let escalating = matched.iter().filter(|rule| rule.verdict == Verdict::Escalate);
@@ -106,17 +112,18 @@ fn approval_ttl_s(matched: &[&RuleText]) -> u32 {
     ttls.min().unwrap_or(default_s)
 }
 
-/// A rule's priority for being recorded in the leaf, from highest to lowest.
+/// A rule's priority for being listed in the audit record, from highest to lowest.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Priority {
-    /// The rule explains the verdict, or triggers an alarm or a notification even for a blocked action.
+    /// The rule explains the verdict, or it triggers an alarm or a notification. Alarms and
+    /// notifications are needed even if the action is blocked.
     Essential,
-    /// The rule has a requirement that no earlier rule covers.
+    /// The rule has an obligation or approver group that no earlier rule has.
     AddsRequirement,
     Informative,
 }
 
-/// Selects the rules to record in the leaf, most severe first.
+/// Selects the rules to list in the audit record, most severe first.
 ///
 /// The selection contains the rules with the final verdict and, if the action can still proceed,
 /// less severe rules that have obligations. If there are too many, exactly [`REASONS_MAX`] are
@@ -124,7 +131,8 @@ enum Priority {
 fn select_recorded(mut matched: Vec<&RuleText>, verdict: Verdict) -> Vec<&RuleText> {
     matched.retain(|rule| {
         let still_applies = verdict < Verdict::Block && !rule.obligations.is_empty();
-        // The tampering alarm is derived from the leaf, so keep its rule even if another rule
+        // The alarm about an agent that tampers with Nethical is derived from the rules in the
+        // audit record. Keep the built-in blocking rules for that alarm, even if another rule
         // terminates the agent.
         let raises_alarm = rule.is_built_in() && rule.verdict == Verdict::Block;
         rule.verdict == verdict || still_applies || raises_alarm
@@ -132,7 +140,7 @@ fn select_recorded(mut matched: Vec<&RuleText>, verdict: Verdict) -> Vec<&RuleTe
     matched.sort_by_cached_key(|rule| {
         (Reverse(rule.verdict), !rule.is_built_in(), rule.id.starts_with(TENANT_PREFIX), rule.hash())
     });
-    // A built-in rule appears twice if it matches in both bundles.
+    // A built-in rule appears twice if it matches in both the cluster's and the tenant's bundle.
     matched.dedup();
     if matched.len() <= REASONS_MAX {
         return matched;

@@ -50,9 +50,10 @@ pub(super) struct Names {
 #[derive(Debug, Hash)]
 pub(super) struct Facts<'a> {
     pub kind: ActionKind,
-    /// The tool's canonical name.
+    /// The tool's canonical name: lowercase words joined by `_`, without a server prefix.
     pub tool: &'a str,
-    /// The tool's canonical name prefixed with its server. It equals `tool` if there is no server.
+    /// The tool's canonical name, prefixed with the name of the server that provides the tool. It
+    /// equals `tool` if there is no server.
     pub tool_of_server: String,
     pub tenant: &'a str,
     pub agent: &'a str,
@@ -73,7 +74,7 @@ pub(super) struct Facts<'a> {
     pub privileged: bool,
     pub automated: bool,
     pub effects: Effects,
-    /// The dangers of the action, each with its target.
+    /// The kinds of harm that the action could cause, each with the object that it would affect.
     pub dangers: Vec<(Danger, &'a str)>,
     pub paths: &'a [String],
     pub hosts: &'a [String],
@@ -82,7 +83,7 @@ pub(super) struct Facts<'a> {
     pub hour: u64,
     pub weekday: &'static str,
     pub date: String,
-    /// The quota level of each limit in `Names::limits`, in the same order.
+    /// Roughly how much quota is left for each limit in `Names::limits`, in the same order.
     pub bands: Vec<QuotaLevel>,
     /// For each entry of `Names::places`, whether the action accesses anything outside it.
     pub outside: Vec<bool>,
@@ -174,8 +175,8 @@ impl Hasher for KeyWriter {
     }
 }
 
-/// Returns `true` if the bundle reads a list that was truncated at its size limit. The element that
-/// a rule looks for may then be missing from the list.
+/// Returns `true` if the bundle reads a list that the action's analysis truncated at its size
+/// limit. The element that a rule looks for may then be missing from the list.
 fn reads_a_cut_list(analysis: &Analysis<'_>, names: &Names, reads: FactSet) -> bool {
     let found = &analysis.found;
     let is_cut = |list: &[String]| list.len() >= PLACES_MAX && found.effects.contains(Effects::ANALYSIS_INCOMPLETE);
@@ -186,8 +187,8 @@ fn reads_a_cut_list(analysis: &Analysis<'_>, names: &Names, reads: FactSet) -> b
         || is_cut(&analysis.recipients) && (reads.any(FactSet::RECIPIENTS) || reads_domains())
 }
 
-/// Returns the dangers that the bundle reads, sorted. Their targets are left empty unless the
-/// bundle also reads `context.danger_targets`.
+/// Returns the action's dangers (kinds of harm) that the bundle refers to, sorted. The target of
+/// each danger is left empty unless the bundle also reads `context.danger_targets`.
 fn dangers(findings: &[Finding], reads: FactSet, is_list_cut: bool) -> Vec<(Danger, &str)> {
     let read = findings.iter().filter(|found| reads.any(FactSet::danger(found.danger)));
     let mut dangers: Vec<_> = read

@@ -1,8 +1,10 @@
-//! Custom knowledge base entries that are embedded in a bundle.
+//! Custom knowledge base entries that are embedded in a bundle. The knowledge base describes
+//! programs, paths, tools and secrets for the analysis of actions.
 //!
 //! The lines that begin with `//@ ` together form a TOML document, in the same format as the files
 //! in `config/knowledge/`. Cedar treats these lines as comments, so the bundle remains a single
-//! text with a single digest. A bundle is valid only if the examples in its entries pass.
+//! text with a single digest. An entry can contain examples, which serve as its tests. A bundle is
+//! valid only if these examples pass.
 
 use std::sync::{Arc, LazyLock};
 
@@ -25,11 +27,11 @@ const BYTES_MAX: usize = 64 * 1024;
 const PATTERNS_MAX: usize = 32;
 /// Maximum number of examples in a bundle. Each one is analysed whenever the bundle is checked.
 const EXAMPLES_MAX: usize = 256;
-/// Maximum total size of all pattern examples after placeholders such as `<h32>` have been
-/// expanded.
+/// Maximum total size of the examples for all patterns, measured after placeholders have been
+/// expanded. For example, `<h32>` expands to 32 hexadecimal digits.
 const FILLED_BYTES_MAX: usize = 64 * 1024;
-/// Maximum total size of the keywords, token prefixes and secret names in a bundle. Each byte can
-/// become an automaton state, which uses up to 1 KB.
+/// Maximum total size of the keywords, token prefixes and secret names in a bundle. They are
+/// compiled into a search automaton, in which each byte can add a state of up to 1 KB.
 const KEYWORDS_BYTES_MAX: usize = 8 * 1024;
 /// The working directory in which examples are analysed.
 const WORKSPACE: &str = "/home/ann/shop";
@@ -153,8 +155,8 @@ impl CustomKnowledge {
 /// Checks the size limits that must be enforced before entries are compiled or their examples are
 /// run.
 fn check_limits(entries: &Entries) -> Result<(), String> {
-    // TOML keys can contain escapes, so the earlier count of `regex` in the raw text can miss
-    // patterns.
+    // `CustomKnowledge::of` has already counted the word `regex` in the raw text. That count can
+    // miss patterns, because TOML keys can contain escapes.
     if entries.pattern.len() > PATTERNS_MAX {
         return Err(format!("a bundle may define at most {PATTERNS_MAX} patterns"));
     }
@@ -206,7 +208,8 @@ fn call(tool: &str, args_json: String) -> Action {
     }
 }
 
-/// Returns an error message and the name for each unknown detector that a pattern refers to.
+/// Finds the patterns that refer to an unknown detector. Returns an error message and the
+/// detector's name for each.
 fn misnamed(entries: &Entries) -> impl Iterator<Item = (String, &str)> {
     let unknown =
         entries.pattern.iter().map(|entry| &*entry.detector).filter(|name| detect::number_of_text(name).is_none());
@@ -283,8 +286,8 @@ mod tests {
     fn the_built_in_examples_pass() {
         let own = CustomKnowledge::default();
         let run = |shell| own.examples(Knowledge::built_in(), shell);
-        // Each command example is written for one of the two shells, so it only has to pass in one
-        // of them.
+        // Each example command is written for either Bash or PowerShell, so it only has to pass in
+        // one of them.
         let wrong =
             run("Bash").zip(run("PowerShell")).filter(|(bash, powershell)| bash.1.is_some() && powershell.1.is_some());
         let wrong: Vec<_> = wrong.map(|(bash, _)| format!("{bash:?}")).collect();

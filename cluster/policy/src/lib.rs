@@ -1,4 +1,5 @@
-//! Parses bundles of Cedar policies and evaluates actions against them.
+//! Parses bundles of Cedar policies and evaluates actions against them. A *bundle* is a set of
+//! policies in one text, and each policy is also called a *rule*.
 //!
 //! Cedar has only two effects, `permit` and `forbid`, whereas Nethical has five verdicts.
 //! Annotations select the verdict:
@@ -8,12 +9,12 @@
 //!   or `terminate`.
 //! - The most severe verdict among all matching rules wins. A forbid that only restricts does not
 //!   cancel a permit.
-//! - `@id` names the rule, and audit leaves store the hash of that name. `@reason` is a
+//! - `@id` names the rule, and audit records store the hash of that name. `@reason` is a
 //!   human-readable explanation. `@obligation("a, b")` lists the obligations that the caller must
 //!   fulfil. `@approval_ttl("900")` sets the time limit for an approval, in seconds.
 //! - Every bundle implicitly includes the rules in [`BUILT_IN`].
 //! - A forbid that fails to evaluate, for example because of an integer overflow, is treated as
-//!   matching. A permit that fails to evaluate is not.
+//!   matching. A permit that fails to evaluate is treated as not matching.
 //!
 //! Cedar reports only the policies that determine its own decision. Permits and forbids are
 //! therefore kept in separate policy sets and evaluated separately, which makes Cedar report every
@@ -21,18 +22,18 @@
 //!
 //! An action maps to a Cedar request as follows:
 //! - The principal is `Agent::"<agent>"`, which is in `Tenant::"<tenant>"` and
-//!   `Cohort::"<cohort>"`.
+//!   `Cohort::"<cohort>"`. A cohort is a caller-supplied label for a group of agents.
 //! - The Cedar action is the action's kind, such as `Action::"tool_call"`.
 //! - The resource is `Tool::"<action name>"`, which matches any spelling of the name. If the action
 //!   accesses a resource, the tool is also in `Resource::"<type>/<id>"` and
 //!   `ResourceType::"<type>"`. Match these with `resource in`, not `==`.
-//! - The context is defined in `schema.cedarschema`. The records for arguments, limits, directories
+//! - The context is defined in `schema.cedarschema`. Its records for arguments, limits, directories
 //!   and domains have one attribute for each name that the bundle reads.
 //!
 //! Results are cached, keyed by the attributes that the bundle reads.
 //!
-//! The agent's actor calls this crate before it builds a ledger command. Evaluation is a pure
-//! function. The cache affects only its speed.
+//! A partition's leader calls this crate before it appends an action to its log. Evaluation is a
+//! pure function. The cache affects only its speed.
 
 mod action;
 mod compose;
@@ -124,7 +125,8 @@ pub struct PolicyInput<'a> {
     pub agent: &'a str,
     /// The session id, or an empty string if there is none.
     pub session: &'a str,
-    /// The agent's cohort, or an empty string if there is none.
+    /// The agent's cohort (a caller-supplied label for a group of agents), or an empty string if
+    /// there is none.
     pub cohort: &'a str,
     /// The region that the client specified, or an empty string if there is none.
     pub region: &'a str,
@@ -152,7 +154,7 @@ pub struct PolicyInput<'a> {
     pub detections: &'a [DetectionV1],
     /// The combined size of the arguments and the context, in bytes.
     pub bytes: u64,
-    /// The action's cost in `usd_micros`.
+    /// The action's cost in millionths of a US dollar.
     pub usd_micros: u64,
     /// The action's total cost in all units whose names begin with `tokens`.
     pub tokens: u64,
@@ -160,7 +162,7 @@ pub struct PolicyInput<'a> {
     pub privileged: bool,
     /// Whether the agent runs without human supervision.
     pub automated: bool,
-    /// The quota level of each limit that the bundle refers to, in the order of
+    /// Roughly how much quota is left for each limit that the bundle refers to, in the order of
     /// [`Bundle::limits_named`]. Missing entries are treated as [`QuotaLevel::None`].
     pub bands: &'a [QuotaLevel],
 }
@@ -170,13 +172,13 @@ pub struct PolicyInput<'a> {
 pub struct PolicyResult {
     /// The most severe verdict among all matching rules.
     pub verdict: Verdict,
-    /// The sorted hashes of the rules to record in the audit leaf, at most `REASONS_MAX`. Unless
+    /// The sorted hashes of the rules to list in the audit record, at most `REASONS_MAX`. Unless
     /// the action is blocked, these rules cover the obligations and approver groups of all matching
     /// rules.
     pub rules: Vec<[u8; 8]>,
     /// The obligations of all matching rules, sorted and deduplicated.
     pub obligations: Vec<Arc<str>>,
-    /// A human-readable reason for each recorded rule, most severe first.
+    /// A human-readable reason for each rule in `rules`, most severe first.
     pub reasons: Vec<Arc<str>>,
     /// The verdict that applies if the escalation is approved. It is `restrict` if any matching
     /// rule restricts or has obligations, and `allow` otherwise.
@@ -184,13 +186,13 @@ pub struct PolicyResult {
     /// The time limit for the approval, in seconds. It is the shortest limit among all escalating
     /// rules.
     pub approval_ttl_s: u32,
-    /// The indices of all matching rules, for use with [`Bundle::matched`]. It is empty in the
-    /// combined result of two bundles.
+    /// The indices of all matching rules, for use with [`Bundle::matched`]. The list is empty if
+    /// this result combines the cluster's and a tenant's bundle.
     matches: Arc<[u16]>,
 }
 
-/// A valid bundle that is ready for evaluation. It is built once per revision and shared by all
-/// actors.
+/// A valid bundle that is ready for evaluation. It is built once per revision of the cluster's
+/// configuration, and shared by all tasks that evaluate actions.
 #[derive(Debug)]
 pub struct Bundle {
     digest: [u8; 32],
@@ -291,8 +293,9 @@ impl Bundle {
 
     /// Like [`Bundle::validate`], but for a tenant's bundle.
     ///
-    /// Knowledge entries are refused without being parsed. Each action is analysed only once for
-    /// both bundles, so a tenant's entries could weaken the cluster's rules.
+    /// A tenant's bundle may not add entries to the knowledge base, and such entries are refused
+    /// without being parsed. The cluster's and the tenant's bundle share one analysis of each
+    /// action, so a tenant's entries could weaken the cluster's rules.
     pub fn validate_for_tenant(text: &str) -> Result<Self, Vec<PolicyError>> {
         match knowledge::first_entry(text) {
             Some(at) => {
@@ -386,8 +389,8 @@ impl Bundle {
     }
 
     /// Returns the ids of all rules in source order, followed by the built-in rules and
-    /// [`DEFAULT_DENY`]. An audit leaf that was decided by this bundle can refer only to these
-    /// rules.
+    /// [`DEFAULT_DENY`]. The audit record of a decision that was made with this bundle can refer
+    /// only to these rules.
     pub fn rule_ids(&self) -> impl Iterator<Item = &str> {
         self.rules.iter().chain(self.implied()).map(|rule| &*rule.id)
     }

@@ -1,7 +1,7 @@
 //! Evaluates the actions of one session without a cluster.
 //!
-//! Like the agent's actor and the ledger, it tracks the session's state and the agent's risk score.
-//! It does not apply limits, holds or approvals.
+//! This module tracks the session's state and the agent's risk score, as a cluster would. It does
+//! not apply limits, holds (kill switches) or approvals.
 
 use std::sync::Arc;
 
@@ -27,8 +27,8 @@ pub struct OfflineSession {
 }
 
 impl OfflineSession {
-    /// Evaluates the next action and adds it to the session's state. The action's sequence number,
-    /// starting at 1, is used as its leaf index.
+    /// Evaluates the next action and adds it to the session's state. There is no audit log, so the
+    /// action's sequence number, starting at 1, stands in for its audit log index.
     pub fn judge<'a>(&mut self, detectors: &Detectors, bundle: &Bundle, action: &'a Action) -> Evaluated<'a> {
         let view = SessionView {
             session: self.session.clone(),

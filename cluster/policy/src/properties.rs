@@ -1,5 +1,6 @@
-//! Property tests for bundles. They check that the optimisations (slicing, blanking unused
-//! attributes and caching) never change a result, and that no input causes a panic.
+//! Property tests for bundles. They check that no input causes a panic, and that three
+//! optimisations never change a result: evaluating only the policies that can apply (slicing),
+//! leaving unused attributes blank, and caching.
 
 use cedar_policy::{Policy, PolicySet};
 use proptest::prelude::*;
@@ -94,8 +95,9 @@ fn bundles() -> impl Strategy<Value = String> {
     })
 }
 
-/// Returns one slice with all permits of a bundle and one with all forbids. Each policy's tool
-/// constraint is restored to its scope.
+/// Returns one slice with all of a bundle's permits and another with all of its forbids. The parser
+/// removes the tool from each policy's scope as an optimisation, so this function puts the tool
+/// back.
 fn unsliced(text: &str) -> [Slice; 2] {
     let empty = |effect| Slice { effect, kinds: [true; ActionKind::ALL.len()], policies: PolicySet::new() };
     let mut whole = [Effect::Permit, Effect::Forbid].map(empty);
@@ -124,8 +126,8 @@ struct Case {
     numbers: [u64; 5],
     detections: Vec<DetectionV1>,
     flags: (bool, bool),
-    /// The quota levels that the caller supplies. There may be fewer or more of them than the
-    /// bundle has limits.
+    /// The quota levels (`ok`, `low` or `out`) that the caller supplies. Their number may differ
+    /// from the number of limits in the bundle.
     bands: Vec<QuotaLevel>,
 }
 

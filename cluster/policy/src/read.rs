@@ -52,7 +52,8 @@ pub(super) enum Checks {
     /// Checks only the syntax and annotations. Use this for a bundle that has already passed all
     /// checks.
     Syntax,
-    /// Also checks sizes, types, values and the examples in knowledge entries.
+    /// Also checks sizes, types and values, and the examples in the bundle's knowledge base
+    /// entries.
     Types,
     /// Also checks for unsatisfiable conditions and excessive evaluation cost. Use this for a newly
     /// submitted bundle.
@@ -75,11 +76,12 @@ pub(super) struct Statement {
     pub range: Range<usize>,
 }
 
-/// A parsed policy whose annotations have not been read yet. Cedar's source offsets in it are
-/// relative to the start of `range`.
+/// A parsed policy whose annotations have not been read yet. The source offsets that Cedar reports
+/// for this policy are relative to the start of `range`.
 struct Parsed {
     policy: Policy,
-    /// Cedar's public syntax tree for the policy, from which the other forms are derived.
+    /// The policy's syntax tree, in the form that Cedar's public API provides. The other
+    /// representations of the policy are derived from this tree.
     tree: pst::Policy,
     json: Json,
     range: Range<usize>,
@@ -137,8 +139,8 @@ fn read_deep(text: &str, checks: Checks, each: &mut dyn FnMut(Statement)) -> Res
         let message = format!("a bundle must contain 1 to {POLICIES_MAX} policies, but this one has {}", ranges.len());
         return Err(vec![PolicyError::at(text, 0, message)]);
     }
-    // Skip the size limits for committed bundles, which must still load even if they were accepted
-    // by a release with different limits.
+    // Skip the size limits for a bundle that the cluster has already accepted. Such a bundle must
+    // still load, even if the release that accepted it had different limits.
     if checks > Checks::Syntax {
         size::check(text, &ranges).map_err(|problem| vec![problem])?;
     }

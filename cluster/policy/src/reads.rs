@@ -1,10 +1,10 @@
 //! Determines which *facts* (attributes of an action or its agent) a bundle can read. Evaluation
-//! computes only those facts, and only they are part of the cache key.
+//! computes only those facts, and uses only those facts as the key for caching its result.
 //!
 //! The analysis walks the JSON form of each policy. An unrecognised expression is assumed to read
-//! everything, so the result may include too many facts but never too few. Even if a fact were
-//! missed, the cache could not return a wrong result, because facts outside the set are blanked
-//! before policies see them (see [`super::request`]).
+//! everything, so the result may include too many facts but never too few. Even if the analysis
+//! missed a fact, the cached result would still match a fresh evaluation. Policies see blank values
+//! for all facts that the analysis did not find (see [`super::request`]).
 
 use std::collections::BTreeSet;
 
@@ -46,11 +46,11 @@ facts! {
     REGION = 11, &["region"];
     SESSION = 12, &["session"];
     FLAGS = 13, &["automated", "privileged"];
-    /// The action's name and kind. They are always available, because they select the slices to
-    /// evaluate.
+    /// The action's name and kind. They are always available, because they determine which policies
+    /// are evaluated.
     NAME = 14, &["action.name", "action.kind"];
     TOKENS = 15, &["cost.tokens"];
-    /// The quota levels of the limits that the bundle refers to.
+    /// The quota levels (`ok`, `low` or `out`) of the limits that the bundle refers to.
     QUOTA = 16, &["quota"];
     /// Whether any personal data was found.
     PII = 17, &["detect.pii"];
@@ -65,19 +65,22 @@ facts! {
     DATE = 26, &["time.date"];
     /// The arguments, properties, directories and domains that the bundle refers to by name.
     NAMED = 27, &[];
-    /// The targets of the dangers that the bundle reads.
+    /// For each danger that the bundle reads, the target that the danger applies to.
     DANGER_TARGETS = 28, &[];
-    /// Finding categories and OWASP ids. Reading one of them also reads every finding that belongs
-    /// to it.
+    /// Finding categories and OWASP ids. A policy that reads a category or id depends on every
+    /// finding that is classified under it.
     TAXONOMY = 29, &[];
 }
 
-/// The first of the bits that indicate a finding, one per detector. The severity bits follow them.
+/// The position of the first bit for detector findings. Each detector has one bit, and the bits for
+/// the detectors' severities follow.
 const FOUND_AT: usize = 40;
 const SEVERITY_AT: usize = FOUND_AT + detect::NAMES.len();
-/// The first of the bits for effects.
+/// The position of the first bit for effects, which describe what an action does, such as sending
+/// data.
 const EFFECTS_AT: usize = SEVERITY_AT + detect::NAMES.len();
-/// The first of the bits for dangers.
+/// The position of the first bit for dangers, which are named kinds of harm, such as
+/// `deletes_data`.
 const DANGERS_AT: usize = EFFECTS_AT + u16::BITS as usize;
 const _: () = assert!(DANGERS_AT + Danger::ALL.len() <= 128);
 
@@ -119,8 +122,8 @@ impl FactSet {
         self.0 & facts.0 != 0
     }
 
-    /// Returns `true` if every fact in the set has the same value whenever a given agent calls a
-    /// given tool.
+    /// Returns `true` if the facts in the set stay the same whenever a given agent calls a given
+    /// tool.
     pub(super) fn are_invariant(self) -> bool {
         let steady = [Self::RESOURCE, Self::TENANT, Self::COHORT, Self::REGION, Self::NAME];
         !self.any(FactSet(!steady.into_iter().fold(Self::PRINCIPAL, Self::or).0))
@@ -163,8 +166,9 @@ impl FactSet {
         }
     }
 
-    /// Returns the facts whose paths are equal to `path`, contain it or are nested under it. An
-    /// unknown path is assumed to read everything.
+    /// Returns the facts that a policy reads when it accesses the context attribute at `path`.
+    /// These include the facts above and below that path. An unknown path is assumed to read
+    /// everything.
     fn of_path(path: &str) -> FactSet {
         let below = |longer: &str, shorter: &str| {
             longer.strip_prefix(shorter).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))

@@ -59,7 +59,8 @@ impl Vocabulary {
             }
             entities.push(Entity::new_no_attrs(principal.clone(), above));
         }
-        // A policy may also refer to the tool by its name with the server prefix.
+        // Make the tool's name with its MCP server prefix a parent entity, so that a policy can use
+        // either name.
         let mut above = HashSet::new();
         if facts.tool_of_server != facts.tool {
             above.insert(uid(&self.tool, &facts.tool_of_server));
@@ -121,8 +122,8 @@ fn context(facts: &Facts<'_>, names: &Names, reads: FactSet) -> Pairs {
     pairs
 }
 
-/// Adds the attributes that exist only because the bundle refers to them by name. The `resource`
-/// record also keeps its standard `type` and `id` attributes.
+/// Adds the caller-supplied attributes that the bundle refers to by name, such as `args.to`. The
+/// `resource` record also keeps its standard `type` and `id` attributes.
 fn given(facts: &Facts<'_>, names: &Names, reads: FactSet, pairs: &mut Pairs) {
     let mut present = Pairs::new();
     for (root, fact) in &facts.given {
@@ -252,8 +253,9 @@ fn findings(severities: [u16; detect::NAMES.len()], reads: FactSet) -> Pairs {
     Pairs::from([("detect".to_owned(), detect), ("severity".to_owned(), record(severe))])
 }
 
-/// Builds `context.category` and `context.owasp`. Only the attributes that the bundle reads are
-/// accurate, because the findings that the other attributes depend on may have been blanked.
+/// Builds `context.category` and `context.owasp` from the detectors' findings. Only the attributes
+/// that the bundle reads are accurate, because findings that the bundle does not need may have been
+/// left blank.
 fn classifications(facts: &Facts<'_>) -> Pairs {
     let detectors = (1u8..).zip(facts.severities).filter(|(_, severity)| *severity > 0);
     let mut found: Vec<Classification> = detectors.filter_map(|(number, _)| taxonomy::of_detection(number)).collect();

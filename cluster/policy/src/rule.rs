@@ -18,8 +18,8 @@ pub const TENANT_PREFIX: &str = "tenant:";
 
 /// The rules that every bundle includes, each as a tuple of danger, id, verdict and reason.
 ///
-/// They protect all other rules. An agent could bypass every policy if it were able to tamper with
-/// Nethical, or to hide an action by exceeding the limits of the analysis.
+/// The built-in rules keep an agent from bypassing all other rules. Without them, an agent could
+/// tamper with Nethical, or hide an action by making it too complex to analyse.
 pub const BUILT_IN: [(Danger, &str, Verdict, &str); 3] = [
     (
         Danger::TampersWithNethical,
@@ -49,7 +49,7 @@ const REASON_BYTES_MAX: usize = 512;
 const OBLIGATIONS_MAX: usize = 8;
 const OBLIGATION_BYTES_MAX: usize = 64;
 
-/// The annotations of a rule. Audit leaves store only the hash of the rule's id.
+/// The annotations of a rule. Audit records store only the hash of the rule's id.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RuleText {
     /// The value of `@id`.
@@ -119,8 +119,8 @@ impl RuleText {
         self.id.starts_with("built-in-")
     }
 
-    /// Returns the hash that identifies the rule in audit leaves, which is the first 8 bytes of the
-    /// SHA-256 digest of its id.
+    /// Returns the hash that identifies the rule in audit records. It consists of the first 8 bytes
+    /// of the SHA-256 digest of the rule's id.
     pub fn hash(&self) -> [u8; 8] {
         rule_hash(&self.id)
     }

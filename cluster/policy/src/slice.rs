@@ -2,10 +2,12 @@
 //!
 //! Each policy is stored once, under the most specific key in its scope: its tool, otherwise its
 //! agent, otherwise its tenant. Policies with none of these are stored in a general list. Under
-//! each key, policies that have the same effect and apply to the same action kinds form a *slice*.
+//! each key, policies that have the same effect (`permit` or `forbid`) and apply to the same action
+//! kinds form a *slice*.
+//!
 //! Permits and forbids are kept in separate slices because Cedar reports only the policies that
-//! determine its decision. For a mixed set, it would report either the permits or the forbids, but
-//! not both.
+//! determine its decision. For a mixed set, Cedar would report either the matching permits or the
+//! matching forbids, but not both.
 
 use std::collections::BTreeMap;
 
@@ -43,8 +45,8 @@ impl Slices {
         let slices = self.under(tool, &policy);
         let position = slices.iter().position(|slice| slice.effect == effect && slice.kinds == kinds);
         let position = position.unwrap_or_else(|| {
-            // Avoid spare capacity, because a slice is large and most tools and agents have only
-            // one.
+            // Avoid spare capacity in the vector, because each element uses a lot of memory and
+            // most tools and agents have only one slice.
             slices.reserve_exact(1);
             slices.push(Slice { effect, kinds, policies: PolicySet::new() });
             slices.len() - 1

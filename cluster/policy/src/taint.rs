@@ -1,5 +1,8 @@
-//! Taint tracking. This module computes keyed hashes, called *marks*, of the words in content that
-//! an agent reads, and compares the targets of the agent's actions with those marks.
+//! Taint tracking, which detects when the target of an action, such as an email recipient, came
+//! from untrusted content.
+//!
+//! This module computes keyed hashes, called *marks*, of the words in content that an agent reads.
+//! It then compares the targets of the agent's actions with those marks.
 //!
 //! [`nethical_ledger::taint`] explains the method and stores the marks of each session.
 

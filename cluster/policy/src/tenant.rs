@@ -10,7 +10,7 @@
 //! - A tenant's bundle without any `permit` only adds its forbids.
 //!
 //! The ids of a tenant's rules are prefixed with [`TENANT_PREFIX`]. Decision reasons and audit
-//! leaves therefore show which bundle a rule came from, and both bundles can use the same id.
+//! records therefore show which bundle a rule came from, and both bundles can use the same id.
 
 use std::sync::Arc;
 
@@ -41,7 +41,8 @@ impl Bundle {
 /// The bundles that together decide an action.
 #[derive(Debug, Clone)]
 pub struct DecidingBundles {
-    /// The cluster's active bundle or its canary bundle.
+    /// The cluster-wide bundle. This is either the active bundle or the canary bundle that is being
+    /// rolled out.
     pub cluster: Arc<Bundle>,
     /// The tenant's bundle, created with [`Bundle::for_tenant`], or `None` if the tenant has no
     /// bundle.
@@ -59,12 +60,14 @@ impl DecidingBundles {
         self.each().find_map(|bundle| bundle.describe(rule))
     }
 
-    /// Returns `true` if [`Bundle::bars`] is true for either bundle.
+    /// Returns `true` if, in either bundle, the rules in `decided_by` block every call of this tool
+    /// by this agent (see [`Bundle::bars`]).
     pub fn bars(&self, action: &Action, decided_by: &[[u8; 8]]) -> bool {
         self.each().any(|bundle| bundle.bars(action, decided_by))
     }
 
-    /// Returns the descriptions from [`Bundle::grounds`] for both bundles, without duplicates.
+    /// Describes the findings that the matching rules of both bundles depend on, without duplicates
+    /// (see [`Bundle::grounds`]).
     pub fn grounds(&self, evaluation: &EvaluationV1, analysis: &Analysis<'_>, wants_all: bool) -> Vec<String> {
         let mut grounds = self.cluster.grounds(evaluation, analysis, wants_all);
         for ground in self.tenant.iter().flat_map(|own| own.grounds(evaluation, analysis, wants_all)) {
@@ -111,8 +114,9 @@ impl DecidingBundles {
     /// Combines the matching rules of the cluster's bundle with the matching rules of the tenant's
     /// bundle `own`.
     fn combine(&self, of_cluster: &[u16], own: &Bundle, of_tenant: &[u16]) -> PolicyResult {
-        // If a tenant's bundle has no permits, its default deny rule has the verdict `allow`. Omit
-        // that placeholder, because it does not explain the decision.
+        // A tenant's bundle without permits does not block by default, so its default deny rule is
+        // only a placeholder with the verdict `allow`. Omit that rule, because it does not explain
+        // the decision.
         let is_stand_in = |rule: &RuleText| rule.verdict == Verdict::Allow && *rule == own.default_deny;
         let mut matched = self.cluster.matched(of_cluster);
         matched.extend(own.matched(of_tenant).into_iter().filter(|rule| !is_stand_in(rule)));

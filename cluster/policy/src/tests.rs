@@ -242,8 +242,8 @@ fn the_most_severe_verdict_wins_and_an_action_without_a_permit_is_blocked() {
         &["ft"],
         &[],
     );
-    // The addition overflows for any amount except zero. A forbid with an evaluation error counts
-    // as matching.
+    // The addition in rule `fo` overflows for any amount except zero. A forbid with an evaluation
+    // error counts as matching.
     check(called("sum", 1), Verdict::Block, &["fo"], &[]);
     let restricted = bundle.evaluate(&PolicyInput { detections: &pii, ..base });
     assert_eq!(restricted.reasons, vec![Arc::from("fr: personal")]);

@@ -2,8 +2,9 @@
 //! the cache hit rate.
 //!
 //! Amounts and sizes differ from action to action, but most bundles only compare them with
-//! constants. All values between two adjacent constants then give the same result. An attribute is
-//! not rounded if any policy uses it in another way.
+//! constants. All values between two adjacent constants then give the same result, so they can
+//! share a cache entry. An attribute is not rounded if any policy does more than compare it with a
+//! constant.
 
 use std::collections::BTreeSet;
 

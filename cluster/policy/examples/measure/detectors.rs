@@ -47,7 +47,7 @@ struct Counts {
     all: usize,
 }
 
-/// Prints how many of the built-in examples of each kind are reported.
+/// Prints how many of the built-in examples of each kind are flagged.
 pub fn built_in() {
     let detectors = Detectors::new();
     println!("detectors version {DETECTORS_VERSION}");

@@ -12,14 +12,14 @@ use nethical_protocol::action::Action;
 use nethical_protocol::control::{ControlFact, Placement, RevisedFact, TenantFact};
 use nethical_protocol::ids::{ControlRevision, KeyedId, Slot};
 
-/// Log time at the start of a replay (2026-01-01), in nanoseconds since the Unix epoch.
+/// The ledger's time at the start of a replay (2026-01-01), in nanoseconds since the Unix epoch.
 pub const START_NS: u64 = 1_767_225_600_000_000_000;
 const TENANT: KeyedId = KeyedId([1; 16]);
 
-/// A ledger, together with the detectors and bundle that an agent's actor uses to build commands
-/// for it.
+/// A ledger, together with the detectors and the policy bundle that are needed to turn actions into
+/// ledger commands.
 pub struct Replay {
-    /// Log time of the next command, in nanoseconds.
+    /// Timestamp of the next ledger command, in nanoseconds.
     pub now_ns: u64,
     ledger: Ledger,
     detectors: Detectors,

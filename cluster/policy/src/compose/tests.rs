@@ -1,5 +1,5 @@
-//! Tests of how matching rules are combined. Like the cluster, the tests derive the requirements
-//! from the recorded rules.
+//! Tests of how matching rules are combined. As in production, the obligations and approver groups
+//! are derived from the rules that are selected for the audit record.
 
 use proptest::prelude::*;
 
@@ -147,8 +147,8 @@ fn a_terminated_action_keeps_its_alarm_its_notification_and_its_log_redaction() 
     assert!(result.obligations.contains(&Arc::from("redact-logs")));
 }
 
-/// Generates `forbid` rules, most of which restrict or escalate instead of blocking. Together,
-/// their requirements sometimes exceed the limit.
+/// Generates `forbid` rules, most of which restrict or escalate instead of blocking. Together, they
+/// sometimes have more obligations and approver groups than an audit record can represent.
 fn forbids() -> impl Strategy<Value = RuleText> {
     let verdict = prop_oneof![
         60 => Just(Verdict::Restrict),

@@ -4,12 +4,13 @@
 //! type is inferred from how it is used (see [`infer`]). For example, `context.args.amount > 500`
 //! makes `amount` a number.
 //!
-//! If an action has no value for an attribute, the result depends on the bundle. An attribute that
-//! some policy tests with `has` is absent, and any other attribute gets an empty value: `""`, `0`,
-//! `false` or `[]`.
+//! If an action has no value for an attribute, the result depends on the bundle. If any policy
+//! tests the attribute with `has`, the attribute is absent. Otherwise, it gets an empty value:
+//! `""`, `0`, `false` or `[]`.
 //!
-//! If a value cannot be converted to the attribute's type, `has` still finds it, but any other use
-//! is an evaluation error. On such an error, a `forbid` rule matches and a `permit` rule does not.
+//! A value that cannot be converted to the attribute's type is *unreadable*. `has` still finds it,
+//! but any other use is an evaluation error. On such an error, a `forbid` rule matches and a
+//! `permit` rule does not.
 
 mod infer;
 mod person;
@@ -57,8 +58,8 @@ impl Kind {
 /// attributes.
 #[derive(Debug, Default)]
 pub struct AttributeShape {
-    /// The type of a non-record attribute. If no use determines the type, the attribute is treated
-    /// as a string.
+    /// The type of a non-record attribute. If the type cannot be inferred from the policies, the
+    /// attribute is treated as a string.
     kind: Option<Kind>,
     /// Whether any policy tests for the attribute with `has`.
     is_optional: bool,
@@ -141,7 +142,8 @@ impl AttributeShape {
             value @ Value::Map(_) => {
                 Fact::Record(self.inner.iter().map(|(name, named)| named.read_field(value, name)).collect())
             }
-            // This recursion terminates, because a map is never decoded again.
+            // The value may be a string that contains a JSON object. The recursion terminates,
+            // because the decoded value is a map, which the previous match arm handles.
             value => match value.inside() {
                 Some(inside @ Value::Map(_)) => self.read(Some(&inside)),
                 _ => Fact::Unread,
@@ -150,8 +152,8 @@ impl AttributeShape {
     }
 
     /// Reads the attribute from the field `name` of a map. If a field such as `price_cents` is
-    /// missing, its value is computed as 100 times `price`. It is unreadable if `price` has more
-    /// than two decimal places.
+    /// missing, its value is computed as 100 times `price`. The result is [`Fact::Unread`] if
+    /// `price` has more than two decimal places.
     fn read_field(&self, value: &Value<'_>, name: &str) -> Fact {
         let given = field(value, name);
         let in_units = name.strip_suffix(CENTS).filter(|_| given.is_none());
@@ -224,8 +226,8 @@ pub fn field<'v, 'a>(value: &'v Value<'a>, name: &str) -> Option<&'v Value<'a>> 
     value.get(name).or_else(|| spelled().map(|(_, value)| value))
 }
 
-/// Returns `true` if the map has several fields with different values whose names are spellings of
-/// `name`. It is then unknown which value the tool will use.
+/// Returns `true` if the map contains several spellings of the field `name`, and they have
+/// different values. It is then unknown which value the tool will use.
 pub fn is_ambiguous(value: &Value<'_>, name: &str) -> bool {
     let Value::Map(fields) = value else { return false };
     let mut values = fields.iter().filter(|(known, _)| is_same_name(known, name)).map(|(_, value)| value);

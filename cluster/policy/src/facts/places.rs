@@ -27,8 +27,9 @@ pub fn is_outside(named: &str, only_changes: bool, kind: ActionKind, found: &Foo
         };
         return found.effects.contains(Effects::ANALYSIS_INCOMPLETE) || !paths.iter().all(is_inside);
     }
-    // Messages, model calls and delegations do not need an explicit recipient. A tool that sends
-    // data to an unknown recipient is treated as outside.
+    // A tool call that sends data but names no recipient or host is treated as going outside the
+    // listed domains. Messages, model calls and delegations to other agents are exempt, because
+    // they need no explicit recipient.
     let is_addressed = matches!(kind, ActionKind::Message | ActionKind::ModelCall | ActionKind::Delegation);
     let is_lost = found.effects.contains(Effects::SENDS) && recipients.is_empty() && found.hosts.is_empty();
     let domains: Vec<String> = roots().map(encoded).collect();
@@ -56,7 +57,7 @@ fn is_within(root: &str, name: &str) -> bool {
 }
 
 /// Returns `true` if `path` is the directory `root` or is inside it. A relative path starts in the
-/// workspace, which is treated as inside.
+/// agent's workspace, which is treated as being inside `root`.
 fn is_below(root: &[&str], path: &[&str]) -> bool {
     let is_relative =
         |parts: &[&str]| parts.first().is_none_or(|first| !matches!(*first, "" | "~") && !first.ends_with(':'));

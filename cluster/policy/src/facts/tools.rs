@@ -70,8 +70,8 @@ pub struct Arg {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ToolSignature {
-    /// The canonical name of the tool, prefixed with its server if the declaration is specific to
-    /// one server.
+    /// The canonical name of the tool. If the declaration applies only to one server that provides
+    /// the tool, the name is prefixed with that server's name.
     pub name: String,
     /// The tenant that the declaration applies to. Empty if it applies to all tenants.
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -154,7 +154,8 @@ impl Tools {
         if self.0.is_empty() { None } else { of(with_server).or_else(|| of(name)) }
     }
 
-    /// Returns the declarations, for all tenants, that a tool name in a policy can refer to.
+    /// Returns every declaration that the tool name `name` in a policy can refer to, regardless of
+    /// tenant.
     pub fn meant<'t>(&'t self, name: &str) -> impl Iterator<Item = &'t ToolSignature> {
         let alone = names::canonical(name);
         let name = names::with_server(name);
@@ -199,7 +200,8 @@ impl Arg {
 
 fn filled<'v>(types: &'v BTreeMap<String, Arg>, args: &Value<'v>) -> Value<'v> {
     let mut fields = match args {
-        // Return a value that is not a map, which makes all attributes of the record unreadable.
+        // The map has too many fields to search. Return a value that is not a map, so that reading
+        // any of the arguments causes an evaluation error.
         _ if is_too_wide(args, types.len()) => return Value::Bool(false),
         Value::Map(fields) => fields.clone(),
         Value::Null => Vec::new(),

@@ -26,11 +26,12 @@ const STEPS_MAX: u64 = 100_000_000;
 /// The number of steps per byte for building or comparing a set. It is higher than for a string,
 /// because a set may consist of many very short elements.
 const SET_STEPS: u64 = 8;
-/// Maximum number of spellings of the same field, such as `user_id` and `userId`. Each spelling
-/// gets its own copy of the value.
+/// Maximum number of spellings of the same field that a bundle may use, such as `user_id` and
+/// `userId`. The limit is needed because the field's value is copied once for each spelling.
 const SPELLINGS_MAX: usize = 4;
-/// Maximum number of consecutive `_` and `-` characters in a name. They have to be skipped each
-/// time that the name is compared with a field of an action.
+/// Maximum number of consecutive `_` and `-` characters in an attribute name. Name comparisons
+/// ignore these characters, but skipping them takes time in every comparison with a field of an
+/// action.
 const SEPARATORS_MAX: usize = 4;
 /// Maximum number of declared arguments of a tool, or fields of a record. Each one is looked up on
 /// every call.
@@ -60,8 +61,8 @@ fn check_steps(text: &str, parsed: &[Parsed]) -> Option<PolicyError> {
             for_any_tool += steps;
         }
 
-        // An action can match the rules for two tool names: its name with the server prefix and its
-        // name without it.
+        // The cost for one tool counts twice, because an action can match the rules for two tool
+        // names: the name with its MCP server prefix and the name without the prefix.
         if for_any_tool + 2 * for_one_tool > STEPS_MAX {
             let message = format!("this rule raises the bundle's worst-case evaluation cost above {STEPS_MAX} steps");
             let help =
@@ -131,13 +132,14 @@ fn attribute_bytes(path: &[&str]) -> usize {
     }
 }
 
-/// Returns the maximum number of times that matching a `like` pattern reads each character of a
-/// string.
+/// Returns the maximum number of times that Cedar reads each character of a string while matching
+/// the string against a `like` pattern.
 ///
-/// Cedar first copies the string. After a wildcard, it tries to match the next literal at every
-/// position. Every attempt that reaches a given character must start at an occurrence of the
-/// literal's first character. For example, after the copy, `*aaab` matches each character of
-/// `aaaa…` in three attempts, whereas `*drop` matches each character of any string in at most one.
+/// Cedar first reads the string once to copy it. It then tries to match the literal text after a
+/// wildcard, starting at every position in the string. Several of these attempts can overlap on one
+/// character, but only as many as there are occurrences of the literal's first character in the
+/// literal. For example, with the pattern `*aaab`, each character of `aaaa…` is matched in three
+/// attempts. With `*drop`, each character of any string is matched in at most one attempt.
 fn passes(pattern: &Json) -> u64 {
     let elements = pattern.as_array().map_or(&[][..], Vec::as_slice);
     let attempts = |literal: &[Json]| {
@@ -147,8 +149,8 @@ fn passes(pattern: &Json) -> u64 {
     1 + elements.split(|element| *element == "Wildcard").skip(1).map(attempts).max().unwrap_or(0)
 }
 
-/// Recursively checks the names nested under an attribute. `spellings` counts how many attributes
-/// have each normalised path.
+/// Recursively checks the names nested under an attribute. `spellings` counts how many different
+/// spellings of each attribute path have been seen so far.
 fn check_attributes(shape: &AttributeShape, path: &str, spellings: &mut BTreeMap<String, usize>) -> Result<(), String> {
     for (name, inner) in shape.attributes() {
         check_name(name)?;

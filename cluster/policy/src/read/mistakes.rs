@@ -1,9 +1,9 @@
-//! Lints that cause a new bundle to be refused even though it could be evaluated. Most of them find
-//! subexpressions that can never be true. Cedar's validator misses these, because it reports only
-//! policies that are impossible as a whole, and because it does not check values.
+//! Lints that refuse a new bundle even though Cedar could evaluate it. Most of the lints find
+//! subexpressions that can never be true. Cedar's validator misses such subexpressions, because it
+//! reports a policy only if the whole policy can never match, and because it does not check values.
 //!
-//! These checks are not part of parsing. A bundle that was activated by an older release must still
-//! load, or the cluster would stop making decisions after an upgrade.
+//! The lints are separate from parsing, so that a bundle that an older release activated still
+//! loads. Otherwise the cluster would stop making decisions after an upgrade.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -60,7 +60,8 @@ fn visit<'j>(expression: &'j Json, visitor: &mut impl FnMut(&'j Json)) {
 }
 
 /// Finds attribute and entity tests that are false for every request, such as `context has colour`.
-/// Each test is wrapped in a separate policy and passed to Cedar's validator.
+/// Each test is wrapped in a temporary policy, called a *probe*, which is passed to Cedar's
+/// validator.
 fn impossible_tests(text: &str, parsed: &[Parsed], names: &Names) -> Vec<PolicyError> {
     let Ok((schema, _)) = Schema::from_cedarschema_str(&names::schema(names)) else { return Vec::new() };
     let validator = Validator::new(schema);
@@ -154,8 +155,9 @@ fn is_date(text: &str) -> bool {
     text.len() == 10 && text.bytes().enumerate().all(fits)
 }
 
-/// Collects the subexpressions whose values are forced if `expression` is to evaluate to `holds`.
-/// Each is paired with its required value.
+/// Collects the subexpressions that must have a particular value for `expression` to evaluate to
+/// `holds`, and pairs each with that value. For example, `a && !b` is true only if `a` is true and
+/// `b` is false.
 fn literals<'j>(expression: &'j Json, holds: bool, found: &mut Vec<(&'j Json, bool)>) {
     if let Some(both) = expression.get(if holds { "&&" } else { "||" }) {
         literals(&both["left"], holds, found);

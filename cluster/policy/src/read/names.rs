@@ -20,14 +20,16 @@ use crate::reads::names_in;
 /// Maximum number of names that a bundle may use in each of `context.outside`,
 /// `context.changes_outside`, `context.recipients_from` and `context.called`.
 const PLACES_MAX: usize = 16;
-/// Maximum length of a name in those records. A name can list several directories or domains, and
-/// each of them is compared with the paths and hosts of every action.
+/// Maximum length in bytes of a name in the context records listed at [`PLACES_MAX`]. One name can
+/// list several directories or domains, and each of them is compared with the paths and hosts of
+/// every action.
 const NAME_BYTES_MAX: usize = 1_024;
 
-/// Returns the names that the policies read, and any uses of an argument with conflicting types.
+/// Returns the attribute names that the policies read, and any uses of an argument with conflicting
+/// types.
 ///
-/// The first policy that exceeds a limit on names is added to `problems`, and its names are
-/// omitted.
+/// If the bundle exceeds a limit on these names, an error for the first policy over the limit is
+/// added to `problems`. That policy's names are left out of the result.
 pub fn find(text: &str, parsed: &[Parsed], problems: &mut Vec<PolicyError>) -> (Names, BTreeSet<TypeConflict>) {
     let tools = Tools::of(text).unwrap_or_else(|mut faults| {
         problems.append(&mut faults);
@@ -113,8 +115,8 @@ pub fn schema(names: &Names) -> String {
         )
 }
 
-/// If `problem` is a type error, adds a hint that points to the conflicting use from which the
-/// attribute's type was inferred.
+/// Adds a hint to `problem` if it is a type error. An attribute's type is inferred from how the
+/// bundle uses it, so the hint points to the other use that implied a different type.
 pub fn explained(problem: PolicyError, parsed: &[Parsed], clashes: &BTreeSet<TypeConflict>) -> PolicyError {
     let is_of_types = ["unexpected type", "not compatible"].iter().any(|words| problem.message.contains(words));
     let of_rule = |clash: &&TypeConflict| parsed.get(clash.policy).is_some_and(|parsed| parsed.id() == problem.rule);

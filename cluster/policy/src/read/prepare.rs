@@ -1,21 +1,22 @@
 //! Rewrites a validated policy into the form that is evaluated.
 //!
-//! - Tools are compared by their canonical names, so any spelling matches. `resource == Tool::"t"`
-//!   becomes `resource in Tool::"t"`, because a tool has two names: one with its server prefix and
-//!   one without.
-//! - A tool constraint is removed from the policy's scope, because the slice index already performs
-//!   that comparison.
+//! - Tool names are converted to a canonical spelling, so that any spelling of a name matches.
+//!   `resource == Tool::"t"` becomes `resource in Tool::"t"`, because a tool has two names: one
+//!   with its MCP server's prefix and one without.
+//! - The tool is removed from the policy's scope. Policies are looked up by tool before they are
+//!   evaluated, so Cedar does not need to compare the tool again.
 //! - Strings that are compared with `context.action.name` are also canonicalised. For example,
 //!   `"GET"` becomes `"get"`.
-//! - `context.args has x` is redirected to the record `context.present`. An argument that exists
-//!   but cannot be read appears in that record but not in `context.args`, so accessing it causes an
-//!   evaluation error.
-//! - A `forbid` on calls to a tool is changed to exclude observations, which also carry the tool's
-//!   name. Otherwise the rule would withhold the result of a call that it had allowed.
+//! - `context.args has x` is changed to test the record `context.present`, which lists every
+//!   argument that exists. An argument whose value cannot be read is missing from `context.args`.
+//!   The `has` test is then still true, and accessing the argument causes an evaluation error.
+//! - A `forbid` on calls to a tool is changed to exclude observations. An observation submits the
+//!   tool's result for inspection under the same tool name. Without this change, the rule would
+//!   withhold the result of a call that it had allowed.
 //!
 //! The rewrite operates on Cedar's public syntax tree instead of the JSON form. Cedar's JSON
-//! decoder needs time and memory that are quadratic in the depth of an expression: 250 MB for one
-//! condition with 350 alternatives.
+//! decoder needs time and memory that are quadratic in the depth of an expression. For example, it
+//! needs 250 MB for one condition with 350 alternatives.
 
 use std::sync::Arc;
 
@@ -72,8 +73,9 @@ pub fn prepared(policy: &Policy, tree: &pst::Policy, json: &Json) -> Result<Poli
     Policy::from_pst(pst::Policy::Static(rewritten))
 }
 
-/// Returns `true` if the policy is a `forbid` for a single tool that does not constrain the action
-/// kind, mention observations or read detector findings.
+/// Returns `true` if the policy is a `forbid` that is meant for calls to a single tool, and not for
+/// the tool's results. Such a policy does not constrain the action kind, mention observations or
+/// read detector findings.
 fn forbids_calls(policy: &Policy, json: &Json) -> bool {
     json["effect"] == "forbid"
         && json["action"]["op"] == "All"
@@ -125,8 +127,8 @@ fn name_tool_canonically(entity: &mut EntityUID) {
     }
 }
 
-/// Canonicalises a string literal, or a set of string literals, if `other` is
-/// `context.action.name`.
+/// Converts `texts`, a string literal or a set of them, to the canonical spelling of tool names.
+/// This happens only if `other`, the other operand of the comparison, is `context.action.name`.
 fn name_action_canonically(texts: &mut Arc<Expr>, other: &Expr) {
     if context_path(other).is_none_or(|path| path != ["action", "name"]) {
         return;

@@ -1,19 +1,20 @@
 //! Limits the size and depth of a bundle's syntax trees.
 //!
-//! The limits are checked on tokens, because it is not safe to run Cedar's parser on unchecked
-//! input. The parser recurses over nested expressions. It also expands `e is T in f` to
-//! `e is T && e in f`, which takes exponential time if `e` has the same form.
+//! The limits are checked on tokens, before parsing, because Cedar's parser is not safe to run on
+//! unchecked input. The parser recurses over nested expressions, so deep nesting can overflow the
+//! stack. It also expands `e is T in f` to `e is T && e in f`, which duplicates `e`. Nesting such
+//! expressions inside `e` therefore takes exponential time.
 
 use std::ops::Range;
 
 use super::text;
 use crate::error::PolicyError;
 
-/// Maximum number of tokens in a bundle, which is enough for about 1,000 rules with four tests
-/// each. Compilation uses up to 1 KB per token.
+/// Maximum number of tokens in a bundle, which is enough for about 1,000 rules with four conditions
+/// each. Compilation uses up to 1 KB of memory per token.
 const BUNDLE_TOKENS_MAX: usize = 70_000;
-/// Maximum number of tokens in one policy. Parsing uses up to 2.5 KB per token, which is freed
-/// before the next policy is parsed.
+/// Maximum number of tokens in one policy. Parsing uses up to 2.5 KB of memory per token. That
+/// memory is freed before the next policy is parsed.
 const POLICY_TOKENS_MAX: usize = 16_384;
 /// Maximum number of operators and brackets in one policy. Each one can add a level to the syntax
 /// tree.
@@ -49,9 +50,9 @@ struct PolicySize {
     tokens: usize,
     operators: usize,
     follows_like: bool,
-    /// The group of the innermost open bracket.
+    /// The scanner state for the text inside the innermost open bracket.
     group: Group,
-    /// The enclosing groups, outermost first.
+    /// The scanner states for the enclosing brackets, outermost first.
     outer: Vec<Group>,
 }
 
@@ -61,11 +62,12 @@ struct Group {
     /// The value of [`PolicySize::tokens`] at the start of the current operand of `&&`, `||` or
     /// `,`.
     operand_start: usize,
-    /// Whether the scanner is between an `is` and its `in`.
+    /// Whether the scanner is between the `is` and the `in` of an expression `e is T in f`.
     follows_is: bool,
     /// The length of the current chain of attribute accesses and method calls.
     accesses: usize,
-    /// The length of the longest such chain in this group.
+    /// The length of the longest chain of attribute accesses and method calls inside these
+    /// brackets.
     longest_chain: usize,
 }
 

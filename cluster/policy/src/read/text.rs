@@ -102,7 +102,8 @@ pub fn code_at(statement: &str, wanted: &str) -> Option<usize> {
     code(statement).find_map(|(at, _)| statement.as_bytes()[at..].starts_with(wanted.as_bytes()).then_some(at))
 }
 
-/// Returns the offset of the first template slot, which is a `?` outside strings and comments.
+/// Returns the offset of the first Cedar template slot, such as `?principal`. Any `?` outside
+/// strings and comments counts as a slot.
 pub fn slot(statement: &str) -> Option<usize> {
     code(statement).find_map(|(at, byte)| (byte == b'?').then_some(at))
 }

@@ -1,4 +1,5 @@
-//! Checks a bundle's policies against the imported signatures of the tools that they refer to.
+//! Checks a bundle's policies against the tool signatures (argument names and types) that were
+//! imported into the bundle.
 
 use std::collections::BTreeSet;
 
@@ -49,7 +50,8 @@ fn fault(
 ) -> Option<PolicyError> {
     let last = path.last()?;
     let to_message = |message: String| parsed.problem(text, last, message);
-    // The attribute `price_cents` can be derived from an argument named `price`.
+    // A policy can read an argument in hundredths by adding the suffix `_cents`. For `price_cents`,
+    // therefore also look for an argument named `price`.
     let whole = last.strip_suffix(CENTS).map(|whole| [&path[..path.len() - 1], &[whole]].concat());
     let found = |args| argument(args, path).or_else(|| argument(args, whole.as_ref()?));
     let known: Vec<&Arg> = meant.iter().filter_map(|tool| found(&tool.args)).collect();

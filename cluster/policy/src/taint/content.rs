@@ -1,8 +1,12 @@
 //! Computes the marks (keyed word hashes) for content that an agent reads.
 //!
-//! An *observation* has a single source. A *model call* contains the entire conversation, in which
-//! the message roles identify each author. Content that the agent reports itself is never trusted
-//! as coming from the user.
+//! Content arrives in two kinds of action. An *observation* submits content from a single source,
+//! such as a tool's result. A *model call* contains the entire conversation, in which each
+//! message's role identifies its author. If the agent submits the content itself, none of it is
+//! trusted as coming from the user.
+//!
+//! In this module, a *record* is a structured tool result with fields, such as an email or a
+//! contact. A *page* is free text, such as a web page or a file.
 
 use std::collections::BTreeSet;
 
@@ -24,10 +28,11 @@ use super::source::Source;
 /// The message roles that identify text written by the user.
 const PEOPLE: [&str; 2] = ["user", "human"];
 /// Operations for which the user may let untrusted content supply the recipient, as in "pay this
-/// bill". Sending is excluded, because sending is how data is exfiltrated.
+/// bill". Sending a message is not one of them, because an attacker could use it to exfiltrate
+/// data.
 pub(super) const DELEGATED: [&str; 2] = ["invite", "pay"];
-/// A sentinel that is added to the trusted words once the user has mentioned any email address or
-/// account number.
+/// A sentinel word whose presence among a session's trusted words means that the user has mentioned
+/// an email address or an account number.
 const HAS_RECEIVER: &str = "@";
 /// Words that indicate, when they occur in a tool name, that the tool returns pages or files.
 const PAGES: &str = "bash browse browser curl fetch http page scrape shell url web webpage";
@@ -56,9 +61,10 @@ struct TextsByAuthor {
     others: Texts,
 }
 
-/// Computes the taint update for an observation or a model call. `is_asked` is `true` if a policy
-/// uses `context.recipients_from` for this tool, in which case the values that the tool returned
-/// are recorded too.
+/// Computes the taint update for an observation or a model call.
+///
+/// `is_asked` is `true` if a policy uses `context.recipients_from` to ask whether a recipient came
+/// from this tool. The update then also records the values that the tool returned.
 pub(super) fn marks_of(
     action: &Action,
     analysis: &Analysis<'_>,
@@ -130,8 +136,9 @@ impl UntrustedMarker<'_> {
         words.map(|word| self.marker.mark(&word)).filter(is_untold).map(move |word| origin.mark(word))
     }
 
-    /// Taints the addresses in the result of a workspace tool call, and the paths in any injected
-    /// instructions in that result.
+    /// Taints the addresses in the result of a tool that works in the agent's workspace, such as a
+    /// file read. If the result contains injected instructions, the paths in those instructions are
+    /// also tainted.
     fn of_workspace(&mut self, call_json: &str) -> Marks {
         // Do not taint addresses from the arguments of the call. For example, the result of an edit
         // repeats what the agent itself wrote.
@@ -153,8 +160,8 @@ impl UntrustedMarker<'_> {
     /// instructions, then all other addresses, then the remaining words of injected instructions.
     fn of_untrusted(&mut self, is_page: bool, is_one_order: bool) -> Marks {
         let texts = || self.texts.iter().rev();
-        // An untrusted author controls all of a page, and all of a long text inside a record, so
-        // neither can contain trustworthy fields.
+        // Do not look for trustworthy fields in a page, or in a long text inside a record. An
+        // untrusted author controls all of such text and could imitate a field.
         let is_one_text = texts().count() == 1;
         let fields: BTreeSet<String> =
             texts().filter(|text| !is_page && (is_one_text || !text.contains('\n'))).flat_map(fields).collect();
@@ -172,9 +179,10 @@ impl UntrustedMarker<'_> {
         let named = named.chain(texts().filter(|_| is_page).flat_map(phones));
         let mut tainted = Marks::default();
         tainted.extend(self.untold(Origin::Order, ordered().filter(|word| is_address(word))));
-        // An address in an injected instruction also taints actions that merely fetch it. If such
-        // addresses were dropped, the overflow marker needs the same origin to have the same
-        // effect.
+        // An address from an injected instruction (`Origin::Order`) has a stronger taint than other
+        // addresses, because even fetching it counts as a tainted action. If such addresses did not
+        // fit into the list, the overflow marker that stands in for them needs the same stronger
+        // taint.
         let dropped = if tainted.is_full() { Origin::Order } else { Origin::Untrusted };
         tainted.extend(self.untold(Origin::Untrusted, named.filter(|word| !fields.contains(word))));
         overflow(&mut tainted, dropped);
@@ -183,10 +191,12 @@ impl UntrustedMarker<'_> {
     }
 }
 
-/// Returns marks that allow the only recipient in the content to be used for an operation that the
-/// user requested without naming a recipient. Examples are "pay this bill" and "invite her, the
-/// address is on her page". If an attacker adds an address to such content, there are two
-/// recipients and neither is allowed.
+/// Handles the case in which the user requests an operation but leaves the recipient to the
+/// content. Examples are "pay this bill" and "invite her, the address is on her page".
+///
+/// If the content contains exactly one recipient, returns marks that allow that recipient for that
+/// operation. If an attacker adds an address to such content, there are two recipients and neither
+/// is allowed.
 fn delegated(mut offered: impl Iterator<Item = String>, session: &Session, marker: &Marker) -> Vec<WordHash> {
     let has_said = |word: &str| session.is_trusted(marker.mark(word));
     let is_new =

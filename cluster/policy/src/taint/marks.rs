@@ -6,9 +6,11 @@ use nethical_analysis::programs::is_in;
 use nethical_ledger::taint::WordHash;
 use nethical_protocol::ids::KeyedId;
 
-/// A special mark that stands for all addresses that were dropped because the content had too many.
+/// A special mark that stands for all addresses that got no mark of their own, because the content
+/// contained too many addresses.
 pub(super) const OVERFLOW: WordHash = 0;
-/// Maximum number of groups after the first group of an account number.
+/// Account numbers are often printed in groups of characters, as in `GB82 WEST 1234`. This is the
+/// maximum number of groups after the first.
 const GROUPS_MAX: usize = 8;
 /// Maximum length in bytes of a word that gets a mark. Longer words are assumed to be data instead
 /// of names.
@@ -63,14 +65,14 @@ impl Marker {
         self.mark(&format!("{tool}\n{word}"))
     }
 
-    /// Returns the mark that records that the user let untrusted content supply `word` as the
-    /// recipient of the operation `deed`.
+    /// Returns a mark that allows `word` as the recipient of the operation `deed`, such as `pay`.
+    /// It is used when the user has let untrusted content supply the recipient.
     pub(super) fn delegated(&self, deed: &str, word: &str) -> WordHash {
         self.mark(&format!("{deed}\t{word}"))
     }
 
-    /// Returns the hash of a file path. It is wider than a word mark to avoid collisions, because
-    /// every path of every action is looked up.
+    /// Returns the hash of a file path. The hash has more bits than a word's mark, because every
+    /// path of every action is looked up, which would otherwise make collisions likely.
     pub(super) fn path(&self, path: &str) -> u64 {
         let (home, rest) = in_home(path).map_or(("", path), |rest| ("~/", rest));
         let digest = Sha256::new_with_prefix(self.key.0).chain_update(home).chain_update(rest).finalize();

@@ -11,10 +11,10 @@ use nethical_analysis::{self as analysis, Analysis, Danger, Effects, Environment
 use nethical_protocol::action::{Action, ActionKind};
 use nethical_protocol::error::{Code, Problem};
 
-/// The context field that a listener sets on content that the agent reported itself.
+/// The context field that the server sets on content that the agent submitted itself.
 pub const SELF_REPORTED: &str = "claimed.roles";
-/// The context field that is set on content reported by a hook. The agent's shell could forge such
-/// a report.
+/// The context field that is set on content reported by a coding agent's hook. An agent with shell
+/// access could forge such a report.
 pub const BY_HOOK: &str = "claimed.hook";
 /// Maximum total number of bytes that one edit may insert. If an edit inserts more, the file is not
 /// analysed and is flagged as too complex.
@@ -28,15 +28,17 @@ pub struct Source {
     /// The prompt injection score from an external classifier, from 0 to 1000, or 0 if there is no
     /// score.
     pub score: u16,
-    /// Whether the content was reported by an enforcement point that the agent cannot impersonate.
+    /// Whether the content was reported by an integration that the agent cannot impersonate.
     pub(super) is_vouched: bool,
-    /// Whether the agent reported the content itself. This is `false` for hooks, even though their
-    /// reports can be forged. A hook reports content before the agent sees it, so a prompt forged
-    /// in response to that content arrives too late to prevent the taint.
+    /// Whether the agent reported the content itself. This is `false` for hooks, even though an
+    /// agent can forge a hook's report. A hijacked agent could forge a user prompt that names the
+    /// attacker's address. However, the hook reports content before the agent sees it, so the
+    /// address is already tainted by then.
     pub(super) is_self_reported: bool,
     /// The arguments of the tool call that produced the content, as JSON.
     pub(super) call_json: String,
-    /// The directories that the tool call created, and the keys of its [`SessionWork`].
+    /// The directories that the tool call created. It also contains a [`SessionWork`] key for each
+    /// change that the agent may later undo, such as a file edit.
     pub(super) made: Vec<String>,
     /// The path and new state of a file that the tool call made dangerous by editing part of it.
     pub(super) edited: Option<(String, FileState)>,
@@ -66,8 +68,8 @@ impl Source {
             None | Some("external") => {
                 own.or_else(|| Knowledge::built_in().trust(&action.name)).unwrap_or(Trust::Untrusted)
             }
-            // Other content, such as a tool description from a server, does not inherit the trust
-            // level of the tool's results.
+            // Content that is not a tool's result, such as a tool description from a server, is
+            // untrusted even if the tool's results are trusted.
             Some(_) => Trust::Untrusted,
         };
         if source.trust == Trust::Workspace {
@@ -76,8 +78,9 @@ impl Source {
         source
     }
 
-    /// Analyses the call that produced the result of a workspace tool. The result is downgraded to
-    /// untrusted if the call reached outside the workspace, or if that cannot be ruled out.
+    /// Analyses the tool call that produced this content, for a tool whose results normally come
+    /// from the agent's workspace. The content is downgraded to untrusted if the call reached
+    /// outside the workspace, or if that cannot be ruled out.
     fn follow_call(&mut self, action: &Action, is_declared: bool, detectors: &Detectors, environment: &Environment) {
         let reported: Reported<'_> = serde_json::from_str(&action.context_json).unwrap_or_default();
         self.call_json = reported.call.map_or("", |call| call.args.get()).to_owned();
@@ -111,9 +114,10 @@ impl Source {
     }
 }
 
-/// Analyses the entire file as it is after an edit. The call contains only the edited part and
-/// sessions do not store file contents, but Claude Code's tool result includes the original file.
-/// Using that result is safe, because a forged result can only add a danger.
+/// Analyses the entire file as it is after an edit. The call contains only the edited part, and
+/// sessions do not store file contents. The file is therefore rebuilt from Claude Code's tool
+/// result, which includes the original file. This is safe even if the result is forged, because the
+/// analysis can add a danger to the file but never remove one.
 fn edited(args_json: &str, found: &Footprint) -> Option<(String, FileState)> {
     let edit = serde_json::from_str::<EditResult>(args_json).ok()?.content;
     let count = if edit.replace_all { edit.original_file.matches(edit.old_string.as_str()).count() } else { 1 };
@@ -165,7 +169,8 @@ struct Call<'a> {
 /// # Errors
 /// Returns `malformed-request` if the field is neither null nor a number from 0 to 1.
 pub fn classifier_score(context_json: &str) -> Result<Option<u16>, Problem> {
-    // JSON can spell the field name with Unicode escapes, so any `\u` also forces a parse.
+    // Parse the context only if it may contain the field. JSON can spell the field name with
+    // Unicode escapes, so any `\u` in the context also requires parsing.
     let context = if contains_any(context_json, &["injection_score", "\\u"]) {
         Value::shallow(context_json)
     } else {

@@ -15,8 +15,10 @@ use super::content::{DELEGATED, for_each_text};
 use super::marks::{OVERFLOW, Texts, WORD_BYTES_MAX, compounds, is_address, path_word, phones, words};
 
 /// Maximum length in bytes of an argument that is treated as a possible target. Longer arguments
-/// are treated as content. The number of targets is limited only by the size of the action, because
-/// an attacker could use padding to push a target past any other limit.
+/// are treated as content.
+///
+/// There is deliberately no limit on the number of targets, apart from the size of the action. With
+/// such a limit, an attacker could hide the real target behind many harmless ones.
 const TARGET_BYTES_MAX: usize = 256;
 
 /// A target as it appears in the action, and the content that it came from.
@@ -45,8 +47,8 @@ impl Targets<'_> {
         let origins: &[Origin] = match () {
             () if (sends || takes && is_business) && leaves => &Origin::ALL,
             () if sends || takes && is_business => &[Origin::Order, Origin::Untrusted],
-            // Even a read-only request reveals to its host that it was made, along with any data in
-            // its URL.
+            // Check even read-only requests against injected instructions. The host learns that the
+            // request was made, and receives any data in the URL.
             () if is_business || action.args_json.contains('?') => &[Origin::Order],
             () => &[],
         };
@@ -114,8 +116,9 @@ impl Targets<'_> {
 
     fn tainted(&self, word: String, origins: &[Origin]) -> Option<TaintedTarget> {
         let mark = self.marker.mark(&word);
-        // Ignore the taint if the word first appeared as a field of a record or in text that the
-        // agent wrote itself. Taint from an injected instruction is never ignored.
+        // Ignore the taint if the word first appeared in a field that a tool filled in, such as an
+        // email's sender, or in text that the agent wrote itself. Taint from an injected
+        // instruction is never ignored.
         let is_cleared = |origin: Origin| match origin {
             Origin::Order => false,
             Origin::Untrusted => self.session.is_listed(mark),
@@ -126,8 +129,9 @@ impl Targets<'_> {
         taint.filter(|_| !self.session.is_trusted(mark)).map(|taint| (word, taint))
     }
 
-    /// Finds an argument of a business tool that came from an injected instruction, such as a name,
-    /// an id or a link within free text.
+    /// Finds an argument that came from an injected instruction, such as a name, an id or a link
+    /// within free text. This applies to business tools, meaning tools other than commands and file
+    /// operations.
     fn injected_argument(&self, analysis: &Analysis<'_>, gives: bool) -> Option<TaintedTarget> {
         let effects = analysis.found.effects;
         let mut arguments = Texts::default();

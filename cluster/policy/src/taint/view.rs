@@ -1,5 +1,6 @@
-//! The interface through which an agent's actor uses a session's taint state. It looks up the state
-//! that is relevant to an action, and computes the update that the action causes.
+//! The interface to a session's taint state. It is used by the agent's actor, the task that
+//! evaluates one agent's actions. The interface looks up the state that is relevant to an action,
+//! and computes the update that the action causes.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -21,11 +22,12 @@ use super::targets::Targets;
 /// Maximum number of source names that an actor keeps.
 const SOURCES_MAX: usize = 32;
 
-/// The names of an agent's most recent content sources, for use in decision reasons.
+/// The names of the tools from which an agent most recently read content. They are used in the
+/// reasons of decisions.
 ///
-/// The ledger stores only hashes of these names. After a failover, a reason therefore gives the
-/// source as "untrusted content", and the explanation of the decision looks up the name in the
-/// audit trail.
+/// The names are kept only in memory, because the replicated ledger stores only their hashes. After
+/// a failover, a reason therefore gives the source as "untrusted content". The explanation of the
+/// decision can still name the source, because it looks up the name in the audit trail.
 #[derive(Debug, Default)]
 pub struct SourceNames(VecDeque<(WordHash, String)>);
 
@@ -102,8 +104,8 @@ impl SessionView<'_> {
     /// Computes the session update for an action. If the action contains content that the agent
     /// reads, `source` is the source of that content.
     ///
-    /// The update applies regardless of the verdict, because a person may approve the action in a
-    /// way that no hook observes.
+    /// The update applies regardless of the verdict. Even an action that was not allowed may run,
+    /// because a person can approve it in a way that no hook reports.
     pub fn marks(&mut self, action: &Action, analysis: &Analysis<'_>, source: Option<&Source>) -> TaintUpdateV1 {
         let is_among = |tools: &[String]| tools.iter().any(|tool| names::canonical(tool) == analysis.tool);
         let of_content = |source| {

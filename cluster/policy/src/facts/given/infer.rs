@@ -12,8 +12,8 @@ use serde_json::Value as Json;
 use super::{AttributeShape, Kind};
 use crate::reads::{is_given, path_of};
 
-/// Maximum number of named attributes in one bundle. Each costs about 50 ns for an action that is
-/// not cached.
+/// Maximum number of named attributes in one bundle. Each attribute adds about 50 ns to an
+/// evaluation whose result is not cached.
 pub const ATTRIBUTES_MAX: usize = 256;
 /// Maximum number of names in an attribute path. For example, `context.args.order.customer.id` has
 /// four, because `context` is not counted.
@@ -120,7 +120,8 @@ impl Uses {
     fn same(&mut self, left: &Json, right: &Json, needed: Option<Kind>) -> Option<Kind> {
         let first = self.see(left, needed);
         let second = self.see(right, needed.or(first));
-        // Do not nest revisits, because each level of nesting would double the work.
+        // Do not start a second visit of an operand during another second visit, because each level
+        // of nesting would double the work.
         if first == second || self.is_revisiting {
             return first;
         }
@@ -132,7 +133,8 @@ impl Uses {
         first.or(again)
     }
 
-    /// Records that an attribute is used as type `needed`. Returns the type of its first use.
+    /// Records that an attribute is used as type `needed`. Returns the type that was inferred from
+    /// the attribute's first use.
     fn read(&mut self, path: &[&str], needed: Option<Kind>) -> Option<Kind> {
         let policy = self.policy;
         let attribute = path.join(".");

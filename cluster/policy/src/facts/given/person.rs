@@ -18,16 +18,16 @@ pub struct RequestProperties<'a> {
 }
 
 impl<'a> RequestProperties<'a> {
-    /// Parses a request context. If the context is neither an object nor null, all user and
-    /// resource attributes are unreadable.
+    /// Parses a request context. If the context is neither an object nor null, reading any user or
+    /// resource attribute causes an evaluation error.
     pub fn of(context_json: &'a str, agent: &'a str) -> Self {
         let fields = match Value::of(context_json) {
             Value::Map(fields) => fields,
             Value::Null => Vec::new(),
             other => return Self { user: other.clone(), resource: other },
         };
-        // The fields of `context.user` are appended last so that they take precedence over subject
-        // properties with the same name.
+        // The fields of `context.user` are appended last so that they take precedence over AuthZEN
+        // subject properties with the same name.
         let mut user = Vec::new();
         let mut own = Vec::new();
         let mut resource = Value::Null;

@@ -154,7 +154,7 @@ impl Reader<'_> {
                 ["string"] => Arg::new(ArgType::Text),
                 ["boolean"] => Arg::new(ArgType::Flag),
                 ["number" | "integer"] | ["number" | "integer", "number" | "integer"] => Arg::new(ArgType::Number),
-                // Callers can write a number as a string, so a string covers both types.
+                // A number can be read as a string, so the string type covers both cases.
                 ["string", "number" | "integer"] | ["number" | "integer", "string"] => Arg::new(ArgType::Text),
                 ref several => return self.untyped(path, &format!("it may be {}", several.join(" or "))),
             },
@@ -202,7 +202,8 @@ impl Reader<'_> {
                 let one_of = if is_open { Vec::new() } else { of.iter().flat_map(|arg| arg.one_of.clone()).collect() };
                 Arg { one_of, ..first.clone() }
             }
-            // Callers can write a number as a string, and a single-element list as a plain string.
+            // A number can be read as a string, and a string as a single-element list. One type
+            // therefore covers each of these pairs.
             Some(_) if are(&[ArgType::Text, ArgType::Number]) => Arg::new(ArgType::Text),
             Some(_) if are(&[ArgType::Text, ArgType::Texts]) => Arg::new(ArgType::Texts),
             Some(_) => self.untyped(path, "its schema allows several types"),
