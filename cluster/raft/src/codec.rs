@@ -49,8 +49,8 @@ impl From<CodecError> for io::Error {
     }
 }
 
-/// A position in a group's log. Positions are ordered by term and then by index, which is how Raft
-/// compares logs.
+/// A position in a Raft group's log. Positions are ordered by term and then by index, which is how
+/// Raft compares logs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct LogIdV1 {
     /// Term of the leader that created the entry.
@@ -59,7 +59,7 @@ pub struct LogIdV1 {
     pub index: u64,
 }
 
-/// A Raft vote.
+/// A Raft vote. Requests also carry the sender's vote, which identifies the sender and its term.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct VoteV1 {
     /// The term of the vote.
@@ -75,13 +75,13 @@ pub struct VoteV1 {
 pub struct EntryV1 {
     /// Position in the log.
     pub id: LogIdV1,
-    /// The kind of entry: 0 for a blank entry, 1 for data and 2 for a membership change.
+    /// The kind of entry: 0 for a blank (no-op) entry, 1 for data and 2 for a membership change.
     pub kind: u8,
     /// Payload.
     pub data: Bytes,
 }
 
-/// A group's membership: its voters and the node that hosts each replica.
+/// A Raft group's membership: its voters and the node that hosts each replica.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct MembershipV1 {
     /// The replica ids of the voters, with one list per configuration. There are two lists during
@@ -96,8 +96,8 @@ pub struct MembershipV1 {
 pub struct AppendV1 {
     /// Id of the Raft group.
     pub group: u32,
-    /// Id of the recipient replica. If the node has replaced that replica, the new one must not
-    /// accept the message.
+    /// Id of the recipient replica. If the node has since replaced that replica with a new one, the
+    /// new replica must not accept the message.
     pub target: u64,
     /// The leader's vote.
     pub vote: VoteV1,
@@ -116,7 +116,8 @@ pub enum AppendResponseV1 {
     Matched(Option<LogIdV1>),
     /// The follower's entry at this position is missing or differs from the leader's entry.
     Conflict(LogIdV1),
-    /// The follower has a higher vote than the sender.
+    /// The follower rejected the append because its own vote supersedes the sender's, for example
+    /// by being from a later term.
     HigherVote(VoteV1),
     /// The recipient replica does not exist on this node or has stopped.
     Absent,
@@ -193,8 +194,8 @@ pub enum ChunkResponseV1 {
     /// The sender should continue at this byte offset. The recipient may already have chunks from
     /// an earlier attempt.
     Continue(u64),
-    /// The transfer is complete. The snapshot was installed unless the returned vote is higher than
-    /// the sender's.
+    /// The transfer is complete, and the recipient returns its current vote. The snapshot was
+    /// installed unless that vote supersedes the sender's vote.
     Done(VoteV1),
     /// The recipient replica does not exist on this node.
     Absent,

@@ -41,8 +41,9 @@ pub use super::leadership::Leadership;
 type RaftHandle = Raft<Types, Adapter>;
 type AppendJob = (openraft::raft::AppendEntriesRequest<Types>, oneshot::Sender<AppendResponseV1>);
 
-/// Maximum number of queued appends from one peer. It leaves room for the peer's current
-/// replication stream and one abandoned stream.
+/// Maximum number of queued appends from one peer. It leaves room for the in-flight appends of two
+/// replication streams: the peer's current stream, and an earlier stream that the peer has
+/// abandoned.
 const APPEND_QUEUE_MAX: usize = 2 * APPENDS_IN_FLIGHT_MAX;
 
 /// The term and index assigned to the initial state of a group that is restored from a backup.
@@ -71,7 +72,8 @@ pub enum ProposeError {
     /// This replica is not the leader. The proposal was not appended to any replica's log.
     #[error("this replica is not the leader")]
     NotLeader,
-    /// The proposal was refused before it reached the group.
+    /// The proposal was refused before it was passed to Raft, for example because the queue of
+    /// pending writes was full.
     #[error("{0}")]
     Refused(nethical_protocol::error::Problem),
     /// The proposal was appended to the log, but this replica does not know whether it was
@@ -106,8 +108,8 @@ pub struct Progress {
     /// Whether the group is in joint consensus, in which both the old and the new voters must
     /// agree.
     pub is_joint: bool,
-    /// Whether the latest membership change has been committed by a quorum. Successful heartbeats
-    /// alone do not imply this.
+    /// Whether the latest membership change has been committed by a quorum. A quorum can be
+    /// responding to heartbeats without having stored the change yet.
     pub is_membership_committed: bool,
 }
 
@@ -127,8 +129,8 @@ struct Inner {
     snapshot_store: SnapshotStore,
     leadership: watch::Receiver<Leadership>,
     timers: Arc<Timers>,
-    /// The task that runs the timers. It is aborted on drop, because its Raft handle would keep the
-    /// Raft core alive.
+    /// The task that runs the timers. It is aborted on drop, because it holds a handle that would
+    /// keep the Raft core (openraft's main task) running.
     timers_task: AbortHandle,
     appends: Mutex<BTreeMap<NodeId, mpsc::Sender<AppendJob>>>,
     incoming: Mutex<Option<Incoming>>,
@@ -176,14 +178,15 @@ fn config(id: GroupId, timing: Timing) -> Arc<Config> {
         // Nethical triggers snapshots itself, based on the size of the log, and then purges the
         // entries that they cover.
         snapshot_policy: openraft::SnapshotPolicy::Never,
-        // Nethical also triggers purges itself. openraft's own policy never purges a group with few
-        // entries, and two independent triggers would conflict.
+        // Nethical also triggers log purges itself. openraft's own policy never purges the log of a
+        // group with few entries, and two independent triggers would conflict.
         max_in_snapshot_log_to_keep: u64::MAX,
         max_payload_entries: 64,
         api_channel_size: Some(1_024),
         notification_channel_size: Some(4_096),
-        // This must stay disabled. A restarted leader that lost its unflushed entries and resumed
-        // its term would fork the log.
+        // This option lets a restarted leader resume its term, and must stay disabled. A leader
+        // that lost its unflushed entries in the restart would write different entries with the
+        // same term and index. Only the simulator enables the option, as an injected bug.
         enable_leader_restore: Some(probe::planted("leader-restore")),
         enable_pre_vote: Some(true),
         ..Config::default()
@@ -266,9 +269,9 @@ impl Group {
 
     /// Like [`Group::bootstrap`], but initializes the state machine from the snapshot `state`.
     ///
-    /// The replica installs the snapshot as if it came from a term 1 leader that is not a member of
-    /// the group. Every initial replica must be given the same state. A replica that has already
-    /// voted in a later term ignores the snapshot and receives the state from the real leader.
+    /// The replica installs the snapshot as if it came from a fictitious leader in term 1. Every
+    /// initial replica must be given the same state. A replica that has already voted in a later
+    /// term ignores the snapshot and receives the state from the real leader.
     pub async fn bootstrap_from(&self, members: BTreeMap<u64, NodeId>, state: Vec<u8>) -> Result<(), Fault> {
         let (term, index) = RESTORED_POSITION;
         let last_log_id = Some(log_id(term, index));
@@ -314,8 +317,8 @@ impl Group {
         let _ = self.inner.raft.trigger().snapshot().await;
     }
 
-    /// Takes snapshots until at most [`SNAPSHOT_LOG_BYTES`] of applied entries follow the newest
-    /// snapshot. This method has no timeout, so the caller must apply one.
+    /// Takes snapshots until a restart would have to replay at most [`SNAPSHOT_LOG_BYTES`] of
+    /// applied entries. This method has no timeout, so the caller must apply one.
     pub async fn snapshot_long_log(&self, clock: &dyn Clock) {
         loop {
             let Progress { applied, snapshot, .. } = self.progress();
@@ -323,7 +326,8 @@ impl Group {
             if replayed_bytes <= SNAPSHOT_LOG_BYTES || !self.is_running() {
                 return;
             }
-            // openraft ignores the request while it is building another snapshot.
+            // Repeat the request, because openraft ignores it while it is building another
+            // snapshot.
             self.snapshot().await;
             clock.sleep(Duration::from_millis(20)).await;
         }
@@ -421,8 +425,8 @@ impl Group {
 
     /// Returns `true` while the Raft core is running.
     pub fn is_running(&self) -> bool {
-        // A core that panicked reports no error. It only closes its metrics channel, which sets
-        // `ended`.
+        // A Raft core that panicked reports no error. It only closes its metrics channel, which
+        // causes `ended` to be set.
         !self.inner.ended.load(Ordering::SeqCst) && self.inner.raft.metrics().borrow_watched().running_state.is_ok()
     }
 
@@ -434,8 +438,8 @@ impl Group {
 }
 
 impl Group {
-    /// Handles a Raft message for this group and returns the response. Messages on the same lane
-    /// are processed in order.
+    /// Handles a Raft message for this group and returns the response. Messages that arrive on the
+    /// same transport lane are processed in order.
     pub fn handle(&self, from: NodeId, lane: Lane, kind: u16, body: Bytes) -> BoxFuture<'static, Bytes> {
         match kind {
             codec::KIND_APPEND => self.on_append(from, lane, body),
@@ -451,9 +455,10 @@ impl Group {
         if target != self.inner.replica.0 {
             return async { AppendResponseV1::Absent.to_bytes() }.boxed();
         }
-        // Only heartbeats, which have their own lane, may bypass the queue. An empty append on the
-        // log lane must stay in order. If it overtook earlier entries, the follower would report a
-        // conflict at an index that the leader already considers replicated.
+        // Only heartbeats, which arrive on `Lane::Pulse`, may bypass the queue. Appends on
+        // `Lane::Log` must stay in order, even if they are empty. If an empty append overtook
+        // earlier entries, the follower would report a conflict at an index that the leader already
+        // considers replicated.
         if lane == Lane::Pulse {
             return self.clone().on_heartbeat(request).boxed();
         }
@@ -580,7 +585,8 @@ enum Step {
 }
 
 /// Passes one peer's appends through the Raft core's pipeline and responds to them in order. It
-/// stops at the first error, after which the leader resumes from the follower's position.
+/// stops at the first error. The leader then resumes replication from the position that the
+/// follower's log has reached.
 async fn run_appends(raft: RaftHandle, jobs: mpsc::Receiver<AppendJob>) {
     let (waiting_tx, mut waiting) = mpsc::channel::<oneshot::Sender<AppendResponseV1>>(APPEND_QUEUE_MAX * 2);
     let requests = futures::stream::unfold((jobs, waiting_tx), |(mut jobs, waiting)| async move {

@@ -1,9 +1,10 @@
-//! openraft's log storage for one group. It combines the node's write-ahead log with an in-memory
-//! cache of recent entries.
+//! openraft's log storage for one Raft group. It combines the node's write-ahead log with an
+//! in-memory cache of recent entries.
 //!
 //! `append` makes entries readable immediately, and the write-ahead log reports later when they are
-//! durable. `save_vote` returns only when the vote is durable, and votes are ordered with appends.
-//! Replication reads from the cache, and reads from disk only if a follower is far behind.
+//! durable. `save_vote` returns only when the vote is durable. Votes and appends reach the disk in
+//! the order in which they were issued. Replication reads from the cache, and reads from disk only
+//! if a follower is far behind.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -39,7 +40,7 @@ const _: () = assert!(ENTRY_BYTES_MAX + SENT_BYTES_MAX < FRAME_BYTES_MAX);
 /// Term, index and payload of an entry for the state machine.
 pub type Command = (u64, u64, Bytes);
 
-/// One group's log. Clones share it.
+/// One Raft group's log. Clones refer to the same log.
 #[derive(Clone)]
 pub struct LogStore {
     wal: Wal,
@@ -48,8 +49,9 @@ pub struct LogStore {
     /// Index of the last entry that is durable on this node. Later entries are never evicted from
     /// the cache.
     durable: Arc<AtomicU64>,
-    /// Index up to which openraft has been asked to purge. It may delay the purge, but it
-    /// immediately starts sending snapshots to followers that need those entries.
+    /// Index up to which openraft has been asked to purge the log. openraft may delay the purge,
+    /// but it immediately treats those entries as gone. A follower that needs them is sent a
+    /// snapshot instead.
     pub(super) purging: Arc<AtomicU64>,
 }
 
@@ -61,8 +63,8 @@ struct Inner {
     last: Option<LogId>,
     ring: BTreeMap<u64, Entry>,
     ring_bytes: usize,
-    /// Number of truncations so far. A flush is not reported to the simulator if a truncation
-    /// happened while it was in progress.
+    /// Number of times that the log has been truncated. This is used to detect a truncation during
+    /// a flush, in which case the flush is not reported to the simulator.
     cuts: u64,
 }
 
@@ -311,7 +313,8 @@ impl RaftLogStorage<Types> for LogStore {
 
     async fn read_committed(&mut self) -> Result<Option<LogId>, io::Error> {
         let inner = self.inner.lock();
-        // The committed position may have been saved before the entries themselves were durable.
+        // Cap the committed position at the last entry. The position may have been saved before the
+        // entries that it covers were durable.
         Ok(inner.committed.min(inner.last))
     }
 

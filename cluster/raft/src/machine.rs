@@ -23,17 +23,17 @@ use super::types::{
     EntryPayload, LogId, Reply, Snapshot, SnapshotData, SnapshotMeta, StoredMembership, Types, term_of,
 };
 
-/// Maximum time to wait for the audit segment writer before rewriting a lost snapshot. The wait
-/// must be limited because no entries are applied during it, and a replica that is still copying
-/// its audit log could take much longer.
+/// Maximum time to wait for audit records to become durable before a missing or corrupt snapshot is
+/// rewritten. The wait must be limited because no entries are applied during it. A replica that is
+/// still copying its audit log from a peer could otherwise wait much longer.
 const REWRITE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Encodes a copy of a group's state as checksummed bytes. It runs on the blocking pool while the
 /// state machine continues to apply entries.
 pub type SnapshotEncoder = Box<dyn FnOnce() -> Result<Vec<u8>, Fault> + Send + Sync>;
 
-/// The replicated state machine of a Raft group. It receives committed entries in log order, each
-/// once per process lifetime.
+/// The replicated state machine of a Raft group. It receives committed entries in log order. It
+/// receives each entry only once, unless the process restarts.
 pub trait Machine: Send + 'static {
     /// Applies one entry. `wanted` is `true` if a caller on this node is waiting for the reply.
     fn apply(&mut self, term: u64, index: u64, payload: &Bytes, wanted: bool) -> Result<Reply, Fault>;
@@ -42,8 +42,8 @@ pub trait Machine: Send + 'static {
     fn snapshot(&mut self) -> SnapshotEncoder;
     /// Replaces the state with a snapshot. Returns a [`Fault`] if the bytes are invalid.
     fn restore(&mut self, bytes: &[u8]) -> Result<(), Fault>;
-    /// Returns the number of audit leaves that must be durable in audit segments before a snapshot
-    /// of the current state may be used for a restart.
+    /// Returns the number of audit records (leaves of the audit log) that must be on disk before a
+    /// snapshot of the current state may be used for a restart.
     fn leaves(&self) -> u64 {
         0
     }
@@ -68,9 +68,9 @@ impl Adapter {
     /// Restores `machine` from the newest local snapshot, if there is one, and returns that
     /// snapshot along with the adapter.
     ///
-    /// openraft requests the snapshot twice during startup. It is served from memory for as long as
-    /// the caller holds the returned `Arc`. The caller must drop the `Arc` before the group can
-    /// build or receive another snapshot.
+    /// openraft requests the snapshot twice during startup. The adapter serves these requests from
+    /// memory for as long as the caller holds the returned `Arc`. The caller must drop the `Arc`
+    /// before the group can build or receive another snapshot.
     pub async fn open(
         machine: Arc<Mutex<dyn Machine>>,
         snapshot_store: SnapshotStore,
@@ -111,8 +111,8 @@ impl Adapter {
     }
 }
 
-/// Restores a state machine from a snapshot. It also passes on the new log position immediately,
-/// because the next entry may not arrive for a long time.
+/// Restores a state machine from a snapshot. It also tells the state machine its new log position
+/// immediately, because the next entry may not arrive for a long time.
 fn restore(machine: &mut dyn Machine, meta: &SnapshotMeta, body: &[u8]) -> Result<(), Fault> {
     machine.restore(body)?;
     if let Some(last) = &meta.last_log_id {

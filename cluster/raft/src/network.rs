@@ -41,7 +41,8 @@ pub(super) const APPENDS_IN_FLIGHT_MAX: usize = 2 * ENTRIES_IN_FLIGHT_MAX;
 /// catching up from filling the transport's queue or receiving more than it can acknowledge in
 /// time.
 const LARGE_APPENDS_IN_FLIGHT_MAX: usize = 8;
-/// An append takes one additional in-flight permit for each multiple of this many bytes.
+/// Large appends count as several appends towards the in-flight limit. An append takes one extra
+/// permit for each multiple of this many bytes.
 const APPEND_UNIT_BYTES: usize = 64 * 1024;
 /// Timeout for the response to an append. When it expires, the replication stream is abandoned.
 const APPEND_TIMEOUT: Duration = Duration::from_secs(2);
@@ -109,7 +110,7 @@ impl From<CodecError> for RPCError<Types> {
     }
 }
 
-/// Returns the number of in-flight permits that an append of this size takes.
+/// Returns how many permits an append of this size takes from the limit on in-flight appends.
 fn places_of(append_bytes: usize) -> u32 {
     (1 + append_bytes / APPEND_UNIT_BYTES).min(APPENDS_IN_FLIGHT_MAX / LARGE_APPENDS_IN_FLIGHT_MAX) as u32
 }
@@ -118,9 +119,10 @@ fn places_of(append_bytes: usize) -> u32 {
 ///
 /// openraft matches responses to appends only by log position. It can therefore mistake the
 /// response to an append for the response to a later commit notice (an empty append) at the same
-/// position. It then concludes that the follower still accepted this leader when the notice was
-/// sent, which is true only within the leader lease. Without this guard, delayed responses could
-/// let a deposed leader confirm a read (ReadIndex).
+/// position. openraft then concludes that the follower still accepted this leader when the notice
+/// was sent. That conclusion is safe only if the notice was sent before the leader lease from the
+/// earlier append expired. Without this guard, delayed responses could let a deposed leader serve a
+/// stale read (through Raft's ReadIndex protocol).
 struct NoticeGuard {
     lease: Duration,
     /// The time at which openraft created the latest commit notice.

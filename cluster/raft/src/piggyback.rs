@@ -1,12 +1,12 @@
 //! Piggybacks the commit index on the next append, instead of sending it in a separate message.
 //!
 //! After each commit, openraft sends every follower an append without entries, called a *commit
-//! notice* here. This doubles the number of messages in a busy group, even though the next append
-//! carries the same information. A notice is therefore delayed briefly, and dropped if another
-//! append follows it.
+//! notice* here. This doubles the number of messages in a busy Raft group, even though the next
+//! append carries the same information. A notice is therefore delayed briefly, and dropped if
+//! another append follows it.
 //!
-//! The delay does not affect clients, because the leader responds from its own state. Followers
-//! only apply entries slightly later.
+//! The delay does not affect clients, because the leader responds to them as soon as it has applied
+//! an entry itself. The only effect is that followers apply entries slightly later.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,7 +24,8 @@ type Append = AppendEntriesRequest<Types>;
 const NOTICE_DELAY: Duration = Duration::from_millis(10);
 
 /// Filters a replication stream, dropping commit notices that a later append makes redundant. The
-/// last append of a stream is never delayed, so heartbeats and probes are sent immediately.
+/// last append of a stream is never delayed. Heartbeats and probes of a follower's log position are
+/// therefore sent immediately, because no other append follows them in their stream.
 pub(super) fn piggyback_commits(
     appends: impl Stream<Item = Append> + Send + Unpin + 'static,
     clock: Arc<dyn Clock>,

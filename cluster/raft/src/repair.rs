@@ -1,22 +1,23 @@
 //! Repairs a replica's corrupt log or snapshot, record by record, with data from the other
 //! replicas.
 //!
-//! This is protocol-aware recovery (Alagappan et al., FAST 2018), except that entry identifiers are
-//! not stored separately from the entries. It does not need a leader, so it works even if every
-//! replica is corrupt:
+//! The method is protocol-aware recovery (Alagappan et al., FAST 2018), except that entry
+//! identifiers are not stored separately from the entries. It does not need a leader, so it works
+//! even if every replica is corrupt:
 //!
-//! 1. The replica saves its intact records in a file, the [`Salvage`]. It does not take part in
-//!    Raft while that file exists.
+//! 1. The corrupt replica saves its intact records in a file, the [`Salvage`]. The replica does not
+//!    take part in Raft while that file exists.
 //! 2. *Every* voter reports which records it has ([`Inventory`]). A quorum is not enough, because
-//!    the corruption may have destroyed a vote for any of the voters.
-//! 3. [`plan()`] selects the most up-to-date log and, for each of its entries, a replica with an
-//!    intact copy. By Raft's Leader Completeness property, that log contains all committed entries.
+//!    the corrupt replica may have voted for any of the voters and lost the record of that vote.
+//! 3. [`plan()`] selects the most up-to-date log. For each entry of that log, it picks a replica
+//!    with an intact copy. By Raft's Leader Completeness property, that log contains all committed
+//!    entries.
 //! 4. [`Repaired::install`] writes that log together with a vote in the highest term. The replica
-//!    then honours all its earlier acknowledgements and cannot vote twice in a term, so it keeps
-//!    its id.
+//!    now has every committed entry that it once acknowledged, and it cannot vote twice in a term.
+//!    It can therefore rejoin its Raft group under its old replica id.
 //!
-//! Data loss goes undetected only if the last entries of a log, and all records of their commit,
-//! are corrupt on every replica that stored them.
+//! Data loss goes undetected in only one case: the last entries of a log are corrupt on every
+//! replica that stored them, and so is every record of their commit.
 
 use std::collections::BTreeSet;
 use std::io;

@@ -1,9 +1,9 @@
 //! The async runtime for openraft. It spawns tasks in the node's [`Scope`], so that they stop with
 //! the node, and draws random numbers from that scope.
 //!
-//! Production and the simulator use the same type, because each task finds its scope through a
-//! task-local variable. The runtime uses Tokio's timers. The simulator pauses Tokio's clock and
-//! advances it in jumps.
+//! Production and the simulator use the same runtime type. This works because each task finds its
+//! node's scope through a task-local variable. The runtime uses Tokio's timers. The simulator
+//! pauses Tokio's clock and advances it in jumps.
 
 use std::future::Future;
 use std::time::Duration;
@@ -22,9 +22,9 @@ type Inner = TokioRuntime;
 /// most distant regions.
 ///
 /// openraft abandons a heartbeat after one heartbeat interval, and this is not configurable.
-/// Without a minimum, a leader whose quorum is farther away would never receive a response. Its
-/// lease would expire, and it would reject reads and writes. With the minimum, heartbeats to a
-/// distant follower are sent once per round trip.
+/// Without a minimum, a leader would never receive a response from a quorum whose round trip takes
+/// longer than that interval. The leader's lease would expire, and the leader would reject reads
+/// and writes. With the minimum, heartbeats to a distant follower are sent once per round trip.
 const TIMEOUT_MIN: Duration = Duration::from_millis(400);
 
 /// The async runtime that all Raft groups use.
@@ -94,8 +94,8 @@ impl AsyncRuntime for NodeRuntime {
         F: FnOnce() -> T + Send + 'static,
         T: Send + 'static,
     {
-        // Run the closure inline. In this configuration openraft passes no blocking work here, and
-        // a separate thread would run outside the node's scope.
+        // Run the closure on the current thread. With Nethical's configuration, openraft never
+        // passes a closure that blocks. A separate thread would also run outside the node's scope.
         std::future::ready(Ok(work()))
     }
 }

@@ -1,7 +1,8 @@
-//! Stores a group's snapshot on disk, as one checksummed file that is replaced atomically.
+//! Stores a Raft group's snapshot on disk, as one checksummed file that is replaced atomically.
 //!
 //! After a restart, the entries that a snapshot covers are not replayed, so their audit records
-//! must already be durable. `save` therefore waits for the audit segment writer first.
+//! must already be durable. `save` therefore first waits until those records have been written to
+//! the audit log's segment files.
 
 use std::io;
 use std::sync::Arc;
@@ -26,7 +27,8 @@ const KIND_META: u16 = 40;
 /// Size in bytes of the parts in which another replica reads the snapshot file during a repair.
 const PART_BYTES: usize = 1024 * 1024;
 
-/// Waits until the given number of audit leaves is durable in the group's audit segments.
+/// Waits until the given number of audit records (leaves) is durable in the segment files of the
+/// group's audit log.
 pub type SealBarrier = Arc<dyn Fn(u64) -> BoxFuture<'static, io::Result<()>> + Send + Sync>;
 
 /// Reads and writes one group's snapshot file. Cheap to clone; clones share the file.
@@ -82,7 +84,8 @@ impl SnapshotStore {
         format!("{}.snap", self.group)
     }
 
-    /// Saves a locally built snapshot, after waiting until `leaves` audit leaves are durable.
+    /// Saves a locally built snapshot, after waiting until the first `leaves` audit records are
+    /// durable.
     pub async fn save(&self, found: &Snapshot, leaves: u64) -> io::Result<()> {
         let meta = found.meta.clone();
         let body = found.snapshot.clone();
@@ -93,8 +96,8 @@ impl SnapshotStore {
         Ok(())
     }
 
-    /// Waits until `leaves` audit leaves are durable, so that [`Self::save`] will not have to wait.
-    /// Returns `TimedOut` after `limit`.
+    /// Waits until the first `leaves` audit records are durable, so that [`Self::save`] will not
+    /// have to wait. Returns `TimedOut` after `limit`.
     pub(crate) async fn await_leaves(&self, leaves: u64, limit: Duration) -> io::Result<()> {
         let late = || io::Error::new(io::ErrorKind::TimedOut, format!("timed out syncing {leaves} audit leaves"));
         nethical_env::timeout(&*self.clock, limit, (self.barrier)(leaves)).await.ok_or_else(late)?
@@ -109,9 +112,9 @@ impl SnapshotStore {
 
     /// Writes a snapshot unless a newer one has already been written.
     ///
-    /// A newer snapshot can arrive from the leader while a local snapshot is waiting for the audit
-    /// segment writer. It must not be overwritten, because the log entries that it covers have been
-    /// deleted.
+    /// A newer snapshot can arrive from the leader while a local snapshot is waiting for its audit
+    /// records to become durable. The newer snapshot must not be overwritten, because the log
+    /// entries that it covers have been deleted.
     async fn write(&self, last: Option<LogId>, file: Bytes) -> io::Result<()> {
         let mut writer = self.writer.lock().await;
         if writer.is_closed {
@@ -141,8 +144,8 @@ impl SnapshotStore {
     }
 
     /// Returns the last index that a restarted replica still has, in either its `log` or its
-    /// snapshot. The snapshot can be ahead, because a snapshot from the leader is acknowledged
-    /// before the log records it.
+    /// snapshot. The snapshot's index can be the higher one, because a replica acknowledges a
+    /// snapshot from the leader before it updates its log.
     ///
     /// Returns `None` if the snapshot is corrupt, because the log no longer contains the entries
     /// that the snapshot covered.
@@ -153,16 +156,18 @@ impl SnapshotStore {
             Err(error) => return Err(error),
         };
         let Some(log) = log else { return Ok(Some(0)) };
-        // A vote is made durable before any snapshot from its term. If the stored vote is older
-        // than the snapshot, the log has lost a vote, and the snapshot is ignored.
+        // A replica always makes its vote for a term durable before it stores a snapshot from that
+        // term. If the stored vote is from an earlier term than the snapshot, the log has lost a
+        // vote, and the snapshot is ignored.
         let term = log.vote.as_deref().map(VoteV1::from_bytes).transpose()?.map(|vote| vote.term);
         let covered = covered.filter(|id| term >= Some(term_of(id))).map(|id| id.index);
         let logged = log.last_index.or(log.purged.as_ref().map(|(index, _)| *index));
         Ok(Some(logged.max(covered).unwrap_or(0)))
     }
 
-    /// Loads the newest snapshot, if there is one. A corrupt file returns `InvalidData`, so that
-    /// the replica is treated as lost instead of empty.
+    /// Loads the newest snapshot, if there is one. Returns `InvalidData` if the file is corrupt, so
+    /// that the caller knows that the replica has lost data and does not mistake it for an empty
+    /// replica.
     pub async fn load(&self) -> io::Result<Option<Snapshot>> {
         if !self.disk.list("snap").await?.contains(&self.name()) {
             return Ok(None);

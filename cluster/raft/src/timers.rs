@@ -1,14 +1,15 @@
 //! Reduces the wakeups of idle Raft groups. This module sends the leader's heartbeats itself, and
-//! enables openraft's ticks only while a replica may need to start an election.
+//! enables openraft's periodic timer only while a replica may need to start an election.
 //!
-//! By default, openraft wakes every replica five times per heartbeat interval, and replicas wake at
-//! different times. A leader needs these ticks only to send heartbeats, and a follower only when
-//! its election timeout may have expired. With this module, all replicas on a node wake together
-//! once per interval. Their heartbeats to the same peer can then share a datagram.
+//! By default, that timer wakes every replica five times per heartbeat interval, and replicas wake
+//! at different times. These wakeups are called *ticks*. A leader needs ticks only to send
+//! heartbeats, and a follower needs them only when its election timeout may have expired. With this
+//! module, all replicas on a node wake together once per interval. Their heartbeats to the same
+//! peer can then share a datagram.
 //!
 //! Elections are not delayed, because ticks resume before the minimum election timeout has passed
-//! since the last heartbeat, and they keep their random phase. Raft's safety does not depend on
-//! these timers.
+//! since the last heartbeat. The ticks of each replica also keep their random offset from those of
+//! other replicas. Raft's safety does not depend on these timers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -80,8 +81,8 @@ impl Timers {
             if here && raft.trigger().heartbeat().await.is_err() {
                 return;
             }
-            // A slow clock may still report a time before the round that has just started, so
-            // `reached` prevents that round from running twice.
+            // After the sleep, a slow clock may still report a time before the scheduled wakeup.
+            // `reached` stores the time of that wakeup, so that it is not scheduled a second time.
             let now = self.now();
             let next = self.round_after(now.max(reached));
             tokio::select! {

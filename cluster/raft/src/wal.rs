@@ -8,35 +8,38 @@
 //! that write. There is no batching timer, so an idle log syncs even a single vote immediately.
 //!
 //! Batches are appended to *segments*, which are fixed-size files that are filled with zeros once
-//! and then recycled. A sync therefore never changes a file's length or allocates blocks. Each
-//! segment begins with a header (its epoch, which is the segment's sequence number, a salt and the
-//! previous segment's epoch), followed by every group's vote, committed position and purged
-//! position. Older segments are therefore needed only for their entries. A segment is recycled once
-//! every group has purged its entries from it *and* a durable batch has recorded that fact.
+//! and then recycled. A sync therefore never changes a file's length or allocates blocks. Segments
+//! are numbered in sequence, and a segment's number is called its *epoch*.
+//!
+//! Each segment begins with a header that contains its epoch, a checksum salt and the previous
+//! segment's epoch. The header is followed by a copy of every Raft group's vote, last committed log
+//! position and last purged log position. Older segments are therefore needed only for their
+//! entries. A segment is recycled once every group has purged its entries from it *and* a durable
+//! batch has recorded that the segment is no longer needed.
 //!
 //! # Recovery
 //! Every batch stores its sequence number, the position where the previous batch ended and a
-//! checksum (see the `record` module). This lets recovery distinguish three cases:
+//! checksum (see the `record` module). A separate file stores the *high-water mark*, which is the
+//! number of a batch that is known to be durable. This lets recovery distinguish three cases:
 //!
-//! - A torn tail is a partly written last batch that was never reported as durable. It is discarded
-//!   ([`Recovered::torn_bytes`]).
-//! - Corruption is an invalid batch that is followed by a later batch ([`Recovered::rot`]).
-//! - A lost tail means that the log ends before its high-water mark, the separately stored number
-//!   of a batch that is known to be durable ([`Recovered::lost_tail`]).
+//! - A *torn tail* is a partly written last batch that was never reported as durable. It is
+//!   discarded ([`Recovered::torn_bytes`]).
+//! - *Corruption* is an invalid batch that is followed by a later batch ([`Recovered::rot`]).
+//! - A *lost tail* means that the log ends before its high-water mark ([`Recovered::lost_tail`]).
 //!
-//! In the last two cases the log has lost acknowledged changes, which may include votes. It then
-//! serves reads but rejects all changes. The caller must either salvage the intact records
-//! ([`crate::repair`]) or record that the replicas are lost, and then reopen the log with
-//! [`WalOptions::reset`], which discards its contents. Until then, every startup reports the same
-//! loss.
+//! In the last two cases the log has lost acknowledged changes, which may include votes. The log
+//! then serves reads but rejects all changes. The caller must either salvage the intact records
+//! ([`crate::repair`]) or record that this node's replicas are lost. The caller must then reopen
+//! the log with [`WalOptions::reset`], which discards the log's contents. Until then, every startup
+//! reports the same loss.
 //!
 //! # Limitations
 //! The log treats payloads as opaque. It does not store a copy of the audit log, enforce Raft's
 //! rules or repair itself.
 //!
-//! The high-water mark is written lazily. If the last few batches are lost (fewer than
-//! [`WalOptions::mark_every`]) and no later batch survives, the loss looks like a torn tail. The
-//! node detects such a loss by querying its peers.
+//! The high-water mark is updated only once every [`WalOptions::mark_every`] batches. If the
+//! batches after the mark are lost and no later batch survives, the loss looks like a torn tail.
+//! The node detects such a loss by querying its peers.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -75,8 +78,8 @@ mod writer;
 /// start of every segment.
 pub const HEAD_BYTES_MAX: usize = 16 * 1024;
 
-/// Callback that runs exactly once, when a change has become durable or has failed. It never runs
-/// after the node's scope has been killed.
+/// Callback that runs exactly once, when a change has become durable or has failed. The exception
+/// is that it never runs after the node's tasks have been stopped by killing their [`Scope`].
 pub type Done = Box<dyn FnOnce(io::Result<()>) + Send>;
 
 /// Callback for an error that makes the log unusable. In production it terminates the process.
@@ -227,7 +230,7 @@ pub struct WalStats {
     pub free_segments: u64,
 }
 
-/// A handle to the node's log. Clones share the log.
+/// A handle to the node's write-ahead log. Clones refer to the same log.
 #[derive(Clone)]
 pub struct Wal {
     shared: Arc<Shared>,
@@ -279,8 +282,8 @@ impl Wal {
         self.awaited(group, Change::Vote(vote))
     }
 
-    /// Saves the committed position as part of the next batch, without triggering a write. The
-    /// position never becomes durable before entries that were queued earlier.
+    /// Saves a group's last committed log position as part of the next batch, without triggering a
+    /// write. The position never becomes durable before entries that were queued earlier.
     pub fn save_committed(&self, group: GroupId, committed: Bytes) {
         match check_head(group, &committed) {
             Ok(()) => self.shared.set_lazy_commit(group, committed),
@@ -297,8 +300,8 @@ impl Wal {
     /// Removes the entries up to and including `up_to`, and saves `payload`, which is Raft's
     /// encoding of that position.
     ///
-    /// The purge is written with the next batch. Segments that it makes unnecessary are recycled
-    /// one batch later.
+    /// The purge is written with the next batch. Segments that are no longer needed after the purge
+    /// are recycled one batch later.
     pub fn purge(&self, group: GroupId, up_to: u64, payload: Bytes) {
         match check_head(group, &payload) {
             Ok(()) => self.shared.push(Op { group, change: Change::Purge(up_to, payload), done: None, headroom: None }),
@@ -338,8 +341,8 @@ impl Wal {
         })
     }
 
-    /// Returns the number of segments that the group's oldest entry prevents from being recycled,
-    /// including the current segment.
+    /// Returns the number of segments that cannot be recycled until the group purges its oldest
+    /// entry. The count runs from the segment with that entry to the current segment, inclusive.
     pub fn pinned_segments(&self, group: GroupId) -> u64 {
         let state = self.shared.state.lock();
         state.index.oldest_epoch_of(group).map_or(0, |epoch| state.files.range(epoch..).count() as u64)

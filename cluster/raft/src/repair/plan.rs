@@ -8,7 +8,8 @@ use crate::codec::{LogIdV1, VoteV1};
 /// of inventories.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Plan {
-    /// A vote that is at least as high as any vote that the replica may have lost.
+    /// The vote to store on the repaired replica. It is at least as recent as any vote that the
+    /// replica may have lost.
     pub vote: Option<VoteV1>,
     /// The replica that supplies the snapshot, and the last position that the snapshot covers.
     pub snapshot: Option<(usize, LogIdV1)>,
@@ -48,9 +49,10 @@ fn committed(all: &[Inventory]) -> impl Iterator<Item = LogIdV1> {
 
 /// Selects a vote that prevents the repaired replica from voting twice in a term.
 ///
-/// A candidate saves its term before it requests votes, so a lost vote cannot be from a later term
-/// than the highest term among all voters. In that term, the replica either follows the known
-/// leader or rejects every other candidate.
+/// A candidate saves its term before it requests votes. A lost vote therefore cannot be from a
+/// later term than the highest term among all voters. If that term has a known leader, the replica
+/// follows that leader. Otherwise the replica gets a vote that makes it reject new candidates in
+/// that term.
 fn vote(all: &[Inventory], last: Option<LogIdV1>) -> Option<VoteV1> {
     let own = all.first()?;
     let for_self = |term| VoteV1 { term, voted_for: own.replica, committed: false };
@@ -60,7 +62,8 @@ fn vote(all: &[Inventory], last: Option<LogIdV1>) -> Option<VoteV1> {
         (Some(vote), term) if vote.term > term => {
             Some(own.vote.filter(|own| *own == vote).unwrap_or(for_self(vote.term)))
         }
-        // Entry 0 is not created by a leader, so no election has taken place yet.
+        // The log has no entry from a term above 0. Entry 0 is written at bootstrap and not by a
+        // leader, so no election has taken place yet.
         (_, 0) => own.vote.or(Some(for_self(0))),
         (_, term) => Some(for_self(term + 1)),
     }
@@ -94,7 +97,8 @@ fn holder(all: &[Inventory], term: u64, index: u64) -> Option<usize> {
 /// Returns the term of the entry that precedes the given entry. It is the same in every log that
 /// contains the given entry.
 fn term_before(all: &[Inventory], term: u64, index: u64) -> Option<u64> {
-    // Entries from the same term have the same leader, and a leader never overwrites its own
+    // If any replica has an entry from the same term at the previous index, that entry is the
+    // predecessor. Both entries come from the same leader, and a leader never overwrites its own
     // entries.
     if holder(all, term, index - 1).is_some() {
         return Some(term);

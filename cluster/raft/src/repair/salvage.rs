@@ -29,15 +29,15 @@ const EXTENSION: &str = ".salvage";
 pub struct Salvage {
     vote: Option<VoteV1>,
     committed: Option<LogIdV1>,
-    /// The entries in index order, possibly with gaps.
+    /// The entries in index order. Some indexes may be missing.
     entries: Vec<Salvaged>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 struct Salvaged {
     id: LogIdV1,
-    /// Term of the preceding entry. It is `None` if a gap in the log could hide that the preceding
-    /// entry was overwritten.
+    /// Term of the preceding entry. It is `None` if an unreadable part of the log may have replaced
+    /// the preceding entry.
     previous_term: Option<u64>,
     payload: Bytes,
 }
@@ -48,16 +48,16 @@ struct Reader {
     vote: Option<VoteV1>,
     committed: Option<LogIdV1>,
     entries: BTreeMap<u64, Salvaged>,
-    /// Entries below this index were read before a gap, so the unreadable records may have
-    /// overwritten them.
+    /// Entries below this index are uncertain. They were followed by an unreadable part of the log,
+    /// which may have replaced them.
     doubtful_below: u64,
 }
 
 impl Reader {
     fn append(&mut self, WalEntry { term, index, payload }: WalEntry) {
         let id = LogIdV1 { term, index };
-        // Ignore a duplicate, which a misdirected write can produce. A different entry at an
-        // existing index replaces that entry and all later entries.
+        // Ignore a duplicate entry, which can appear if the disk wrote data to the wrong location.
+        // A different entry at an existing index replaces the existing entry and all later entries.
         if self.entries.get(&index).is_some_and(|known| known.id == id) {
             return;
         }
@@ -73,8 +73,9 @@ impl Reader {
 impl Salvage {
     /// Reads the intact records of a node's corrupt write-ahead log.
     ///
-    /// Returns `None` if the log has lost its tail. Such a log cannot be repaired safely, because
-    /// all replicas may have lost their tails for the same reason without any evidence of the loss.
+    /// Returns `None` if the log has lost its tail, meaning that acknowledged writes are missing
+    /// from its end. Such a log cannot be repaired safely. The same cause may have removed the tail
+    /// on every replica, and then no replica would show which entries are missing.
     ///
     /// # Errors
     /// Returns an error if a disk operation fails.

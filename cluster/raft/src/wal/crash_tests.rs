@@ -227,8 +227,9 @@ async fn many_incarnations(seed: u64) -> (u64, u64) {
         let history = Arc::new(Mutex::new(History::new(state.clone())));
         for (group, found) in &recovered.groups {
             if found.committed.is_some() {
-                // Committed positions encode change numbers, which restart with each run. The
-                // position from the previous run must therefore be replaced.
+                // In this test, the value of a committed position is the number of changes
+                // requested so far, and that count restarts with each run. The position from the
+                // previous run must therefore be replaced.
                 committed.push(*group);
             }
         }

@@ -1,7 +1,9 @@
-//! In-memory index of all log entries, by group and log index. Lookups never search the log files.
+//! In-memory index of all log entries, by Raft group and log index. Lookups never search the log
+//! files.
 //!
 //! An entry is indexed as soon as it is queued, because Raft must be able to read it before it is
-//! durable. The index uses about 48 bytes per entry, and each entry batches up to 256 commands.
+//! durable. The index uses about 48 bytes per entry, and one entry holds up to 256 state machine
+//! commands.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -24,8 +26,8 @@ pub(super) struct Location {
 /// Where an entry's payload can be read from.
 #[derive(Debug, Clone)]
 pub(super) enum PayloadSource {
-    /// The entry is in memory and not yet durable. The ticket distinguishes it from an earlier
-    /// entry that was queued at the same index and then truncated.
+    /// The entry is in memory and not yet durable. `ticket` is a serial number that distinguishes
+    /// the entry from an earlier one that was queued at the same index and then truncated.
     Queued { ticket: u64, payload: Bytes },
     /// The entry has been written to a segment.
     Written(Location),
@@ -132,9 +134,9 @@ impl Index {
         }
     }
 
-    /// Adds an entry during recovery. A gap before the group's first entry is allowed, because
-    /// earlier entries may have been in a recycled segment. A later purge record must then cover
-    /// the gap, which the caller checks at the end of recovery.
+    /// Adds an entry during recovery. Entries may be missing before the group's first entry,
+    /// because they may have been in a recycled segment. A later record must then show that the
+    /// missing entries were purged. The caller checks this at the end of recovery.
     pub(super) fn restore(&mut self, group: GroupId, index: u64, term: u64, place: PayloadSource) -> Result<(), u64> {
         let entries = self.groups.entry(group).or_default();
         match entries.next() {
@@ -223,7 +225,8 @@ impl Index {
         self.groups.get(&group).map_or(0, |entries| entries.bytes)
     }
 
-    /// Returns the epoch of the segment that contains the group's oldest written entry.
+    /// Returns the epoch (sequence number) of the segment that contains the group's oldest written
+    /// entry.
     pub(super) fn oldest_epoch_of(&self, group: GroupId) -> Option<u64> {
         front_epoch(self.groups.get(&group)?)
     }

@@ -1,10 +1,10 @@
 //! The high-water mark: the sequence number of the latest batch that is known to be durable. It is
 //! stored in two files, which are written alternately.
 //!
-//! The mark lets recovery distinguish a torn tail, which is normal after a crash, from the loss of
-//! acknowledged batches. It is written in the background every few batches, so it is only a lower
-//! bound. The loss of batches after the mark cannot be detected locally. The node detects that by
-//! querying its peers.
+//! A crash can leave the last batch partly written, which is normal. The mark lets recovery
+//! distinguish that case from the loss of acknowledged batches. The mark is written in the
+//! background every few batches, so later batches may also be durable. A node cannot detect the
+//! loss of those later batches from its own disk, so it queries its peers instead.
 
 use std::io;
 use std::sync::Arc;

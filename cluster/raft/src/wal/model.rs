@@ -49,8 +49,8 @@ pub(super) struct History {
     pub(super) states: Vec<State>,
     /// Number of acknowledged changes.
     pub(super) acked: usize,
-    /// Every committed position that was saved. A position is represented by the number of changes
-    /// requested before it.
+    /// Every committed position that was saved. The model uses the number of changes requested so
+    /// far as the value of a position.
     known: BTreeSet<(GroupId, usize)>,
     /// The latest committed position of each group, unless the group has since been removed.
     committed: BTreeMap<GroupId, usize>,

@@ -61,9 +61,10 @@ async fn start(
     let reset = options.reset;
     let mark = found.mark;
     let end = found.end;
-    // After data loss, the high-water mark files may be unreadable. On a reset they are rewritten
-    // only after the first batch of the new log is durable. Otherwise, a crash between the two
-    // steps would make the old log look intact.
+    // After data loss, the high-water mark files may be unreadable. When the log is reset, these
+    // files are rewritten only after the first batch of the new log is durable. If they were
+    // rewritten first, a crash before that batch would leave the damaged log with a valid mark, so
+    // that it would look intact.
     let wanted: Arc<Wanted> = Arc::default();
     let early = if reset { None } else { Some(Marker::open(&*disk, mark, 0, wanted.clone()).await?) };
     let writer = build(disk.clone(), scope.clone(), options, found, shared.clone(), wanted.clone());
@@ -125,8 +126,8 @@ fn build(
     }
 }
 
-/// Discards the recovered state, except for the sequence and epoch numbers, which must not be
-/// reused.
+/// Discards the recovered state. The latest batch sequence number and segment epoch are kept,
+/// because these numbers must not be reused.
 fn drop_everything(found: &mut RecoveredLog) {
     let marked = if let MarkState::At { sequence, .. } = found.mark { sequence } else { 0 };
     let sequence = found.end.map_or(0, |end| end.sequence).max(marked);

@@ -26,8 +26,8 @@ const LAZY_CHANGES_MAX: usize = 1_024;
 
 /// A change to one group's log.
 pub(super) enum Change {
-    /// Appends entries. `ticket` is the ticket of the first entry, and later entries have
-    /// consecutive tickets.
+    /// Appends entries. Each queued entry gets a serial number, called a ticket. `ticket` belongs
+    /// to the first entry, and later entries have consecutive tickets.
     Append {
         entries: Vec<WalEntry>,
         ticket: u64,
@@ -51,8 +51,8 @@ impl Change {
         }
     }
 
-    /// Returns `true` if the change triggers a write. Only purges wait for another change to
-    /// trigger one.
+    /// Returns `true` if queuing the change triggers a write. Every change does, except for a
+    /// purge, which is written together with a later change.
     fn is_awaited(&self) -> bool {
         !matches!(self, Change::Purge(..))
     }
@@ -111,11 +111,12 @@ impl Closed {
     }
 }
 
-/// A group's committed positions that are waiting to be written with a later batch.
+/// A Raft group's committed log positions that are waiting to be written with a later batch.
 ///
 /// A position may be written only after the changes that were queued before it. At most two
-/// positions are stored, and a new position replaces the second. The first is never replaced,
-/// because under constant load the newest position might never become eligible.
+/// positions are stored, and a new position replaces the newer of the two. The older position is
+/// never replaced. Under constant load, the newest position might always be waiting for queued
+/// changes, so no position would ever be written.
 #[derive(Default)]
 struct LazyCommit {
     waiting: VecDeque<(u64, Bytes)>,
@@ -129,7 +130,8 @@ impl LazyCommit {
         self.waiting.push_back((after, value));
     }
 
-    /// Takes the latest position whose preceding changes have all been taken by the writer.
+    /// Removes and returns the latest position that may be written. A position may be written once
+    /// the writer has taken all changes that were queued before it.
     fn take(&mut self, taken: u64) -> Option<Bytes> {
         let mut latest = None;
         while self.waiting.front().is_some_and(|(after, _)| *after <= taken) {
@@ -388,8 +390,9 @@ impl State {
 
     /// Returns the epoch of the oldest segment that is still needed after this batch, if known.
     ///
-    /// The index already reflects all queued changes. A value computed from the index is therefore
-    /// returned only once the writer has taken all changes that were queued when it was computed.
+    /// The epoch is computed from the index, which already reflects queued changes that are not
+    /// part of this batch. The computed epoch is therefore held back until the writer has taken all
+    /// of those changes.
     fn take_floor(&mut self, epoch: u64) -> Option<u64> {
         let needed = self.index.oldest_epoch().unwrap_or(epoch).min(epoch);
         let (after, floor) = *self.floor.get_or_insert((self.queued, needed));

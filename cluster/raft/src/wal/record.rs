@@ -5,10 +5,11 @@
 //! group u32 | term u64 | index u64 | payload
 //! ```
 //!
-//! Integers are little-endian. The checksum covers the whole record except the checksum field, and
-//! is seeded with the segment's epoch and random salt. Stale records in a recycled file are
-//! therefore never valid, and a payload cannot contain a forged record. Decoding never panics,
-//! whatever the input.
+//! Integers are little-endian. The checksum covers the whole record except the checksum field. It
+//! is seeded with the segment's epoch (its sequence number) and a random salt. Stale records in a
+//! recycled file therefore never have a valid checksum. The author of a payload does not know the
+//! salt, and so cannot embed bytes that look like a valid record. Decoding never panics, whatever
+//! the input.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
@@ -40,7 +41,7 @@ pub(super) enum Kind {
     Purge = 6,
     /// A group's committed position. It replaces any earlier position.
     Committed = 7,
-    // 8 was used by an earlier format.
+    // The number 8 is skipped because an earlier format used it.
     /// Invalidates all earlier records of the group.
     Forget = 9,
     /// The only record in a high-water mark file. `index` is the highest batch sequence number
@@ -50,7 +51,8 @@ pub(super) enum Kind {
 
 /// Flag on a [`Kind::Truncate`] record that removes all entries.
 pub(super) const FLAG_ALL: u16 = 1;
-/// Flag on a record that repeats a group's state at the start of a segment.
+/// Flag on a record at the start of a segment that repeats a group's vote, committed position or
+/// purged position.
 pub(super) const FLAG_HEAD: u16 = 2;
 
 impl Kind {

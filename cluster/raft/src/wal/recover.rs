@@ -1,13 +1,15 @@
 //! Recovers the write-ahead log at startup. Recovery finds the valid batches and detects torn
 //! writes and data loss.
 //!
-//! The batches form a single chain across all segments. The chain can end abnormally in three ways:
+//! Each batch records where the previous batch ended, so the batches form a single *chain* across
+//! all segments. The chain can end abnormally in three ways:
 //!
 //! - A *torn tail* is an invalid batch with no later batch after it. It was never reported as
 //!   durable, so it is discarded.
 //! - *Corruption* (`rot` in the code) is an invalid batch followed by a later batch. A crash cannot
 //!   cause this, because each batch is written only after the previous one was synced.
-//! - A *lost tail* is a chain that ends before the high-water mark.
+//! - A *lost tail* is a chain that ends before the high-water mark, which is the separately stored
+//!   number of a batch that is known to be durable.
 //!
 //! This module reports corruption and lost tails, but does not repair them.
 
@@ -41,7 +43,7 @@ pub(super) struct Segment {
     number: u64,
     pub(super) file: Arc<dyn File>,
     bytes: u64,
-    /// See [`FreeFile::is_whole`].
+    /// Whether the file has the full segment size (see [`FreeFile::is_whole`]).
     is_whole: bool,
 }
 
@@ -71,7 +73,7 @@ pub(super) struct RecoveredLog {
     pub(super) free: Vec<FreeFile>,
     pub(super) end: Option<End>,
     pub(super) highest_epoch: u64,
-    /// Epochs found in more than one file.
+    /// Segment epochs that appear in the header of more than one file.
     duplicates: BTreeSet<u64>,
     pub(super) next_number: u64,
     pub(super) mark: MarkState,
@@ -113,8 +115,8 @@ impl RecoveredLog {
         let mut segments = BTreeMap::new();
         for number in names.iter().filter_map(|name| number_of(name)) {
             let file = disk.open(&path_of(number), false).await?;
-            // After a killed process or a failed sync, the page cache may hold data that is not on
-            // the disk.
+            // Sync the file. After a killed process or a failed sync, the page cache may hold data
+            // that is not on the disk.
             file.settle().await?;
             let bytes = file.len().await?;
             let is_whole = bytes >= segment_bytes;
@@ -134,8 +136,8 @@ impl RecoveredLog {
         Ok(segments)
     }
 
-    /// Returns the newest segment that contains a batch. A newer segment can exist without one if a
-    /// crash lost its first batch. Such segments are freed.
+    /// Returns the newest segment that contains a batch. There can be a newer, empty segment if a
+    /// crash lost the first batch written to it. Such empty segments are freed.
     async fn find_last(&mut self, segments: &mut BTreeMap<u64, Segment>) -> io::Result<Option<(Segment, Scan)>> {
         while let Some((_, segment)) = segments.pop_last() {
             let bytes = segment.file.read_at(0, segment.bytes as usize).await?;

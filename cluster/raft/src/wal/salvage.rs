@@ -1,7 +1,8 @@
 //! Reads every intact record of a corrupt log, including the records after the corruption.
 //!
 //! Each record has its own checksum, so reading can resume at the next offset where a checksum
-//! matches. [`crate::repair`] decides how to interpret the records on either side of a gap.
+//! matches. The unreadable bytes that are skipped are called a *gap*. [`crate::repair`] decides how
+//! to interpret the records on either side of a gap.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -16,7 +17,8 @@ use super::mark::{self, MarkState};
 use super::record::{self, BatchMark, FLAG_ALL, Kind, Record, SegmentHead};
 use super::segment::{DIRECTORY, number_of, path_of};
 
-/// One change read from a corrupt log, or a gap between changes. Steps are listed in write order.
+/// One change read from a corrupt log, or an unreadable range between changes. Steps are listed in
+/// write order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Step {
     /// A range of bytes that is not a valid record. It may have contained any changes to any group.
@@ -47,8 +49,8 @@ struct Found {
     is_whole_batch: bool,
 }
 
-/// Returns the log's steps up to the end of its last intact batch. Returns `None` if the log has
-/// lost its tail, or if its end cannot be determined.
+/// Returns the log's steps up to the end of its last intact batch. Returns `None` if acknowledged
+/// batches are missing from the end of the log, or if the end cannot be determined.
 pub(crate) async fn steps(disk: &dyn Disk) -> io::Result<Option<Vec<Step>>> {
     let names = disk.list(DIRECTORY).await?;
     let MarkState::At { sequence: marked, .. } = mark::read(disk, &names).await? else { return Ok(None) };
@@ -103,12 +105,13 @@ fn records(bytes: &Bytes, head: &SegmentHead) -> Vec<Found> {
     found
 }
 
-/// Converts records to steps, inserting a gap wherever a record does not directly follow the
-/// previous one.
+/// Converts records to steps, inserting a [`Step::Gap`] wherever a record does not directly follow
+/// the previous one.
 ///
-/// A record can be intact but misplaced. The end of a torn batch can survive when a shorter batch
-/// overwrites it, and a misdirected write can duplicate records. Both cases are detected because
-/// each batch header stores where the previous batch ended.
+/// A record can be intact but not belong at its location. For example, the end of a partly written
+/// batch can survive when a shorter batch overwrites it. A disk that writes to the wrong location
+/// can also duplicate records. Both cases are detected because each batch header stores where the
+/// previous batch ended.
 fn in_order(found: impl Iterator<Item = Found>) -> Vec<Step> {
     let mut kept: Vec<Found> = Vec::new();
     for one in found {

@@ -288,8 +288,9 @@ async fn every_corrupt_byte_is_harmless_or_reported() {
             scope.kill();
         }
     }
-    // There are nine entries of 332 bytes, each with a 64-byte batch header. A flipped bit in the
-    // last batch is reported as a lost tail, and one in an earlier batch as corruption.
+    // There are nine entries of 332 bytes, each with a 64-byte batch header, so each batch has just
+    // over 390 bytes. A flipped bit in the last batch is reported as a lost tail. A flipped bit in
+    // any of the eight earlier batches is reported as corruption.
     assert!(rotten > 8 * 390 && lost > 390 && harmless > 500, "{rotten} rotten, {lost} lost, {harmless} harmless");
 }
 

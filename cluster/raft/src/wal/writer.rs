@@ -245,7 +245,7 @@ impl Writer {
     }
 
     /// Frees the segments that the last batch recorded as unneeded. Once the current segment is
-    /// half full, also makes sure that a file will be ready for the next one.
+    /// half full, this method also makes sure that a file will be ready for the next segment.
     fn reclaim(&mut self) {
         let freed = self.pool.reclaim(self.end.oldest_epoch);
         if self.end.position > self.options.segment_bytes / 2 {
