@@ -48,7 +48,7 @@ fn render() -> String {
     format!("{}\n", page.trim_end())
 }
 
-/// Collects the runnable commands under `command`, skipping groups that require a subcommand.
+/// Collects the runnable commands under `command`. Commands that require a subcommand are skipped.
 fn collect<'a>(command: &'a Command, leaves: &mut Vec<&'a Command>) {
     for one in command.get_subcommands().filter(|one| one.get_name() != "help" && !one.is_hide_set()) {
         let is_group = one.get_subcommands().any(|inner| inner.get_name() != "help");

@@ -17,8 +17,9 @@ use nethical_os::objects::{RealObjectStorage, StoreLocation};
 use crate::config::environment;
 use crate::output::{Exit, stop};
 
-/// Opens the main store, the key store and the per-home stores of a backup. Credentials are read
-/// from each provider's standard environment variables, such as `AWS_ACCESS_KEY_ID`.
+/// Opens the object stores of a backup: the main store and, if configured, separate stores for the
+/// encryption keys and for individual homes. Credentials are read from each provider's standard
+/// environment variables, such as `AWS_ACCESS_KEY_ID`.
 pub fn open_stores(location: &BackupLocation, clock: &Arc<dyn Clock>) -> anyhow::Result<BackupStores> {
     let open = |setting: &'static str, url: &str| -> anyhow::Result<Arc<dyn ObjectStorage>> {
         let store =
@@ -45,8 +46,8 @@ pub fn offline(location: BackupLocation, keyring: Keyring, dir: &Path) -> anyhow
     Ok(Offline { repository, keyring, clock, scope, pool, disk })
 }
 
-/// Converts a backup error to a command error. An unavailable store exits with 1, because a retry
-/// may succeed. All other errors exit with 3.
+/// Converts a backup error to a command error. The exit code is 1 if an object store is
+/// unavailable, because a retry may succeed. It is 3 (refused) for all other errors.
 pub fn failure(error: BackupError) -> anyhow::Error {
     let exit = if matches!(error, BackupError::Unavailable(_)) { Exit::Failed } else { Exit::Refused };
     stop(exit, error.to_string())

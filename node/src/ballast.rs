@@ -1,12 +1,13 @@
-//! Monitors free space on the data disk and reserves space in a ballast file of zeros.
+//! Monitors free space on the data disk, and reserves space for emergencies in a *ballast file*,
+//! which contains only zeros.
 //!
 //! When a write fails because the disk is full, the ballast file is shrunk to make room
 //! ([`nethical_os::disk::RealDisk::with_reserve`]). A node with a full disk can therefore still
-//! start, accept administrative operations and delete old records.
+//! start, accept administrative operations and delete old records. The file grows back to its full
+//! size once enough space is free.
 //!
 //! When free space drops below four times the ballast size, the cluster stops recording new
-//! decisions, which leaves the remaining space for all other work. The file is restored once enough
-//! space is free.
+//! decisions, which leaves the remaining space for all other work.
 
 use std::fs::OpenOptions;
 use std::io;
@@ -41,8 +42,8 @@ impl Ballast {
         Self { path: directory.join(FILE), bytes, is_short: false, is_full: false, is_refused: false }
     }
 
-    /// Returns `true` if the ballast is used up and less than a quarter of its size is free on the
-    /// disk.
+    /// Returns `true` if the ballast file has shrunk to nothing, and the disk's free space is less
+    /// than a quarter of the configured ballast size.
     pub fn is_exhausted(&self) -> bool {
         self.is_full
     }
@@ -104,7 +105,8 @@ impl Ballast {
 }
 
 /// Returns `true` if the free space is less than four times the ballast size. To avoid flapping, a
-/// disk that was low on space recovers only at five times the ballast size.
+/// disk that was low on space counts as low until its free space reaches five times the ballast
+/// size.
 fn is_short(free: u64, ballast: u64, was_short: bool) -> bool {
     free < ballast.saturating_mul(if was_short { 5 } else { 4 })
 }

@@ -16,9 +16,9 @@ use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
-/// Validity period of the CA and of all certificates. Renewal is manual, and all certificates of a
-/// cluster expire on the same day. A node loses access by leaving the cluster, not through
-/// certificate expiry.
+/// Validity period of the CA and of all certificates. It is long because renewal is manual, and all
+/// certificates of a cluster expire on the same day. Expiry is not needed to revoke access, because
+/// a node loses access when it leaves the cluster.
 const VALID: Duration = Duration::from_secs(10 * 365 * 86_400);
 /// Certificates are backdated by this much, so that a node with a slow clock accepts a newly issued
 /// certificate.

@@ -1,7 +1,7 @@
 //! The command-line interface: commands, global flags and dispatch.
 //!
 //! Exit codes: 0 success, 1 failure, 2 usage error, 3 refused by a safety check, 4 outcome unknown,
-//! 5 hold target not found, 10 unhealthy.
+//! 5 target of a hold (kill switch) not found, 10 cluster unhealthy.
 
 use clap::{CommandFactory, Parser, Subcommand};
 
@@ -113,7 +113,8 @@ mod tests {
 
         let help = definition().render_help().to_string();
         assert!(help.contains("\nGet started:\n  demo  ") && help.contains("--format"), "{help}");
-        // Clap does not wrap the text of a template.
+        // Clap does not wrap the text of a custom help template, so check that each command's line
+        // fits in 80 columns.
         let is_command = |line: &&str| commands.iter().any(|name| line.starts_with(&format!("  {name} ")));
         assert_eq!(help.lines().filter(is_command).filter(|line| line.len() <= 80).count(), commands.len(), "{help}");
     }

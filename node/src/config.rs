@@ -1,10 +1,11 @@
 //! Builds a node's configuration from a TOML file, the environment and flags.
 //!
-//! The layers, in increasing order of precedence, are the built-in defaults, the `--config` file,
-//! the `--env-file`, `NETHICAL_*` environment variables and flags. Problems in all layers are
-//! reported together, with their line numbers. A missing or misspelt residency prevents the node
-//! from starting and never falls back to a permissive default. The `run` module starts a node from
-//! the resulting configuration.
+//! Each source of settings is called a *layer*. In increasing order of precedence, the layers are
+//! the built-in defaults, the `--config` file, the `--env-file`, `NETHICAL_*` environment variables
+//! and flags. Problems in all layers are reported together, with their line numbers.
+//!
+//! If the data residency setting is missing or misspelt, the node does not start. It never falls
+//! back to a permissive default. The `run` module starts a node from the resulting configuration.
 #![allow(clippy::disallowed_methods, reason = "the node's outermost layer reads files and the environment")]
 
 use nethical_protocol::ids::NodeId;
@@ -40,7 +41,8 @@ pub struct PeerConfig {
     pub http: String,
     /// `host:port` at which clients reach the QUIC listener.
     pub quic: String,
-    /// `host:port` of the peer endpoint. A host name is resolved again for each new connection.
+    /// `host:port` at which other nodes reach this member. A host name is resolved again for each
+    /// new connection.
     pub peer: String,
 }
 
@@ -68,8 +70,8 @@ pub enum Severity {
     Warning,
     /// The node does not start until the setting is corrected.
     Error,
-    /// The node refuses to start, with exit code 3, because data could be stored outside its
-    /// residency.
+    /// The node refuses to start, with exit code 3, because data could be stored outside the
+    /// regions that the data residency setting allows.
     Refusal,
 }
 
@@ -78,8 +80,8 @@ pub enum Severity {
 pub struct ConfigProblem {
     /// Severity of the problem.
     pub severity: Severity,
-    /// The source of the offending value. Its `place` is empty if the problem is not tied to a
-    /// layer, as with a missing setting.
+    /// The source of the offending value. Its `place` is empty if the problem does not come from
+    /// any file, variable or flag, as with a missing setting.
     #[serde(flatten)]
     pub origin: Origin,
     /// Description of the problem and how to fix it.

@@ -78,8 +78,8 @@ pub async fn run(args: DemoArgs, format: Format) -> anyhow::Result<()> {
     }
 }
 
-/// Returns instructions for opening the console. The suggested command starts this binary the same
-/// way that the user did, for example through `cargo run`.
+/// Returns instructions for opening the web console. The instructions suggest a command that starts
+/// this binary the way the user started the demo, for example through `cargo run`.
 fn next_step() -> String {
     let program = match std::env::var_os("CARGO_MANIFEST_DIR") {
         Some(_) if cfg!(debug_assertions) => "cargo run --".to_owned(),

@@ -6,7 +6,7 @@
 //! ```text
 //! DIR/dev.lock                    locked while the cluster is running
 //! DIR/dev.sock                    control socket for adding and removing nodes
-//! DIR/dev.json                    the initial shape, and the nodes that have joined or left
+//! DIR/dev.json                    the initial options, and the nodes that have joined or left
 //! DIR/admin-token                 the developer token, which the user's commands find automatically
 //! DIR/ca/ca.pem, ca-key.pem       the development certificate authority
 //! DIR/node-<k>/config.toml        rewritten at each start; data, certificates and keyring are kept
@@ -80,15 +80,16 @@ pub struct DevOptions {
     /// Base port: node k serves QUIC on this port plus k.
     #[arg(long, default_value_t = 9000, value_name = "PORT")]
     pub quic_base: u16,
-    /// Spread all nodes across three zones of this region, so that they share one home.
+    /// Spread all nodes across three zones of this region, so that they share one home (set of
+    /// partitions).
     #[arg(long, value_name = "REGION", value_parser = host::region)]
     pub region: Option<String>,
-    /// Total number of partitions across all homes, used only at the first start. Defaults to one
-    /// per node. Each home gets at least one partition.
+    /// Total number of partitions in the cluster, used only at the first start. Defaults to one per
+    /// node. Each region gets at least one partition.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=256))]
     pub partitions: Option<u32>,
-    /// Witness that cosigns the cluster log, written as `URL VKEY` (see `nethical audit witness`).
-    /// May be repeated.
+    /// Independent server that cosigns the cluster's audit checkpoints, written as `URL VKEY` (see
+    /// `nethical audit witness`). May be repeated.
     #[arg(long = "witness", value_name = "WITNESS")]
     pub witnesses: Vec<String>,
     /// Log filter for the nodes, which write their logs to DIR/node-<k>/log.
@@ -116,7 +117,7 @@ pub struct NodePlace {
     pub http: String,
     /// `host:port` of the QUIC listener.
     pub quic: String,
-    /// `host:port` of the peer endpoint.
+    /// `host:port` of the endpoint that other nodes connect to.
     pub peer: String,
     /// Directory of the node.
     pub dir: PathBuf,
@@ -149,7 +150,7 @@ impl NodePlace {
     }
 }
 
-/// Picks a name for node `id` round-robin. Node 1 gets the first name.
+/// Picks one of `names` for node `id`, round-robin. Node 1 gets the first name.
 fn in_turns(names: &[&str], id: u64) -> String {
     names[id.saturating_sub(1) as usize % names.len()].to_owned()
 }
@@ -170,8 +171,8 @@ impl DevOptions {
             (1..=self.nodes).map(|id| self.place(id, self.region_of(id))).collect::<anyhow::Result<_>>()?;
         let mut addresses = std::collections::BTreeSet::new();
         for address in places.iter().flat_map(|place| [&place.http, &place.quic, &place.peer]) {
-            // HTTP uses TCP and the other endpoints use UDP, so equal port numbers would work, but
-            // they would confuse users.
+            // An HTTP (TCP) port could have the same number as a QUIC or peer (UDP) port without a
+            // conflict. Refuse that too, because it would confuse users.
             if !addresses.insert(address) {
                 let message = format!("{address} would be used twice; move --http-base and --quic-base further apart");
                 return Err(stop(Exit::Usage, message));
@@ -274,7 +275,7 @@ impl DevCluster {
         self.directory.ca_path()
     }
 
-    /// Returns the developer token.
+    /// Returns the developer token, which grants every permission in this cluster.
     pub fn token(&self) -> anyhow::Result<String> {
         self.directory.token()
     }
@@ -325,7 +326,7 @@ impl DevCluster {
     }
 
     /// Waits until `/readyz` returns 200 on each of the nodes `ids`. While waiting, calls `tell`
-    /// with the node that is not ready and the reason.
+    /// with a message that says which node is not ready and why.
     pub async fn wait_ready(&mut self, ids: &[u64], mut tell: impl FnMut(String)) -> anyhow::Result<()> {
         let wait_s = self.options.ready_timeout_s;
         let deadline = Instant::now() + Duration::from_secs(wait_s);

@@ -1,9 +1,13 @@
-//! The encrypted keyring file. A node reads it at startup, and rewrites it to store the cluster id
-//! or a new cosigning seed, or to remove a retired seed.
+//! The encrypted keyring file, which stores a node's secret keys.
+//!
+//! A node reads the file at startup. It rewrites the file to store the cluster id, and to add or
+//! remove a cosigning seed. A cosigning seed is the secret behind the key with which the node signs
+//! audit checkpoints.
 //!
 //! The file contains the cluster's key-encryption key, without which no record can be decrypted, so
-//! a rewrite must never lose the file. The previous version must not remain readable either, so it
-//! is overwritten with zeros before it is deleted. Copies of the file in backups are not affected.
+//! a rewrite must never lose the file. The previous version of the file must not remain readable
+//! after a rewrite, so it is overwritten with zeros before it is deleted. Copies of the file in
+//! backups are not affected.
 #![allow(clippy::disallowed_methods, reason = "the keyring is not part of the node's data directory")]
 
 use std::io;
@@ -40,8 +44,8 @@ impl EncryptedKeyringFile {
         Self { path, kek, turn: Arc::default() }
     }
 
-    /// Creates a handle for a node's keyring, obtaining the key from `keys.kek_command` or else
-    /// from the `keys.kek` file.
+    /// Creates a handle for a node's keyring. The key that decrypts the keyring comes from
+    /// `keys.kek_command` if that is set, and otherwise from the `keys.kek` file.
     pub fn of(config: &NodeConfig) -> anyhow::Result<Self> {
         let (text, source) = match (&config.kek_command, &config.kek_path) {
             (Some(command), _) => {
@@ -86,8 +90,8 @@ impl EncryptedKeyringFile {
         async move { tokio::task::spawn_blocking(rewrite).await.map_err(io::Error::other)? }.boxed()
     }
 
-    /// Replaces the file atomically. The previous version stays reachable through a hard link with
-    /// the suffix `.old` until it has been overwritten.
+    /// Replaces the file atomically. A hard link with the suffix `.old` keeps the previous version
+    /// accessible until it has been overwritten with zeros.
     fn replace(&self, bytes: &[u8]) -> io::Result<()> {
         self.sweep()?;
         std::fs::hard_link(&self.path, self.beside("old"))?;

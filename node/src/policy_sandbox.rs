@@ -1,8 +1,9 @@
-//! The child process in which a node validates untrusted policy bundles, and its resource limits.
+//! The child process in which a node validates untrusted policy bundles (sets of Cedar policies),
+//! and the resource limits of that process.
 //!
-//! `nethical_policy` rejects known kinds of expensive bundles, with the same result on every host.
-//! The CPU, memory and time limits in this module are a backstop for the expensive bundles that it
-//! misses.
+//! Some bundles are very expensive to validate. `nethical_policy` rejects the known kinds with
+//! checks that give the same result on every host. The CPU, memory and time limits in this module
+//! stop any expensive bundle that those checks miss.
 
 use std::io::Write;
 use std::process::ExitCode;

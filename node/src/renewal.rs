@@ -85,9 +85,9 @@ impl Files {
         identity(self.http.as_ref().unwrap_or(&self.node), self.client_ca_roots()?)
     }
 
-    /// Fails if other nodes would reject the node certificate, or if the HTTP certificate has
-    /// changed and is expired. An unchanged HTTP certificate may be expired, so that it does not
-    /// block renewal of the node certificate.
+    /// Validates reloaded files. Fails if other nodes would reject the node certificate, or if the
+    /// HTTP certificate has been replaced with an expired one. An expired HTTP certificate is
+    /// accepted if it is unchanged, so that it does not block renewal of the node certificate.
     fn check(&self, old: &Self) -> anyhow::Result<()> {
         let Identity { chain, authorities, .. } = self.peer()?;
         let now = UnixTime::now();

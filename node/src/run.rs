@@ -51,7 +51,7 @@ mod ledger_metrics;
 mod listeners;
 mod maintenance;
 
-/// How long shutdown waits for audit segments to be written.
+/// How long shutdown waits for audit records to be written to their segment files.
 const SEAL_WAIT: Duration = Duration::from_secs(5);
 /// How long shutdown waits for snapshots to be written.
 const SNAPSHOT_WAIT: Duration = Duration::from_secs(2);
@@ -105,17 +105,19 @@ enum Ended {
     Left,
 }
 
-/// Returns the log filter for `level`. The openraft and ractor libraries warn repeatedly about
-/// every unreachable peer, which `/readyz` already reports. They are therefore limited to errors
-/// unless `level` mentions them. `ractor` is matched as a prefix, so it also covers ractor_cluster
-/// and the span that ractor opens for each actor.
+/// Returns the log filter for `level`.
+///
+/// The openraft and ractor libraries warn repeatedly about every unreachable peer, which `/readyz`
+/// already reports. The filter therefore only lets their errors through, unless `level` mentions
+/// the library. Log targets are matched by prefix, so the rule for `ractor` also covers
+/// `ractor_cluster` and the tracing span that ractor opens for each actor.
 fn filter(level: &str) -> String {
     let noisy = ["openraft", "ractor"].into_iter().filter(|library| !level.contains(library));
     noisy.fold(level.to_owned(), |filter, library| format!("{filter},{library}=error"))
 }
 
 /// Returns the number of worker threads: `TOKIO_WORKER_THREADS` if it is set, and otherwise one per
-/// core. The minimum is two, so that one thread can send heartbeats while another evaluates an
+/// core. The minimum is two, so that one thread can send Raft heartbeats while another evaluates an
 /// action.
 fn worker_threads() -> usize {
     let given = std::env::var("TOKIO_WORKER_THREADS").ok().and_then(|count| count.parse::<usize>().ok());
@@ -149,8 +151,8 @@ fn unlocked(data: &str, error: std::io::Error) -> anyhow::Error {
 
 async fn serve_in(scope: &Scope, disk: RealDisk, ballast: Ballast, config: &NodeConfig) -> anyhow::Result<Ended> {
     let options = options(config);
-    // Compare the configuration with the data directory before loading keys and certificates, which
-    // would produce a less clear error for a wrong cluster name or node id.
+    // Compare the configuration with the data directory first. If the cluster name or node id is
+    // wrong, loading the keys and certificates would fail too, but with a less clear error.
     bootstrap::fit(&disk, &options).await.map_err(refused)?;
     let listener = TcpListener::bind(config.http_listen)
         .await
@@ -204,9 +206,12 @@ async fn serve_in(scope: &Scope, disk: RealDisk, ballast: Ballast, config: &Node
     ended
 }
 
-/// Waits until most peers are found to belong to a different cluster, and returns the reason to
-/// stop. Returns `None` as soon as the node reaches its own control group, because peers with the
-/// wrong data must not stop a working node.
+/// Waits until most peers turn out to belong to a different cluster, and returns the error with
+/// which this node must exit.
+///
+/// Returns `None` as soon as this node reaches its control group, the Raft group that stores the
+/// cluster's configuration. The node is then known to work, and peers that were started with the
+/// wrong data must not stop it.
 async fn refused_as_foreign(handles: &NodeHandles, transport: &QuicPeerTransport) -> Option<Refusal> {
     let peers = tokio::select! {
         biased;
@@ -222,8 +227,9 @@ async fn refused_as_foreign(handles: &NodeHandles, transport: &QuicPeerTransport
     )))
 }
 
-/// Fails if another process with this node id is already running, either at the configured address
-/// or at the address stored in the data directory.
+/// Fails if another process with this node id is already running. Looks for that process at this
+/// node's configured address, and at the node's last known address, which is stored in the data
+/// directory.
 async fn refuse_duplicate_node(config: &NodeConfig, disk: &RealDisk, identity: Identity) -> anyhow::Result<()> {
     let node = config.node;
     let known = topology::load(disk).await.context("loading the stored topology")?;
@@ -373,9 +379,9 @@ pub async fn wait_for_signal() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Prepares the node's data for shutdown. First snapshots partitions with long logs, so that the
-/// next start does not have to replay them. Then writes all applied entries to audit segments, so
-/// that the stopped node's data can be verified offline.
+/// Prepares the node's data for shutdown. First snapshots the partitions that have long Raft logs,
+/// so that the next start does not have to replay those logs. Then writes the audit records of all
+/// applied log entries to segment files, so that the stopped node's data can be verified offline.
 async fn finish(handles: &NodeHandles) {
     let partitions = handles.replicas.partitions();
     let snapshots = partitions.iter().map(|replica| replica.group.snapshot_long_log(&*handles.env.clock));

@@ -1,7 +1,7 @@
 //! The `nethical` executable.
 //!
-//! The executable embeds the console and the documentation. It is a separate package so that
-//! changing them does not recompile the node library.
+//! The executable embeds the web console and the documentation. It is a separate package so that a
+//! change to the console or the documentation does not recompile the node library.
 
 use nethical_node::Build;
 

@@ -14,7 +14,8 @@ fn help(path: &[&str]) -> (String, Vec<String>) {
     let output = nethical(&[path, &["--help"]].concat());
     assert_eq!(output.status.code(), Some(0), "{path:?}");
     let text = String::from_utf8(output.stdout).expect("text");
-    // The top level lists its commands under several headings.
+    // `nethical --help` lists its commands under several headings, instead of a single `Commands:`
+    // heading.
     let heading = if path.is_empty() { "\nGet started:\n" } else { "\nCommands:\n" };
     let below = text.split_once(heading).map_or("", |(_, rest)| rest);
     let lines = below.lines().take_while(|line| if path.is_empty() { *line != "Options:" } else { !line.is_empty() });

@@ -82,7 +82,7 @@ mod tests {
     fn no_port_is_reserved_twice_even_while_nothing_listens_on_it() {
         let mut clusters = [Ports::default(), Ports::default()];
         let mut seen = BTreeSet::new();
-        // Each cluster needs more than one block.
+        // Reserve so many ports that each cluster needs more than one block.
         for _ in 0..BLOCK_PORTS / 2 {
             for ports in &mut clusters {
                 for address in ports.reserve_node_addresses().expect("free ports") {
@@ -97,8 +97,8 @@ mod tests {
         let mut ports = Ports::default();
         ports.reserve(1).expect("a free port");
         let next = ports.unused.start;
-        // If binding fails, another program already uses the port, which serves the test equally
-        // well.
+        // Occupy the next port. If binding fails, another program already occupies the port, which
+        // serves the test equally well.
         let _listener = TcpListener::bind((Ipv4Addr::LOCALHOST, next));
 
         assert_ne!(ports.reserve(1).expect("a free port"), next);

@@ -13,8 +13,8 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use rustix::process::{Pid, Signal, kill_process};
 
-/// How often an asynchronous wait checks whether the process has exited. Polling lets the same type
-/// serve synchronous tests, which have no Tokio runtime.
+/// How often an asynchronous wait checks whether the process has exited. [`Process`] polls instead
+/// of relying on Tokio's process support, so that synchronous tests can use it without a runtime.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Maximum number of bytes that [`log_tail`] reads.
 const LOG_TAIL_BYTES: u64 = 2_000;

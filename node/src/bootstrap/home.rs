@@ -1,5 +1,6 @@
-//! Reads a cluster directory, which contains the certificate authority (CA), the cluster keys and
-//! the settings that all nodes share.
+//! Reads a cluster directory, the directory that `nethical init` or `nethical dev` creates. It
+//! contains the certificate authority (CA), the cluster's encryption keys and the settings that all
+//! nodes share.
 
 use std::path::{Path, PathBuf};
 
@@ -15,9 +16,10 @@ use crate::config::file::Setting;
 use crate::config::keys::Kind;
 use crate::config::{Layers, Origin, PeerConfig};
 
-/// Settings that are not copied from an existing node to a new node. A new node learns the number
-/// of partitions from the cluster and never bootstraps it. The output of `keys.kek_command`
-/// decrypts only the keyring of the node that it was configured for.
+/// Settings that are not copied from an existing node to a new node. The `cluster.*` settings do
+/// not apply, because a new node never bootstraps the cluster and learns the number of partitions
+/// when it joins. `keys.kek_command` does not apply, because the key that it prints decrypts only
+/// the existing node's keyring.
 const OWN: [&str; 5] =
     ["cluster.partitions", "cluster.bootstrap", "cluster.joined", "cluster.restored", "keys.kek_command"];
 /// Hint for errors about a directory that is not a cluster directory.
@@ -90,8 +92,8 @@ pub fn nodes(dir: &Path) -> anyhow::Result<Vec<PathBuf>> {
 }
 
 /// Returns the settings in a node's configuration file that apply to every node. Paths are omitted
-/// because they may not exist on another host. Home settings are omitted because the cluster stores
-/// their current values.
+/// because they may not exist on another host. The `home.*` settings are omitted because the
+/// cluster stores their current values.
 fn shared(config: &Path) -> Settings {
     let is_own = |setting: &&Setting| {
         let path = setting.key.path;

@@ -44,8 +44,8 @@ pub fn is_loopback(host: &str) -> bool {
     host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
 }
 
-/// Returns the listen address of a node that is advertised as `address`. A loopback host listens on
-/// loopback, and any other host listens on all interfaces.
+/// Returns the listen address of a node that is advertised as `address`. If the advertised host is
+/// a loopback address, the node listens only on loopback. Otherwise, it listens on all interfaces.
 pub fn listen(address: &str) -> String {
     let (host, port) = split(address).unwrap_or((address, 0));
     let ip = match host.parse::<IpAddr>() {

@@ -40,7 +40,8 @@ pub struct JoinFile {
     pub ports: Ports,
     /// Existing members that the new node contacts to discover the cluster.
     pub members: Vec<Member>,
-    /// The settings that all nodes share, plus the home settings for the new node's region.
+    /// The settings that all nodes share, plus the `home.*` settings, such as data residency, for
+    /// the new node's region.
     pub settings: Settings,
     /// The CA certificate in PEM format.
     pub ca: String,
@@ -103,9 +104,11 @@ fn peer_config(id: NodeId, region: &str, zone: &str, host: &str, ports: Ports) -
     PeerConfig { id, region: region.to_owned(), zone: zone.to_owned(), peer, http, quic }
 }
 
-/// Chooses the ports of a new node. A node on a new host uses the lowest ports that existing
-/// members use. A node that shares a host gets ports above the highest ports in use there. The
-/// offset depends on the node id, so that pending invitations do not collide.
+/// Chooses the ports of a new node.
+///
+/// A node on a new host uses the lowest ports that existing members use. A node that shares a host
+/// gets ports above the highest ports in use there. How far above depends on the node id, so that
+/// two invited nodes that have not joined yet get different ports.
 ///
 /// # Errors
 /// Fails with exit code 2 if no port can be derived, for example because it would exceed 65,535.

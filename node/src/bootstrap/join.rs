@@ -73,8 +73,8 @@ mod tests {
         let mut home = ClusterDirectory::open(&dir.path().join("zoo")).expect("a whole directory");
         home.cluster_keys.cosigning_seed = Some([1; 32]);
         let members: Vec<Member> = initial_members.iter().map(member).collect();
-        // The region is outside the existing nodes' residency, so the new node could not start if
-        // it inherited that setting.
+        // The existing nodes' data residency setting does not allow this region, so the new node
+        // could not start if it inherited that setting.
         let region = "virginia".to_owned();
         let zone = "a".to_owned();
         let abroad = HomeSpec::of_region("virginia");

@@ -1,8 +1,9 @@
 //! Creates certificate authorities (CAs), certificates and keyrings. Existing files are reused.
 //!
-//! The cluster's key-encryption key (KEK) is stored only in the nodes' keyrings, and each keyring
-//! is encrypted with a separate per-node key. This module does not generate signing seeds, which
-//! nodes create at run time.
+//! A keyring is the file in which a node stores the cluster's key-encryption key (KEK). The KEK is
+//! stored nowhere else, and each node's keyring is encrypted with a different key. This module does
+//! not generate the private keys (seeds) that sign audit checkpoints. Nodes create those keys at
+//! run time.
 #![allow(clippy::disallowed_methods, reason = "these files are made before a node runs with them")]
 
 use std::collections::BTreeMap;
@@ -107,8 +108,8 @@ pub struct EncryptedKeyring {
     pub kek: [u8; KEY_BYTES],
 }
 
-/// Encrypts the cluster keys for a node. The cosigning seed is omitted, because it belongs to the
-/// node that the keys were read from.
+/// Encrypts the cluster keys for a node. The cosigning seed is omitted. It is the private key with
+/// which one node signs audit checkpoints, so it must not be copied to another node.
 pub fn seal(cluster_keys: &Keyring, kek: [u8; KEY_BYTES]) -> anyhow::Result<EncryptedKeyring> {
     let own = Keyring { cosigning_seed: None, ..cluster_keys.clone() };
     Ok(EncryptedKeyring { keyring: own.encode_encrypted(&kek, random()?), kek })

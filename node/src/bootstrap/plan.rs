@@ -26,8 +26,9 @@ const PORTS: [u16; 3] = [8000, 9000, 9100];
 /// peer ports.
 const INITIAL_MEMBERS_MAX: u64 = (PORTS[2] - PORTS[1]) as u64;
 /// Raft timers for a multi-region cluster. The leader lease must outlast one lost heartbeat plus a
-/// round trip of 330 ms. After a leader fails, its lease and one election timeout take at most 2.4
-/// s, which leaves time to recover from a split vote within 5 s.
+/// round trip of 330 ms. After a leader fails, waiting for its lease to expire and then for one
+/// election timeout takes at most 2.4 s. Failover can therefore finish within 5 s even if the first
+/// election ends in a split vote.
 const TIMERS_BETWEEN_REGIONS: [(&str, u64); 3] =
     [("raft.heartbeat_ms", 250), ("raft.election_min_ms", 750), ("raft.election_max_ms", 1_200)];
 /// The value of `--admin-token` that requests a randomly generated token.
@@ -40,8 +41,8 @@ pub(super) const HEAD: &str = "Written by `nethical init`. Run `nethical config 
 /// The options of `nethical init` that describe the new cluster.
 #[derive(Debug, Args)]
 pub struct Plan {
-    /// Name of the cluster. It is part of the identifier (origin) of every audit log and cannot be
-    /// changed later.
+    /// Name of the cluster. It is part of the identifier of every audit log and cannot be changed
+    /// later.
     #[arg(long, value_name = "NAME", value_parser = name, required_unless_present = "restore")]
     pub name: Option<String>,
     /// Comma-separated regions of the nodes. Each region gets a home (a set of partitions) with the
@@ -58,12 +59,12 @@ pub struct Plan {
     /// Number of nodes. Defaults to one per host.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=INITIAL_MEMBERS_MAX))]
     pub nodes: Option<u64>,
-    /// Total number of partitions across all homes. Defaults to one per node. Each home gets at
-    /// least one partition, and more as nodes join.
+    /// Total number of partitions across all homes. Defaults to one per node. Each home starts with
+    /// at least one partition, and gains more as nodes join.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1024))]
     pub partitions: Option<u32>,
-    /// The kind of outage that each home must survive. Defaults to a region outage, or to the
-    /// strongest goal that the nodes can meet.
+    /// The kind of outage that each home must survive. Defaults to a region outage. If the nodes
+    /// cannot survive that, the default is the strongest goal that they can meet.
     #[arg(long, value_name = "GOAL", value_parser = one_of(SurvivalGoal::ALL, SurvivalGoal::as_str))]
     pub survive: Option<SurvivalGoal>,
     /// Comma-separated regions, or presets such as EU_GDPR, that records must stay in (data
@@ -90,7 +91,7 @@ pub struct Plan {
     pub backup_region: Option<String>,
 }
 
-/// Validates a cluster name, which becomes part of the origin of every audit log.
+/// Validates a cluster name, which becomes part of the identifier of every audit log.
 fn name(text: &str) -> Result<String, String> {
     let is_fine = |letter: char| letter.is_ascii_alphanumeric() || ['-', '.', '_'].contains(&letter);
     match (1..=64).contains(&text.len()) && text.chars().all(is_fine) {
@@ -131,12 +132,14 @@ impl Plan {
         !self.no_tls && !self.hosts.iter().all(|name| host::is_loopback(name))
     }
 
-    /// Returns the initial topology. The nodes plan the topology again after measuring their
-    /// round-trip times, and may then choose other voters that tolerate the same failures.
+    /// Returns the initial topology, which assigns the replicas of each partition to nodes. After
+    /// measuring their round-trip times, the nodes plan the topology again. They may then place the
+    /// voting replicas differently, but the cluster still tolerates the same failures.
     ///
     /// # Errors
-    /// Fails with exit code 3 if a region has no node, a node region or the backup region is
-    /// outside the residency, or the nodes cannot meet the survival goal.
+    /// Fails with exit code 3 if a region has no node, if `--residency` does not allow a node's
+    /// region or the backup's region, or if the nodes cannot survive the outage given by
+    /// `--survive`.
     pub fn topology(&self) -> anyhow::Result<Topology> {
         let nodes: Vec<RingNode> = self.members().iter().map(PeerConfig::ring_node).collect();
         let home = |region: &str| {
@@ -183,9 +186,10 @@ impl Plan {
             .collect()
     }
 
-    /// Returns the zone of the node at index `turn`. Zones are assigned round-robin. If each region
-    /// is listed only once, every pass through the regions starts one zone later, so that each
-    /// region gets all zones. For example, regions `a,b` and zones `1,2` yield `a/1 b/2 a/2 b/1`.
+    /// Returns the zone of the node at index `turn`. Regions and zones are both assigned
+    /// round-robin, which alone could put all nodes of a region in one zone. So if each region is
+    /// listed only once, every pass through the regions starts one zone later. For example, regions
+    /// `a,b` and zones `1,2` yield `a/1 b/2 a/2 b/1`.
     fn zone(&self, turn: usize, nodes: usize) -> String {
         let regions = self.regions.len();
         let is_shifted = self.zones.len() < nodes && self.distinct_regions().len() == regions;
@@ -244,8 +248,8 @@ mod tests {
     use crate::config::Layers;
     use crate::dev::REGIONS;
 
-    /// Returns a plan without a residency restriction. `regions` and `zones` are comma-separated
-    /// lists.
+    /// Returns a plan without a data residency restriction. `regions` and `zones` are
+    /// comma-separated lists.
     fn spread(regions: &str, zones: &str, nodes: u64) -> Plan {
         let list = |text: &str| text.split_terminator(',').map(str::to_owned).collect();
         let regions = list(regions);

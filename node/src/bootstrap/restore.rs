@@ -38,7 +38,8 @@ use crate::config::keys::parse_home_stores;
 
 /// Name of the restore report file in the new cluster directory.
 pub const REPORT: &str = "restore-report.json";
-/// If the backup is older than this, the operator must confirm that the clock is correct.
+/// If the backup appears older than this, the machine's clock may be wrong, so the operator must
+/// confirm that the clock is correct.
 const CLOCK_JUMP_MAX_NS: u64 = 2 * 24 * 3_600 * 1_000_000_000;
 
 /// The options of `nethical init` that restore a cluster.
@@ -52,15 +53,15 @@ pub struct RestoreArgs {
     /// Directory that `nethical init` created for the former cluster. Its keys decrypt the backup.
     #[arg(long, value_name = "DIR", requires = "restore")]
     pub cluster: Option<PathBuf>,
-    /// Comma-separated partitions whose backup is lost. All their records, counters and holds are
-    /// discarded.
+    /// Comma-separated ids of partitions whose backup is lost. All their audit records, limit
+    /// counters and holds (kill switches) are discarded.
     #[arg(long = "without-partition", value_name = "IDS", requires = "restore", value_delimiter = ',')]
     pub without: Vec<u32>,
-    /// Accept the loss of old records whose segments are missing from the backup.
+    /// Accept the loss of old audit records whose files are missing from the backup.
     #[arg(long, requires = "restore")]
     pub without_missing_records: bool,
-    /// Confirm that this machine's clock is correct, although the backup ends in the future or more
-    /// than two days ago.
+    /// Confirm that this machine's clock is correct, although by this clock the backup's last
+    /// timestamp is in the future or more than two days old.
     #[arg(long, requires = "restore")]
     pub confirm_clock: bool,
 }
@@ -120,8 +121,9 @@ pub async fn restore(
     Ok(RestoredCluster { dir, members, topology: restored.record.topology, report: restored.report })
 }
 
-/// Fails if the restore needs a confirmation that the operator has not given, either for missing
-/// records or for a large clock difference.
+/// Fails if the restore needs a confirmation that the operator has not given. Confirmation is
+/// needed if records are missing, or if this machine's clock differs too much from the backup's
+/// last timestamp.
 fn check_confirmed(report: &RestoreReport, args: &RestoreArgs, now_ns: u64) -> anyhow::Result<()> {
     let lacking = report.partitions.iter().find(|gap| gap.records_missing > 0);
     if let Some(Gap { partition, records_missing, .. }) = lacking.filter(|_| !args.without_missing_records) {
@@ -151,8 +153,9 @@ fn check_confirmed(report: &RestoreReport, args: &RestoreArgs, now_ns: u64) -> a
     Ok(())
 }
 
-/// Opens the backup. The locations of the key store and the per-home stores come from the former
-/// cluster's settings if they are set there, and otherwise from the backup's catalog.
+/// Opens the backup. A backup can have separate object stores for its encryption keys and for
+/// individual homes. Their locations come from the former cluster's settings if they are set there,
+/// and otherwise from the catalog file in the backup.
 async fn open(url: &StoreLocation, former: &ClusterDirectory, scratch: &Path) -> anyhow::Result<Offline> {
     let keyring = Keyring { cosigning_seed: None, cluster_id: None, ..former.cluster_keys.clone() };
     let main = BackupLocation { url: url.to_string(), region: String::new(), keys_url: None, home_urls: Vec::new() };
@@ -172,8 +175,8 @@ async fn check_gone(member: &Member, former: &ClusterDirectory, clock: &Arc<dyn 
     let authority = &former.authority;
     let authorities = load_certificates(&authority.cert_pem)?;
     let (cert, key) = certs::issue_node(authority, node.0, &[])?;
-    // The topology contains addresses only after its first change, so also use the addresses in the
-    // former configuration files.
+    // The topology in the backup lacks node addresses if it never changed after the cluster was
+    // bootstrapped. So also use the addresses in the former cluster's configuration files.
     let listed =
         former.peers()?.into_iter().filter(|peer| peer.ring_node().node == node).map(|peer| peer.peer.to_string());
     let mut addresses: Vec<String> =
@@ -222,8 +225,8 @@ fn write_directories(
     let keyring = Keyring { cosigning_seed: None, cluster_id: None, ..former.cluster_keys.clone() };
     let members = plan.members();
     provision_with(dir, HEAD, &shared, &members, &authority, &keyring)?;
-    // Give each node the settings of its region's existing home, so that no node warns about a
-    // mismatch.
+    // Copy the settings of each region's restored home into the `home.*` settings of that region's
+    // nodes. A node would log a warning if the two differed.
     for member in &members {
         let home = topology.homes.iter().find(|home| home.spec.region == member.region);
         let mut own = shared.clone();

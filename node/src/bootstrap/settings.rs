@@ -38,7 +38,8 @@ pub fn joined(mut shared: Settings) -> Settings {
     shared
 }
 
-/// Returns the `home.*` settings that make a node request this home for its region.
+/// Converts the definition of a home (a set of partitions) to `home.*` settings. A node with these
+/// settings asks the cluster for such a home in the node's region.
 pub fn of_home(home: &HomeSpec) -> Settings {
     let mut all = settings([
         ("home.residency", residency_text(&home.residency)),

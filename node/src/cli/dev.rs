@@ -93,8 +93,9 @@ async fn run_cluster(options: DevOptions, with_sample: bool, format: Format) -> 
     ended
 }
 
-/// Waits until the cluster is ready, and then serves the control socket. Also runs the sample
-/// agents if `with_sample` is set. Runs until it fails or is cancelled.
+/// Waits until the cluster is ready, and then serves the control socket, which receives requests to
+/// add and remove nodes. Also runs the simulated agents if `with_sample` is set. Runs until it
+/// fails or is cancelled.
 async fn supervise(cluster: &mut DevCluster, with_sample: bool, format: Format) -> anyhow::Result<()> {
     cluster.wait_all_ready().await?;
     let socket = ControlSocket::open(cluster.data())?;

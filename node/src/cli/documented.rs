@@ -1,8 +1,9 @@
 //! Checks the `nethical` commands in README.md and `docs/` against the clap definitions.
 //!
-//! A command in a shell code block must parse. A mention in inline code or in a comment may be
-//! incomplete, but its subcommands and flags must exist. Placeholders such as `HOSTS` and `$BACKUP`
-//! are accepted for any value, and a command that contains `…` counts as a mention.
+//! A command in a shell code block must parse. A command in inline code or in a comment is a
+//! *mention*: it may be incomplete, but its subcommands and flags must exist. A command that
+//! contains `…` is also treated as a mention. Placeholders such as `HOSTS` and `$BACKUP` are
+//! accepted for any value.
 //!
 //! The pages are read at run time, so editing them does not recompile this crate.
 #![allow(clippy::disallowed_methods, reason = "reads this repository's own documents")]
@@ -162,7 +163,8 @@ fn check_command(root: &Command, words: &[String]) -> Result<(), String> {
     let mut result = root.clone().try_get_matches_from(words);
     let invalid_value = result.as_ref().err().and_then(|error| error.get(ContextKind::InvalidValue));
     if invalid_value.is_some_and(|value| is_placeholder(&value.to_string())) {
-        // Clap stops at the first error, so parse again to check the rest of the command.
+        // Clap stopped at a placeholder that is not a valid value. Parse again, accepting any
+        // value, to check the rest of the command.
         result = accepting_any_value(super::definition()).try_get_matches_from(words);
     }
 

@@ -1,6 +1,7 @@
 //! `nethical node`: runs a node, or changes the membership of a cluster.
 //!
-//! Before it starts a node, the command loads all configuration layers and refuses unsafe settings.
+//! Before it starts a node, the command merges the configuration from files, environment variables
+//! and flags, and refuses unsafe settings.
 #![allow(clippy::disallowed_methods, reason = "only the node's outermost layer reads the environment")]
 
 use std::path::PathBuf;
@@ -70,7 +71,7 @@ pub struct NodeArgs {
     pub watch_hooks: Option<PathBuf>,
 }
 
-/// The flags that override all other layers.
+/// The flags that override settings from configuration files and the environment.
 #[derive(Debug, Clone, Default, Args)]
 pub struct OverrideArgs {
     /// Id of this node [node.id].
@@ -131,7 +132,7 @@ impl OverrideArgs {
 }
 
 impl NodeArgs {
-    /// Returns the sources of all configuration layers, including the process environment.
+    /// Returns all sources of configuration: the files, the process environment and the flags.
     pub fn layers(&self) -> Layers {
         Layers {
             config: self.config.clone(),

@@ -26,9 +26,9 @@ use nethical_protocol::decision::Verdict;
 use crate::server::http::HookEvent;
 
 const CODING_POLICY: &str = include_str!("../../../config/policies/coding-agent.cedar");
-/// Transcript locations of Claude Code and Codex. Each entry has the environment variable for the
-/// agent's directory, that directory's default relative to the user's home directory, and the
-/// subdirectory with the transcripts.
+/// Transcript locations of Claude Code and Codex. Each entry has three parts: the environment
+/// variable that sets the agent's directory, the default for that directory (relative to the user's
+/// home directory), and the subdirectory with the transcripts.
 const PLACES: [(&str, &str, &str); 2] =
     [("CLAUDE_CONFIG_DIR", ".claude", "projects"), ("CODEX_HOME", ".codex", "sessions")];
 /// The tool arguments that best summarize a call, in order of preference.
@@ -66,7 +66,8 @@ struct Report {
 struct Interruption {
     file: String,
     line: usize,
-    /// `asked`, `denied` or `withheld`.
+    /// What would have happened: `asked` (the call needed approval), `denied`, or `withheld` (the
+    /// content was kept from the model).
     outcome: &'static str,
     tool: String,
     /// The start of the tool call, or of the suspected prompt injection in a tool result. Secrets

@@ -37,8 +37,9 @@ pub fn build(effective: &[Setting], raw: &[RawPeer], problems: &mut Vec<ConfigPr
     Some(config)
 }
 
-/// Checks that the residency allows this node's region. Other members may be outside the residency,
-/// because it applies to only one home. Missing and invalid settings are reported elsewhere.
+/// Checks that the data residency setting allows this node's region. The regions of other members
+/// are not checked, because the setting applies to only one home (set of partitions), not to the
+/// whole cluster. Missing and invalid settings are reported elsewhere.
 pub fn region_fits_residency(effective: &[Setting], problems: &mut Vec<ConfigProblem>) {
     let [Some(region), Some(residency)] = ["node.region", "home.residency"].map(|path| find_valid(effective, path))
     else {
@@ -91,8 +92,8 @@ fn is_endpoint(text: &str) -> bool {
 }
 
 fn contradictions(config: &NodeConfig, effective: &[Setting], problems: &mut Vec<ConfigProblem>) {
-    // Missing and invalid settings have already been reported, so skip conflicts that involve only
-    // their placeholder values.
+    // Missing and invalid settings have already been reported and replaced with placeholder values.
+    // Skip conflicts that involve only those placeholders.
     let mut add_problem = |severity, path: &str, message: &str| {
         if let Some(setting) = find_valid(effective, path) {
             problems.push(ConfigProblem::at(severity, &setting.origin, message));
@@ -123,8 +124,10 @@ fn contradictions(config: &NodeConfig, effective: &[Setting], problems: &mut Vec
     if config.election_min_ms >= config.election_max_ms {
         add_problem(Severity::Error, "raft.election_min_ms", "election_min_ms must be below election_max_ms");
     }
-    // Failover takes the old leader's lease plus one election timeout, followed by a heartbeat and
-    // a fetch of the control state.
+    // A node stops accepting credentials if it has had no contact with the control group (the Raft
+    // group that stores them) for `admission_bound()`. A failover of that group must therefore be
+    // faster. Failover waits for the old leader's lease to expire and for one election timeout. The
+    // node then needs a heartbeat and must fetch the group's state.
     if u128::from(2 * config.election_max_ms + config.heartbeat_ms + 1_500) > admission_bound().as_millis() {
         let message = "election_max_ms is so high that all nodes may refuse API keys and tokens while a failed \
             leader is being replaced";

@@ -7,7 +7,7 @@ use toml::de::{DeTable, DeValue};
 use super::keys::{self, Key, Kind};
 use super::{ConfigProblem, Origin, Severity};
 
-/// The value of a setting in one configuration layer.
+/// The value of a setting in one configuration layer, such as the TOML file or the environment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Setting {
     /// The setting's definition in [`keys::KEYS`].
@@ -25,7 +25,7 @@ impl Setting {
     }
 }
 
-/// A `[[peers]]` entry that has not been validated yet.
+/// A `[[peers]]` entry, which describes one cluster member. It has not been validated yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RawPeer {
     /// The name, value and origin of each field that is present.
@@ -39,7 +39,7 @@ pub struct RawPeer {
 pub struct Content {
     /// Settings in the order in which they were read.
     pub settings: Vec<Setting>,
-    /// Members in file order.
+    /// The `[[peers]]` entries, in the order in which they appear in the file.
     pub peers: Vec<RawPeer>,
     /// Syntax errors and warnings.
     pub problems: Vec<ConfigProblem>,

@@ -1,6 +1,8 @@
 //! The table of all settings, with the field name, path, kind, default and description of each.
-//! [`NodeConfig`], the parsing of files, environment variables and flags, `nethical config print`
-//! and the reference configuration are all based on this table.
+//!
+//! [`NodeConfig`] is generated from this table. The table is also used to parse files, environment
+//! variables and flags, and to produce the reference configuration and the output of
+//! `nethical config print`.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -36,11 +38,13 @@ pub enum Kind {
     Integer(u64, u64),
     /// `true` or `false`.
     Flag,
-    /// A comma-separated list of witnesses, each written as `URL VKEY`.
+    /// A comma-separated list of witnesses, which are independent servers that cosign the audit
+    /// trail. Each is written as `URL VKEY`, where `VKEY` is the witness's public verification key.
     Witnesses,
     /// The location of an object store, or an empty string for no store.
     Objects,
-    /// A comma-separated list of per-home object stores, each written as `HOME=URL`.
+    /// A comma-separated list of `HOME=URL` pairs. Each pair assigns an object store to a home,
+    /// which is a named set of partitions.
     ObjectsByHome,
     /// 64 hex digits.
     Id,
@@ -54,7 +58,8 @@ pub enum Kind {
     Region,
     /// Name of an availability zone; empty if unknown.
     Zone,
-    /// A [`Residency`], written as a comma-separated list of presets and regions.
+    /// The regions that data must stay in (a [`Residency`]). The value is a comma-separated list of
+    /// regions and of presets such as `EU_GDPR`.
     Regions,
 }
 
@@ -92,8 +97,9 @@ const fn default(value: &'static str) -> Key {
     Key { default: Some(value), ..OPTIONAL }
 }
 
-/// Declares [`KEYS`], [`NodeConfig`] and its parser from one row for each setting:
-/// `field: Type = "path", kind, presence, "meaning";`.
+/// Declares [`KEYS`], [`NodeConfig`] and its parser. Each setting is one row of the form
+/// `field: Type = "path", kind, presence, "meaning";`. `presence` is `REQUIRED`, `OPTIONAL`,
+/// `SECRET` or `default("value")`.
 macro_rules! declare_settings {
     ($($field:ident: $type:ty = $path:literal, $kind:expr, $presence:expr, $meaning:literal;)+) => {
         /// All settings except the member list (`[[peers]]`), in the order of
@@ -106,13 +112,15 @@ macro_rules! declare_settings {
         #[derive(Debug, Clone)]
         pub struct NodeConfig {
             $(#[doc = $meaning] pub $field: $type,)+
-            /// The members of the cluster, including this node, sorted by id. These are the initial
-            /// members, or the members at the time when this node was invited.
+            /// The members of the cluster, including this node, sorted by id. For a node that
+            /// joined an existing cluster, this is the membership at the time of its invitation.
+            /// Otherwise, it is the cluster's initial membership.
             pub peers: Vec<PeerConfig>,
         }
 
         impl NodeConfig {
-            /// Parses every field from the text that `text_of` returns for its path.
+            /// Builds the configuration. `text_of` takes the path of a setting and returns the
+            /// value to parse.
             pub(super) fn parse(text_of: impl Fn(&str) -> Option<String>, peers: Vec<PeerConfig>) -> Option<Self> {
                 Some(Self { $($field: FromSetting::from_setting(&text_of($path)?)?,)+ peers })
             }
@@ -265,8 +273,8 @@ impl NodeConfig {
         }
     }
 
-    /// Returns the specification of the home to create for this node's region if the region has no
-    /// home yet.
+    /// Returns the specification of a home (a named set of partitions) for this node's region. That
+    /// home is created if the region does not have one yet.
     pub fn home(&self) -> HomeSpec {
         let Self { survive, storage_redaction, privacy_mode, .. } = *self;
         let residency = self.residency.regions.clone();

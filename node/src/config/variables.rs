@@ -1,9 +1,12 @@
 //! Reads settings from env files and from the process environment.
 //!
 //! Every setting has an environment variable, named `NETHICAL_` followed by the setting's path in
-//! upper case. The variables that V1B3hR/nethical uses in the sample configurations for its
-//! scalability targets are also accepted. Each such variable is either an alias of a setting or
-//! causes a warning that explains why it has no effect.
+//! upper case.
+//!
+//! For compatibility, this module also accepts the variables in the sample configurations of
+//! V1B3hR/nethical, the Python project whose published targets Nethical implements. Some of those
+//! variables are aliases of settings. Each of the others causes a warning that explains why it has
+//! no effect.
 
 use super::file::{Content, Setting};
 use super::keys::{self, KEYS, Key};
@@ -47,7 +50,8 @@ const WITHOUT_EFFECT: &[(&str, &str)] = &[
 const CLIENT_VARIABLES: [&str; 3] = ["NETHICAL_ENDPOINT", "NETHICAL_CA", "NETHICAL_TOKEN"];
 
 impl Content {
-    /// Adds an env file: `NAME=value` lines, `#` comments, optional quotes and `export`.
+    /// Adds the settings in an env file. The file consists of `NAME=value` lines and `#` comments.
+    /// A value may be quoted, and a line may start with `export`.
     pub fn add_env_file(&mut self, path: &str, text: &str) {
         for (index, line) in text.lines().map(str::trim).enumerate() {
             if line.is_empty() || line.starts_with('#') {

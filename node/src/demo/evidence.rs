@@ -1,5 +1,5 @@
-//! The last scene of the demo, which verifies the inclusion proof of one decision and the audit
-//! files while no node is running.
+//! The last scene of the demo, which runs after all nodes have stopped. It verifies the proof that
+//! one decision is included in the audit log, and then verifies the audit files.
 
 use std::path::Path;
 
@@ -21,7 +21,7 @@ use super::story::Story;
 pub struct Evidence {
     /// The decision as the agent received it.
     decision: Decision,
-    /// The leaf that records the decision in the audit log.
+    /// The leaf of the audit log's Merkle tree that records the decision.
     leaf: Vec<u8>,
     proof: Proof,
     keys: LogKeys,

@@ -1,5 +1,5 @@
 //! The demo's client-side ledger, which records every submitted action, its submission time and its
-//! response.
+//! response. The demo later compares this ledger with the cluster's audit trail.
 #![allow(clippy::disallowed_methods, reason = "the demo is a client: it measures its own time")]
 
 use std::collections::{BTreeMap, BTreeSet};

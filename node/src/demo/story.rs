@@ -1,4 +1,5 @@
-//! The demo's narration. It is printed as the demo runs, and also collected as steps for `-o json`.
+//! The demo's narration. It is printed as the demo runs. It is also collected, one [`Step`] per
+//! scene, for the report that `-o json` prints.
 #![allow(clippy::disallowed_methods, reason = "pauses for the reader; there is no node in this process")]
 
 use std::time::Duration;

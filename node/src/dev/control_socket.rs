@@ -21,7 +21,7 @@ use nethical_cli::output::{Exit, exit_code, stop};
 use super::{DevCluster, NodePlace};
 
 const SOCKET: &str = "dev.sock";
-/// Maximum size of a request, and how long the server waits for it to arrive.
+/// Maximum size of a request, and the maximum time that the server waits for a request to arrive.
 const COMMAND_BYTES_MAX: u64 = 4 * 1024;
 const COMMAND_WAIT: Duration = Duration::from_secs(1);
 

@@ -135,8 +135,8 @@ mod tests {
         let directory = DevDirectory::open(dir.path()).expect("free");
         let node = directory.dir().join("node-2");
         std::fs::create_dir_all(&node).expect("made");
-        // This process is running but was not started from the node directory, as if the id had
-        // been reused.
+        // Simulate a reused process id: the test process is running, but it was not started from
+        // the node directory.
         std::fs::write(node.join("pid"), std::process::id().to_string()).expect("written");
         directory.refuse_running_nodes().expect("an unrelated process is ignored");
         let mut command = std::process::Command::new("sh");

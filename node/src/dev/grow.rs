@@ -15,7 +15,8 @@ use crate::bootstrap::home::ClusterDirectory;
 use crate::bootstrap::invitation::{JoinFile, Ports};
 use crate::bootstrap::{host, join};
 
-/// Timeout for listing the members through one node, which may be unresponsive.
+/// Timeout for requesting the member list from one node. It is needed because that node may be
+/// unresponsive.
 const LIST_WAIT: Duration = Duration::from_secs(3);
 
 impl DevCluster {
@@ -56,8 +57,8 @@ impl DevCluster {
         Ok(Done { place, server: admin.address() })
     }
 
-    /// Stops tracking an exited node if it has left the cluster. Returns `false` if the node is
-    /// still a member or no other node can confirm that it has left.
+    /// Stops tracking a node whose process has exited, provided that the node has left the cluster.
+    /// Returns `false` if the node is still a member or no other node can confirm that it has left.
     pub async fn forget_left(&mut self, node: u64) -> anyhow::Result<bool> {
         let Ok((_, found)) = self.server(Some(node)).await else { return Ok(false) };
         if state_of(&found, node) != Some(MemberState::Left) {

@@ -24,16 +24,17 @@ use crate::config::PeerConfig;
 
 /// Name of every development cluster.
 const CLUSTER: &str = "nethical-dev";
-/// Ballast size for each node. It is smaller than the default for a node on a dedicated host, and
-/// is twice the size of a write-ahead log segment.
+/// Size of each node's ballast file, which reserves disk space for when the disk fills up. This is
+/// twice the size of a write-ahead log segment, and less than the default for a node on a dedicated
+/// host.
 const BALLAST_BYTES: u64 = 32 * 1024 * 1024;
 /// Header comment of the generated configuration files.
 const HEAD: &str = "Written by `nethical dev` at each start; edits are lost.";
 /// Name of the file that stores the [`Shape`].
 const FILE: &str = "dev.json";
 
-/// The options that a development cluster was bootstrapped with, and its membership changes since
-/// then.
+/// The options that a development cluster was first started with, and the nodes that have joined or
+/// left since then.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Shape {
     /// Number of initial nodes. It cannot change while the data directory exists.
@@ -52,8 +53,8 @@ pub struct Shape {
 }
 
 impl Shape {
-    /// Reads the shape of the cluster in `dir`, or records it if the cluster is new. Fails if
-    /// `options` describe a different shape, because the existing data depends on the shape.
+    /// Reads the [`Shape`] of the cluster in `dir`, or records it if the cluster is new. Fails if
+    /// `options` conflict with the recorded options, because the existing data depends on them.
     pub fn keep(dir: &Path, options: &DevOptions) -> anyhow::Result<Self> {
         let nodes = options.nodes;
         let region = options.region.clone();
@@ -88,8 +89,9 @@ impl Shape {
 
 /// Creates missing files and rewrites the configuration files.
 ///
-/// If nodes have joined or left, every configuration file lists the current members, because their
-/// ports may have changed while all nodes were down.
+/// If nodes have joined or left, every configuration file lists the current members instead of the
+/// initial ones. The nodes need that list to find each other, because the ports may have changed
+/// while all nodes were down.
 pub fn provision(
     directory: &DevDirectory,
     options: &DevOptions,
@@ -113,8 +115,8 @@ fn shared(options: &DevOptions, token: String) -> Settings {
         ("cluster.name", CLUSTER.to_owned()),
         ("cluster.replicas", REPLICAS.to_string()),
         ("cluster.bootstrap", true.to_string()),
-        // Disable the clock jump check. A development cluster may be stopped for weeks, and all its
-        // nodes share one clock.
+        // Disable the check for clocks that jump forward. A development cluster may be stopped for
+        // weeks, which would look like such a jump. Its nodes also all share one clock.
         ("cluster.clock_jump_max_s", 0.to_string()),
         ("node.ballast_bytes", BALLAST_BYTES.to_string()),
         ("listener.developer_token", token),

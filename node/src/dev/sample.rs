@@ -1,8 +1,8 @@
 //! `nethical dev --sample`: runs the simulated agents in `config/sample.toml` against a cluster.
 //!
-//! Each agent repeats each of its tasks in a separate loop. A session ends at its first blocked
-//! action, and waits if an action needs approval. An agent therefore has at most one pending
-//! approval per task.
+//! A *task* is a sequence of actions, and a *session* is one run of a task. Each agent repeats each
+//! of its tasks in a separate loop. A session ends at its first blocked action, and waits if an
+//! action needs approval. An agent therefore has at most one pending approval per task.
 //!
 //! Each tenant is set up only once, so that manual changes survive a restart. Errors never stop the
 //! cluster. A call that keeps failing is abandoned, and only the first such failure is reported.
@@ -37,11 +37,12 @@ mod fleet;
 
 use fleet::{BUDGET, Fleet, Task, Tenant};
 
-/// At startup, each agent performs this many seconds' worth of work without pausing. A task with a
-/// longer period is called rare.
+/// At startup, each agent immediately runs all the sessions that it would normally run in this many
+/// seconds. A task that repeats less often than this is called *rare*.
 const BURST_S: u64 = 60;
-/// Mean delay before the first session of a rare task, in seconds. An agent's risk score depends on
-/// the fraction of its actions that are violations, so its ordinary work must come first.
+/// Mean delay before the first session of a rare task, in seconds. Some rare tasks violate the
+/// policy, and an agent's risk score depends on the fraction of its actions that are violations.
+/// The delay keeps that fraction low by letting the agent's ordinary work run first.
 const RARE_START_S: f64 = 8.0;
 /// Mean time between the steps of a session, in seconds.
 const STEP_S: f64 = 0.8;
@@ -57,7 +58,7 @@ const POLLS_MAX: usize = 2_000;
 /// The operator name that the sample uses when it quarantines an agent or denies an approval.
 const OPERATOR: &str = "sample";
 
-/// The sample fleet, connected to a cluster.
+/// The simulated agents, together with their clients for a cluster.
 pub struct Sample {
     fleet: Fleet,
     client: Client,
@@ -81,7 +82,8 @@ impl Sample {
         Ok(Self { fleet: Fleet::built_in()?, client, nodes, started: Instant::now(), has_remarked: Cell::new(false) })
     }
 
-    /// Runs the fleet until the future is cancelled. Returns only if no tenant could be set up.
+    /// Runs the simulated agents until the future is cancelled. Returns only if no tenant could be
+    /// set up.
     pub async fn run(&self) {
         let names: Vec<&str> = self.fleet.tenants.iter().map(|tenant| tenant.name.as_str()).collect();
         output::remark(&format!("running sample agents in the tenants {}", names.join(", ")));
@@ -245,8 +247,8 @@ impl Sample {
     }
 }
 
-/// Returns a random number below `end`, relying on each `RandomState` having new keys. The result
-/// is not cryptographically secure.
+/// Returns a random number below `end`. The randomness comes from the hash keys, which differ for
+/// each new `RandomState`. The result is not cryptographically secure.
 fn random_below(end: u64) -> u64 {
     RandomState::new().hash_one(end) % end
 }

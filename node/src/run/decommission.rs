@@ -1,8 +1,9 @@
 //! Wipes the data directory of a node that has left its cluster.
 //!
-//! The node has already deleted each replica as it moved away. However, the shared write-ahead log
-//! still contains old entries, and the keyring contains the cluster keys. A marker file remains in
-//! the directory and prevents the node from starting again.
+//! The node has already deleted each of its replicas when that replica moved to another node.
+//! However, the write-ahead log that the replicas shared still contains old entries, and the
+//! keyring contains the cluster keys. After the wipe, a marker file remains in the directory and
+//! prevents the node from starting again.
 #![allow(clippy::disallowed_methods, reason = "no node runs in this directory any more")]
 
 use std::io::{self, ErrorKind};

@@ -1,9 +1,10 @@
-//! Computes the metrics for approvals, holds and nearly exhausted budgets in the partitions that
-//! this node leads.
+//! Computes the metrics for approvals, holds (kill switches) and nearly exhausted budgets in the
+//! partitions that this node leads.
 //!
-//! Each count scans a whole table while holding the ledger lock. To limit contention, counting runs
-//! infrequently and pauses after each table. It is never triggered by a scrape, because any client
-//! can request a scrape.
+//! The data is in each partition's *ledger*, which is its replicated state machine. Computing a
+//! metric scans a whole table while holding the ledger's lock. To limit contention, the scans run
+//! infrequently and pause after each table. A Prometheus scrape never triggers a scan, because any
+//! client can request a scrape.
 #![allow(clippy::disallowed_methods, reason = "the outermost layer looks at things from time to time")]
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -72,9 +73,9 @@ async fn count_approvals_and_holds(stats: &Stats, led: &[Arc<PartitionReplica>])
     gauge!(HOLDS).set(stats.rules.view().holds(now_ns).count() as f64);
 }
 
-/// Counts the budget counters that are at least 80% spent. A counter is treated as exhausted from
-/// 99%, because a monetary budget rarely reaches its cap exactly: the call that would exceed the
-/// cap is blocked.
+/// Counts the budget counters that are at least 80% spent, and reports those that are at least 99%
+/// spent as exhausted. The threshold is below 100% because spending rarely reaches a monetary cap
+/// exactly: the call that would exceed the cap is blocked.
 async fn count_budgets(stats: &Stats, led: &[Arc<PartitionReplica>]) {
     let view = stats.rules.view();
     let mut percents = BTreeMap::new();

@@ -25,7 +25,7 @@ use crate::supervisor::TaskSupervisor;
 
 /// Maximum number of connections to the health listener.
 const PROBES_MAX: usize = 64;
-/// Number of file descriptors reserved for logs, segments and connections to other nodes.
+/// Number of file descriptors reserved for log files, segment files and connections to other nodes.
 const FILES_RESERVED: usize = 2_048;
 
 /// Handle of the task that runs a listener.

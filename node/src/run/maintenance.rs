@@ -37,7 +37,7 @@ pub async fn watch_disk_space(mut ballast: Ballast, machine: Arc<MachineStatus>,
     }
 }
 
-/// Periodically updates the metrics that are sampled instead of being set by events, until the node
+/// Periodically samples values such as queue lengths and publishes them as metrics, until the node
 /// stops.
 pub async fn update_metrics(
     replicas: Arc<LocalReplicas>,

@@ -8,6 +8,9 @@
 //! | request bytes, batched actions and bulk reads | a fair share per tenant | [`fair_share`] |
 //! | CPU time spent outside decisions | a rate limit per credential and per tenant | [`cpu`] |
 //! | actions | load shedding for tenants that overload the cluster | [`rates`] |
+//!
+//! A *bulk read* is a status request or any request that needs the `read` permission, such as an
+//! audit query.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -38,8 +41,8 @@ use rates::Rates;
 const READS_MAX: usize = 64;
 /// Maximum time that a bulk read waits for a permit.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
-/// Minimum length of an admin token that is considered too long to guess: 128 bits written as hex
-/// digits.
+/// An admin token of at least this length is considered too long to guess. The length corresponds
+/// to 128 bits written as hex digits.
 const STRONG_TOKEN_BYTES: usize = 32;
 
 /// The operator's settings for admission control.
@@ -119,8 +122,8 @@ impl Admission {
     /// Returns `true` if `caller` is served even when its address is banned.
     ///
     /// Authenticated callers are exempt, because otherwise one misbehaving agent could lock out
-    /// every client that shares its address, including its operator. An admin token that is short
-    /// enough to guess is not exempt, because the ban is what stops a brute-force attack.
+    /// every client at its address, including the agent's operator. The admin token is not exempt
+    /// if it is short enough to guess, because the ban is what stops a brute-force attack on it.
     pub fn is_exempt_from_bans(&self, caller: &Caller) -> bool {
         match caller.role {
             Role::Public => false,
@@ -131,9 +134,9 @@ impl Admission {
 
     /// Returns `true` if `caller` is served even when its address is on the block list.
     ///
-    /// Only root callers are exempt, which ensures that a block cannot lock out every
-    /// administrator. Unless the admin token is configured and too long to guess, the exemption
-    /// applies only on the loopback interface.
+    /// Only callers with the root role are exempt, so that blocking an address cannot lock out
+    /// every administrator. If an admin token is configured and is too long to guess, they are
+    /// exempt at any address. Otherwise, they are exempt only at a loopback address.
     pub fn is_exempt_from_blocks(&self, caller: &Caller, address: IpAddr) -> bool {
         caller.role == Role::Root && (self.is_exempt_from_bans(caller) || address.to_canonical().is_loopback())
     }

@@ -48,12 +48,14 @@ pub struct Authorized {
     weight: Arc<Weights>,
 }
 
-/// The total weights of a request's actions, where a small action weighs 1.
+/// The total weights of a request's actions. A weight estimates the processing cost of an action,
+/// and is 1 for a small action.
 #[derive(Default)]
 struct Weights {
     /// The weight of the actions that were valid and permitted.
     admissible: AtomicU32,
-    /// The weight of the admissible actions that reached the cluster instead of being shed.
+    /// The weight of the valid and permitted actions that reached the cluster. It excludes actions
+    /// that were refused because of overload.
     passed: AtomicU32,
 }
 
@@ -137,8 +139,8 @@ impl Authorized {
     /// Records a refused request, together with the tenant and agent named in the request.
     pub fn trace(&self, problem: &Problem, request_id: &str, tenant: &str, agent: &str) {
         let Some(call) = RefusedCall::of(problem, request_id) else { return };
-        // Ignore the tenant that an unauthenticated caller names. Otherwise it could fill any
-        // tenant's list of refusals.
+        // Ignore the tenant that an unauthenticated caller names. Otherwise, the caller could flood
+        // any tenant's list of refused requests.
         let (tenant, credential) = match &*self.caller {
             Caller { role: Role::Public, .. } => ("", String::new()),
             caller => (caller.tenant.as_deref().unwrap_or(tenant), caller.credential.clone()),
@@ -205,8 +207,8 @@ impl Authorized {
     /// allowed to act for the decision's agent.
     ///
     /// # Errors
-    /// Returns `not-found` if the record belongs to another tenant or agent, or if its body is no
-    /// longer available.
+    /// Returns `not-found` if the decision belongs to another tenant or agent, or if the content of
+    /// its audit record is no longer available.
     pub async fn action_of(&self, id: DecisionId) -> Result<Action, Problem> {
         self.check_record(Permission::Assert, id).await?;
         let action = self.service.action_of(id).await?.filter(|action| self.caller.may_act_for(&action.agent));
@@ -218,8 +220,9 @@ impl Authorized {
         })
     }
 
-    /// Settles the reservation of decision `id`. The caller must have the `assert` permission and
-    /// be allowed to act for the decision's agent.
+    /// Reports the actual usage of the action of decision `id`, which settles the cost that was
+    /// reserved for it. The caller must have the `assert` permission and be allowed to act for the
+    /// decision's agent.
     ///
     /// # Errors
     /// Returns `not-found` if the reservation belongs to another tenant or agent, or any error from

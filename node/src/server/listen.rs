@@ -1,9 +1,10 @@
 //! Accepts HTTP/1.1 and HTTP/2 connections, in plaintext or over TLS, and passes their requests to
 //! a router.
 //!
-//! Every resource that a client could tie up is limited: the number of connections, the size of
-//! headers, and how long a connection may stay idle, take to start or leave a response unread.
-//! [`ConnectionTable`] chooses which connection to evict when all permits are in use.
+//! Every resource that a client could tie up is limited, including the number of connections and
+//! the size of headers. Timeouts close a connection that stays idle, takes too long to set up or
+//! leaves a response unread. When the maximum number of connections is reached, [`ConnectionTable`]
+//! chooses which connection to evict.
 
 use std::error::Error;
 use std::io::ErrorKind;
@@ -103,7 +104,7 @@ impl Default for Options {
 pub struct Link {
     /// The client's socket address.
     pub address: SocketAddr,
-    /// The connection's permit in the listener's connection table.
+    /// The connection's entry in the table that limits the listener's open connections.
     pub permit: Arc<ConnectionPermit>,
     /// The names in the client's certificate. Empty if the client did not present a certificate.
     pub names: Arc<[String]>,
@@ -362,8 +363,9 @@ impl Service<Request<Incoming>> for ConnectionService {
     }
 }
 
-/// Counts a complete response as buffered until its last byte is written. The size of a streaming
-/// body is not counted, because it is produced only as fast as the client reads it.
+/// Counts a response against the listener's memory limit until its last byte is written. The size
+/// of a streaming body is not counted, because such a body is produced only as fast as the client
+/// reads it.
 fn counted(response: Response, permit: &Arc<ConnectionPermit>, request: Buffered) -> std::io::Result<Response> {
     struct Unread {
         bytes: Bytes,

@@ -79,8 +79,8 @@ pub async fn run(args: InviteArgs, format: Format) -> anyhow::Result<()> {
             format!("the cluster directory does not belong to the cluster of the node at {}", admin.address());
         return Err(stop(Exit::Refused, format!("{message}; correct --cluster or --endpoint")));
     };
-    // Several clusters can be started from the same directory. Recording the cluster id in the
-    // keyring ensures that the new node joins only this cluster.
+    // Clusters that were started from the same cluster directory share their keys and CA. Record
+    // the cluster id in the new node's keyring, so that the node can join only this cluster.
     let cluster_id = hex::decode(&found.cluster_id).ok().and_then(|id| id.try_into().ok());
     let unknown = || stop(Exit::Unhealthy, format!("the node at {} has no cluster id yet", admin.address()));
     home.cluster_keys.cluster_id = Some(cluster_id.ok_or_else(unknown)?);
@@ -151,8 +151,8 @@ fn only_host(found: &MemberList) -> anyhow::Result<String> {
     Err(stop(Exit::Usage, message))
 }
 
-/// Describes which homes may store records on the new node, and which home is created for its
-/// region, if any.
+/// Describes which homes (sets of partitions) may store records on the new node, and which home is
+/// created for the node's region, if any.
 fn describe_homes(Invitation { region, home, homes, .. }: &Invitation) -> String {
     let users = match homes.is_empty() {
         true => format!(

@@ -1,5 +1,5 @@
-//! Parses the sample fleet in `config/sample.toml` and converts the steps of its tasks into
-//! actions. The fields are documented in that file.
+//! Parses `config/sample.toml`, which describes a fleet of simulated agents, and converts the steps
+//! of their tasks into actions. The fields are documented in that file.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,8 @@ use nethical_protocol::control::{CalendarWindow, KeyPart, LimitKind, LimitSpec};
 const SAMPLE: &str = include_str!("../../../../config/sample.toml");
 /// Id of each tenant's monthly budget.
 pub const BUDGET: &str = "model-budget";
-/// Seconds within which a model call must be settled before its reservation expires.
+/// How long the tokens reserved for a model call stay reserved, in seconds. The agent must report
+/// its actual usage within this time.
 const RESERVATION_TTL_S: u64 = 120;
 
 /// The contents of `config/sample.toml`.
@@ -24,7 +25,7 @@ const RESERVATION_TTL_S: u64 = 120;
 pub struct Fleet {
     /// Prices keyed by model name.
     pub prices: BTreeMap<String, Price>,
-    /// The possible values of each placeholder, keyed by placeholder name.
+    /// The values that can replace each placeholder, such as `{city}`, keyed by placeholder name.
     words: BTreeMap<String, Vec<String>>,
     /// The tenants.
     #[serde(rename = "tenant")]
@@ -94,7 +95,8 @@ impl Fleet {
     }
 
     /// Returns the actions of one agent session, one per step and without request ids. `number`
-    /// selects the values of all placeholders.
+    /// replaces the placeholder `{n}`, and selects which value replaces each of the other
+    /// placeholders.
     pub fn session(&self, tenant: &Tenant, agent: &str, task: &Task, number: usize) -> anyhow::Result<Vec<Action>> {
         let mut actions = Vec::new();
         for step in &task.steps {

@@ -1,11 +1,13 @@
-//! A listener's connection table, which provides admission control for connections with LRU
-//! eviction.
+//! A listener's connection table, which limits the number of connections and the memory that they
+//! use.
 //!
-//! When the table is full, a new connection evicts the least recently used connection of the client
-//! that has the most connections. A client that opens thousands of connections therefore evicts its
-//! own connections, and other clients do not have to wait. A connection is *busy* while it has a
-//! pending response, and *idle* otherwise. Unauthenticated clients are evicted before authenticated
-//! ones.
+//! Each connection in the table holds one *permit*. A connection is *busy* while it has a pending
+//! response, and *idle* otherwise. To *evict* a connection is to close it and release its permit.
+//!
+//! When the table is full, a new connection evicts the least recently used (LRU) connection of the
+//! client that has the most connections. A client that opens thousands of connections therefore
+//! evicts its own connections, and other clients do not have to wait. Unauthenticated clients are
+//! evicted before authenticated ones.
 //!
 //! In-flight requests and unread responses count against one memory limit for all connections. When
 //! that limit is exceeded, the table sheds load: it picks the client with the most buffered bytes
@@ -35,7 +37,8 @@ const SMALL_BUFFER_BYTES_MAX: usize = 12 * 1024;
 enum Holder {
     /// All unauthenticated clients at one address.
     Address(IpAddr),
-    /// All credentials of one tenant, or a single cluster-wide credential, regardless of address.
+    /// All authenticated callers of one tenant, or one credential that belongs to no tenant. The
+    /// address of the connection does not matter.
     Credential(Arc<str>),
 }
 
@@ -205,11 +208,12 @@ impl Table {
         self.connections.insert(id, Connection { holder, ..connection });
     }
 
-    /// Returns the longest-idle connection of the client with the most permits.
+    /// Finds the client with the most permits, and returns its connection that has been idle the
+    /// longest.
     ///
     /// Unauthenticated clients are chosen first, but only if together they have more than `spared`
-    /// permits. This allowance is needed because every new connection is unauthenticated until it
-    /// presents a credential.
+    /// permits. This threshold protects legitimate clients, because every new connection is
+    /// unauthenticated until it presents a credential.
     fn longest_idle(&self, spared: usize) -> Option<u64> {
         let is_stranger = |holder: &Holder| matches!(holder, Holder::Address(_));
         let strangers = self.holders.iter().filter(|(holder, _)| is_stranger(holder));
@@ -227,11 +231,16 @@ impl Table {
         holder.into_iter().chain([&mut connection.buffered, &mut self.buffered]).for_each(|sum| *sum = change(*sum));
     }
 
-    /// Returns `true` if evicted connections still occupy a lot of memory, and connection `id` adds
-    /// to it on behalf of the client that was evicted last.
+    /// Returns `true` if connection `id` must be evicted because its client fills buffers faster
+    /// than eviction frees them.
     ///
-    /// On a busy node, an attacker can open new connections faster than the tasks of evicted
-    /// connections finish and release their memory.
+    /// An evicted connection releases its memory only when its task finishes, and on a busy node an
+    /// attacker can open new connections faster than that. Connection `id` is therefore evicted if
+    /// all of these conditions are true:
+    ///
+    /// - The unreleased memory is far above the limit.
+    /// - The connection has a large buffer.
+    /// - The connection belongs to the client that was evicted last.
     fn outruns_evictions(&self, id: u64) -> bool {
         let is_suspect = |connection: &Connection| match (&connection.holder, &self.evicted) {
             (Holder::Address(_), Some(Holder::Address(_))) => true,
@@ -241,9 +250,9 @@ impl Table {
         connection.is_some_and(|connection| connection.buffered > SMALL_BUFFER_BYTES_MAX && is_suspect(connection))
     }
 
-    /// Returns the connection with the largest buffer among those of the client with the most
-    /// buffered bytes. Unauthenticated clients are chosen first if together they use more than one
-    /// eighth of the memory limit.
+    /// Finds the client with the most buffered bytes, and returns its connection with the largest
+    /// buffer. Unauthenticated clients are chosen first if together they use more than one eighth
+    /// of the memory limit.
     fn fullest(&self) -> Option<u64> {
         let is_stranger = |holder: &Holder| matches!(holder, Holder::Address(_));
         let strangers = self.holders.iter().filter(|(holder, _)| is_stranger(holder));

@@ -1,25 +1,31 @@
 //! Charges callers for the CPU time that their requests consume in the listeners, including refused
 //! requests. A caller that has used up its share must wait before its next request is parsed.
 //!
-//! Decisions have their own load shedding (see [`super::rates`]), so each action that reaches the
-//! cluster includes a free allowance of CPU time. Time beyond the allowance is charged to both the
-//! credential and its tenant, with these limits:
+//! The work of deciding actions is already limited by [`super::rates`]. A request therefore gets a
+//! free allowance of CPU time for each of its actions that reaches the cluster. Time beyond the
+//! allowance is charged to two *accounts*, one for the credential and one for its tenant.
 //!
-//! | Share of one core | Credential | Tenant |
+//! CPU time is *wasted* if the request is refused or *padded*. A padded request takes far more time
+//! than its actions justify. All other CPU time is *useful*. Each account may use the following
+//! share of one core:
+//!
+//! | CPU time | Credential | Tenant |
 //! |---|---|---|
-//! | wasted time: refused requests, and padding around actions | 1 % | 5 % |
-//! | other requests | 25 % | 125 % |
+//! | wasted | 1 % | 5 % |
+//! | useful | 25 % | 125 % |
 //!
 //! The limits are enforced only while another tenant is using the cluster. A tenant has separate
 //! accounts for its agents and its human users, so that runaway agents cannot delay the operator
 //! who is trying to stop them. Unauthenticated clients are charged by address, and together they
 //! are treated as one tenant.
 //!
-//! A share limits a caller's total CPU time, but not the duration of a single poll of its future.
-//! Parsing a large body blocks a worker thread for tens of milliseconds, along with the I/O driver
-//! if that thread was running it. A credential that causes such long polls is therefore *isolated*
-//! while it is throttled or low on CPU time. Its requests are then polled outside the worker
-//! threads, and its HTTP requests queue for at most half of the cores.
+//! These shares limit a caller's total CPU time, but not how long a single poll of a request's
+//! future runs. Parsing a large body blocks a Tokio worker thread for tens of milliseconds. If that
+//! thread was also running Tokio's I/O driver, network I/O stalls too. A credential that causes
+//! such *long polls* is therefore *isolated* while it is throttled or has little CPU time left. The
+//! requests of an isolated credential are polled outside the worker threads. HTTP requests of
+//! isolated credentials may also use at most half of the cores at a time, and otherwise wait in a
+//! queue.
 
 use std::net::IpAddr;
 use std::pin::pin;
@@ -41,27 +47,29 @@ use crate::config::networks::client_of;
 use crate::server::admission::fair_share::holder_of;
 use crate::telemetry::metrics::THROTTLED_TOTAL;
 
-/// Free CPU time per unit of action weight (a small action weighs one unit). An optimised build
-/// needs about a tenth of this.
+/// The CPU time that is free of charge for one small action. A larger action gets a multiple of
+/// this, according to its weight. An optimised build uses only about a tenth of the allowance.
 const ALLOWANCE: Duration = Duration::from_millis(1);
 /// The factors by which wasted CPU time is multiplied when it is charged to a credential and to a
-/// tenant. For example, 100 means that 1 ms of wasted time takes 100 ms to earn back, which is a
-/// share of 1 %.
+/// tenant. For example, with a factor of 100, a caller can waste 1 ms in every 100 ms, which is 1 %
+/// of a core.
 const WASTE_COST: [u32; 2] = [100, 20];
-/// The factor by which useful CPU time is cheaper than wasted CPU time.
+/// CPU time that was not wasted is divided by this factor before it is charged. A caller may
+/// therefore use this many times more CPU time for useful requests than for refused or padded ones.
 const USEFUL_DISCOUNT: u32 = 25;
-/// The burst tolerance of an account. For a credential, it corresponds to 100 ms of wasted CPU
-/// time.
+/// How large a charge an account can accumulate before its requests must wait. This allows short
+/// bursts. For a credential, it corresponds to 100 ms of wasted CPU time, because of the factor in
+/// [`WASTE_COST`].
 const TOLERANCE: Duration = Duration::from_secs(10);
-/// Maximum delay that an account can accumulate.
+/// Maximum time that an account must wait to regain CPU time, however much it has used.
 const DELAY_MAX: Duration = Duration::from_secs(30);
 /// Maximum time that a request waits for CPU time. Requests wait instead of failing fast, because
 /// an immediate refusal would let the caller keep sending at full speed.
 const WAIT_MAX: Duration = Duration::from_secs(4);
 /// Maximum time that a waiting request sleeps before it checks its accounts again.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// Estimated CPU time that a request consumes outside its polls, in the kernel and in the HTTP
-/// library.
+/// Estimated CPU time that the kernel and the HTTP library spend on a request. Measuring the polls
+/// of the request's future does not capture this time.
 const TRANSFER: Duration = Duration::from_micros(50);
 /// Estimated additional CPU time per response byte, in nanoseconds. At this rate, sending 2 Gbit/s
 /// counts as one core.
@@ -69,15 +77,17 @@ const TRANSFER_BYTE_NS: u64 = 4;
 /// A poll that uses more CPU time than this counts as long, because it noticeably delays other
 /// tasks.
 const LONG_POLL: Duration = Duration::from_millis(1);
-/// How long a credential stays flagged after a long poll. This is longer than the pauses between
-/// the requests of a throttled caller.
+/// How long the limiter remembers that a credential caused a long poll. This is longer than the
+/// pauses between the requests of a throttled caller, so the caller is still remembered at its next
+/// request.
 const LONG_POLL_KEPT: Duration = Duration::from_secs(30);
 
 /// Tracks and limits the CPU time of all callers on a node.
 pub struct CpuLimiter {
     accounts: RateLimiter<Arc<str>>,
-    /// Flags credentials that recently caused a long poll. A credential is flagged while this
-    /// limiter reports a delay for it.
+    /// Remembers which credentials recently caused a long poll. The rate limiter only serves as a
+    /// set with expiring entries: a credential is in the set while the limiter reports a delay for
+    /// it.
     long_polls: RateLimiter<Arc<str>>,
     /// Limits how many polls of isolated credentials run concurrently.
     cores: Semaphore,
@@ -85,13 +95,14 @@ pub struct CpuLimiter {
     clock: Arc<dyn Clock>,
 }
 
-/// The keys under which a caller's CPU time is charged.
+/// The rate limiter keys under which a caller's CPU time is charged.
 #[derive(Debug, Clone)]
 pub struct Account {
     /// The name under which [`Floods`] tracks the caller's tenant.
     pub holder: Arc<str>,
-    /// The rate limiter keys of the credential and of its tenant. This is `None` for root and for
-    /// anonymous callers of a development cluster, which are never throttled.
+    /// The rate limiter keys of the credential and of its tenant. This is `None` for callers that
+    /// are never throttled: callers with the root role, and anonymous callers of a development
+    /// cluster.
     keys: Option<[Arc<str>; 2]>,
     /// Whether the caller may request decisions, and can therefore contribute to an overload caused
     /// by its tenant.
@@ -151,8 +162,10 @@ impl CpuLimiter {
 
     /// Runs the request `work`, and adds the CPU time of each poll to `used`.
     ///
-    /// If `is_ordered` is set, the request never waits for a core. Waiting could let a later
-    /// request overtake it, or could assign it a permit while no task is polling it.
+    /// The request of an isolated credential normally waits for a permit to use a core. Set
+    /// `is_ordered` to skip that wait for requests that must be processed in order. While such a
+    /// request waited, a later request could overtake it. It could also be granted the permit while
+    /// no task is polling it.
     pub async fn measure<T>(
         &self,
         account: &Account,
@@ -161,8 +174,8 @@ impl CpuLimiter {
         work: impl Future<Output = T>,
     ) -> T {
         let mut work = pin!(work);
-        // Root is never charged, so skip the measurement: each read of the thread's CPU clock is a
-        // system call.
+        // This caller is never charged, so skip the measurement. Each read of the thread's CPU
+        // clock would cost a system call.
         let Some([credential, _]) = &account.keys else { return work.await };
         loop {
             let is_isolated = self.is_isolated(account);
@@ -188,8 +201,11 @@ impl CpuLimiter {
 
     /// Returns `true` if the account's requests must be polled outside the worker threads.
     ///
-    /// This is the case if the credential recently caused a long poll, and either it is an agent of
-    /// a throttled tenant, or it has used half of its burst while another tenant is active.
+    /// This is the case if the credential recently caused a long poll and one of these conditions
+    /// is true:
+    ///
+    /// - The credential belongs to an agent whose tenant is being throttled.
+    /// - The account has used half of its [`TOLERANCE`], and another tenant is active.
     fn is_isolated(&self, account: &Account) -> bool {
         let (Some(keys), now) = (&account.keys, self.clock.now()) else { return false };
         let is_short = |key: &Arc<str>| self.accounts.delay(key, now.saturating_sub(TOLERANCE / 2)).is_some();
@@ -211,8 +227,8 @@ impl CpuLimiter {
     }
 }
 
-/// Returns `true` if a decision request used so much more CPU time than its actions justify that it
-/// must consist mostly of padding or of refused items.
+/// Returns `true` if a decision request used much more CPU time than its actions justify. Such a
+/// request must consist mostly of filler data or of refused batch items.
 pub fn is_padded(used: Duration, weight: u32) -> bool {
     used.saturating_sub(ALLOWANCE * weight) > ALLOWANCE
 }

@@ -1,6 +1,6 @@
-//! Fair-share admission control for a listener's limited resources, such as request bytes and live
-//! audit streams. If a caller cannot get a permit, it either waits (backpressure) or its request is
-//! shed.
+//! Fair-share admission control for a listener's limited resources, such as memory for request
+//! bodies and the number of live audit streams. A caller needs a permit to use a resource. If it
+//! cannot get one, it either waits (backpressure) or its request is refused.
 //!
 //! A caller gets a permit as long as its usage is less than the remaining free capacity. This is
 //! the dynamic threshold algorithm of Choudhury and Hahne ("Dynamic queue length thresholds for

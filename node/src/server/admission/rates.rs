@@ -1,9 +1,13 @@
 //! Throttles each tenant's actions in a node's listeners. A tenant's credentials are served
 //! round-robin, and the actions of each credential stay in order.
 //!
-//! A configured limit denies an action only after the cluster has processed it. This throttling
-//! happens before that work, so a tenant that overloads the cluster leaves CPU time for other
-//! tenants. Only such tenants are throttled, unless the operator configures a rate for all tenants.
+//! A tenant's own rate limits and budgets cannot prevent overload, because they deny an action only
+//! after the cluster has processed it. This module delays actions before they reach the cluster,
+//! which leaves CPU time for other tenants. It only throttles tenants that overload the cluster,
+//! unless the operator configures a rate for all tenants.
+//!
+//! Load is measured in *weight*. A small action weighs 1, and a larger action weighs more (see
+//! [`weight`]).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -24,8 +28,8 @@ use nethical_protocol::request::Mode;
 
 use crate::server::submit::Answer;
 
-/// How much unused rate a tenant can accumulate, expressed as time. It compensates for the limited
-/// resolution of timers.
+/// Timers have limited resolution, so a waiting request may wake up late. The tenant may catch up
+/// on at most this much lost time.
 const SLACK: Duration = Duration::from_millis(2);
 /// Minimum time that a request waits before it is refused. An immediate refusal would let the
 /// caller keep sending at full speed.
@@ -111,8 +115,9 @@ impl Rates {
     }
 
     /// Counts a throttled tenant's request as in flight while it waits for CPU time, until the
-    /// returned guard is dropped. Otherwise the overload would appear to be over, and the tenant
-    /// could resume at full speed.
+    /// returned guard is dropped. Overload is detected from the requests in flight. If waiting
+    /// requests were not counted, the overload would appear to be over, and the tenant could resume
+    /// at full speed.
     pub fn keep_slowed(&self, holder: &Arc<str>) -> impl Sized + use<'_> {
         self.floods.rate(holder).map(|_| self.open(holder.clone(), THROTTLED_WEIGHT, self.clock.now()))
     }

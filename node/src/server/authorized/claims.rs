@@ -1,7 +1,9 @@
-//! Prevents an agent from asserting trusted attributes about itself.
+//! Prevents an agent from supplying attributes that policies trust, such as the user that it acts
+//! for.
 //!
-//! Only an enforcement point may assert these attributes. If an agent supplies them, they are
-//! either renamed to unverified claims or the action is refused.
+//! Only a caller with the `assert` permission, such as a gateway, may supply these attributes. If
+//! an agent supplies one, the attribute is renamed to mark it as an unverified *claim*, or the
+//! action is refused.
 
 use std::borrow::Cow;
 
@@ -29,8 +31,9 @@ const CLAIMED: &str = "claimed.";
 /// ignoring them would mislead the caller. A cost also affects other agents, since it consumes
 /// limits that the whole tenant shares.
 pub(super) fn demote(action: &mut Action) -> Result<(), Problem> {
-    // An agent credential cannot settle reservations, so drop the `in_flight` cost. If a
-    // concurrency limit would have counted the call, the decision reports that.
+    // Drop the `in_flight` cost, which reserves capacity in a concurrency limit. An agent's
+    // credential may not settle reservations, so it could not release that capacity. If a
+    // concurrency limit applies to the call, the decision reports that the call was not counted.
     action.cost.retain(|cost| cost.unit != IN_FLIGHT);
     let stated = [
         ("options.priority", action.is_critical),

@@ -1,10 +1,10 @@
 //! Submits a caller's actions to the cluster, and returns one answer per action in the original
-//! order.
+//! order. An *answer* is a decision, the result of a dry run, or an error.
 //!
 //! A single pass over the batch checks size limits and permissions, and splits the batch by tenant
-//! and mode. Refused items never reach the cluster. If the cluster misses its deadline, the answer
-//! is `outcome-unknown`, because the actions may already have been proposed. Answers are large, so
-//! they are reordered in place.
+//! and by mode (decision or dry run). Refused items never reach the cluster. If the cluster misses
+//! its deadline, the answer is `outcome-unknown`, because the actions may already be in the Raft
+//! log. Answers are large, so their original order is restored in place instead of by copying.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -35,7 +35,7 @@ use crate::telemetry::traces::Spans;
 /// How long the listener waits for the cluster after the deadline before it returns an error
 /// itself.
 const DEADLINE_GRACE: Duration = Duration::from_secs(1);
-/// Maximum number of leader hints in one response.
+/// Maximum number of partition leaders whose addresses one response reports to the client.
 const LEADERS_MAX: usize = 32;
 
 /// The items of a batch that share the same tenant and mode.
@@ -144,8 +144,9 @@ impl Authorized {
         leaders
     }
 
-    /// Checks that an action is within the size limits and that the caller may submit it. Returns
-    /// the action without the trusted attributes that the caller may not assert.
+    /// Checks that an action is within the size limits and that the caller may submit it. If the
+    /// caller may not supply trusted attributes, they are renamed to unverified claims in the
+    /// returned action.
     fn admissible(&self, mut action: Action) -> Item {
         match self.check_action(&mut action) {
             Ok(()) => Ok(action),
@@ -164,8 +165,8 @@ impl Authorized {
             let agents = self.caller.agents.join(", ");
             return Err(forbidden(format!("this credential may act only for {agents}, not for {:?}", action.agent)));
         }
-        // Check residency before the action is added to a tracing span, because this node would
-        // export the span.
+        // Check data residency before the action is added to a tracing span. Otherwise, this node
+        // would export data about an action that it may not process in its region.
         self.service.check_residency(&action.tenant, Some(&action.agent))?;
         if self.caller.role.may(Permission::Assert) { Ok(()) } else { claims::demote(action) }
     }
@@ -189,8 +190,8 @@ impl Authorized {
     /// Submits the actions to the cluster, unless the credential was revoked while they were
     /// queued.
     fn call_service(&self, mode: Mode, actions: Vec<Action>, deadline: Duration) -> BoxFuture<'_, Vec<Answer>> {
-        // Only actions that get this far earn a CPU time allowance. Actions that were shed earlier
-        // do not.
+        // Only actions that are submitted to the cluster earn the caller a free allowance of CPU
+        // time. Actions that were refused earlier because of overload do not.
         self.weight.passed.fetch_add(actions.iter().map(weight).sum::<u64>() as u32, Ordering::Relaxed);
         match (self.service.check_admitted(&self.caller), mode) {
             (Err(problem), _) => ready(failed(actions, mode, &problem)).boxed(),

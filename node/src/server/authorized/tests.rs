@@ -209,8 +209,8 @@ async fn decided_and_failed_actions_are_reported_once_per_tenant() {
         problem(Code::RequestConflict),
         problem(Code::UnknownTenant),
     ]);
-    // The service is called once per tenant, so the scripted results above are consumed in tenant
-    // order.
+    // The service is called once per tenant, so the scripted results above are grouped by tenant
+    // instead of following the order of the items.
     let of = |tenant: &str, id| Ok(Action { tenant: tenant.into(), ..action(id) });
     let items = vec![of("t", "a"), of("u", "b"), of("v", "c"), of("t", "d"), of("t", "e"), of("u", "f")];
     let api = script.as_caller("developer");

@@ -1,5 +1,5 @@
-//! Adapters for the protocols of other systems. Each adapter offers the same decisions in a
-//! different wire format.
+//! Adapters for the protocols of other systems. Each adapter lets clients request Nethical's
+//! decisions in one of those protocols.
 //!
 //! An adapter only decodes requests and encodes responses. Whether a decision allows the action to
 //! run is determined solely by `nethical_client::ruling`.
@@ -23,8 +23,9 @@ mod mcp;
 mod proxied;
 mod ruling;
 
-/// Returns a protocol-specific error response for clients that would ignore a problem document and
-/// run the action anyway. Returns `None` for all other routes.
+/// Returns a protocol-specific error response if the route's clients would ignore a standard error
+/// response (an RFC 9457 problem document) and run the action anyway. Returns `None` for all other
+/// routes.
 pub fn refusal(route: &Route, problem: &Problem, request_id: &str) -> Option<Reply> {
     if route.body == BodyKind::Grpc {
         return Some(grpc::refusal(problem));

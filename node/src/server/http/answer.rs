@@ -125,13 +125,13 @@ pub fn of_dry_run(answer: &DryRunAnswer, strict: bool, echo: &str) -> Handled {
     Ok(with_preference(reply.header("x-request-id", echo), strict))
 }
 
-/// Adds the `Preference-Applied` header (RFC 7240) if the caller requested strict statuses.
+/// Adds the `Preference-Applied` header (RFC 7240) if the caller sent `Prefer: status=strict`.
 fn with_preference(reply: Reply, strict: bool) -> Reply {
     if strict { reply.header("preference-applied", "status=strict") } else { reply }
 }
 
-/// Builds the response for a decision. With strict statuses, a denial that matches a registered
-/// problem type is sent as a problem document of that type.
+/// Builds the response for a decision. If `strict` is set, a denial for an exceeded quota or an
+/// automatic quarantine is sent as a problem document (RFC 9457) of the matching standard type.
 fn decided<'a>(answer: impl Into<AnswerBody<'a>>, strict: bool, body: &impl Serialize) -> Handled {
     let answer = answer.into();
     let status = status_of(answer, strict);
@@ -141,17 +141,17 @@ fn decided<'a>(answer: impl Into<AnswerBody<'a>>, strict: bool, body: &impl Seri
             let violated: Vec<&str> = violated.map(|quota| quota.limit.as_str()).collect();
             problem::denial(body, "quota-exceeded", status, &violated)?
         }
-        // The IETF draft specifies 429 for this problem type. Use 403 instead, because retrying
-        // does not help until the agent is released from quarantine.
+        // The IETF draft on rate-limit headers specifies status 429 for this problem type. Use 403
+        // instead, because retrying does not help until the agent is released from quarantine.
         (StatusCode::FORBIDDEN, Some(rule)) => problem::denial(body, "abnormal-usage-detected", status, &[rule])?,
         _ => Reply::json(body)?,
     };
     Ok(with_quota(reply.status(status), answer))
 }
 
-/// Returns the automatic quarantine rule that quarantined the agent, whether this action or an
-/// earlier one triggered it. Rules that only restrict the agent are ignored, because they do not
-/// deny actions.
+/// If a rule has quarantined the agent automatically, returns that rule. Either this action or an
+/// earlier one may have triggered it. Rules that only restrict the agent are ignored, because they
+/// do not deny actions.
 fn abnormal(answer: AnswerBody<'_>) -> Option<&str> {
     let rule = answer.reasons.iter().find(|reason| reason.code == "automatic-hold")?;
     (answer.state == AgentStatus::Quarantined).then_some(rule.detail.as_str())

@@ -1,7 +1,10 @@
-//! Routes that publish the audit logs for external verifiers.
+//! Routes that publish the audit logs for external verifiers, in the C2SP formats for transparency
+//! logs (c2sp.org).
 //!
-//! Published checkpoints and hash tiles are public, because they prove a log's integrity without
-//! revealing its content. Entries require a credential, because they reveal who did what and when.
+//! Each audit log is a Merkle tree. A *checkpoint* is the tree's signed size and root hash, and a
+//! *tile* is a block of the tree's hashes. Published checkpoints and tiles are public, because they
+//! prove a log's integrity without revealing its content. The log's entries require a credential,
+//! because they reveal who did what and when.
 
 use nethical_audit::publish::Resource;
 use nethical_protocol::control::caller::Permission;
@@ -14,15 +17,17 @@ use super::endpoint::endpoints;
 endpoints! {
     "audit";
 
-    /// Get a partition's checkpoint as a C2SP signed note.
+    /// Get a partition's checkpoint, the signed size and root hash of its audit log.
+    ///
+    /// The response is in the C2SP signed note format.
     GetCheckpoint: GET "/v1/audit/checkpoint/{partition}" None, Read => checkpoint,
         |description| { description.path::<GroupId>("partition").text(200, "The signed checkpoint."); };
 
-    /// Get a log's published checkpoint with cosignatures (c2sp.org/tlog-tiles).
+    /// Get an audit log's published checkpoint with its cosignatures (c2sp.org/tlog-tiles).
     GetLogCheckpoint: GET "/log/{partition}/checkpoint" None, Open => log_checkpoint,
         |description| { description.parameter::<String>("path", "partition", LOG_NAME).text(200, "The checkpoint."); };
 
-    /// Get a tile of hashes or a bundle of audit log leaves (c2sp.org/tlog-tiles).
+    /// Get a block of an audit log's Merkle tree hashes or leaves (c2sp.org/tlog-tiles).
     ///
     /// The path is `<level>/<index>[.p/<width>]` for hashes and `entries/<index>[.p/<width>]` for
     /// leaves. Do not escape the slashes in it.
@@ -35,15 +40,15 @@ endpoints! {
 
 /// OpenAPI description of the path parameter that selects a log.
 const LOG_NAME: &str = "A partition number, or `cluster` for the cluster log.";
-/// Name of the cluster log in URL paths.
+/// The name in URL paths of the cluster log, which records the checkpoints of all partitions.
 const CLUSTER_LOG: &str = "cluster";
 /// `Cache-Control` value for checkpoints, which are updated at most once per second.
 const CHECKPOINT_CACHE: &str = "public, max-age=1";
-/// `Cache-Control` value for hash tiles. Tiles are immutable, because the path of a partial tile
-/// includes its width.
+/// `Cache-Control` value for hash tiles. The content at a tile's path never changes. A tile that is
+/// not full yet has its number of hashes in its path, so it gets a new path when it grows.
 const TILE_CACHE: &str = "public, max-age=31536000, immutable";
-/// `Cache-Control` value for entry bundles. They require a credential, so shared caches must not
-/// store them.
+/// `Cache-Control` value for blocks of log entries. They require a credential, so shared caches
+/// must not store them.
 const ENTRIES_CACHE: &str = "private, max-age=31536000, immutable";
 
 /// Handles `GET /v1/audit/checkpoint/{partition}`, which returns a C2SP signed note.

@@ -27,8 +27,8 @@ use crate::server::token;
 /// because no listener allows them through CORS.
 const PROXIED: [&str; 2] = ["x-original-uri", "x-forwarded-uri"];
 
-/// Routes that do not accept a login session, because they would bypass the masking of sensitive
-/// values.
+/// Routes that do not accept a login session. Sensitive values are masked for users of a login
+/// session, and these routes would bypass that masking.
 const NOT_FOR_SESSIONS: [&str; 1] = ["TailEntries"];
 
 /// Authenticates a request and returns its caller. Returns [`Caller::public`] if the request has no
@@ -68,15 +68,18 @@ pub async fn identify(server: &HttpServer, route: &Route, request: &Parts) -> Re
     found.map(Arc::new)
 }
 
-/// Authenticates the credential that a user logs in with. Login also works while the control group
-/// is unreachable. That is safe, because every request in the login session is authenticated again.
+/// Authenticates the credential that a user logs in with.
+///
+/// If the control group (the Raft group that stores credentials) is unreachable, login uses the
+/// last known credentials. That is safe, because every request in the login session is
+/// authenticated again.
 pub async fn at_login(server: &HttpServer, credential: &str) -> Result<Caller, Problem> {
     by_credential(server, credential, true).await
 }
 
-/// Returns the caller that an API key or token identifies. For an OIDC token, it may wait briefly
-/// for the signing keys of the identity provider, which may have been added recently or have just
-/// rotated its keys.
+/// Returns the caller that an API key or token identifies. For an OIDC token, this function may
+/// wait briefly for the identity provider's signing keys. The node may not have them yet if the
+/// provider was added recently or has just rotated its keys.
 async fn by_credential(server: &HttpServer, given: &str, may_be_stale: bool) -> Result<Caller, Problem> {
     let problem = match token::caller_of(&server.service, &server.admission.settings, given) {
         Ok(caller) => return Ok(caller),
@@ -97,8 +100,8 @@ fn as_last_known(server: &HttpServer, proof: &Proof, problem: Problem, may_be_st
 /// Returns the credential in the request's login session cookie, if this request may use a login
 /// session.
 ///
-/// Cookies are ignored in authorization requests from a reverse proxy, because the proxy copies its
-/// visitor's cookies and the `Origin` of such requests is not checked.
+/// Cookies are ignored in authorization requests from a reverse proxy. The proxy copies the cookies
+/// of its own client into these requests, and their `Origin` header is not checked.
 fn session(server: &HttpServer, route: &Route, request: &Parts) -> Option<String> {
     let counts = !matches!(route.permission, Some(Permission::Decide | Permission::Assert))
         && !NOT_FOR_SESSIONS.contains(&route.name)
@@ -106,8 +109,8 @@ fn session(server: &HttpServer, route: &Route, request: &Parts) -> Option<String
     counts.then(|| server.cookies.session(&request.headers)).flatten()
 }
 
-/// Returns `true` if the request comes from a reverse proxy that wants a visitor's request
-/// authorized.
+/// Returns `true` if the request comes from a reverse proxy that is asking whether to forward a
+/// client's request.
 pub fn is_proxied(headers: &HeaderMap) -> bool {
     PROXIED.iter().any(|name| headers.contains_key(*name))
 }
@@ -168,8 +171,8 @@ fn host(request: &Parts) -> Option<&str> {
 /// Refuses cross-origin requests from browsers.
 fn check_origin(server: &HttpServer, request: &Parts) -> Result<(), Problem> {
     let Some(origin) = header(request, ORIGIN.as_str()) else { return Ok(()) };
-    // Requests from a reverse proxy are exempt, because the proxy copies its visitor's headers,
-    // including `Origin`.
+    // Requests from a reverse proxy are exempt, because the proxy copies the headers of its own
+    // client, including `Origin`.
     let is_public = |url: &String| url.trim_end_matches('/').eq_ignore_ascii_case(origin);
     if is_proxied(&request.headers) || server.options.public_url.as_ref().is_some_and(is_public) {
         return Ok(());
@@ -183,8 +186,9 @@ fn check_origin(server: &HttpServer, request: &Parts) -> Result<(), Problem> {
 
 /// Returns `true` if the request's host is absent, `localhost` or a loopback address.
 ///
-/// Any host is accepted over HTTP/2 without TLS. Browsers do not support that protocol, and proxies
-/// that use it send whatever name they have configured for this node.
+/// This check prevents DNS rebinding attacks through a browser. Browsers do not support HTTP/2
+/// without TLS, so any host is accepted over that protocol. Proxies that use it send whatever name
+/// they have configured for this node.
 fn names_this_machine(request: &Parts) -> bool {
     let is_plain = request.version == Version::HTTP_2 && request.uri.scheme_str() != Some("https");
     is_plain || host(request).is_none_or(names_loopback)

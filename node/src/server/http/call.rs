@@ -25,12 +25,12 @@ use super::state::HttpServer;
 use crate::server::authorized::Authorized;
 use crate::server::listen::Link;
 
-/// Maximum JSON nesting depth of the envelope around an action's arguments and context: the batch,
-/// the item, `action`, `properties` and so on.
+/// Maximum number of JSON nesting levels that may surround an action's arguments and context in a
+/// request body. Examples of such levels are the batch, the item, `action` and `properties`.
 const ENVELOPE_DEPTH_MAX: usize = 8;
-/// Base limit on the number of JSON values in a body that is parsed into a tree; larger bodies may
-/// have more. At 80 bytes per value, this amounts to 1 MB. An object counts as eight values,
-/// because its map allocates a node.
+/// Base limit on the number of JSON values in a body that is parsed into a tree. The limit grows
+/// with the size of the body. A parsed value takes 80 bytes, so this many values need 1 MB of
+/// memory. An object counts as eight values, because its map needs an additional allocation.
 const VALUES_MAX: usize = 12_288;
 /// Typical size of the JSON result for one action, rounded up.
 const ANSWER_BYTES: usize = 1_024;
@@ -80,7 +80,7 @@ pub struct Admitted {
     pub correlation: String,
 }
 
-/// An admitted request with its body.
+/// A request that has passed admission control, together with its body.
 pub struct Call {
     /// The server that received the request.
     pub server: Arc<HttpServer>,
@@ -119,8 +119,8 @@ impl Reply {
         Self::json_of_batch(value, 1)
     }
 
-    /// Like [`Reply::json`], but preallocates space for the results of `count` actions. This
-    /// usually avoids growing the buffer, which would copy it.
+    /// Like [`Reply::json`], but preallocates space for the results of `count` actions. The buffer
+    /// then rarely has to be reallocated and copied.
     pub fn json_of_batch<T: Serialize>(value: &T, count: usize) -> Handled {
         let mut body: Vec<u8> = Vec::with_capacity(count * ANSWER_BYTES);
         serde_json::to_writer(&mut body, value).map_err(|error| Problem::new(Code::Internal, error.to_string()))?;

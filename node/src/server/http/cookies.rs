@@ -50,8 +50,8 @@ pub struct Cookies {
 }
 
 impl Cookies {
-    /// Derives the cookie key from the cluster's first key-encryption key. Returns `None` if the
-    /// keyring has no such key.
+    /// Derives the key that encrypts cookies from the first key-encryption key (KEK) in the
+    /// cluster's keyring. Returns `None` if the keyring contains no KEK.
     pub fn of(keyring: &Keyring) -> Option<Self> {
         let key = TenantKeys::new(keyring.ring_keys.values().next()?).derive(b"console cookies", &[]);
         Some(Self { key, cluster: hex::encode(&keyring.id[..4]) })

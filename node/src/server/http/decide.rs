@@ -44,7 +44,8 @@ endpoints! {
             description.response_headers(200, &["Nethical-Leader"]);
         };
 
-    /// Settle the reserved cost of an action, or report the content that the action returned.
+    /// Report the actual cost of an action to settle its reservation, or report the content that
+    /// the action returned.
     SettleReservation: POST "/v1/decisions/{decision_id}/outcome" Json, Assert => outcome,
         |description| {
             description.path::<DecisionId>("decision_id").body::<request::schema::Outcome>();
@@ -98,8 +99,8 @@ pub async fn batch(call: Call) -> Handled {
     Ok(with_leaders(answer::batch(&answers, call.wants_strict_status())?, &call, decided))
 }
 
-/// Adds the `Nethical-Leader` header, which lists the leaders that the actions were forwarded to.
-/// The header is omitted if no action was forwarded.
+/// Adds the `Nethical-Leader` header, which lists the partition leaders that this node forwarded
+/// the actions to. The header is omitted if no action was forwarded.
 fn with_leaders<'a>(reply: Reply, call: &Call, answers: impl IntoIterator<Item = &'a ItemAnswer>) -> Reply {
     let leaders = call.api.leaders(answers, |addresses| addresses.http);
     let pairs: Vec<String> = leaders.iter().map(|(group, address)| format!("{group}={address}")).collect();

@@ -1,9 +1,9 @@
 //! Validates the names of query parameters and body fields against a route's OpenAPI description,
 //! and refuses unknown names.
 //!
-//! The description is the only list of these names, so every accepted name is documented. Values
-//! are validated by the handlers. Decision requests are parsed by `protocol::request` instead,
-//! because their fields have aliases.
+//! The OpenAPI description is the only list of accepted names, so a route cannot accept an
+//! undocumented name. Values are validated by the handlers. Decision requests are parsed by
+//! `protocol::request` instead, because their fields have aliases.
 
 use std::collections::BTreeMap;
 
@@ -39,8 +39,8 @@ impl Fields {
         let known: Vec<&str> = described.filter_map(|parameter| parameter["name"].as_str()).collect();
         decode_query::<Vec<(String, String)>>(query)?.iter().try_for_each(|(name, value)| match name.as_str() {
             name if !known.contains(&name) => Err(unknown("query parameter", name, "", &known)),
-            // Refuse an empty tenant. Otherwise an unset variable in a script would select the
-            // default tenant, or all tenants.
+            // Refuse an empty tenant. Otherwise a script that sends `tenant=$NAME` with the
+            // variable unset would accidentally select the default tenant, or all tenants.
             "tenant" => check_name(name, value),
             "agent" | "cohort" => check_bytes(name, value, NAME_BYTES_MAX),
             _ => Ok(()),
@@ -80,8 +80,9 @@ impl Fields {
         })
     }
 
-    /// Adds the fields that an object may contain to `known`. For a `oneOf` schema, the fields that
-    /// are present select the variant. For example, a limit of kind `rate` has no `window` field.
+    /// Adds the fields that an object may contain to `known`. For a `oneOf` schema, only the
+    /// variants that match the `given` fields are used. For example, if the object is a limit of
+    /// kind `rate`, then `window` is not added, because that kind of limit has no such field.
     fn collect<'a>(&'a self, schema: &'a Value, given: &[JsonField<'_>], known: &mut BTreeMap<&'a str, &'a Value>) {
         let schema = self.description.resolve(schema);
         known.extend(schema["properties"].as_object().into_iter().flatten().map(|(name, of)| (name.as_str(), of)));
@@ -95,8 +96,9 @@ impl Fields {
         }
     }
 
-    /// Returns `true` unless a field of the object contradicts a tag of the variant `form`. A tag
-    /// is a property whose schema is an enum with a single value.
+    /// Returns `true` if the object's `given` fields are compatible with the `oneOf` variant
+    /// `form`. Only the variant's tags are compared. A tag is a property whose schema allows a
+    /// single value, and which therefore identifies the variant.
     fn fits(&self, form: &Value, given: &[JsonField<'_>]) -> bool {
         let properties = &self.description.resolve(form)["properties"];
         given.iter().all(|(name, value)| {

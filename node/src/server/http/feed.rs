@@ -1,9 +1,10 @@
 //! `GET /v1/feed`: the most recent decisions and the decision rates, as a single response or as a
 //! WebSocket stream.
 //!
-//! Unlike a live tail, a feed skips decisions when their rate is high. In exchange, a reader costs
-//! nothing but its connection, so the number of readers is limited only by the listener's
-//! connection table.
+//! Unlike `GET /v1/audit/tail`, the feed skips decisions when there are many per second. In
+//! exchange, readers share the queries that compute the feed, so an additional reader costs only a
+//! connection. The number of readers is therefore limited only by the listener's maximum number of
+//! connections.
 
 use std::time::Duration;
 
@@ -63,7 +64,8 @@ struct Reader {
 }
 
 impl Reader {
-    /// Sends frames until the reader disconnects, its connection is evicted or the node shuts down.
+    /// Sends frames until the reader disconnects, the listener evicts the reader's connection or
+    /// the node shuts down.
     async fn serve(self, socket: WebSocket, mut link: Link) {
         let _work = link.permit.work();
         tokio::select! {

@@ -1,15 +1,15 @@
 //! The middleware that wraps every HTTP and gRPC route. The layers are, from outermost to
 //! innermost:
 //!
-//! 1. [`admit`] enforces bans, address blocks and rate limits, authenticates the caller, checks the
-//!    route's permission and charges CPU time to the caller. It also encodes every error in the
+//! 1. [`admit`] enforces bans, the IP block list and rate limits, authenticates the caller, checks
+//!    the route's permission and charges CPU time to the caller. It also encodes every error in the
 //!    format that the route's clients expect.
 //! 2. tower-http compresses responses and decompresses requests with gzip.
 //! 3. [`read`] reads the request body, limited by the caller's fair share of memory.
 //!
-//! The layers call each other directly. If they were router layers, each one would allocate a boxed
-//! clone of all inner layers for every request. To pass through the tower-http layers, an error is
-//! attached to an empty response as an extension.
+//! The layers call each other directly. If they were registered on the axum router, each one would
+//! allocate a boxed clone of all inner layers for every request. The tower-http layers pass on only
+//! responses, so an error from an inner layer is attached to an empty response as an extension.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -85,8 +85,9 @@ async fn admit(routed: Arc<Routed>, request: Request) -> Response {
     let correlation = correlation_id(&request.headers);
     let is_probe = health::is_probe(route);
     let mut identified = authentication::identify(server, route, &request).await;
-    // Count an invalid credential toward a ban immediately. Later is not reliable, because the
-    // client may disconnect early or the request may be refused as `overloaded`.
+    // Count an invalid credential toward a ban of the client's address immediately. Counting it
+    // later would be unreliable, because the client may disconnect early or the request may be
+    // refused as `overloaded`.
     if let (Err(problem), false) = (&identified, link.is_banned) {
         server.admission.bans.judge(address, shows_credential, Err(problem.code));
     }
@@ -141,11 +142,12 @@ async fn admit(routed: Arc<Routed>, request: Request) -> Response {
     response
 }
 
-/// Redirects a request that submits actions before its body is read, if the credential alone shows
-/// that data residency forbids this node to process them.
+/// Redirects a request that submits actions, if data residency forbids this node to process the
+/// actions. This check uses only the caller's credential, so it can run before the body is read.
 ///
-/// Envoy's authorization check is exempt. It is read and then denied, because Envoy can be
-/// configured to allow requests when the check returns an error.
+/// Envoy's authorization check is not redirected, because a redirect is an error and Envoy can be
+/// configured to allow requests after an error. Instead, the node reads the request and responds
+/// with a denial.
 fn check_residency(api: &Authorized, route: &Route) -> Result<(), Problem> {
     let has_actions = matches!(route.permission, Some(Permission::Decide | Permission::Assert));
     if has_actions && route.name != "EnvoyCheck" { api.check_residency() } else { Ok(()) }
@@ -205,8 +207,8 @@ async fn read(admitted: Admitted, request: Request) -> Handled {
     let (parts, body) = request.into_parts();
     let mut bytes = Vec::new();
     let mut memory = None;
-    // Refuse a body on a route that accepts none. Otherwise an operation would silently ignore
-    // `{"dry_run": true}` and make its change.
+    // Refuse a body on a route that accepts none. Otherwise the route would silently ignore a body
+    // such as `{"dry_run": true}`, and make a real change.
     if route.body == BodyKind::None && route.permission.is_some() && route.method != "GET" {
         let is_empty = |bytes: &[u8]| matches!(bytes.trim_ascii(), b"" | b"{}" | b"null");
         let read = tokio::time::timeout(server.options.body_wait, axum::body::to_bytes(body, 16)).await;
@@ -220,12 +222,12 @@ async fn read(admitted: Admitted, request: Request) -> Handled {
         let late = |_| malformed(format!("the request body was not received within {} ms", timeout.as_millis()));
         let collected = collect(body, bytes_max, server, &caller, &mut memory);
         bytes = tokio::time::timeout(timeout, collected).await.map_err(late)??;
-        // Throttle again, so that requests that were admitted at the same time are not all parsed
-        // at the same time.
+        // Wait again until the caller has CPU time available. Otherwise many requests that were
+        // admitted together would all be parsed at once.
         admitted.api.throttle().await?;
     }
-    // The connection only counts as waiting for a response once the client has sent the complete
-    // request.
+    // Mark the connection as busy only now that the complete request has arrived. While the client
+    // is still sending, the connection counts as idle.
     let _work = parts.extensions.get::<Link>().map(|link| link.permit.work());
     let is_bulk_read = route.permission == Some(Permission::Read) || route.name == GetStatus::ROUTE.name;
     let _turn = if is_bulk_read { Some(server.admission.admit_read(&caller).await?) } else { None };

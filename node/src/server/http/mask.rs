@@ -1,5 +1,5 @@
-//! Masks personal data and secrets in the content of actions before a response is sent to a
-//! browser's login session.
+//! Masks personal data and secrets in the content of actions, in responses to users who are logged
+//! in with a browser.
 //!
 //! The names of tenants, agents, sessions and approvers are not masked, because the purpose of the
 //! audit trail is to identify them.

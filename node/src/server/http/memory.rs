@@ -16,6 +16,7 @@ pub struct Memory {
     pub questions: questions::HookHistory,
     /// Recently seen subjects, actions and resources, which AuthZEN searches use as candidates.
     pub known: names::NameCache,
-    /// Prepaid hits for the Envoy rate limit service.
+    /// Rate limit capacity that the cluster has charged in advance, so that this node can answer
+    /// Envoy's rate limit requests locally.
     pub blocks: blocks::HitAllowances,
 }

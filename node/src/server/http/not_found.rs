@@ -5,7 +5,8 @@ use nethical_protocol::api::{BodyKind, Route};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::fields::{nearest, shown};
 
-/// The route that admission control uses for requests that match no other route.
+/// A placeholder route for requests that match no real route, so that admission control also
+/// applies to them.
 pub const ROUTE: Route = Route {
     name: "",
     tag: "",

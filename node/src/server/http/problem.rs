@@ -1,6 +1,6 @@
-//! Encodes errors as RFC 9457 problem documents. The problem type is either a URN, so that it does
-//! not depend on a host name, or one of the types that draft-ietf-httpapi-ratelimit-headers
-//! registers.
+//! Encodes errors as RFC 9457 problem documents. A document's `type` is normally a URN, so that it
+//! does not depend on a host name. The exceptions are the types that the IETF draft
+//! draft-ietf-httpapi-ratelimit-headers registers.
 
 use axum::http::StatusCode;
 use serde::{Deserialize, Serialize};
@@ -58,9 +58,9 @@ pub struct Document {
     pub detail: String,
     /// A stable, machine-readable error code.
     pub code: Code,
-    /// Indicates whether the request took effect. With `refused` and `redirect`, it did not. With
-    /// `retry`, it did not and you should try again. With `unknown`, it may have taken effect, so
-    /// resend it with the same request id.
+    /// Indicates whether the request took effect. `refused` and `redirect` mean that it had no
+    /// effect. `retry` means that it had no effect and that you should try again. `unknown` means
+    /// that it may have taken effect, so resend it with the same request id.
     pub class: Class,
     /// The request id. Use it when you retry the request or report the error.
     pub request_id: String,
@@ -69,20 +69,21 @@ pub struct Document {
     /// Milliseconds to wait before the next attempt. It is set for errors of class `retry`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retry_after_ms: Option<u64>,
-    /// The id of the earlier decision, if this error repeats a denial.
+    /// If the request is refused because it repeats an action that was already denied, the id of
+    /// the decision that denied the action.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub repeat_of: Option<DecisionId>,
-    /// For `residency-redirect`, the home (the set of partitions with a data residency) that the
-    /// request belongs to.
+    /// For the error `residency-redirect`, the home that the request belongs to. A home is a set of
+    /// partitions whose data can be restricted to certain regions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub home: Option<String>,
-    /// For `residency-redirect`, the listeners that satisfy the home's data residency, in order of
-    /// preference. Each is a URL of the form `http://host:port`, `https://host:port` or
-    /// `quic://host:port`.
+    /// For the error `residency-redirect`, the addresses to resend the request to, in order of
+    /// preference. They are in regions where the request's data is allowed. Each is a URL of the
+    /// form `http://host:port`, `https://host:port` or `quic://host:port`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub endpoints: Option<Vec<String>>,
-    /// For `residency-redirect`, `true` if requests for the tenant's other agents should also be
-    /// sent to these endpoints.
+    /// For the error `residency-redirect`, `true` if requests for the tenant's other agents should
+    /// also be sent to `endpoints`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub whole_tenant: Option<bool>,
 }

@@ -13,8 +13,8 @@ use super::topics::Topics;
 use crate::server::admission::Admission;
 use crate::server::admission::fair_share::FairShare;
 
-/// Maximum number of concurrent live tails on a node. Each tail keeps a page of audit entries in
-/// memory and queries every partition four times per second.
+/// Maximum number of concurrent live tails (streams of new audit entries) on a node. Each tail
+/// keeps a page of audit entries in memory and queries every partition four times per second.
 const TAILS_MAX: usize = 64;
 
 /// Limits and other settings of the HTTP server.
@@ -48,13 +48,13 @@ pub struct HttpServer {
     pub(super) service: Arc<dyn Service>,
     pub(super) admission: Arc<Admission>,
     pub(super) options: Options,
-    /// Permits for live tails.
+    /// Permits that limit the number of concurrent live tails of the audit trail.
     pub(super) tails: Arc<FairShare>,
     /// In-memory state that the protocol adapters keep between requests.
     pub(super) adapters: Memory,
     pub(super) cookies: Cookies,
     pub(super) providers: Providers,
-    /// The topics that produce the live feeds.
+    /// The background computations that produce the live feeds of `GET /v1/feed`.
     pub(super) feeds: Topics,
 }
 

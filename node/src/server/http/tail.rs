@@ -1,9 +1,10 @@
-//! `GET /v1/audit/tail`: streams new audit entries as server-sent events or over a WebSocket.
+//! `GET /v1/audit/tail`: streams new audit entries as server-sent events or over a WebSocket. Such
+//! a stream is called a *tail*.
 //!
-//! Each tail holds one of the node's limited tail permits and owns a [`TailFollower`], which
-//! fetches successive pages from the service. The two protocols differ only in how events are
-//! encoded. A tail buffers at most one page and fetches no faster than its client reads
-//! (backpressure). An open tail does not delay the node's shutdown.
+//! Each tail holds a permit, which limits the number of tails on a node. It also owns a
+//! [`TailFollower`], which fetches successive pages of entries from the service. The two protocols
+//! differ only in how events are encoded. A tail buffers at most one page and fetches no faster
+//! than its client reads (backpressure). An open tail does not delay the node's shutdown.
 
 use std::convert::Infallible;
 

@@ -189,8 +189,8 @@ fn gzip(bytes: &[u8]) -> Vec<u8> {
 }
 
 /// Sends each request and checks the service call that it causes. Each case consists of the method,
-/// the path, the body and the expected call, which is the operation name followed by a substring of
-/// its `Debug` output.
+/// the path, the body and the expected call. The expected call is written as the operation's name,
+/// followed by a substring of the operation's `Debug` output.
 async fn expect_calls(rig: &Rig, cases: &[(&str, &str, Value, &str)]) {
     for (method, path, body, call) in cases {
         let text = if body.is_null() { String::new() } else { body.to_string() };

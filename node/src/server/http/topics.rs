@@ -1,8 +1,9 @@
-//! Computes the live feed of a tenant, or of the whole cluster, once per second. Each feed is a
-//! topic that all of its readers share.
+//! Computes the live feed of a tenant, or of the whole cluster, once per second. A *topic* is the
+//! computation of one feed, which all readers of that feed share. A *frame* is one update of the
+//! feed.
 //!
-//! A topic keeps only its latest frame (conflation). Its cost therefore does not depend on the
-//! decision rate or the number of readers, and a slow reader skips frames instead of queueing them.
+//! A topic keeps only its latest frame. Its cost therefore does not depend on the decision rate or
+//! the number of readers, and a slow reader skips frames instead of queueing them.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -36,10 +37,11 @@ const DECISIONS: usize = 20;
 const SAMPLES: usize = 120;
 /// Maximum length in characters of the excerpt of a decision's arguments.
 const ARGUMENTS_CHARS_MAX: usize = 160;
-/// Maximum number of topics on a node. Each topic runs two queries per interval.
+/// Maximum number of topics (distinct live feeds) on a node. Each topic runs two queries per
+/// interval.
 const TOPICS_MAX: usize = 128;
-/// Maximum time span of the running totals that rates are computed from. The totals restart after
-/// this time, so that they remain cheap to sum.
+/// Maximum time span of the cumulative decision counts from which rates are computed. Counting
+/// restarts from zero after this time, so that the query for the counts stays cheap.
 const TOTALS_AGE_MAX_NS: u64 = 3 * 3_600_000_000_000;
 
 /// The most recent decisions and the current decision rates.
@@ -47,19 +49,22 @@ const TOTALS_AGE_MAX_NS: u64 = 3 * 3_600_000_000_000;
 pub struct LiveFeed {
     /// The most recent decisions, newest first.
     decisions: Vec<LiveDecision>,
-    /// Decision rates for each of the last seconds, oldest first. Each sample lists the allowed,
-    /// escalated and blocked decisions per second, or is null if the node could not determine them.
+    /// Recent decision rates, with one sample per second, oldest first. Each sample lists the
+    /// allowed, escalated and blocked decisions per second, or is null if the node could not
+    /// determine them.
     rates: Vec<Option<Vec<u64>>>,
     /// Partitions whose decisions are missing from the feed.
     missing_partitions: Vec<u32>,
 }
 
-/// A summary of a decision. The names are omitted if the body of its audit record cannot be read.
+/// A summary of a decision. Names, such as the agent's, are omitted if the encrypted body of the
+/// decision's audit record cannot be read.
 #[skip_serializing_none]
 #[derive(Serialize, ToSchema)]
 struct LiveDecision {
     id: DecisionId,
-    /// The time of the decision (log time), in RFC 3339 format.
+    /// The time of the decision according to the Raft leader's clock (log time), in RFC 3339
+    /// format.
     at: String,
     tenant: Option<String>,
     agent: Option<String>,
@@ -186,7 +191,8 @@ impl Topic {
         Ok(serde_json::to_string(&feed).expect("texts and numbers serialise").into())
     }
 
-    /// Queries the current totals. Returns `None` if some counts are missing or withheld.
+    /// Queries the current cumulative decision counts. Returns `None` if a partition did not
+    /// respond, or if the tenant's counts may only be exported with differential privacy.
     async fn totals(&self, reader: &Arc<Caller>) -> Option<Totals> {
         let at_ns = jiff::Timestamp::now().as_nanosecond() as u64;
         let begun = self.totals.map(|last| last.from_ns).filter(|from_ns| at_ns < from_ns + TOTALS_AGE_MAX_NS);
@@ -203,8 +209,9 @@ impl Topic {
     }
 }
 
-/// Returns the decisions per second between two totals, rounded to the nearest integer. Returns
-/// `None` if the totals are not comparable.
+/// Returns the decisions per second between two snapshots of the cumulative counts, rounded to the
+/// nearest integer. Returns `None` if the snapshots are not comparable, for example because
+/// counting restarted between them.
 fn rate(before: Totals, after: Totals) -> Option<Vec<u64>> {
     let elapsed_ns = after.at_ns.checked_sub(before.at_ns).filter(|_| before.from_ns == after.from_ns)?;
     let per_second = |count: u64| (count.saturating_mul(1_000_000_000) + elapsed_ns / 2).checked_div(elapsed_ns);

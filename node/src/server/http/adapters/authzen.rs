@@ -137,8 +137,9 @@ async fn one(call: &Call, mode: Mode, text: &str) -> Handled {
     let answer = decide(call, &read).await.remove(0);
     let evaluation = Evaluation::decided(&question, &answer);
     match &answer.result {
-        // The leader has repeated a denial from its cache. To an AuthZEN client, this is an
-        // ordinary denial and not an error.
+        // The action repeats a recently denied action, so the partition's leader denied it again
+        // from its cache and returned `denial-repeated`. To an AuthZEN client, this is an ordinary
+        // denial and not an error.
         Err(problem) if problem.code == Code::DenialRepeated => {
             Ok(Reply::json(&evaluation)?.header("x-request-id", echo(call)))
         }
@@ -202,9 +203,9 @@ fn remember(call: &Call, read: &[Read], answered: impl Iterator<Item = bool>) {
     }
 }
 
-/// Returns `true` if the caller is a trusted enforcement point for all agents of a tenant. Only
-/// such callers may read or write the name cache, because it reveals the entities that any of the
-/// tenant's agents have used.
+/// Returns `true` if the caller is a trusted enforcement point, such as a gateway, for all agents
+/// of a tenant. Only such callers may read or write the cache of search candidates, because it
+/// reveals the subjects, actions and resources that any of the tenant's agents have used.
 fn shares_names(call: &Call) -> bool {
     call.caller.role.may(Permission::Assert) && call.caller.agents.is_empty()
 }

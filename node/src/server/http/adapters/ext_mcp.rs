@@ -1,8 +1,8 @@
-//! agentgateway's external gRPC service for the Model Context Protocol (MCP). It authorizes MCP
-//! calls and inspects the responses of MCP servers.
+//! The gRPC service that the agentgateway proxy calls to check Model Context Protocol (MCP)
+//! traffic. It authorizes MCP calls and inspects the responses of MCP servers.
 //!
-//! A server's response is untrusted content, so it is evaluated as an observation before the agent
-//! reads it.
+//! A server's response is untrusted content. It is therefore submitted as an *observation*, which
+//! Nethical inspects before the agent reads it.
 
 use std::borrow::Cow;
 
@@ -26,7 +26,7 @@ use super::ruling::{Capabilities, EnforcedDecision, Ruling, enforce_with_approva
 const PERMISSION_DENIED: i32 = 1;
 const RESOURCE_EXHAUSTED: i32 = 2;
 
-/// The layout of [`Passing`].
+/// The [`Layout`] that is used to count the fields of a [`Passing`] message.
 static PASSING: Layout = Layout(&[(3, &STRUCT)]);
 
 /// The protobuf messages `McpRequest` and `McpResponse`.
@@ -102,8 +102,8 @@ async fn request(call: Call, passing: Passing) -> Result<Outcome, Problem> {
     };
     let ruled = judge(&call, asked.on(passing.line())).await;
     outcome(ruled, |args| {
-        // For methods other than `tools/call`, the whole `params` object was evaluated as the
-        // arguments, so replace all of it.
+        // For methods other than `tools/call`, the action's arguments are the whole `params`
+        // object. The redacted arguments therefore replace all of `params`.
         if passing.method != CALL {
             return Some(args.to_owned());
         }
@@ -115,7 +115,7 @@ async fn request(call: Call, passing: Passing) -> Result<Outcome, Problem> {
     })
 }
 
-/// Evaluates the response of an MCP server as an observation.
+/// Submits the response of an MCP server for inspection before the agent reads it.
 async fn response(call: Call, passing: Passing) -> Result<Outcome, Problem> {
     #[derive(Serialize)]
     struct Observed<'a> {
@@ -158,8 +158,8 @@ async fn judge(call: &Call, line: Line<'_>) -> EnforcedDecision {
     enforce_with_approval(call, line.item(call.own_tenant()), timeout(&call.headers), &can).await
 }
 
-/// Converts a ruling into the gRPC result. `replace` builds the mutated message content from the
-/// redacted arguments.
+/// Converts a ruling into the gRPC result. If the ruling redacts the action's arguments, `replace`
+/// builds the new message content from the redacted arguments.
 fn outcome(ruled: EnforcedDecision, replace: impl FnOnce(&str) -> Option<String>) -> Result<Outcome, Problem> {
     let refuse = |code| Ok(Outcome { error: Some(Refusal { code, reason: ruled.text.clone() }), ..Outcome::default() });
     match &ruled.ruling {

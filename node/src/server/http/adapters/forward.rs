@@ -26,7 +26,7 @@ const AGENT: &str = "x-agent-id";
 const METHOD: [&str; 2] = ["x-original-method", "x-forwarded-method"];
 const TARGET: [&str; 3] = ["x-original-uri", "x-forwarded-uri", "x-original-url"];
 /// The header with the original host. Caddy and Traefik overwrite it, but nginx passes on whatever
-/// the visitor sent.
+/// its own client sent.
 const FORWARDED_HOST: &str = "x-forwarded-host";
 
 endpoints! {
@@ -101,8 +101,8 @@ fn text(value: &HeaderValue) -> Option<&str> {
     std::str::from_utf8(value.as_bytes()).ok().filter(|text| !text.is_empty())
 }
 
-/// Returns the original host. It only uses the source that the calling proxy sets itself, so that a
-/// visitor cannot choose the host.
+/// Returns the host of the original request. The host is only read from a header that the calling
+/// proxy sets itself, so that the proxy's client cannot forge it.
 fn host_of<'a>(headers: &'a HeaderMap, target: &'a str) -> Result<&'a str, Problem> {
     let [original_uri, forwarded_uri, original_url] = TARGET.map(|name| headers.contains_key(name));
     if forwarded_uri && headers.contains_key(FORWARDED_HOST) {
@@ -117,8 +117,9 @@ fn host_of<'a>(headers: &'a HeaderMap, target: &'a str) -> Result<&'a str, Probl
     Ok(in_url.or_else(|| headers.get("host").and_then(text)).unwrap_or_default())
 }
 
-/// Returns the value of the headers in `names`, and fails if they disagree. A proxy overwrites its
-/// own header but passes on the headers of other proxies, so a client could forge those.
+/// Returns the value of the headers in `names`, and fails if they have different values. Each kind
+/// of proxy overwrites only one of these headers and passes the others on unchanged, so a client
+/// could forge the others.
 fn agreed<'a>(headers: &'a HeaderMap, names: &[&str]) -> Result<&'a str, Problem> {
     let mut given = names.iter().flat_map(|name| headers.get_all(*name));
     let first = given.next();

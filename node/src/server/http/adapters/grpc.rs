@@ -22,25 +22,28 @@ use nethical_protocol::limits::DEADLINE_DEFAULT_MS;
 use super::super::call::{Call, Handled, Reply};
 use crate::server::admission::fair_share::{Permit, holder_of};
 
-/// Base limit on the number of fields in a message; larger messages may have more. An empty list or
-/// map entry takes 2 bytes on the wire, but up to 256 bytes once decoded, so this limit amounts to
-/// 1 MB.
+/// Base limit on the number of fields in a message. The limit grows with the size of the message
+/// (see [`BYTES_PER_FIELD`]).
+///
+/// An empty entry of a list or map takes 2 bytes on the wire, but up to 256 bytes once decoded.
+/// This many fields therefore need at most 1 MB of memory.
 const FIELDS_MAX: usize = 4_096;
-/// The field limit grows by one for every this many bytes of the message.
+/// A message may have one additional field for every `BYTES_PER_FIELD` bytes of its size.
 const BYTES_PER_FIELD: usize = 32;
-/// Maximum nesting depth of messages, the same as in prost.
+/// Maximum nesting depth of messages. The prost library has the same limit.
 const DEPTH_MAX: usize = 100;
 
-/// Describes which fields of a protobuf message must be searched when fields are counted. Each
-/// entry has the number and the layout of a nested message that contains lists or maps at any
-/// depth.
+/// Describes where a protobuf message has nested messages, so that its fields can be counted before
+/// it is decoded. Each entry is the field number and the layout of a nested message. Only nested
+/// messages that contain lists or maps, at any depth, are listed.
 ///
-/// The layout is needed because the wire format does not distinguish nested messages from strings.
-/// Guessing would either refuse a proxied body that happens to look like a message, or fail to
-/// count the fields of a message that is malformed only at its end.
+/// The layout is needed because the wire format does not distinguish nested messages from strings,
+/// and guessing could go wrong in two ways. A proxied request body that happens to look like a
+/// message could be counted as one and refused. A message that is malformed only at its end could
+/// be taken for a string, so that its fields would not be counted.
 pub struct Layout(pub &'static [(usize, &'static Layout)]);
 
-/// The layout of a message in which no nested message needs to be searched.
+/// The layout of a message that has no nested messages whose fields need to be counted.
 pub static FLAT: Layout = Layout(&[]);
 /// The layout of `google.protobuf.Struct`.
 pub static STRUCT: Layout = Layout(&[(1, &STRUCT_ENTRY)]);
@@ -159,7 +162,8 @@ where
     failure.lock().take().or(undecoded).map_or_else(|| Ok(Reply::live(response.map(Body::new))), Err)
 }
 
-/// Charges the `bytes` that decompression added to a message to the caller's fair share of memory.
+/// Reserves memory for a decompressed message from the caller's fair share. `bytes` is the amount
+/// by which decompression has enlarged the message.
 fn reserve(call: &Call, bytes: usize) -> Result<Option<Permit>, Problem> {
     let take = || call.server.admission.request_bytes.take(&holder_of(&call.caller, None), bytes);
     let refuse = || Problem::new(Code::Overloaded, "this caller has used up its share of the node's memory");

@@ -1,9 +1,11 @@
-//! Endpoints for the hooks of coding agents. A hook requests a decision before a tool runs, and
-//! reports the content that the model is about to read.
+//! Endpoints for the hooks of coding agents. A hook requests a decision before a tool runs. It also
+//! reports the content that the model is about to read, which Nethical inspects as an
+//! *observation*.
 //!
 //! All agents send nearly the same requests, but they need different responses to stop a tool. Some
-//! of them fail open: after an error status or an unknown field, they continue as if there were no
-//! hook. Each agent has its own submodule, which documents the responses that it understands.
+//! agents fail open: if a response has an error status or an unknown field, they continue as if
+//! there were no hook. Each agent has its own submodule, which documents the responses that the
+//! agent understands.
 
 use std::time::Duration;
 
@@ -39,8 +41,8 @@ pub use event::Event;
 use event::HookPhase;
 use follow_up::FollowUp;
 
-/// Deadline for one decision. Hooks time out after 10 seconds, and an approved action needs two
-/// decisions.
+/// Deadline for one decision. A hook times out after 10 seconds, and may need two decisions in that
+/// time: one that finds the action's approval, and one that uses it.
 const DEADLINE: Duration = Duration::from_secs(4);
 /// Header that indicates how Claude Code was started: `sdk-cli` for `claude -p`, and `cli` for an
 /// interactive session.
@@ -58,8 +60,9 @@ endpoints! {
 
     /// Authorize a Codex tool call, or inspect content that its model is about to read.
     ///
-    /// The response to a tool call is either `{}` or an output with exactly three fields, because
-    /// Codex runs the tool anyway if it sees an unknown field.
+    /// The response to a tool call is either `{}` or a `hookSpecificOutput` object with exactly
+    /// three fields. It contains nothing else, because Codex runs the tool anyway if it sees an
+    /// unknown field.
     HookCodex: POST "/hooks/codex" Json, Decide => |call| answer(&codex::PROTOCOL, call),
         |description| { describe(description).without("headless"); };
 
@@ -117,8 +120,8 @@ struct Setup {
     /// The tenant. It defaults to `default`. If the credential is restricted to a single tenant,
     /// that tenant is used instead.
     tenant: Option<String>,
-    /// Set this to `1` for `claude -p`. A run that needs approval then stops, and can be resumed
-    /// later.
+    /// Set this to `1` if Claude Code runs non-interactively (`claude -p`). A run that needs
+    /// approval then stops, and can be resumed later.
     headless: Option<String>,
     /// A comma-separated list of the obligations that the agent's environment fulfils, such as
     /// `sandbox`.
@@ -146,8 +149,9 @@ pub fn refusal(path: &str, problem: &Problem, request_id: &str) -> Option<Reply>
 
 async fn answer(protocol: &Protocol, call: Call) -> Handled {
     let mut setup: Setup = call.query()?;
-    // Interactive sessions use the same hook settings as headless runs, but they would run a
-    // deferred tool. Ignore `headless` for them.
+    // Ignore `headless` in an interactive session, which shares its hook settings with
+    // non-interactive runs. With `headless`, a call that needs approval gets the response `defer`.
+    // An interactive session ignores `defer` and would run the tool.
     if call.headers.get(ENTRYPOINT).is_some_and(|entrypoint| !entrypoint.as_bytes().starts_with(b"sdk")) {
         setup.headless = None;
     }
@@ -191,9 +195,9 @@ async fn answer(protocol: &Protocol, call: Call) -> Handled {
 
 /// Decides a tool call.
 ///
-/// A repeated call normally gets its original decision again. If that decision allowed the call, a
-/// dry run first checks that the agent may still act, so that a hold placed in the meantime stops
-/// the call.
+/// If a call is sent again, the cluster normally returns the original decision. If that decision
+/// allowed the call, a dry run first checks that the agent may still act. A kill switch that was
+/// activated in the meantime therefore stops the call.
 async fn decide(call: &Call, action: Action, can: &Capabilities) -> EnforcedDecision {
     let ruled = enforce_with_approval(call, Ok(action.clone()), DEADLINE, can).await;
     if !ruled.answer.result.as_ref().is_ok_and(|decision| decision.replayed && decision.allowed) {
@@ -239,10 +243,12 @@ fn identity(protocol: &Protocol, call: &Call, setup: &Setup) -> Action {
     Action { tenant: tenant.to_owned(), agent: agent.to_owned(), ..Action::default() }
 }
 
-/// Builds the response to a reported prompt or tool result, for agents that show the model a
-/// denial's reason instead of the tool's result. A redacted result is therefore delivered as the
-/// reason of a denial. `denial` is the value of the `decision` field that the agent treats as a
-/// denial.
+/// Builds the response to a reported prompt or tool result. `denial` is the value of the `decision`
+/// field that the agent treats as a denial.
+///
+/// This function is for agents that respond to a denial by showing the model its reason instead of
+/// the tool's result. To deliver a redacted result, the response denies the original and gives the
+/// redacted text as the reason.
 fn pass_or_withhold(ruling: &Ruling, text: &str, denial: &str) -> Json {
     match ruling {
         Ruling::Go => raw("{}"),

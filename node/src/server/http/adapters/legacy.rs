@@ -106,8 +106,8 @@ pub async fn process_action(call: Call) -> Handled {
     answer::single(&answer, call.wants_strict_status(), &echo, |decision| legacy_answer(decision, &asked, latency_ms))
 }
 
-/// Maps a legacy action type to an action kind. The names of the eight native kinds are accepted
-/// too.
+/// Maps a legacy action type to an action kind. The names of Nethical's own eight action kinds are
+/// accepted too.
 pub fn kind_of(action_type: &str) -> Result<ActionKind, Problem> {
     Ok(match action_type {
         "query" | "response" | "user_input" | "generated_content" => ActionKind::Message,
@@ -240,8 +240,8 @@ fn legacy_answer(decision: &Decision, [tenant, agent, region]: &[String; 3], lat
     let risk_score = f64::from(decision.risk.score) / 1_000.0;
     let risk_tier = decision.risk.tier.as_str();
     let audit = &decision.audit;
-    // Legacy clients do not support obligations and treat `ALLOW` as unconditional, so report
-    // `RESTRICT` if the client would have to fulfil one.
+    // Legacy clients do not support obligations, and treat `ALLOW` as unconditional. Report
+    // `RESTRICT` instead if the decision has an obligation that the client would have to fulfil.
     let is_conditional = decision.allowed && !fulfils(&decision.obligations, &Capabilities::default());
     let answer = LegacyResponse {
         decision: if is_conditional { "RESTRICT" } else { decision.decision.as_str() },

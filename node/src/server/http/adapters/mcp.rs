@@ -20,7 +20,8 @@ const PLUMBING: [&str; 3] = ["ping", "logging/setLevel", "roots/list"];
 pub const CALL: &str = "tools/call";
 /// Method name prefix of notifications, which are messages that expect no response.
 const NOTIFICATION: &str = "notifications/";
-/// The JSON-RPC error code for a denial, as defined by the AuthZEN binding for MCP.
+/// The JSON-RPC error code for a denial, as defined by the specification for using AuthZEN with
+/// MCP.
 const REFUSED: i32 = -32_001;
 
 /// An MCP call that was parsed from a request body.
@@ -98,8 +99,9 @@ impl<'a> McpCall<'a> {
         }
         let mut inner = params.map_or(Ok(JsonFields::default()), |params| JsonFields::of("params", params.get()))?;
         inner.check_case(&["name", "uri", "arguments"])?;
-        // Take the target only from the field that this method uses. Otherwise, a client could
-        // disguise the real target with a decoy field, such as a `name` next to a `uri`.
+        // Read the name of the resource only from the parameter that this method uses. Otherwise, a
+        // client could disguise the real resource with a decoy parameter, such as a `name` next to
+        // a `uri`.
         let (kind, field) = match method.split('/').next() {
             Some("tools") => ("mcp_tool", "name"),
             Some("resources") => ("mcp_resource", "uri"),
@@ -118,7 +120,8 @@ impl<'a> McpCall<'a> {
 }
 
 impl McpCall<'_> {
-    /// Returns `line` with the kind, name, resource and arguments of this call.
+    /// Returns a copy of the action `line` with the kind, name, resource and arguments of this
+    /// call.
     pub fn on<'s>(&'s self, line: Line<'s>) -> Line<'s> {
         let resource_type = self.resource.0;
         let resource_id = self.resource.1.as_str();

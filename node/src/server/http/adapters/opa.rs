@@ -1,9 +1,10 @@
 //! Implements the Data API of the Open Policy Agent (OPA), so that OPA clients can use Nethical
 //! instead.
 //!
-//! `/v1/data/…/allow` and rules with similar names return a boolean. Any other path returns an
-//! object with `allow`, the reason and the decision. The input specifies the agent, action and
-//! resource, and the entire input is used as the action's arguments.
+//! In OPA, the last segment of the path names the rule to evaluate. `/v1/data/…/allow` and rules
+//! with similar names return a boolean. Any other path returns an object with `allow`, the reason
+//! and the decision. The request's `input` specifies the agent, action and resource, and the entire
+//! input is used as the action's arguments.
 
 use std::collections::BTreeMap;
 
@@ -32,8 +33,9 @@ const ALLOW: &str = "allow";
 /// Words that mark a rule name as a boolean permission check. Such rules must return a boolean,
 /// because their clients would treat any object as true.
 const YES: [&str; 9] = [ALLOW, "allowed", "authorized", "authorised", "can", "granted", "may", "permit", "permitted"];
-/// Words that mark a rule name as a negative check, such as `deny`. Such rules are refused, because
-/// their clients would interpret the result the opposite way.
+/// Words that mark a rule name as a negative check, such as `deny`. Requests for such rules are
+/// refused. Nethical returns `true` for an allowed action, which these clients would read as a
+/// denial, and vice versa.
 const NO: [&str; 7] = ["blocked", "denied", "deny", "forbidden", "not", "violation", "violations"];
 
 endpoints! {

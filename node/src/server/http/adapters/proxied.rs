@@ -1,8 +1,10 @@
-//! Converts the HTTP requests that a proxy wants authorized into actions.
+//! Converts HTTP requests into actions, so that a proxy can have them authorized before it forwards
+//! them.
 //!
-//! As in AuthZEN gateways, the method is the action name and the path is the resource. A request
-//! that calls a tool is decided as a call to that tool, but it must also be allowed as an ordinary
-//! HTTP request. Otherwise, a client could disguise any request as a call to a benign tool.
+//! The HTTP method becomes the action name and the path becomes the resource, as in gateways that
+//! use AuthZEN. A request that calls a tool is decided as a call to that tool, but it must also be
+//! allowed as an ordinary HTTP request. Otherwise, a client could disguise any request as a call to
+//! a benign tool.
 
 use std::time::Duration;
 

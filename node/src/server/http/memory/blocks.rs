@@ -1,10 +1,12 @@
-//! Serves Envoy rate limit requests from a local cache. Each counter obtains a block of prepaid
-//! hits from the cluster, and admits requests until the block is used up.
+//! Serves Envoy rate limit requests from a local cache.
 //!
-//! The cluster charges a whole block before any of its hits is admitted, so a limit is never
-//! exceeded. Hits that are not used within [`BLOCK_TTL`] are lost. To keep that loss small, the
-//! size of a block follows the usage of the previous block, and shrinks when the limit is nearly
-//! exhausted.
+//! A *hit* is Envoy's term for one unit that counts against a rate limit. A *block* is a batch of
+//! hits that the cluster charges to the limit in advance. Each cached counter obtains a block from
+//! the cluster, and admits requests until the block is used up.
+//!
+//! Because every hit is charged before it is admitted, a limit is never exceeded. Hits that are not
+//! used within [`BLOCK_TTL`] are lost. To keep that loss small, the size of a block depends on how
+//! much of the previous block was used, and shrinks when the limit is nearly exhausted.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -16,11 +18,13 @@ use nethical_protocol::decision::QuotaState;
 
 use crate::server::admission::fair_share::FairShare;
 
-/// Lifetime of a block. A hit is admitted at most this long after it was charged.
+/// Lifetime of a block of prepaid hits. A hit is admitted at most this long after the cluster
+/// charged it.
 const BLOCK_TTL: Duration = Duration::from_secs(1);
 /// Maximum number of hits in a block.
 const BLOCK_MAX: u64 = 64;
-/// A block may take at most the remaining capacity of the tightest limit divided by this number.
+/// Restricts a block of prepaid hits to a fraction of the remaining capacity: 8 means one eighth.
+/// If several limits apply, the one with the least remaining capacity is used.
 const SHARE_OF_REMAINING: u64 = 8;
 /// Maximum number of cached counters on a node (about 500 bytes each). When the cache is full, each
 /// request for an uncached counter is decided individually by the cluster.
@@ -29,17 +33,18 @@ const COUNTERS_MAX: usize = 16_384;
 /// Maximum size of a counter key. Counters with larger keys are not cached.
 const KEY_BYTES_MAX: usize = 2_048;
 
-/// Identifies a counter by the caller's credential, the tenant, the domain, the agent and the
-/// descriptor.
+/// Identifies a counter by the caller's credential, the tenant, Envoy's rate limit domain, the
+/// agent and Envoy's rate limit descriptor.
 pub type Key = [String; 5];
 
-/// Maximum number of in-flight block requests on a node. Beyond this limit, callers are refused.
+/// Maximum number of concurrent requests from this node to the cluster for blocks of prepaid hits.
+/// Beyond this limit, callers are refused.
 const REQUESTS_IN_FLIGHT_MAX: usize = 1_024;
 
 /// A cache of recently used counters.
 pub struct HitAllowances {
     counters: Mutex<BTreeMap<Key, Arc<Counter>>>,
-    /// Permits for in-flight block requests to the cluster.
+    /// Permits that limit the concurrent requests to the cluster for blocks of prepaid hits.
     pub asks: Arc<FairShare>,
 }
 
@@ -49,7 +54,7 @@ impl Default for HitAllowances {
     }
 }
 
-/// The prepaid hits that are still available for one descriptor.
+/// The prepaid hits that are still available for one Envoy rate limit descriptor.
 #[derive(Default)]
 pub struct Counter {
     state: Mutex<State>,
@@ -69,7 +74,7 @@ struct State {
     /// `true` once a request has been told to prefetch the next block.
     has_told: bool,
     refused: Option<Refused>,
-    /// The tightest limit in the cluster's last response.
+    /// The limit that had the least remaining capacity in the cluster's last response.
     limit: Option<QuotaState>,
 }
 

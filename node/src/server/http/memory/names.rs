@@ -1,6 +1,6 @@
-//! Caches the subjects, actions and resources that appear in AuthZEN evaluations, so that searches
-//! can use them as candidates. Each node only knows the evaluations that it has received since it
-//! started.
+//! Caches the subjects, actions and resources that appear in AuthZEN evaluation requests. AuthZEN
+//! searches use the cached entities as candidates. Each node only knows the evaluations that it has
+//! received since it started.
 
 use std::collections::VecDeque;
 

@@ -1,8 +1,11 @@
 //! Keeps a history of the tool calls that coding agent hooks have submitted for a decision.
 //!
-//! The history is used to find approvals that a later event makes obsolete, and to detect results
-//! of tool calls that were never submitted. It never allows an action. If it is lost, an obsolete
-//! approval stays pending until it expires, and no alarm is raised.
+//! The history has two uses. It finds pending approvals that are obsolete, because the tool has
+//! already run or the user has entered a new prompt. It also detects that a tool ran without a
+//! decision, which raises an alarm.
+//!
+//! The history is never used to allow an action, so it is safe to lose. In that case, an obsolete
+//! approval stays pending until it expires, and the alarm is not raised.
 
 use std::collections::VecDeque;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -71,10 +74,11 @@ impl HookHistory {
         own.filter_map(|entry| entry.pending.take()).map(|pending| pending.id).collect()
     }
 
-    /// Returns `true` if a tool call is known never to have been submitted for a decision.
+    /// Returns `true` if it is certain that a tool call was never submitted for a decision.
     ///
-    /// This requires that the history still contains a prompt from the same session, which proves
-    /// that no later entry has been evicted.
+    /// A call may also be missing from the history because it was evicted. The function therefore
+    /// returns `true` only if the history still contains a prompt from the call's session. Entries
+    /// are evicted oldest first, so all calls after that prompt are still present.
     pub fn was_never_checked(&self, session: Session, call: &str) -> bool {
         let wanted = Some(digest(call));
         let entries = self.0.lock();

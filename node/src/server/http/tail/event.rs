@@ -31,8 +31,9 @@ pub enum Event {
         id: String,
         /// The unresponsive partitions. The list is empty if all partitions have recovered.
         groups: Vec<u32>,
-        /// The homes of the missing partitions that this node may not read because of data
-        /// residency. This node never delivers their entries.
+        /// The homes (sets of partitions) whose data must stay in other regions, so that this node
+        /// may not read it. Their partitions are reported as missing, and this node never delivers
+        /// their entries.
         remote_homes: Vec<RemoteHome>,
     },
     /// A heartbeat. It is sent at the start of the tail and after a period without events.

@@ -27,8 +27,8 @@ use crate::server::{Stop, stopped};
 /// The polling and heartbeat intervals of a tail.
 #[derive(Debug, Clone, Copy)]
 pub struct Intervals {
-    /// Polling interval once the tail has caught up, which is also the maximum delay that polling
-    /// adds to an entry. Each poll queries every partition once.
+    /// Polling interval once the tail has sent all existing entries. Polling delays a new entry by
+    /// at most this long. Each poll queries every partition once.
     pub idle: Duration,
     /// Idle time after which a heartbeat is sent to the client.
     pub beat: Duration,
@@ -157,9 +157,10 @@ impl TailFollower {
 
     /// Returns a future that waits for `wait` and then fetches the next page.
     ///
-    /// The query runs in a separate task, which is cancelled when the future is dropped. The query
-    /// holds locks on the audit store, and the future is not polled while a slow client is being
-    /// sent a heartbeat. Without the task, such a client could keep the locks held.
+    /// The query runs in a separate task, which is cancelled when the future is dropped. The task
+    /// is needed because the query holds locks on the audit store. The future is not polled while a
+    /// heartbeat is being sent, so a client that reads slowly could otherwise suspend the query and
+    /// keep the store locked.
     #[allow(clippy::disallowed_methods, reason = "the HTTP layer polls for new entries in real time")]
     fn fetch_page(&self, wait: Duration) -> PageFuture {
         let api = self.api.clone();

@@ -19,10 +19,11 @@ const SEND_WAIT: Duration = Duration::from_secs(60);
 /// Timeout for sending the close frame.
 const CLOSE_WAIT: Duration = Duration::from_secs(1);
 
-/// Accepts a WebSocket upgrade with size limits, and runs `serve` in the node's task scope.
+/// Accepts a WebSocket upgrade with size limits, and runs `serve` in a task that belongs to the
+/// node's task scope.
 ///
-/// axum waits for the upgrade in a separate task, which only hands the socket over to the scoped
-/// task. Write buffering is disabled, so frames are sent immediately.
+/// axum spawns its own task to wait for the upgrade. That task only passes the socket on to the
+/// task that runs `serve`. Write buffering is disabled, so frames are sent immediately.
 pub fn upgrade_in<F>(
     scope: &Scope,
     upgrade: WebSocketUpgrade,

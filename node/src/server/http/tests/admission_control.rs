@@ -53,7 +53,7 @@ async fn clients_that_never_read_are_disconnected_and_others_are_served() {
     let rig = rig(Scripted::deciding(vec![])).await;
     let size = rig.get("/openapi.json").await.body.len();
     // Set SETTINGS_INITIAL_WINDOW_SIZE to 0, so that no response can be delivered. Each stream then
-    // requests `http` `GET /openapi.json`, encoded with HPACK (RFC 7541).
+    // sends `GET /openapi.json` with the scheme `http`, encoded with HPACK (RFC 7541).
     let mut greed = [&b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"[..], &frame(4, 0, 0, &[0, 4, 0, 0, 0, 0])].concat();
     greed.extend((0..100).flat_map(|at| frame(1, 5, 2 * at + 1, b"\x82\x86\x04\x0d/openapi.json\x01\x01x")));
     let mut ends = Vec::new();
@@ -62,7 +62,8 @@ async fn clients_that_never_read_are_disconnected_and_others_are_served() {
         stream.write_all(&greed).await.expect("written");
         ends.push(Box::pin(async move { stream.read_to_end(&mut Vec::new()).await.is_ok() }));
     }
-    // This wait is shorter than any server timeout that would close the connections anyway.
+    // Wait for less time than any of the server's timeouts, so that a timeout cannot be the reason
+    // why a connection closes.
     let first = tokio::time::timeout(Duration::from_secs(9), futures::future::select_all(ends)).await;
     assert!(first.is_ok(), "64 MB of responses wait to be read");
     let other = rig.send("GET", "/v1/tenants", &[("authorization", "Bearer operator.airline")], b"").await;
@@ -145,8 +146,8 @@ async fn an_api_key_that_sends_junk_is_throttled_while_another_tenant_is_served(
             assert_eq!(post("Bearer gateway.airline", &action).await, 200);
         }
     };
-    // A single request is so cheap that throttling only delays it. Send many concurrently, so that
-    // some of them wait too long and are refused.
+    // A single request uses so little CPU time that throttling delays it but never refuses it. Send
+    // many requests concurrently, so that some of them wait too long and are refused.
     let flood = futures::future::select_all(
         (0..16).map(|_| Box::pin(async { while post("Bearer gateway.bank", &junk).await != 503 {} })),
     );

@@ -1,5 +1,5 @@
-//! Tests decisions: request formats, ids, batches, strict statuses, rate-limit headers, AuthZEN and
-//! `/process_action`.
+//! Tests decisions: request formats, ids, batches, HTTP statuses with `Prefer: status=strict`,
+//! rate-limit headers, AuthZEN and `/process_action`.
 
 use nethical_protocol::decision::Verdict;
 use nethical_protocol::request::time_in;

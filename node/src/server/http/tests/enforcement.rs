@@ -35,8 +35,8 @@ impl AdapterClient {
     }
 }
 
-/// The test oracle. Returns `true` if the decision allows a client with these capabilities to act,
-/// without using the production code.
+/// The test oracle. Returns `true` if the decision allows a client with these capabilities to run
+/// the action. The oracle is independent of the production code.
 fn may_allow(found: &Decision, has_sandbox: bool, replaces: bool) -> bool {
     let is_known = found.verdict == Verdict::Allow || !found.revision.bundle.is_empty();
     let is_met = found.obligations.iter().all(|duty| duty.id != "sandbox" || has_sandbox);
@@ -45,8 +45,8 @@ fn may_allow(found: &Decision, has_sandbox: bool, replaces: bool) -> bool {
     is_allowed && is_known && is_met && is_replaced
 }
 
-/// Returns models of the clients, based on the behaviour that the harness of recorded responses
-/// observed. Some clients fail open: they run the action after any response that they do not
+/// Returns models of the clients, based on how the real clients were observed to handle recorded
+/// responses. Some clients fail open: they run the action after any response that they do not
 /// understand.
 fn adapter_clients() -> Vec<AdapterClient> {
     let tool = |event: &str| json!({ "hook_event_name": event, "session_id": "s", "tool_name": "Bash", "tool_input": { "command": "ls" } });
@@ -69,8 +69,8 @@ fn adapter_clients() -> Vec<AdapterClient> {
             answer.status != 200 || permission.is_null() || permission == "allow"
         }),
         AdapterClient::new("/hooks/codex", tool("PreToolUse"), [false, true], |answer| {
-            // After an error status, `curl --fail` stops the tool. Codex ignores a response that it
-            // does not understand.
+            // The hook uses `curl --fail`, so an HTTP error status stops the tool call. Codex
+            // ignores a response that it does not understand, and runs the tool.
             let output = answer.json()["hookSpecificOutput"].clone();
             let is_understood = output.as_object().is_some_and(|output| output.len() == 3);
             answer.status == 200 && !(is_understood && output["permissionDecision"] == "deny")
@@ -205,7 +205,8 @@ async fn grpc_clients_run_an_action_only_if_the_decision_allows_it() {
     }
 }
 
-/// Returns a decision with one obligation, made under a policy bundle that is still known.
+/// Returns a decision that has one obligation and names the policy version (bundle) that produced
+/// it.
 fn obliged(verdict: Verdict, id: &str) -> Decision {
     let mut found = Decision { obligations: vec![Obligation { id: id.into() }], ..with_verdict(verdict) };
     found.revision.bundle = "ab".into();

@@ -132,8 +132,9 @@ async fn the_approval_id_is_attached_when_an_approved_call_is_retried() {
     let allowed = Decision { approval: Some(used), ..decision("") };
     let repeated = Decision { replayed: true, ..escalated() };
     for second in [vec![], vec![Ok(repeated)]] {
-        // If the node has no cached approval, as after a restart, it learns the approval id from
-        // the replayed decision.
+        // A node may have no cached approval, for example after a restart. It then learns the
+        // approval id from the original decision, which the service returns again for the retried
+        // call.
         let is_known = second.is_empty();
         let first = if is_known { vec![Ok(escalated())] } else { vec![] };
         let rig = rig(Scripted::deciding([first, second, vec![Ok(allowed.clone())]].concat())).await;

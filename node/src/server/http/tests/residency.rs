@@ -1,5 +1,6 @@
-//! Tests that a node redirects clients to the home of an action, and tells them which leader a
-//! decision was forwarded to.
+//! Tests that a node redirects a client if data residency requires another region to process the
+//! action. Also tests that the node tells the client which partition leader it forwarded an action
+//! to.
 
 use super::*;
 use crate::server::scripted::decision;

@@ -1,8 +1,9 @@
 //! Encodes decision results as AuthZEN decisions, which consist of a boolean and a context with all
 //! other information.
 //!
-//! The context contains the complete Nethical decision, and the fields that the AuthZEN obligations
-//! profile requires.
+//! The context contains the complete Nethical decision. It also contains the fields that AuthZEN's
+//! obligations profile requires. That profile is an extension of the standard for *obligations*,
+//! the conditions that a client must fulfil when it runs an action.
 
 use serde::Serialize;
 use serde_json::value::RawValue;
@@ -31,7 +32,7 @@ pub struct Evaluation {
     context: Box<RawValue>,
 }
 
-/// The context fields that are added to the fields of the Nethical decision.
+/// The fields that an AuthZEN decision's context contains in addition to the Nethical decision.
 #[derive(Default, Serialize)]
 struct ExtraContext<'a> {
     #[serde(skip_serializing_if = "str::is_empty")]
@@ -40,7 +41,7 @@ struct ExtraContext<'a> {
     evaluation_id: Option<DecisionId>,
     #[serde(skip_serializing_if = "Option::is_none")]
     evaluated_at: Option<String>,
-    /// The code of the first reason.
+    /// The code of the decision's first reason.
     #[serde(skip_serializing_if = "str::is_empty")]
     reason: &'a str,
     reason_admin: LocalizedReason,

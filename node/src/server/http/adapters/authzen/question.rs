@@ -17,13 +17,14 @@ use nethical_protocol::request::{Strictness, missing, object};
 use super::super::super::call::Call;
 use crate::server::http::memory::names::{Entity, Parts};
 
-/// Shared fields are copied into every evaluation of a request. This is the maximum number of bytes
-/// by which all copies together may exceed the size of the request.
+/// The top-level fields of a batch request are copied into each of its evaluations. The copies
+/// together may exceed the size of the request by at most this many bytes.
 const EXPANSION_BYTES_MAX: usize = 384 * 1024;
 /// The options of `/v1/decisions` that an evaluation supports too. Other options are ignored.
 const OPTIONS: [&str; 5] = ["deadline_ms", "explain", "approval", "priority", "receipt"];
-/// Context fields that carry the time or belong to AuthZEN profiles. They are removed from the
-/// action's context, because they may have different values when an approved action is retried.
+/// Context fields that carry the time or belong to extensions (profiles) of AuthZEN. They are
+/// removed from the action's context, because their values may change when an approved action is
+/// retried. The retry would then no longer match its approval.
 const PASSING: [&str; 7] =
     ["time", "approval", "access_request", "evaluation_id", "evaluated_at", "reason", "supported_obligations"];
 
@@ -49,7 +50,7 @@ pub enum Semantic {
     PermitOnFirstPermit,
 }
 
-/// One of the three entities in an evaluation.
+/// One of the three entities in an evaluation: the subject, the action or the resource.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum EntityKind {
     Subject,
@@ -90,7 +91,8 @@ pub fn parts_of(text: &str, sought: Option<EntityKind>) -> Result<Parts, Problem
     if let Some((what, ..)) = needed.iter().find(|one| lacks(one)) {
         return Err(missing(what));
     }
-    // The resource id is exempt from this check, because it is not a name.
+    // Names must not contain control characters. The resource id may contain them, because it is
+    // not a name.
     if let Some((what, ..)) = needed[..4].iter().find(|(_, text, _)| text.contains(char::is_control)) {
         let detail = format!("{what} must not contain control characters");
         return Err(Problem::new(Code::MalformedRequest, detail));
@@ -155,11 +157,12 @@ fn raw(fields: &[JsonField<'_>]) -> Box<RawValue> {
 pub struct Request {
     /// Whether the evaluations are real decisions or dry runs.
     pub mode: Mode,
-    /// Determines after which evaluation processing stops.
+    /// Whether the batch stops at the first denial, at the first permit or not at all.
     pub semantic: Semantic,
     /// `false` if the request has no list of evaluations and is itself a single evaluation.
     pub is_many: bool,
-    /// The JSON text of each evaluation, with the shared fields filled in. There is at least one.
+    /// The JSON text of each evaluation, with omitted fields copied from the top level of the
+    /// request. There is at least one evaluation.
     pub texts: Vec<String>,
 }
 

@@ -12,9 +12,9 @@ nethical_protocol::schemas! {
         subject: AuthZenEntity,
         action: AuthZenAction,
         resource: AuthZenEntity,
-        /// The context of the action. Set `approval.id` to present an approval. `time` and the
-        /// fields of AuthZEN profiles are not covered by an approval, so they may change when an
-        /// approved action is retried.
+        /// The context of the action. To retry an action that a person has approved, set
+        /// `approval.id` to the id of the approval. The retry may have different values for `time`
+        /// and for the fields that AuthZEN's extensions (profiles) define.
         context: Option<Object>,
         options: Option<AuthZenOptions>,
     }
@@ -43,7 +43,8 @@ nethical_protocol::schemas! {
         evaluations_semantic: Option<AuthZenSemantic>,
     }
 
-    /// Determines after which evaluation a batch stops. Default: `execute_all`.
+    /// Whether a batch runs all evaluations, stops at the first denial or stops at the first
+    /// permit. Default: `execute_all`.
     #[serde(rename_all = "snake_case")]
     enum AuthZenSemantic { ExecuteAll, DenyOnFirstDeny, PermitOnFirstPermit }
 
@@ -64,9 +65,9 @@ nethical_protocol::schemas! {
     pub struct AuthZenDecision {
         decision: bool,
         /// The [decision](#decision), extended with `tenant`, `evaluation_id`, `evaluated_at`,
-        /// `reason`, `reason_user` and `reason_admin`. `reason` is the code of the first reason, or
-        /// `approval_required`. The fields `obligations` and `error` use the formats of the AuthZEN
-        /// profiles.
+        /// `reason`, `reason_user` and `reason_admin`. `reason` is the code of the decision's first
+        /// reason, or `approval_required`. The fields `obligations` and `error` use the formats
+        /// that AuthZEN's extensions (profiles) define.
         context: Object,
     }
 

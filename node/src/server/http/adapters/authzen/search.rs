@@ -129,8 +129,8 @@ fn candidate(raw: &RawValue, sought: EntityKind, parts: &Parts) -> Result<Entity
     Ok(Entity { kind: parts[sought as usize].kind.clone(), ..entity })
 }
 
-/// Returns the tenant to search in, after checking that the caller has access to it. This keeps the
-/// cached names of other tenants private.
+/// Returns the tenant to search in, after checking that the caller has access to it. The check
+/// prevents a caller from seeing the cached search candidates of other tenants.
 fn tenant_of(call: &Call, subject: &Entity) -> Result<String, Problem> {
     #[derive(Deserialize)]
     struct Own {
@@ -141,10 +141,11 @@ fn tenant_of(call: &Call, subject: &Entity) -> Result<String, Problem> {
     Ok(tenant.unwrap_or_else(|| TENANT_DEFAULT.to_owned()))
 }
 
-/// Returns the cached entities of the kind `sought`.
+/// Returns the cached entities of the kind `sought`, as candidates for a search.
 ///
-/// Returns no candidates if either of the other two entities is not in the cache. Otherwise, a rule
-/// that permits everything would produce results for entities that do not exist.
+/// A search specifies two entities and looks for the third, for example a subject for a given
+/// action and resource. If either specified entity is not in the cache, there are no candidates.
+/// Otherwise, a rule that permits everything would produce results for entities that do not exist.
 fn known(names: &Names, parts: &Parts, sought: EntityKind) -> Vec<Entity> {
     let is_known = |part: EntityKind| names[part as usize].iter().any(|known| known.is(&parts[part as usize]));
     if EntityKind::ALL.into_iter().any(|part| part != sought && !is_known(part)) {

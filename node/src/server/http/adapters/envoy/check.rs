@@ -34,7 +34,7 @@ const DECISION: &str = "x-nethical-decision";
 /// the response.
 const SHARE_USED: f64 = 0.9;
 
-/// The layouts of `CheckRequest` and its nested messages.
+/// The [`Layout`]s that are used to count the fields of a `CheckRequest` and its nested messages.
 pub static REQUEST: Layout = Layout(&[(1, &ATTRIBUTES)]);
 static ATTRIBUTES: Layout = Layout(&[(1, &FLAT), (2, &FLAT), (4, &PROXIED_REQUEST), (11, &METADATA), (13, &METADATA)]);
 static PROXIED_REQUEST: Layout = Layout(&[(2, &HTTP_REQUEST)]);
@@ -128,8 +128,8 @@ fn agent_of<'a>(attributes: &'a AttributeContext, http: &'a HttpRequest) -> &'a 
         Some(Kind::StructValue(claims)) => Some((name, string_field(claims, "sub")?)),
         _ => None,
     });
-    // The map is unordered, so take the minimum to ensure that the same tokens always select the
-    // same agent.
+    // A request can have several verified JWTs, and their map is unordered. Take the minimum, so
+    // that a given set of JWTs always selects the same agent.
     let subject = subjects.min().map(|(_, subject)| subject);
     let candidates = [
         header(http, setting(attributes, "agent_header")),
@@ -148,8 +148,8 @@ fn answer(ruled: &EnforcedDecision, tool: Option<&mcp::McpCall<'_>>) -> CheckRes
             let ok = OkHttpResponse { headers: vec![stamp], ..OkHttpResponse::default() };
             return respond(GrpcCode::Ok, String::new(), HttpResponse::OkResponse(ok));
         }
-        // Deny instead of returning an error. A client can provoke these errors, and Envoy can be
-        // configured to allow requests when the check fails.
+        // Deny instead of returning an error. Envoy can be configured to allow a request when the
+        // check fails, and a client could exploit that by provoking one of these errors.
         Ruling::Fault(problem) if matches!(problem.code.class(), Class::Refused | Class::Redirect) => None,
         Ruling::Fault(problem) => return failed(problem),
         Ruling::No { retry_after_ms } => *retry_after_ms,

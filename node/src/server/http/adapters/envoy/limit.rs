@@ -1,8 +1,13 @@
 //! Implements `envoy.service.ratelimit.v3.RateLimitService`, which applies Nethical's limits to any
 //! request that passes through a proxy.
 //!
-//! Each descriptor specifies an agent and a tenant. Its hits are charged in two units: `requests`,
-//! and `hits` for limits that should only count this service's traffic.
+//! Envoy describes a request with *descriptors*, which are lists of key-value pairs, and counts
+//! usage in *hits*. Each descriptor maps to an agent and a tenant. Every hit is charged in two
+//! units, `requests` and `hits`. Use the unit `hits` for a limit that should only count this
+//! service's traffic.
+//!
+//! A node charges a *block* of hits to the cluster in advance, caches the block, and admits
+//! requests from it until it is used up.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -34,7 +39,7 @@ const DESCRIPTORS_MAX: usize = 16;
 const OK: i32 = rate_limit_response::Code::Ok as i32;
 const OVER_LIMIT: i32 = rate_limit_response::Code::OverLimit as i32;
 
-/// The layout of `RateLimitRequest`.
+/// The [`Layout`] that is used to count the fields of a `RateLimitRequest`.
 pub static REQUEST: Layout = Layout(&[(2, &FLAT)]);
 
 /// Counts a request against the limits of each of its descriptors.
@@ -91,8 +96,8 @@ struct LimitDescriptor {
 
 impl LimitDescriptor {
     /// Parses a descriptor. If it has no `agent` entry, the whole descriptor is used as the agent
-    /// name. If it has no `tenant` entry, the caller's tenant or else the domain is used when hits
-    /// are charged.
+    /// name. If it has no `tenant` entry, hits are charged to the caller's tenant. If the caller
+    /// has no tenant either, the request's `domain` is used as the tenant name.
     fn of(descriptor: &RateLimitDescriptor, domain: &str) -> Self {
         let entry =
             |key: &str| descriptor.entries.iter().find(|entry| entry.key == key).map(|entry| entry.value.clone());
@@ -120,8 +125,8 @@ impl LimitDescriptor {
     }
 }
 
-/// Takes hits from the cached block, or fetches a block from the cluster if there is none.
-/// Prefetches the next block when the current one runs low.
+/// Takes `hits` from the cached block of prepaid hits, or fetches a block from the cluster if there
+/// is none. Prefetches the next block when the current one runs low.
 async fn take(call: &Arc<Call>, counted: LimitDescriptor, hits: u64) -> Result<TakeResult, Problem> {
     let own = call.caller.tenant.as_ref().unwrap_or(&counted.tenant);
     let key = [&call.caller.credential, own, &counted.domain, &counted.agent, &counted.descriptor].map(Clone::clone);
@@ -136,7 +141,8 @@ async fn take(call: &Arc<Call>, counted: LimitDescriptor, hits: u64) -> Result<T
     begin(call, counted, counter, hits).ok_or_else(refuse)?.await.unwrap_or_else(|_| Err(refuse()))
 }
 
-/// Spawns a task that fetches a block. Returns `None` if too many fetches are in flight.
+/// Spawns a task that fetches a block of prepaid hits. Returns `None` if too many fetches are in
+/// flight.
 ///
 /// The task keeps running if the proxy times out before the cluster responds, so the block is
 /// available for the proxy's next request.
@@ -149,8 +155,8 @@ fn begin(call: &Arc<Call>, counted: LimitDescriptor, counter: Arc<Counter>, hits
     }))
 }
 
-/// Requests a block from the cluster and admits `hits` from it. If the limit has no capacity for a
-/// whole block, requests only `hits`.
+/// Requests a block of prepaid hits from the cluster, and takes `hits` from it. If the limit has no
+/// capacity for a whole block, requests only `hits`.
 async fn fetch(call: Arc<Call>, counted: LimitDescriptor, counter: Arc<Counter>, hits: u64) -> Fetched {
     let _turn = counter.turn.lock().await;
     if let Some(taken) = counter.take(hits, now()).filter(|_| hits > 0) {

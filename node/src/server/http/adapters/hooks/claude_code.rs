@@ -4,9 +4,9 @@
 //! Claude Code ignores a hook that returns an error status unless its settings contain
 //! `"onFailure": "block"`, so every response has status 200.
 //!
-//! The decision `defer` stops a headless run (`claude -p`), and `--resume` later continues with the
-//! same tool call. An interactive session ignores `defer` and runs the tool, so it gets `ask`
-//! instead, which prompts the user.
+//! If a call needs approval in a headless run (`claude -p`), the response is `defer`. That stops
+//! the run, and `--resume` later continues with the same tool call. An interactive session would
+//! ignore `defer` and run the tool, so it gets the response `ask`, which prompts the user.
 
 use serde::Serialize;
 use serde_json::Value;
@@ -28,8 +28,9 @@ pub(super) const PROTOCOL: Protocol = Protocol {
     after,
 };
 
-/// Fields of a tool result that contain identifiers and are not withheld. Claude Code ignores a
-/// replacement result in which these fields are invalid.
+/// Fields of a tool result that contain identifiers. They keep their values when the rest of the
+/// result is withheld from the model, because Claude Code ignores a replacement result in which
+/// they are invalid.
 const NAMES: [&str; 8] = ["filePath", "file_path", "id", "mimeType", "media_type", "mode", "status", "type"];
 
 #[derive(Serialize, Default)]
@@ -67,8 +68,9 @@ fn before(ruled: &EnforcedDecision, setup: &Setup) -> Json {
         // An empty response leaves Claude Code's own permission checks in effect.
         Ruling::Go => return raw("{}"),
         Ruling::GoWith(args) => {
-            // Omit the decision unless the call was approved. With `allow`, a restricted call would
-            // skip Claude Code's own permission checks, which even an allowed call must pass.
+            // Leave out `permissionDecision` unless a person approved the call. The value `allow`
+            // would let this redacted call skip Claude Code's own permission checks, which even a
+            // call that Nethical allows unchanged must pass.
             let mut answer = says(if is_approved(ruled) { "allow" } else { "" });
             answer.hook_specific_output.updated_input = Some(raw(args));
             answer

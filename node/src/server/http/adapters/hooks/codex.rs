@@ -2,9 +2,9 @@
 //! tested with version 0.177.3.
 //!
 //! Codex hooks are commands, and Nethical's command is `nethical hook run`. If a response contains
-//! an unknown field or value, Codex continues as if there were no hook, and `ask` is such an
-//! unknown value. The response to a tool call is therefore either `{}` or an output with exactly
-//! three fields.
+//! an unknown field or value, Codex continues as if there were no hook. The response to a tool call
+//! is therefore either `{}` or a `hookSpecificOutput` object with exactly three fields. It never
+//! uses the value `ask`, which prompts the user in Claude Code but is unknown to Codex.
 
 use serde_json::json;
 

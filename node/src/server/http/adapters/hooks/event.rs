@@ -17,10 +17,11 @@ use nethical_protocol::request::time_in;
 
 use super::tools;
 
-/// Minimum length of a tool call id that is assumed to be unique. Shorter ids, such as `call_7`,
-/// restart with each turn of a conversation.
+/// A tool call id of at least this length is assumed to be unique. Shorter ids, such as `call_7`,
+/// are counters that restart with each turn of a conversation.
 const UNIQUE_BYTES_MIN: usize = 16;
-/// Maximum size of the tool arguments that are attached to the observation of the tool's result.
+/// When a tool's result is reported, the tool's arguments are attached if they do not exceed this
+/// size.
 const CALL_BYTES_MAX: usize = 16 * 1024;
 
 /// A hook request. Unknown fields are ignored, because new versions of the coding agents regularly
@@ -76,7 +77,7 @@ struct Mcp {
     tool_name: String,
 }
 
-/// The fields of an action's context that the analysis uses.
+/// The fields of an action's context that Nethical uses to analyse the action.
 #[derive(Default, Serialize)]
 struct Context<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -150,8 +151,9 @@ impl<'a> Event<'a> {
     /// Converts the tool call into an action for the tenant and agent in `identity`.
     pub fn action(&self, identity: Action) -> Action {
         let given = self.tool_use_id.as_deref().unwrap_or_default();
-        // Attach a timestamp to unique ids, so that the cluster recognizes the id for the whole
-        // lifetime of an approval.
+        // The tool call id becomes the request id. If the id is long enough to be unique, attach a
+        // timestamp to it. The cluster then recognizes a retry of the call for as long as an
+        // approval can remain valid.
         let now_ms = time_in(&id::mint()).filter(|_| given.len() >= UNIQUE_BYTES_MIN);
         let id = id::resolve(Some(id::shortened(given).to_owned()), now_ms);
         let (kind, name) = self.tool();
@@ -171,7 +173,8 @@ impl<'a> Event<'a> {
         }
     }
 
-    /// Returns `identity` extended with the session and with the source of the reported content.
+    /// Returns `identity` with added fields that describe where the reported content came from: the
+    /// session, and the tool or prompt.
     pub fn source(&self, identity: Action) -> Action {
         let name = if self.tool_name.is_some() { self.tool().1 } else { "prompt".to_owned() };
         let (resource_type, resource_id) = self.resource(&name);

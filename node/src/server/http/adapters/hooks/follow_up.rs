@@ -1,9 +1,10 @@
-//! Correlates the hook events of a session. It closes approvals that the user has already handled
-//! at the terminal, and raises an alarm if tool calls no longer go through the hook.
+//! Correlates the hook events of a session. This module closes pending approvals that are obsolete
+//! because the user has already answered the agent's prompt at the terminal. It also raises an
+//! alarm if tool calls no longer go through the hook.
 //!
-//! An agent with shell access can forge any of these events. An event can therefore only close
-//! approvals that were created by the same session of the same agent, and closing an approval never
-//! allows an action.
+//! An agent with shell access can forge any of these events. To limit the damage, an event can
+//! only close approvals that were created by the same session of the same agent, and closing an
+//! approval never allows an action.
 
 use futures::future::join_all;
 use serde::Deserialize;
@@ -68,8 +69,8 @@ impl<'a> FollowUp<'a> {
             }
             None => Vec::new(),
         };
-        // Failures are harmless. An approval that was already approved or denied is left unchanged,
-        // and a pending approval that cannot be closed now will expire.
+        // A failure to close an approval is harmless. An approval that was already approved or
+        // denied is left unchanged, and a pending approval that cannot be closed now will expire.
         let closing: Vec<_> = moot.into_iter().map(|id| self.call.api.service.close_approval(id)).collect();
         for problem in join_all(closing).await.into_iter().filter_map(Result::err) {
             tracing::debug!(%problem, "failed to close an obsolete approval");
