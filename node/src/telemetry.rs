@@ -1,7 +1,8 @@
 //! Sets up logging with `tracing`, the metrics that `/metrics` serves, and optional trace export to
 //! a collector.
 //!
-//! To preserve data residency, tenant and agent names are never used as labels.
+//! Tenant and agent names are never used as metric labels, because data residency may forbid those
+//! names to leave their region.
 
 use std::io::IsTerminal;
 use std::sync::OnceLock;

@@ -1,4 +1,5 @@
-//! Undrains this node after a restart, if `node.undrain_on_start` is set.
+//! Undrains this node after a restart, if `node.undrain_on_start` is set. A *drained* node leads no
+//! partitions, so that it can be stopped. Undraining allows it to lead partitions again.
 //!
 //! A node stays drained across restarts. Orchestrators such as Kubernetes drain a node before each
 //! stop, but do not undrain it when it starts again.
@@ -23,8 +24,9 @@ pub async fn undrain_when_ready(service: Arc<dyn Service>, node: NodeId) {
     let cluster = Arc::new(Caller::root(""));
     let order = |dry_run| service.call(&cluster, UndrainMember { node, body: DryRun { dry_run } });
     loop {
-        // Use a dry run, because the control group confirms the member list that it returns. A
-        // plain listing could be stale.
+        // Read the node's state from a dry run of the undrain operation. The control group, which
+        // stores the membership, confirms that the dry run's member list is current. An ordinary
+        // member listing could be stale.
         match is_drained(order(true).await, node) {
             Some(false) => return,
             Some(true) => match order(false).await {

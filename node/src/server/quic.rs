@@ -1,10 +1,11 @@
 //! The QUIC listener. It serves the ALPN protocol `nethical/1`, in which clients send frames over
 //! long-lived streams (see `nethical_protocol::frame` and `nethical_protocol::message`).
 //!
-//! The numbers of connections, streams, frames and in-flight bytes are all limited. When all
-//! permits are in use, [`super::admission::connections`] chooses which connection to evict. A
-//! client that violates the framing receives one error frame, and its connection is closed. A
-//! client that sends a well-formed frame with invalid content receives an error and can continue.
+//! The numbers of connections, streams, frames and in-flight bytes are all limited. When the
+//! maximum number of connections is reached, [`super::admission::connections`] chooses which
+//! connection to evict. A client that violates the frame format receives one error frame, and its
+//! connection is closed. A client that sends a well-formed frame with invalid content receives an
+//! error and can continue.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -48,8 +49,8 @@ const UNAUTHENTICATED_BYTES_MAX: usize = 4 * frames::BYTES_IN_FLIGHT_MIN;
 /// The flow control window of an unauthenticated client: how many bytes it may send beyond what the
 /// listener has read.
 const UNAUTHENTICATED_WINDOW: VarInt = VarInt::from_u32(64 * 1024);
-/// The flow control window of an authenticated caller. It is larger than the windows of all its
-/// streams combined.
+/// The flow control window of an authenticated caller's connection. It is larger than the combined
+/// windows of all streams on the connection.
 const CALLERS_WINDOW: VarInt = VarInt::from_u32(16 * 1024 * 1024);
 /// Timeout for the handshake, measured from the client's first packet.
 const HANDSHAKE_WAIT: Duration = Duration::from_secs(10);
@@ -72,7 +73,8 @@ const CLOSED_FOR_OTHERS: VarInt = VarInt::from_u32(2);
 struct QuicServer {
     service: Arc<dyn Service>,
     admission: Arc<Admission>,
-    /// The caller that a stream acts as until it presents an API key.
+    /// The initial identity of each stream. It applies until the client presents an API key on that
+    /// stream.
     first: Arc<Caller>,
     /// The memory budget for the in-flight frames of unauthenticated clients.
     unauthenticated_bytes: Arc<FairShare>,
@@ -188,8 +190,9 @@ pub async fn serve(
 
 /// Acquires a permit for an incoming connection, or refuses the connection.
 ///
-/// If more than half of the permits are in use, the client must first validate its address with a
-/// QUIC Retry. This prevents spoofed addresses from evicting real clients.
+/// If the listener has more than half of its maximum number of connections, the client must first
+/// validate its address with a QUIC Retry. This prevents connection attempts from spoofed addresses
+/// from evicting real clients.
 fn admit(incoming: Incoming, permits: &Arc<ConnectionTable>) -> Option<(Incoming, Arc<ConnectionPermit>)> {
     let address = incoming.remote_address().ip();
     if permits.is_crowded() && !incoming.remote_address_validated() && incoming.may_retry() {
@@ -227,8 +230,9 @@ async fn handshake(server: QuicServer, incoming: Incoming, permit: Arc<Connectio
         () = permit.taken() => return connection.close(CLOSED_FOR_OTHERS, b"evicted to admit other clients"),
         () = watch_activity(&client, &bans) => return connection.close(CLOSED_FOR_OTHERS, b"too many errors"),
     }
-    // If this node closed the connection outside of shutdown, a stream task did so because the
-    // client violated the framing.
+    // Evicted and banned clients have been handled above. If this node closed the connection and is
+    // not shutting down, the client must have violated the frame format. Count that violation
+    // toward a ban.
     if matches!(connection.close_reason(), Some(ConnectionError::LocallyClosed)) && !*stop.borrow() {
         bans.count(address, BanReason::Protocol);
     }
@@ -254,8 +258,9 @@ fn first_caller(server: &QuicServer, connection: &Connection) -> Result<Caller, 
 
 /// Keeps the connection marked as busy while its streams carry data.
 ///
-/// Returns if the client's address is banned and the client has not presented an exempt credential.
-/// The first check is delayed to give the client time to authenticate.
+/// The function only returns when the client's address is banned and the client has not presented a
+/// credential that is exempt from bans. The first check for a ban is delayed to give the client
+/// time to authenticate.
 #[allow(clippy::disallowed_methods, reason = "the node's outermost layer looks at a connection from time to time")]
 async fn watch_activity(Client { connection, permit, passes }: &Client, bans: &Bans) {
     let mut seen = None;

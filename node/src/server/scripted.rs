@@ -69,7 +69,8 @@ impl Scripted {
     }
 
     /// Returns a handle that acts as the caller with the API key `key`. The special value
-    /// `developer` selects the developer, and an empty string selects an unauthenticated caller.
+    /// `developer` selects the holder of the developer token, and an empty string selects an
+    /// unauthenticated caller.
     pub(crate) fn as_caller(self: &Arc<Self>, key: &str) -> Authorized {
         self.as_caller_under(&admission(None), key)
     }
@@ -92,7 +93,8 @@ impl Scripted {
         *self.refusal.lock() = Some(problem);
     }
 
-    /// Makes all subsequent control changes report that they are pending instead of acknowledged.
+    /// Makes all subsequent configuration changes report the status `pending` instead of
+    /// `acknowledged`, as if some partitions had not confirmed them.
     pub(crate) fn leave_pending(&self) {
         *self.pending.lock() = true;
     }

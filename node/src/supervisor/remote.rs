@@ -25,8 +25,8 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum size of a message between task supervisors, in bytes.
 const MESSAGE_BYTES_MAX: u64 = 64 * 1024;
 
-/// A [`Request`] and the port for its [`Reply`]. Both are encoded as JSON, because ractor_cluster's
-/// own decoders may panic.
+/// A [`Request`] and the channel on which to send its [`Reply`]. The request and the reply are
+/// encoded as JSON, because ractor_cluster's own decoders may panic.
 #[derive(RactorClusterMessage)]
 pub enum Message {
     #[rpc]
@@ -82,8 +82,8 @@ impl Drop for KillOnDrop {
 /// them stops.
 async fn run(supervisor: TaskSupervisor, tunnels: Arc<Tunnels>) -> Result<(), ActorProcessingErr> {
     let supervision = supervisor.0.clone();
-    // The ractor_cluster cookie provides no security here. Tunnels are protected by certificates
-    // and membership checks.
+    // ractor_cluster requires a shared secret (its "cookie"), but security does not depend on it
+    // here. Tunnels are protected by certificates and membership checks.
     let cookie = hex::encode(supervision.keyring.id);
     let own = name(supervision.options.node);
     let server = NodeServer::new(0, cookie, own.clone(), own, None, None);

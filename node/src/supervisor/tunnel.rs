@@ -1,10 +1,10 @@
-//! Tunnels one byte stream between each pair of members over the peer transport, for use by
-//! ractor_cluster.
+//! Tunnels one byte stream between each pair of members over the existing node-to-node transport,
+//! for use by ractor_cluster.
 //!
 //! Tunnels need no separate port, and are available only to members with valid certificates. The
 //! node with the lower id opens the tunnel. Each transport call carries the tunnel's random id (8
 //! bytes), a flag that is set on the opening call (1 byte), and the next chunk of the stream. A
-//! failed call closes the tunnel, so a stream never has a gap.
+//! failed call closes the tunnel, so no chunk can go missing from the middle of a stream.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,7 +21,8 @@ use nethical_cluster::runtime::tasks::Supervision;
 use nethical_env::{Env, Lane, Service, Transport, TransportError, timeout};
 use nethical_protocol::ids::NodeId;
 
-/// Message kind of tunnel calls. It is far above the kinds that the cluster layer uses.
+/// The number that identifies tunnel calls among the transport's message kinds. It is far above the
+/// numbers that the cluster layer uses.
 const KIND: u16 = 0xFF00;
 /// The response to a call whose chunk was accepted.
 const TAKEN: &[u8] = b"ok";

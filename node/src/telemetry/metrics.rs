@@ -1,5 +1,5 @@
-//! Declares the metrics that a node exports. Dashboards and alerts depend on these names, which
-//! include the metric names in the published targets of V1B3hR/nethical.
+//! Declares the metrics that a node exports. Dashboards and alerts depend on the metric names. For
+//! compatibility, they include the names published by the Python project V1B3hR/nethical.
 //!
 //! Request metrics are updated once per batch. Labels contain values such as verdicts, listeners
 //! and error codes, but never tenant or agent names.
@@ -228,8 +228,8 @@ declare_metrics! {
     Counter "nethical_wal_written_bytes_total", "Bytes written to the write-ahead log";
 }
 
-/// Latency histogram buckets, from half a millisecond up to the longest request deadline. Alerts
-/// depend on the boundaries 0.2 and 0.5.
+/// Latency histogram buckets, from half a millisecond up to the longest request deadline.
+/// Prometheus alerts depend on the bucket boundaries at 0.2 and 0.5 seconds.
 pub const LATENCY_BUCKETS_SECONDS: [f64; 14] =
     [0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 5.0, 10.0, 30.0];
 

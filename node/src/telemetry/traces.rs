@@ -2,9 +2,10 @@
 //!
 //! Spans are created with `tracing` and exported through tracing-opentelemetry. Each decision
 //! request has a `decide` span, which is a child of the caller's span if the request has a W3C
-//! `traceparent` header. The `decide` span contains an `execute_tool` span for each decision, and
-//! the stage spans of [`nethical_cluster::runtime::spans`]. Spans never contain action arguments,
-//! tenant names or agent names, and log events are not exported.
+//! `traceparent` header. The `decide` span contains an `execute_tool` span for each decision. It
+//! also contains spans for the stages of processing (see [`nethical_cluster::runtime::spans`]).
+//! Spans never contain action arguments, tenant names or agent names, and log events are not
+//! exported.
 //!
 //! The exporter has its own thread and a bounded queue. If the collector is slow or unavailable,
 //! spans are dropped and decisions are not delayed.

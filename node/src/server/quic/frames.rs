@@ -30,8 +30,8 @@ pub(super) struct User {
 /// The smallest memory budget that can hold the largest frame.
 pub(super) const BYTES_IN_FLIGHT_MIN: usize = FRAME_BYTES_MAX;
 /// A frame that presents a credential is exempt from the memory budget up to this size. Every
-/// caller starts out unauthenticated, so other unauthenticated clients could otherwise lock it out
-/// by exhausting their shared budget.
+/// client starts out unauthenticated, and all unauthenticated clients share one budget. Without the
+/// exemption, they could exhaust that budget and prevent a legitimate client from authenticating.
 const IDENTIFY_BYTES_MAX: usize = 17 * 1024;
 /// Timeout for receiving a frame's body after its header. A stalled client occupies memory that
 /// other clients need.
@@ -71,9 +71,10 @@ async fn read(receive: &mut RecvStream, user: &Mutex<User>) -> Result<Option<Fra
     let header = decode_header(&head).map_err(problem_of)?;
     let User { api, budget, holder } = user.lock().clone();
     let shows_credential = header.kind == KIND_IDENTIFY && header.length <= IDENTIFY_BYTES_MAX;
-    // Apply backpressure by not reading from a caller that is out of CPU time, which keeps its
-    // frames in order. A frame that authenticates the stream is exempt. Every stream starts in the
-    // account shared by all unauthenticated clients, and their usage must not delay it.
+    // Apply backpressure by not reading from a caller that has used up its share of CPU time.
+    // Waiting here keeps the caller's frames in order. A frame that authenticates the stream does
+    // not wait. Until then, the stream shares its CPU time with all unauthenticated clients, and
+    // their usage must not delay authentication.
     let is_exempt = shows_credential && api.caller.role == Role::Public;
     while !is_exempt && api.throttle().await.is_err() {}
     let bytes = if shows_credential { None } else { Some(budget.wait(&holder, header.length).await) };
@@ -84,9 +85,9 @@ async fn read(receive: &mut RecvStream, user: &Mutex<User>) -> Result<Option<Fra
         Ok(Err(ReadExactError::FinishedEarly(_))) => return Err(problem_of(FrameError::Truncated)),
         Err(_) => return Err(Problem::new(Code::MalformedFrame, "timed out waiting for the rest of the frame")),
     }
-    // Throttle again, so that frames that were admitted together on several streams are not all
-    // decoded at the same time. This wait has a timeout, because the frame already occupies part of
-    // its tenant's memory budget.
+    // Wait for CPU time again. Otherwise frames that were admitted together on several streams
+    // would all be decoded at once. This wait has a timeout, because the frame already occupies
+    // part of its tenant's memory budget.
     if !is_exempt {
         api.throttle().await.ok();
     }

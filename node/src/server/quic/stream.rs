@@ -65,8 +65,9 @@ pub(super) async fn run(server: QuicServer, client: Arc<Client>, mut send: SendS
                 Some(Ok(frame)) => {
                     let api = user.lock().api.next_request();
                     let identified = (frame.kind == KIND_IDENTIFY).then(|| identify(&server, &client, &frame, &user));
-                    // Check the address for every frame: the connection may have migrated, and an
-                    // API key may have changed the caller.
+                    // Check the client's address against the block list for every frame. A QUIC
+                    // connection can migrate to a new address, and a new API key can change whether
+                    // the caller is exempt.
                     let address = connection.remote_address().ip();
                     let blocked = user.lock().api.check_address(address).err().map(Err);
                     let admitted = server.admission.admit_address(address);
@@ -213,8 +214,8 @@ async fn decide(api: &Authorized, frame: &Frame) -> Result<Vec<u8>, Problem> {
     Ok(body)
 }
 
-/// Resolves the action's request id, generating one if it is empty. As in the HTTP listener, a
-/// timestamp embedded in the id takes precedence over `issued_at_ms`.
+/// Fills in the action's request id if it is empty, and determines the time of the request. As in
+/// the HTTP listener, a timestamp embedded in the id takes precedence over `issued_at_ms`.
 fn identified(action: Action) -> Action {
     let stated_ms = Some(action.issued_at_ms).filter(|ms| *ms > 0);
     let id = id::resolve(Some(action.request_id), stated_ms);

@@ -65,8 +65,8 @@ impl Scripted {
         sample.ok_or_else(|| Problem::new(Code::Internal, format!("no sample of {}", std::any::type_name::<T>())))
     }
 
-    /// Returns the samples that contain an acknowledgement, which is pending if the test has called
-    /// `leave_pending`.
+    /// Returns the sample responses that contain the acknowledgement status of a change. That
+    /// status is `pending` if the test has called `leave_pending`.
     fn acknowledged(&self) -> Vec<Box<dyn Any>> {
         let hold = HoldSpec::new(HoldScope::All);
         let decision_id = Some(decision("x").decision_id);

@@ -1,7 +1,8 @@
 //! The [`Service`] implementation of the fake service.
 //!
 //! API keys have the form `ROLE.TENANT`, for example `operator.bank`. For a client certificate, the
-//! last path segment of its first name is treated as the API key.
+//! fake service takes the first name in the certificate, and treats that name's last path segment
+//! as the API key.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -144,7 +145,7 @@ impl Service for Scripted {
         if *self.is_blocking.lock() { Err(Problem::new(Code::Forbidden, "the address is blocked")) } else { Ok(()) }
     }
 
-    /// Pretends that this node is outside the home of the tenant `abroad`.
+    /// Pretends that data residency forbids this node to process requests of the tenant `abroad`.
     fn check_residency(&self, tenant: &str, _agent: Option<&str>) -> Result<(), Problem> {
         let endpoints = vec!["https://eu.test:8001".to_owned()];
         let redirect = Some(Box::new(Redirect { home: "eu".to_owned(), endpoints, whole_tenant: true }));

@@ -105,7 +105,8 @@ fn working() -> (String, Receiver<ExportedSpan>) {
         let export = Export::decode(&*body(&mut stream)).expect("an export");
         let scopes = export.resources.into_iter().flat_map(|resource| resource.scopes);
         scopes.flat_map(|scope| scope.spans).for_each(|span| sender.send(span).expect("the test waits"));
-        // Respond only after forwarding the spans, because the response completes the test's flush.
+        // Pass the spans to the test before responding. The test's flush returns as soon as the
+        // response arrives, and the spans must be available by then.
         stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\nconnection: close\r\n\r\n").expect("an answer");
     });
     (url, spans)
