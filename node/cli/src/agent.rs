@@ -76,29 +76,32 @@ pub struct AgentArgs {
     endpoint: EndpointArgs,
 }
 
-/// The hold options that `agent quarantine` and `hold place` share.
+/// The options that `agent quarantine` and `hold place` share. Both commands place a hold (kill
+/// switch), which blocks or restricts all actions in its scope.
 #[derive(Debug, Args)]
 pub struct HoldArgs {
-    /// Reason for the hold. For a hold on one agent, the reason is stored encrypted in the audit
-    /// trail. For any other scope, it remains readable until the hold ends.
+    /// Reason for the hold (kill switch). For a hold on one agent, the reason is stored encrypted
+    /// in the audit trail. For a hold with any other scope, the reason remains readable until the
+    /// hold ends.
     #[arg(long, default_value = "")]
     pub reason: String,
-    /// Name of the person who places the hold. It is stored in the same way as the reason.
+    /// Name of the person who places the hold. The name is stored in the same way as the value of
+    /// --reason.
     #[arg(long, default_value = "", value_name = "NAME")]
     pub by: String,
-    /// Place the hold even if no agent in its scope has submitted an action yet.
+    /// Place the hold even if none of the agents that it applies to has submitted an action yet.
     #[arg(long)]
     pub allow_unmatched: bool,
     /// Time until the hold expires, such as 90s, 30m or 7d. With 0, it never expires.
     #[arg(long = "ttl", default_value = "0", value_name = "TIME", value_parser = when::seconds)]
     pub ttl_s: u64,
-    /// Whether to block or restrict the actions in the hold's scope.
+    /// Whether the hold blocks actions, or restricts them (allows them with conditions).
     #[arg(long, default_value = "block", value_parser = one_of(HoldEffect::ALL, HoldEffect::as_str))]
     pub effect: HoldEffect,
-    /// Number of different people who must approve the release.
+    /// Number of different people who must approve before the hold is lifted.
     #[arg(long, default_value_t = 0, value_name = "N")]
     pub approvers: u8,
-    /// Names of the people who may approve the release. If omitted, any approver is accepted.
+    /// Names of the people who may approve lifting the hold. If omitted, any approver is accepted.
     #[arg(long, value_delimiter = ',', value_name = "NAMES")]
     pub approver_names: Vec<String>,
 }
@@ -170,8 +173,8 @@ fn report(view: &HoldView, what: &str, format: Format) -> anyhow::Result<()> {
     require_acknowledged(&view.ack)
 }
 
-/// Returns the label for a control change: `acknowledged` once it is in effect everywhere,
-/// otherwise `PENDING`.
+/// Returns the status label for an administrative change, such as a new hold: `acknowledged` once
+/// the change is in effect everywhere, otherwise `PENDING`.
 pub fn state_of(ack: &ControlAck) -> &'static str {
     if ack.state == AckState::Acknowledged { "acknowledged" } else { "PENDING" }
 }

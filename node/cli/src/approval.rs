@@ -1,4 +1,4 @@
-//! `nethical approval`: lists, approves and denies escalated actions.
+//! `nethical approval`: lists, approves and denies actions that were escalated to a person.
 
 use clap::{Args, Subcommand};
 use itertools::Itertools;
@@ -118,8 +118,8 @@ async fn list(args: ListArgs, format: Format) -> anyhow::Result<()> {
     output::require_answers("partitions", &found.missing_partitions, "their approvals are missing")
 }
 
-/// Formats the state of an approval. If the approval has a scope, the text includes the number of
-/// remaining uses.
+/// Formats the state of an approval. If the approver allowed more than a single use of the exact
+/// action, the text includes the number of remaining uses.
 fn state_of(view: &ApprovalView) -> String {
     match (view.invalidated, &view.scope, view.uses_left) {
         (true, ..) => format!("{} (invalidated)", view.state),

@@ -1,5 +1,10 @@
 //! `nethical audit`: queries, verifies, exports and repairs the audit trail.
 //!
+//! Each partition has its own audit log, which is a Merkle tree. An audit record consists of a
+//! permanent *leaf* and an encrypted, erasable *body*. A *checkpoint* is a signed statement of a
+//! log's size and root hash. The *cluster log* is an additional log that contains the checkpoints
+//! of all partitions.
+//!
 //! Verification relies only on public keys and hashes. It does not trust the node that serves the
 //! data.
 
@@ -50,7 +55,7 @@ pub enum AuditCommand {
         nethical audit verify --proof decision.tlog-proof --key cluster.vkey"
     )]
     Verify(VerifyArgs),
-    /// Check all sealed segments for corruption, and repair them.
+    /// Check completed audit files for corruption, and repair them.
     #[command(after_help = fsck::EXAMPLES)]
     Fsck(fsck::FsckArgs),
     /// Show storage tier sizes, or a tenant's retention periods.
@@ -136,7 +141,8 @@ pub struct VerifyArgs {
     /// Verify only this proof file, written by `audit prove --out`. No running cluster is needed.
     #[arg(long, value_name = "FILE", requires = "key", conflicts_with_all = ["data", "endpoint", "group"])]
     proof: Option<PathBuf>,
-    /// Verifier key for --proof, as printed by `nethical audit key vkey`, or a file of such keys.
+    /// Public key with which to verify --proof, as printed by `nethical audit key vkey`, or a file
+    /// of such keys.
     #[arg(long, value_name = "KEY|FILE", requires = "proof")]
     key: Option<String>,
     /// Administrator's bearer token.
@@ -149,9 +155,10 @@ pub struct VerifyArgs {
 pub struct VerifyReport {
     /// Whether all logs passed verification.
     pub ok: bool,
-    /// Total number of leaves in all logs. A log with several replicas is counted once.
+    /// Total number of records (Merkle leaves) in all logs. A log with several replicas is counted
+    /// once.
     pub entries: u64,
-    /// Numbers of erased and expired bodies, summed over all logs.
+    /// Numbers of records whose content was erased or has expired, summed over all logs.
     #[serde(flatten)]
     pub bodies: BodyCounts,
     /// Number of logs verified.
@@ -161,13 +168,14 @@ pub struct VerifyReport {
     pub replicas: u64,
     /// Number of checkpoints whose root hash and signature are valid.
     pub checkpoints: u64,
-    /// Number of checkpoints in the cluster log whose root hash matches the recomputed partition
-    /// log.
+    /// Number of partition checkpoints that were found in the cluster log and match the root hash
+    /// recomputed from the partition's log.
     pub checkpoints_matched: u64,
     /// Number of checkpoints in the cluster log that could not be checked offline, because the only
     /// available copy of the partition log is shorter than the checkpoint.
     pub checkpoints_unchecked: u64,
-    /// Number of checkpoints in the cluster log that cover entries lost in a restore.
+    /// Number of checkpoints in the cluster log that cover entries which were lost when the cluster
+    /// was restored from a backup.
     pub checkpoints_lost: u64,
     /// The verification result of each log.
     pub logs: Vec<LogReport>,
@@ -182,21 +190,22 @@ pub struct LogReport {
     /// The partition that the log belongs to.
     #[serde(rename = "partition")]
     pub group: u32,
-    /// The log's era. Each restore from backup starts a new era.
+    /// The log's era, a number that increases each time the cluster is restored from a backup.
     pub era: u32,
     /// Number of leaves in the log.
     pub entries: u64,
     /// The recomputed Merkle root hash, in hex.
     pub root: String,
-    /// Numbers of erased and expired bodies. If several copies of the log were verified, each
-    /// number is the maximum over the copies.
+    /// Numbers of records whose content was erased or has expired. If several copies of the log
+    /// were verified, each number is the maximum over the copies.
     #[serde(flatten)]
     pub bodies: BodyCounts,
     /// Whether the log passed verification.
     pub ok: bool,
 }
 
-/// Counts of record bodies that are unreadable because they were erased or have expired.
+/// Counts of record bodies (the encrypted content of audit records) that are unreadable because
+/// they were erased or have expired.
 #[derive(Debug, Clone, Copy, Default, Serialize)]
 pub struct BodyCounts {
     /// Number of bodies that the log marks as erased.
@@ -222,8 +231,8 @@ impl VerifyReport {
     }
 
     /// Adds the result of a log that was fetched from a node and verified against one checkpoint.
-    /// If verification failed, `fault` is the reason, and it is attributed to the first leaf after
-    /// `tree`.
+    /// `tree` contains the leaves that passed verification. If verification failed, `fault` is the
+    /// reason, and the report names the next leaf as the bad entry.
     fn add_fetched(&mut self, log: LogId, tree: &Frontier, bodies: BodyCounts, fault: Option<String>) {
         self.add(log, tree, bodies, fault.is_none());
         match fault {
@@ -232,7 +241,7 @@ impl VerifyReport {
         }
     }
 
-    /// Records a verification failure that cannot be attributed to a single segment.
+    /// Records a verification failure that cannot be attributed to a single segment file.
     fn blame_leaf(&mut self, log: LogId, leaf_index: u64, reason: String) {
         self.blame(BadEntry { group: log.group.0, era: log.era, leaf_index, segment: String::new(), reason });
     }
@@ -345,16 +354,17 @@ pub fn trusted_keys(given: &str) -> anyhow::Result<Vec<VerifierKey>> {
 
 /// The public keys used to verify checkpoints.
 pub struct LogKeys {
-    /// The keys of all logs and all key generations, newest first.
+    /// The public keys of all logs, including the keys from before each key rotation, newest first.
     pub all: Vec<VerifierKey>,
     /// The keys that currently sign checkpoints.
     pub in_force: Vec<VerifierKey>,
-    /// The period during which each key generation was allowed to sign.
+    /// The period during which each generation of the signing key was allowed to sign. Each key
+    /// rotation starts a new generation.
     pub generations: Generations,
 }
 
-/// Maximum number of eras. Each restore starts a new era and a new generation of the cluster's
-/// signing key, so there cannot be more eras than generations.
+/// Maximum number of eras (periods between restores from backup). Each restore also starts a new
+/// generation of the cluster's signing key, so there cannot be more eras than generations.
 const ERAS_MAX: u32 = nethical_audit::signing_keys::GENERATIONS_MAX as u32;
 
 impl LogKeys {
@@ -366,8 +376,8 @@ impl LogKeys {
             return Ok(Self { all: newest.clone(), in_force: newest, generations });
         }
         let names = newest.iter().map(VerifierKey::name);
-        // The cluster log also contains checkpoints from earlier eras, so their keys are needed
-        // too.
+        // The cluster log also contains checkpoints from before earlier restores. Each restore
+        // changes a log's keys, so the keys of those earlier eras are needed too.
         let logs = names.clone().filter_map(|name| LogId::of_origin(&keys.cluster, name));
         let earlier = logs.flat_map(|log| (1..log.era.min(ERAS_MAX)).map(move |era| LogId { era, ..log }));
         let origins = names.clone().map(str::to_owned).chain(earlier.map(|log| log.origin(&keys.cluster)));

@@ -62,7 +62,8 @@ pub struct PutArgs {
     #[arg(long, value_name = "URL", requires_all = ["from", "to"])]
     mail: Option<String>,
     /// Signing secret of the webhook (whsec_…). If omitted, a secret is generated for a new
-    /// channel. After a change, events are also signed with the previous secret for one day.
+    /// channel. After the secret is changed, events are signed with both the new and the previous
+    /// secret for one day.
     #[arg(long, requires = "webhook")]
     secret: Option<String>,
     /// Email address of the sender.
@@ -74,12 +75,12 @@ pub struct PutArgs {
     /// Send only these event types.
     #[arg(long, value_name = "EVENT", value_delimiter = ',', value_parser = one_of(EventType::ALL, EventType::as_str))]
     events: Vec<EventType>,
-    /// Send approval requests only if their rule assigns them to one of these groups with
-    /// `@approvers`.
+    /// Send an approval request only if the policy rule that caused it names one of these approver
+    /// groups in `@approvers`.
     #[arg(long = "group", value_name = "GROUP", value_delimiter = ',')]
     approvers: Vec<String>,
-    /// Include the masked arguments of actions. Erasure does not affect messages that were already
-    /// sent.
+    /// Include the arguments of actions in messages, with sensitive values masked. Erasing audit
+    /// records later does not affect messages that were already sent.
     #[arg(long)]
     arguments: bool,
 }

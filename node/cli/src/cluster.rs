@@ -23,7 +23,7 @@ pub enum ClusterCommand {
     /// Manage the IP block list that all listeners enforce.
     #[command(subcommand)]
     Block(BlockCommand),
-    /// Confirm disks or clocks so that a restarted cluster can resume.
+    /// Confirm that disks or clocks are correct after a cluster restart.
     #[command(subcommand)]
     Confirm(ConfirmCommand),
     /// Roll back policies, limits and tenant settings to an earlier time.

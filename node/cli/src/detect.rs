@@ -1,4 +1,5 @@
-//! `nethical policy detect`: runs the detectors on a string without a cluster.
+//! `nethical policy detect`: scans a string for personal data, secrets and prompt injection,
+//! without a cluster.
 //!
 //! The command uses the same detectors as the cluster, from `nethical-analysis`. The input never
 //! leaves this machine.

@@ -1,5 +1,5 @@
-//! Enforcement points that submit the actions of local agents to a cluster for authorization: the
-//! hook for coding agents, and the guard for MCP servers.
+//! Integrations that ask a cluster to authorize the actions of local agents, and enforce the
+//! decisions: `nethical hook` for coding agents, and `nethical guard`, a proxy for MCP servers.
 
 pub mod guard;
 pub mod hook;

@@ -1,5 +1,6 @@
-//! `nethical hold`: the kill switch. Lists all active holds, and places and lifts holds whose scope
-//! is wider than one agent.
+//! `nethical hold`: the kill switch. A *hold* stops the actions in a scope, such as a tenant or a
+//! tool. The command lists all active holds, and places and lifts holds whose scope is wider than
+//! one agent.
 
 use clap::{Args, Subcommand};
 
@@ -32,14 +33,14 @@ pub enum HoldCommand {
         #[command(flatten)]
         endpoint: EndpointArgs,
     },
-    /// Lift the holds on a scope.
+    /// Lift the holds on a scope, such as a tenant or a tool.
     #[command(after_help = "If the release requires several approvers, each approver runs this command once.\n\n\
         Exits with 3 if more approvals are needed, and with 5 if there is no hold on the scope.\n\n\
         Examples:\n  nethical hold lift --tenant bank --session task-17\n  nethical hold lift --all --approver ann")]
     Lift {
         #[command(flatten)]
         scope: ScopeArgs,
-        /// Name of the person who approves the release.
+        /// Name of the person who approves lifting the holds.
         #[arg(long, env = "NETHICAL_APPROVER", default_value = "", value_name = "NAME")]
         approver: String,
         #[command(flatten)]
@@ -61,7 +62,7 @@ pub struct ScopeArgs {
     /// Apply to this tenant. Narrow the scope with --cohort, --tool, --session or --region.
     #[arg(long)]
     tenant: Option<String>,
-    /// Apply only to the tenant's agents in this cohort.
+    /// Apply only to the tenant's agents in this cohort (a label for a group of agents).
     #[arg(long, requires = "tenant", group = "part")]
     cohort: Option<String>,
     /// Apply only to the tenant's actions with this tool or action name.

@@ -77,7 +77,7 @@ pub enum LimitCommand {
         #[command(flatten)]
         endpoint: EndpointArgs,
     },
-    /// Settle a reservation by reporting the action's actual usage.
+    /// Report an action's actual usage to settle the cost it reserved.
     Settle(Box<settle::SettleArgs>),
     /// List, set and import the model prices that budgets use.
     #[command(subcommand)]
@@ -86,8 +86,8 @@ pub enum LimitCommand {
 
 #[derive(Debug, Args)]
 pub struct SetArgs {
-    /// Tenant that the limit applies to, or '*' for one limit shared by all tenants (requests
-    /// only).
+    /// Tenant that the limit applies to, or '*' for one limit shared by all tenants. A '*' limit
+    /// can count only requests.
     tenant: String,
     /// Id of the limit, unique within the tenant.
     id: String,
@@ -106,32 +106,33 @@ pub struct SetArgs {
     /// Time zone of a day, week or month window, such as Asia/Tokyo. Default: UTC.
     #[arg(long, value_name = "NAME", default_value = "", requires = "budget")]
     timezone: String,
-    /// Unit to count: requests, or a unit that actions use in their cost. Amounts in a currency
-    /// such as usd may have decimals.
+    /// Unit to count: requests, or a unit in which actions state their cost, such as tokens.input
+    /// or usd. Amounts in a currency may have decimals.
     #[arg(long, default_value = "requests")]
     unit: String,
-    /// Keep a separate counter for each combination of these keys.
+    /// Attributes to count by. Each combination of their values gets a separate counter, such as
+    /// one per agent.
     #[arg(long, value_enum, value_delimiter = ',', default_values_t = [KeyArg::Agent])]
     key: Vec<KeyArg>,
-    /// What happens to an action that exceeds the limit: enforce blocks it, shadow allows it
-    /// without charging it, and soft allows and charges it.
+    /// What happens to an action that exceeds the limit. 'enforce' blocks the action. 'shadow'
+    /// allows it without charging its cost to the limit. 'soft' allows it and charges its cost.
     #[arg(long, default_value = "enforce", value_parser = one_of(LimitMode::ALL, LimitMode::as_str))]
     mode: LimitMode,
-    /// What happens when actual usage exceeds the reservation: debt charges the excess, so that
-    /// later actions have to wait, and cap only reports it.
+    /// What happens when an action uses more than it reserved. 'debt' charges the excess to the
+    /// limit, so that later actions have to wait. 'cap' only reports the excess.
     #[arg(long, default_value = "debt", value_parser = one_of(Overrun::ALL, Overrun::as_str))]
     overrun: Overrun,
-    /// Number of units that only critical actions may use (`options.priority`).
+    /// Number of units to set aside for actions whose `options.priority` is critical.
     #[arg(long, value_name = "N", default_value = "0")]
     reserve: String,
     /// Apply the limit only to this agent.
     #[arg(long, default_value = "")]
     agent: String,
-    /// Apply the limit only to these tools. Spelling variants of a name also match, and `*` matches
-    /// any text.
+    /// Apply the limit only to these tools. Spelling variants of a name also match, such as
+    /// payInvoice for pay_invoice. `*` matches any text.
     #[arg(long, value_delimiter = ',', value_name = "NAME")]
     tool: Vec<String>,
-    /// Apply the limit only to agents in this cohort.
+    /// Apply the limit only to agents in this cohort (a label for a group of agents).
     #[arg(long, default_value = "")]
     cohort: String,
     /// Exempt these agents from the limit.
@@ -160,7 +161,7 @@ pub struct KindArgs {
     /// Allow this many units in total. The counter never resets.
     #[arg(long, value_name = "N")]
     lifetime: Option<String>,
-    /// Allow this many unsettled reservations at a time.
+    /// Allow this many concurrent reservations. An action's reservation counts until it is settled.
     #[arg(long, value_name = "N")]
     concurrency: Option<u64>,
 }
@@ -247,8 +248,8 @@ impl SetArgs {
 }
 
 impl KeyArg {
-    /// Returns the corresponding [`KeyPart`], or `None` for `Cluster`, which is represented by an
-    /// empty key.
+    /// Returns the corresponding [`KeyPart`]. Returns `None` for `Cluster`, because a limit with a
+    /// single counter has no key parts.
     fn part(self) -> Option<KeyPart> {
         Some(match self {
             KeyArg::Cluster => return None,

@@ -1,11 +1,13 @@
-//! `nethical load`: an open-loop load generator.
+//! `nethical load`: a load generator. By default, the load is *open-loop*: requests are sent on a
+//! fixed schedule, whether or not earlier requests have completed. With `--rps 0`, the load is
+//! *closed-loop*: a new request is sent whenever an earlier request completes.
 //!
-//! Latency is measured from the time at which an action *should* have been sent. This avoids
-//! coordinated omission, in which a stalled cluster slows down the generator and so hides the
-//! stall.
+//! Open-loop latency is measured from the time at which an action *should* have been sent. This
+//! avoids coordinated omission, in which a stalled cluster slows down the generator and so hides
+//! the stall.
 //!
-//! The pass thresholds and CSV columns match the load generator of V1B3hR/nethical, so that results
-//! can be compared.
+//! The thresholds that a run must meet, and the CSV columns, match the load generator of
+//! V1B3hR/nethical, so that results can be compared.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -43,8 +45,8 @@ const LATE: Duration = Duration::from_millis(5);
 /// The minimum sleep time of the scheduler thread. Requests that become due during one sleep are
 /// sent together.
 const PAUSE_MIN: Duration = Duration::from_micros(200);
-/// Maximum number of due requests that can queue for an in-flight permit. The scheduler thread
-/// blocks when the queue is full.
+/// Maximum number of requests that are due but are queued because the limit on in-flight requests
+/// has been reached. The scheduler thread blocks when the queue is full.
 const MOMENTS_MAX: usize = 1_024;
 /// The default limit on in-flight requests for closed-loop load (`--rps 0`).
 const IN_FLIGHT_CLOSED: u64 = 256;
@@ -80,8 +82,8 @@ pub struct LoadArgs {
     #[command(flatten)]
     target: TargetArgs,
     /// Send all requests to the first endpoint that responds. A failed endpoint is retried after 1
-    /// to 30 seconds. By default, requests go to all endpoints round-robin and then follow the
-    /// partition leaders.
+    /// to 30 seconds. Without this flag, requests first go to all endpoints round-robin, and later
+    /// to the node that leads each agent's partition.
     #[arg(long)]
     in_order: bool,
     /// Maximum number of in-flight requests. Further requests are queued, and their time in the
@@ -171,7 +173,8 @@ pub struct LoadResult {
 /// measured latency.
 #[derive(Debug, Default, Clone, Copy, Serialize)]
 pub struct ScheduleDelays {
-    /// Number of requests that had to wait for an in-flight permit.
+    /// Number of requests that had to wait because the limit on in-flight requests had been
+    /// reached.
     pub waited_for_permit: u64,
     /// Number of requests that were sent more than 5 ms after their scheduled time, for any reason.
     pub sent_late: u64,
@@ -182,7 +185,8 @@ struct Run {
     decider: Arc<dyn Decider>,
     plan: Plan,
     notes: Arc<LoadFiles>,
-    /// All requests share one tally, because its histogram takes 200 KiB.
+    /// The response counts and the latency histogram. All requests share this one instance, because
+    /// the histogram takes 200 KiB.
     tally: Mutex<Tally>,
 }
 
@@ -287,8 +291,8 @@ impl Run {
     }
 }
 
-/// Returns a message for each pass threshold that the run missed. The result is empty if the run
-/// met all thresholds.
+/// Returns a message for each latency, throughput or error threshold that the run missed. The
+/// result is empty if the run met all thresholds.
 fn missed(latency: &Latency, target_rps: f64, achieved_rps: f64, error_rate: f64) -> Vec<String> {
     let mut missed = Vec::new();
     if latency.p95 >= 200.0 {
@@ -351,8 +355,8 @@ pub async fn run(args: LoadArgs, format: Format) -> anyhow::Result<()> {
         first: 0,
     };
     let notes = Arc::new(notes);
-    // Run the loop on a worker thread, where it can spawn each request without waking another
-    // thread.
+    // Spawn `drive` as a task, so that it runs on a Tokio worker thread. From there it can spawn
+    // each request without waking another thread.
     let mut driver = JoinSet::new();
     driver.spawn(drive(decider, plan, notes.clone()));
     let driven = driver.join_next().await.context("missing load task")?.context("the load task failed")??;
@@ -368,8 +372,8 @@ pub async fn run(args: LoadArgs, format: Format) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Returns the tenant to use for the actions, creating it if necessary. Creation is skipped for the
-/// gateway and agent roles, which may only request decisions.
+/// Returns the tenant to use for the actions, creating it if necessary. The tenant is not created
+/// if the credential has the gateway or agent role, because those roles may only request decisions.
 async fn prepare_tenant(args: &LoadArgs) -> anyhow::Result<String> {
     let caller: Option<WhoAmI> = match args.target.admin()? {
         Some(admin) => Some(admin.call(GetCaller {}).await?),

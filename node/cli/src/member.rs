@@ -51,7 +51,7 @@ pub enum MemberCommand {
         the node.\n\n\
         Examples:\n  nethical node drain 2 --dry-run\n  nethical node drain 2 --wait")]
     Drain(OrderArgs),
-    /// Allow a node to lead partitions again, or cancel an unfinished leave.
+    /// Let a drained node lead partitions again, or cancel its `leave`.
     #[command(after_help = "Example:\n  nethical node undrain 2")]
     Undrain(MemberArgs),
     /// Decommission a node: move its replicas and remove it permanently.
@@ -150,8 +150,8 @@ async fn list(endpoint: &EndpointArgs, format: Format) -> anyhow::Result<()> {
     if missing.is_empty() { Ok(()) } else { Err(stop(Exit::Unhealthy, format!("unreachable: {missing}"))) }
 }
 
-/// Lists the active members that are unreachable. Members that are only invited, are lost or have
-/// left are not active.
+/// Lists the members that are unreachable. Skips members that are invited but have not joined, that
+/// have left, or that were removed because their disk was destroyed.
 fn missing(found: &MemberList) -> Vec<String> {
     let takes_part =
         |view: &&MemberView| !matches!(view.member.state, MemberState::Invited | MemberState::Lost | MemberState::Left);
@@ -259,10 +259,11 @@ pub async fn until_left(admin: Admin, node: NodeId, wait: Duration) -> anyhow::R
     Ok(describe_change(&found, node, "leave", false, true))
 }
 
-/// Sends a membership operation or an invitation.
+/// Sends a request that changes the membership or invites a node.
 ///
-/// A 503 response means that nothing happened, so the request is retried for up to 10 seconds.
-/// These operations often follow a node failure, when a leader election may still be in progress.
+/// A 503 response means that the request had no effect, so the request is retried for up to 10
+/// seconds. The retries matter because these requests often follow a node failure, when a leader
+/// election may still be in progress.
 ///
 /// # Errors
 /// If the cluster refuses the change, fails with exit code 3 and the cluster's message.
@@ -281,8 +282,9 @@ pub async fn send<O: Operation>(admin: &Admin, operation: O) -> anyhow::Result<O
     }
 }
 
-/// Returns an error message if `group` is the control group and has lost its quorum. No membership
-/// operation can succeed in that state.
+/// Returns an error message if `group` is the control group and has lost its quorum. The control
+/// group is the Raft group that stores the cluster's membership, so no membership operation can
+/// succeed in that state.
 fn no_majority(group: &PartitionStatus) -> Option<String> {
     let reached = group.reachable_replicas.len();
     let all = group.replicas.len();

@@ -74,7 +74,7 @@ pub enum Exit {
     Refused = 3,
     /// The operation may or may not have taken effect. Retry it with the same id.
     Unknown = 4,
-    /// The operation matched no target, or there was no hold to lift.
+    /// The operation matched no target, or there was no hold (kill switch) to lift.
     Nobody = 5,
     /// The cluster responded but is not healthy.
     Unhealthy = 10,
@@ -183,7 +183,7 @@ pub fn width() -> Option<usize> {
 
 /// Prints an informational message to standard error.
 pub fn remark(text: &str) {
-    // Ignore a closed standard error.
+    // Ignore write errors, which occur if standard error has been closed.
     let _ = writeln!(std::io::stderr().lock(), "{}", sanitize_lines(text));
 }
 
@@ -330,8 +330,8 @@ fn letters(text: &str) -> usize {
 }
 
 /// Replaces control characters, including newlines, and Unicode bidirectional controls with U+FFFD.
-/// Names are chosen by agent developers and are untrusted, so they must not be able to inject
-/// terminal escape sequences.
+/// The output contains untrusted names that agent developers choose, and those names must not be
+/// able to inject terminal escape sequences.
 pub fn sanitize(text: &str) -> String {
     let turns = |letter| matches!(letter, '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
     text.chars().map(|letter| if letter.is_control() || turns(letter) { '\u{fffd}' } else { letter }).collect()
@@ -379,8 +379,9 @@ pub fn print_next_page_hint(cursor: Option<&str>, format: Format) {
     }
 }
 
-/// Fails with exit code 4 if a control change is still pending. A pending change may not be in
-/// effect everywhere, so the user must not rely on it yet.
+/// Fails with exit code 4 if a change to the cluster's configuration, such as a new policy or
+/// limit, is still pending. Some partitions or nodes have not confirmed a pending change, so the
+/// user must not rely on it yet.
 pub fn require_acknowledged(ack: &ControlAck) -> anyhow::Result<()> {
     if ack.state == AckState::Acknowledged {
         return Ok(());
@@ -394,7 +395,8 @@ pub fn require_acknowledged(ack: &ControlAck) -> anyhow::Result<()> {
     Err(stop(Exit::Unknown, format!("{message}. Run the same command again to keep waiting")))
 }
 
-/// Prints the state of a control change, and fails if the change is still pending.
+/// Prints whether a change to the cluster's configuration is in effect everywhere, and fails if it
+/// is not yet.
 pub fn report(ack: &ControlAck, what: &str, format: Format) -> anyhow::Result<()> {
     let state = if ack.state == AckState::Acknowledged { "in effect everywhere" } else { "PENDING" };
     format.line(ack, &format!("{what}: {state} (control revision {})", ack.revision))?;

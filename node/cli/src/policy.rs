@@ -52,7 +52,7 @@ pub enum PolicyCommand {
         policy rollback`.\n\n\
         Examples:\n  nethical policy activate 3fa9c1d2 --canary 10\n  nethical policy activate 3fa9c1d2")]
     Activate(bundles::ActivateArgs),
-    /// Cancel the canary, or roll back to the previous bundle.
+    /// Cancel a canary rollout, or roll back to the previous bundle.
     #[command(after_help = "If there is no canary, the previous bundle is activated again. A second rollback \
         undoes the first.\n\n\
         Example:\n  nethical policy rollback")]
@@ -79,7 +79,7 @@ pub enum PolicyCommand {
     #[command(after_help = "The active, previous, canary and shadow bundles cannot be removed.\n\n\
         Example:\n  nethical policy remove 3fa9c1d2")]
     Remove(bundles::DigestArgs),
-    /// Show the active bundle and the canary, or a stored bundle.
+    /// Show the active and canary bundles, or a stored bundle.
     #[command(
         after_help = "Examples:\n  nethical policy show > current.cedar\n  nethical policy show 3fa9c1d2 -o json"
     )]

@@ -68,12 +68,12 @@ pub struct SetArgs {
     /// Price per million input tokens written to the prompt cache. Defaults to --input.
     #[arg(long, value_name = "PRICE")]
     cache_write: Option<String>,
-    /// Maximum number of input tokens that the model accepts. A call of unknown size reserves this
-    /// many.
+    /// Maximum number of input tokens that the model accepts. If a call's input size is unknown,
+    /// this many tokens are reserved from the budget.
     #[arg(long, value_name = "N")]
     input_tokens_max: Option<u64>,
-    /// Maximum number of output tokens that the model generates. A call that sets no maximum
-    /// reserves this many.
+    /// Maximum number of output tokens that the model generates. If a call sets no maximum, this
+    /// many tokens are reserved from the budget.
     #[arg(long, value_name = "N")]
     output_tokens_max: Option<u64>,
     /// Currency of the prices.

@@ -32,7 +32,7 @@ pub struct ReportArgs {
     /// Tenant to report on.
     #[arg(long, required = true)]
     tenant: Option<String>,
-    /// Report only on this home.
+    /// Report only on this home (a named set of partitions).
     #[arg(long)]
     home: Option<String>,
     /// Start of the period: a date, an RFC 3339 timestamp, or a duration before now, such as 7d.

@@ -28,12 +28,12 @@ pub struct PutRulesArgs {
     /// Apply the rules to the agents of all tenants.
     #[arg(long)]
     all: bool,
-    /// Quarantine an agent after this many consecutive evaluated actions in the risk tier
-    /// `elevated`.
+    /// Quarantine an agent if this many of its evaluated actions in a row are in the highest risk
+    /// tier, `elevated`.
     #[arg(long, value_name = "ACTIONS")]
     elevated: Vec<u16>,
     /// Quarantine an agent after COUNT violations of at least SEVERITY (250 to 1000) within TIME,
-    /// such as 5:500:60s.
+    /// such as 5:500:60s. A violation is a detector finding or a block by a policy.
     #[arg(long, value_name = "COUNT:SEVERITY:TIME", value_parser = violations)]
     violations: Vec<QuarantineWhen>,
     /// Quarantine an agent when DETECTOR reports a finding of at least SEVERITY (1 to 1000).

@@ -1,5 +1,5 @@
-//! A small HTTP/1.1 server for the commands that accept connections: the MCP guard, the audit
-//! witness and the SSO login.
+//! A small HTTP/1.1 server for the commands that accept connections: the MCP proxy
+//! (`nethical guard`), the witness that independently checks the audit logs, and the SSO login.
 
 use std::convert::Infallible;
 use std::sync::Arc;

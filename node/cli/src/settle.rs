@@ -1,5 +1,6 @@
-//! `nethical limit settle`: settles a reservation by reporting the action's actual usage. The SDK
-//! retries the request if necessary.
+//! `nethical limit settle`: settles a reservation by reporting the action's actual usage. A
+//! reservation is the cost that a decision set aside in a limit before the action ran. The command
+//! uses the Rust SDK, which retries the request if necessary.
 
 use clap::{ArgGroup, Args};
 

@@ -48,7 +48,7 @@ pub struct StatsArgs {
     /// Count only decisions with this verdict.
     #[arg(long, value_parser = one_of(Verdict::ALL, Verdict::as_str))]
     verdict: Option<Verdict>,
-    /// Count only decisions in this home.
+    /// Count only decisions in this home (a named set of partitions).
     #[arg(long)]
     home: Option<String>,
     /// Start of the period: a date, an RFC 3339 timestamp, or a duration before now, such as 7d.
@@ -83,7 +83,7 @@ enum StatsCommand {
     /// List alarms about suspicious patterns across a tenant's agents.
     #[command(after_help = alarm::HELP)]
     Alarms(TenantArgs),
-    /// Compare alternative risk scorers with the rule-based risk score.
+    /// Compare other risk scoring methods with the rule-based score.
     #[command(after_help = risk::HELP)]
     Scorers(TenantArgs),
 }

@@ -81,8 +81,8 @@ fn read(path: &Path) -> anyhow::Result<Vec<Numbered>> {
     Ok(actions)
 }
 
-/// Validates an action against the size limits. An action without a request id is marked by
-/// clearing `client_chosen`, and gets its final id when it is sent.
+/// Validates an action against the size limits. If the action has no request id, `client_chosen` is
+/// set to `false`, so that the action gets a fresh id just before it is sent.
 fn checked(mut action: Action) -> Result<Action, Problem> {
     let stated_ms = Some(action.issued_at_ms).filter(|ms| *ms > 0);
     let id = id::resolve(Some(action.request_id), stated_ms);

@@ -90,8 +90,8 @@ pub struct PutArgs {
     /// Cannot be changed later.
     #[arg(long, default_value = "spread", value_parser = one_of([Placement::Spread, Placement::Single], Placement::as_str))]
     placement: Placement,
-    /// Default home of the tenant's agents. If omitted, the home in the contacted node's region is
-    /// used. Cannot be changed later.
+    /// Default home (set of partitions) of the tenant's agents. If omitted, the home in the
+    /// contacted node's region is used. Cannot be changed later.
     #[arg(long, value_name = "HOME")]
     home: Option<String>,
     /// Assign agents whose names match PATTERN to a different home; `*` matches any text. May be
@@ -108,12 +108,13 @@ pub struct PutArgs {
     /// and p99 latency in milliseconds.
     #[arg(long, value_parser = crate::stats::sla::targets, value_name = "PERCENT,P95,P99")]
     sla: Option<SlaTargets>,
-    /// How to use risk scores from callers' own models when the rule-based score is in the gray
-    /// zone (400 to 600).
+    /// How to use the risk scores that callers send from their own models. This applies when
+    /// Nethical's rule-based risk score is inconclusive (400 to 600).
     #[arg(long, value_parser = one_of(ModelBlending::ALL, ModelBlending::as_str), value_name = "SETTING")]
     model_blending: Option<ModelBlending>,
-    /// Whether `nethical stats` returns exact counts or adds differential privacy noise. Noisy
-    /// queries are charged to a limit with the unit epsilon_micros.
+    /// Whether `nethical stats` returns exact counts or adds differential privacy noise. Each noisy
+    /// query uses part of the tenant's privacy budget, which is a limit with the unit
+    /// epsilon_micros.
     #[arg(long, value_parser = one_of(PrivacyMode::ALL, PrivacyMode::as_str), value_name = "MODE")]
     privacy_mode: Option<PrivacyMode>,
     /// How long to retain the content of audit records, by class (routine, notable or

@@ -1,9 +1,10 @@
 //! Fetches the cluster log from any node (c2sp.org/tlog-tiles), recomputes its Merkle root and
-//! compares the root with the signed checkpoint.
+//! compares the root with the signed checkpoint. Verification relies only on public keys and
+//! hashes, and does not trust the node.
 //!
-//! Verification relies only on keys and hashes, and does not trust the node. Each leaf of the
-//! cluster log is a checkpoint of a partition log, called a *claim*. The caller checks these claims
-//! against the partition logs.
+//! The cluster log ties the audit logs of all partitions together. Each of its leaves is a
+//! checkpoint (signed size and root hash) of one partition's log, which this module calls a
+//! *claim*. The caller checks these claims against the partition logs.
 
 use reqwest::Method;
 

@@ -15,8 +15,8 @@ use crate::connect::http::Admin;
 use crate::load::journal::{self, DecisionRecord, Record};
 use crate::output::Format;
 
-/// Maximum number of pages to read, at 1,000 entries per page. Ten million decisions take about 2
-/// GB of memory.
+/// Maximum number of pages to read, at 1,000 entries per page. This limit allows ten million
+/// decisions, which take about 2 GB of memory.
 const PAGES_MAX: usize = 10_000;
 
 #[derive(Debug, Serialize)]

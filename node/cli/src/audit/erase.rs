@@ -1,5 +1,6 @@
-//! `nethical audit erase`: erases the records of an agent or a person by crypto-shredding, and
-//! waits until every key that could decrypt them is destroyed.
+//! `nethical audit erase`: erases the records of an agent or a person by destroying their
+//! encryption keys (crypto-shredding). The command waits until every key that could decrypt the
+//! records is destroyed.
 
 use std::time::{Duration, Instant};
 
@@ -33,8 +34,8 @@ pub struct EraseArgs {
     /// Reason for the erasure. It is stored unencrypted, so do not include personal data.
     #[arg(long, default_value = "")]
     reason: String,
-    /// How long to wait for all keys to be destroyed, such as 60 or 2m. With 0, the command returns
-    /// as soon as the records are unreadable.
+    /// How long to wait until all encryption keys for the records are destroyed, such as 60 or 2m.
+    /// With 0, the command returns as soon as the records are unreadable.
     #[arg(long, value_name = "TIME", default_value = "60", value_parser = when::seconds)]
     wait: u64,
     #[command(flatten)]

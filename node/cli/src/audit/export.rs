@@ -1,10 +1,10 @@
-//! `nethical audit export`: writes all matching entries to a file, a directory or standard output,
-//! in a format that other programs can read.
+//! `nethical audit export`: writes all matching audit entries to a file, a directory or standard
+//! output, in a format that other programs can read.
 //!
-//! A progress file (`*.progress`) next to the output records the query and the cursor. It is
-//! updated after each page written to a file, or after each part written to a directory. If the
-//! export is interrupted or run again later, it resumes from that cursor, so no entry is skipped or
-//! written twice.
+//! A progress file (`*.place`) next to the output records the query and the pagination cursor. The
+//! progress file is updated after each page of entries or, for an export to a directory, after each
+//! Parquet file. If the export is interrupted or run again later, it resumes from that cursor, so
+//! no entry is skipped or written twice.
 
 use std::path::{Path, PathBuf};
 
@@ -53,7 +53,8 @@ pub enum Form {
     Ndjson,
     /// CSV with a header row, escaped so that it is safe to open in a spreadsheet.
     Csv,
-    /// One OCSF 1.9.0 event of the class API Activity per line.
+    /// One event per line, in the Open Cybersecurity Schema Framework (OCSF 1.9.0, class API
+    /// Activity).
     Ocsf,
     /// A directory of Parquet files, with one row per entry. Requires --out.
     Parquet,
@@ -70,7 +71,8 @@ pub struct ExportArgs {
     /// Format of the entries.
     #[arg(long, value_enum, default_value_t = Form::Ndjson)]
     file_format: Form,
-    /// Continue from this cursor. Only for standard output, because --out saves its own cursor.
+    /// Resume an export to standard output from this cursor. An export with --out saves its own
+    /// cursor, so it does not use this option.
     #[arg(long, conflicts_with = "out")]
     cursor: Option<String>,
     #[command(flatten)]
@@ -121,8 +123,8 @@ async fn write_all(pages: &mut Pages, sink: &mut Sink, spinner: &ProgressBar) ->
             return Ok(false);
         }
         spinner.set_message(format!("exporting: {} entries", sink.entries()));
-        // Fail if a partition is missing, so that the export does not appear complete. A later run
-        // fetches the missing entries.
+        // Fail if a partition did not respond, so that the export does not appear complete. A later
+        // run fetches the missing entries.
         complete(&page)?;
         if !page.more {
             return Ok(true);

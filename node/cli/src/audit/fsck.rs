@@ -1,5 +1,5 @@
-//! `nethical audit fsck`: finds corrupt or missing audit segments and repairs them from other
-//! replicas.
+//! `nethical audit fsck`: finds corrupt or missing segments (the files that store audit records)
+//! and repairs them from other replicas.
 //!
 //! Running nodes scan their own segments, so this command only starts the scan and waits for it to
 //! finish. For stopped nodes, the command reads the data directories itself (see [`files`]).

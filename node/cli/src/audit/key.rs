@@ -1,5 +1,9 @@
-//! `nethical audit key`: lists the public keys that verifiers need, and starts key rotations. The
-//! command never handles private keys.
+//! `nethical audit key`: lists the public keys that are needed to verify the audit trail, and
+//! starts key rotations. The command never handles private keys.
+//!
+//! The cluster signs each checkpoint (a log's size and root hash) with a *log key*. Nodes and
+//! independent witnesses add their own signatures with *cosigning keys*. Each rotation of a key
+//! starts a new *generation* of that key.
 
 use clap::Subcommand;
 use itertools::Itertools;
@@ -17,13 +21,13 @@ pub mod rotate;
 /// List and rotate the keys that sign and cosign checkpoints.
 #[derive(Debug, Subcommand)]
 pub enum KeyCommand {
-    /// List the keys of all generations.
+    /// List the current and earlier public keys.
     #[command(after_help = "Example:\n  nethical audit key list")]
     List {
         #[command(flatten)]
         endpoint: EndpointArgs,
     },
-    /// Print verifier keys in C2SP format, one per line.
+    /// Print the public keys in C2SP verifier key format, one per line.
     #[command(
         after_help = "Examples:\n  nethical audit key vkey > logs.vkeys\n  nethical audit key vkey --partition 3\n  \
         nethical audit key vkey --cluster --all\n  nethical audit key vkey --cosigners > nodes.vkeys"
@@ -32,16 +36,18 @@ pub enum KeyCommand {
         /// Print only the key of this partition's log.
         #[arg(long = "partition", value_name = "PARTITION", conflicts_with = "cosigners")]
         group: Option<u32>,
-        /// Print the key of the cluster log instead of the keys of the partition logs.
+        /// Print the key of the cluster log, which contains the checkpoints of all partitions,
+        /// instead of the keys of the partition logs.
         #[arg(long, conflicts_with_all = ["group", "cosigners"])]
         cluster: bool,
-        /// Print the nodes' cosigning keys instead of the log keys.
+        /// Print the keys with which nodes cosign checkpoints, instead of the keys of the logs.
         #[arg(long)]
         cosigners: bool,
-        /// Print the keys of the cluster log's witnesses instead of the log keys.
+        /// Print the keys of the witnesses (independent parties that cosign the cluster log),
+        /// instead of the keys of the logs.
         #[arg(long, conflicts_with_all = ["group", "cosigners", "cluster"])]
         witnesses: bool,
-        /// Include keys of earlier generations, newest first.
+        /// Also print the keys that were replaced by rotations, newest first.
         #[arg(long, conflicts_with = "witnesses")]
         all: bool,
         #[command(flatten)]
@@ -58,11 +64,12 @@ struct KeyRow {
     name: String,
     /// `log`, `cosigner` or `witness`.
     kind: &'static str,
-    /// The key's generation, starting at 1. Witness keys have generation 0.
+    /// The key's generation, which starts at 1 and increases with each rotation. Witness keys have
+    /// generation 0.
     generation: u32,
-    /// The key id as it appears in signature lines: eight hex digits.
+    /// The key id as it appears in the signature lines of a checkpoint: eight hex digits.
     id: String,
-    /// `distributing`, `current`, `overlapping`, `retiring` or `retired`.
+    /// The key's rotation state: `distributing`, `current`, `overlapping`, `retiring` or `retired`.
     state: String,
     /// Start of the generation, in nanoseconds since the Unix epoch. It is 0 for the initial
     /// generation.

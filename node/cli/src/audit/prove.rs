@@ -29,11 +29,13 @@ const NANOS: u64 = 1_000_000_000;
 
 #[derive(Debug, Args)]
 pub struct ProveArgs {
-    /// Decision id in the form partition.era.leaf, such as 3.1.42.
+    /// Decision id, such as 3.1.42. Its parts are the partition, the era (which increases with each
+    /// restore from backup) and the record's index in the log.
     decision_id: DecisionId,
-    /// Write the proof and its leaf to this file in C2SP tlog-proof format, for
-    /// `audit verify --proof` and other verifiers. If the cluster log covers the decision, its
-    /// proof is written to FILE.cluster.
+    /// Write the proof and the decision's Merkle leaf to this file in C2SP tlog-proof format, for
+    /// `audit verify --proof` and other verifiers. If the proof's checkpoint is already in the
+    /// cluster log (the log of all partitions' checkpoints), a second proof of that fact is written
+    /// to FILE.cluster.
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
     #[command(flatten)]
@@ -112,10 +114,10 @@ struct Proven {
     /// Cosignatures by replicas, each confirming that the replica has durably stored all leaves
     /// that the checkpoint covers.
     cosignatures: Vec<ValidCosignature>,
-    /// The same proof in text form (c2sp.org/tlog-proof).
+    /// The inclusion proof in text form (c2sp.org/tlog-proof).
     receipt: String,
-    /// Proof that the cluster log contains the checkpoint. Absent until the checkpoint is added to
-    /// the cluster log.
+    /// Proof that the partition's checkpoint is in the cluster log, which collects the checkpoints
+    /// of all partitions. Absent until the checkpoint is added to the cluster log.
     #[serde(skip_serializing_if = "Option::is_none")]
     cluster: Option<ProvenCluster>,
 }
@@ -156,8 +158,8 @@ fn check_receipt(view: &ReceiptView, asked: DecisionId, keys: &VerifierKeys) -> 
     let leaf = STANDARD.decode(&view.leaf).context("the receipt's leaf is not base64")?;
     let known = LogKeys::of(keys)?;
     let proof = Proof::parse(&view.receipt)?;
-    // After a restore, the surviving leaves are covered by a checkpoint of the new era, so the
-    // checkpoint's era may be later than the decision's.
+    // A restore from backup starts a new era, whose checkpoints also cover the restored leaves. The
+    // checkpoint's era may therefore be later than the decision's era.
     let claimed = LogId::of_origin(&keys.cluster, &Checkpoint::parse_unverified(&proof.checkpoint)?.origin);
     let later = claimed.filter(|log| log.group == asked.log.group && log.era > asked.log.era);
     let origin = later.unwrap_or(asked.log).origin(&keys.cluster);
@@ -170,8 +172,8 @@ fn check_receipt(view: &ReceiptView, asked: DecisionId, keys: &VerifierKeys) -> 
     let note = Note::parse(&proof.checkpoint)?;
     let cosignatures = vouched(&note, &keys_of(&keys.all_cosigners())?);
     let cluster = view.cluster.as_ref().map(|cluster| check_cluster(cluster, &checkpoint, keys, &known)).transpose()?;
-    // A signature by a retired key is accepted only if the cluster log proves that the key was
-    // active when it signed.
+    // If the checkpoint's signing key has since been replaced by a rotation, accept the signature
+    // only if the cluster log proves that the key was active when it signed.
     let is_current = Checkpoint::open(&proof.checkpoint, &origin, &known.in_force).is_ok();
     ensure!(
         is_current || cluster.is_some(),
@@ -255,7 +257,7 @@ pub fn verify_saved(file: &Path, keys: &[VerifierKey], format: Format) -> anyhow
         checked.with_context(|| format!("{} does not verify", file.display()))?;
     let hash = hex::encode(leaf_hash(&leaf));
     let decoded = LeafV1::decode(&leaf).ok();
-    // A leaf of the cluster log is a checkpoint, not an entry.
+    // The proof may be for the cluster log, whose leaves are checkpoints instead of audit entries.
     let what = decoded.map_or("checkpoint".to_owned(), |leaf| {
         let verdict = match &leaf.event {
             LeafEvent::Decision(decided) => Verdict::ALL.get(usize::from(decided.verdict)).copied(),

@@ -34,7 +34,7 @@ pub struct FilterArgs {
     /// Select only entries of this partition.
     #[arg(long = "partition", value_name = "PARTITION")]
     group: Option<u32>,
-    /// Select only entries of this home.
+    /// Select only entries of this home (a set of partitions that is led from one region).
     #[arg(long, conflicts_with = "group")]
     home: Option<String>,
     /// Select only entries of this tenant.
@@ -67,7 +67,7 @@ pub struct FilterArgs {
     /// Select only decisions determined by this rule, alone or together with other rules.
     #[arg(long)]
     rule: Option<String>,
-    /// Select only this kind: decision, control, hold-placed, hold-lifted, era-opened,
+    /// Select only this kind of entry: decision, control, hold-placed, hold-lifted, era-opened,
     /// reservation-ended, approval-decided, denials-repeated, subjects-erased or notice.
     #[arg(long)]
     kind: Option<String>,
@@ -84,8 +84,8 @@ pub struct QueryArgs {
     /// Sort order: desc lists the newest entries first, and asc lists the oldest first.
     #[arg(long, default_value = "desc", value_parser = ["asc", "desc"])]
     order: String,
-    /// Maximum number of entries to print. Each home that has to be queried separately can add up
-    /// to this many more.
+    /// Maximum number of entries to print. If data residency requires some homes (sets of
+    /// partitions) to be queried separately, the limit applies to each of those homes separately.
     #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u64).range(1..=1_000))]
     limit: u64,
     /// Continue from this cursor, printed with an earlier page of the same query.
@@ -182,9 +182,10 @@ impl Pages {
 
     /// Fetches the next page.
     ///
-    /// If the node is not allowed to read a home's data, that home is queried separately. Its
-    /// results are merged into the page and advance the same cursor. If the home does not respond,
-    /// its partitions remain in `missing_partitions`.
+    /// If data residency forbids the contacted node from reading a home (a set of partitions), that
+    /// home is queried separately. The home's entries are merged into the page, and the page's
+    /// cursor advances past them too. If the home does not respond, its partitions remain in
+    /// `missing_partitions`.
     pub async fn next(&mut self) -> anyhow::Result<EntryPage> {
         let mut page = self.admin.call(ListEntries { query: self.query.clone() }).await?;
         for remote in std::mem::take(&mut page.remote_homes) {
@@ -258,8 +259,8 @@ fn print(page: &EntryPage, filter: FilterArgs) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Returns one table row per event. Every partition records each configuration change, so only the
-/// first record of each revision is shown.
+/// Returns one table row per event. A configuration change appears once in the log of every
+/// partition, so its duplicates are omitted.
 fn rows(entries: &[EntryView]) -> Vec<[String; 8]> {
     let mut rows = Vec::new();
     let mut revisions = BTreeSet::new();
@@ -337,8 +338,8 @@ pub fn meaning(entry: &EntryView) -> Vec<String> {
     parts.into_iter().flatten().collect()
 }
 
-/// Returns the revision and a description of each configuration change in a control entry. The
-/// description includes the changed values and the credential that made the change.
+/// Returns the revision number and a description of each configuration change that the entry
+/// records. The description includes the changed values and the credential that made the change.
 pub fn changes(entry: &EntryView) -> impl Iterator<Item = (u64, String)> {
     let changes = entry.body.as_ref().and_then(|body| body["changes"].as_array());
     changes.into_iter().flatten().map(|change| {

@@ -79,7 +79,8 @@ pub fn none_is_allowed_after(acknowledged_ns: u64, attempts: &[Attempt]) -> Vec<
     shortened(broken.collect())
 }
 
-/// Checks that at most `limit` of the requests whose ids are in `spender` were allowed.
+/// Checks that no more than `limit` actions were allowed, counting only the actions whose request
+/// ids are in `spender`.
 pub fn admissions_stay_within(limit: u64, spender: &BTreeSet<String>, recorded: &[DecisionRecord]) -> Vec<String> {
     let own = recorded.iter().filter(|record| spender.contains(&record.request_id));
     let admitted = own.filter(|record| record.verdict.is_allowed()).count() as u64;

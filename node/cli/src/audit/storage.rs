@@ -25,7 +25,8 @@ pub const EXAMPLES: &str = "Audit records are stored in segment files. Each reco
 
 #[derive(Debug, Args)]
 pub struct StorageArgs {
-    /// Show this tenant's retention periods and legal holds instead of the tiers.
+    /// Show this tenant's retention periods and legal holds instead of the sizes of the storage
+    /// tiers.
     #[arg(long)]
     tenant: Option<String>,
     #[command(flatten)]

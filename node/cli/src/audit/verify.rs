@@ -1,8 +1,8 @@
 //! Verifies the audit trail of a running cluster through any node.
 //!
 //! The Merkle root of every log is recomputed from its leaves and compared with the signed
-//! checkpoint. Verification relies on the verifier keys, and does not trust the data that the node
-//! returns.
+//! checkpoint. Verification relies on the logs' public keys, and does not trust the data that the
+//! node returns.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -25,7 +25,8 @@ use crate::output::{Exit, exit_code};
 
 pub mod files;
 
-/// Number of leaves per request. A leaf is at most 1 KiB, excluding its body.
+/// Number of audit leaves per request. A leaf is at most 1 KiB, because it does not include the
+/// record's body.
 const PAGE_LEAVES: u64 = 1_000;
 
 /// Verifies the logs of the partitions in `only`, or of all partitions if `only` is empty.
@@ -35,8 +36,8 @@ pub async fn verify(admin: &Admin, only: &[u32]) -> anyhow::Result<VerifyReport>
     let groups = if only.is_empty() { logs(&super::keys_of(&keys.vkeys)?, admin).await? } else { only.to_vec() };
     let bar = crate::output::bar(groups.len() as u64, "verifying logs");
     let mut report = VerifyReport { ok: true, ..VerifyReport::default() };
-    // Read the cluster log first. Logs only grow, so each partition log read afterwards is at least
-    // as long as its checkpoints in the cluster log.
+    // First read the cluster log, which contains checkpoints of the partition logs. Logs only grow,
+    // so a partition log that is read afterwards contains every leaf that those checkpoints cover.
     let claims = cluster_log::verify(admin, &keys.cluster, &log_keys, &mut report).await?;
     for group in groups {
         let mut log = Log::new(group);
@@ -54,8 +55,9 @@ pub async fn verify(admin: &Admin, only: &[u32]) -> anyhow::Result<VerifyReport>
     Ok(report)
 }
 
-/// Lists the partitions that have an audit log. They are taken from the key names, which have the
-/// form `<cluster>/p/<partition>/<era>`, or from the cluster status if no key has such a name.
+/// Lists the partitions that have an audit log. The partitions are taken from the names of the
+/// public keys, which have the form `<cluster>/p/<partition>/<era>`. If no key has such a name,
+/// they are taken from the cluster status.
 async fn logs(keys: &[VerifierKey], admin: &Admin) -> anyhow::Result<Vec<u32>> {
     let named: BTreeSet<u32> = keys.iter().filter_map(|key| Some(log_of(key.name())?.0)).collect();
     if !named.is_empty() {
@@ -65,7 +67,8 @@ async fn logs(keys: &[VerifierKey], admin: &Admin) -> anyhow::Result<Vec<u32>> {
     Ok(status.groups.iter().map(|group| group.id).filter(|id| *id >= 2).collect())
 }
 
-/// Extracts the partition and era from an origin of the form `<cluster>/p/<partition>/<era>`.
+/// Extracts the partition and era from a log's name (its origin), which has the form
+/// `<cluster>/p/<partition>/<era>`.
 fn log_of(origin: &str) -> Option<(u32, u32)> {
     let mut parts = origin.rsplit('/');
     let era = parts.next()?;
@@ -135,19 +138,21 @@ struct Log {
     eras: Eras,
     entries: u64,
     tree: Frontier,
-    /// The checkpoints of this log that the cluster log contains and that have not been checked
-    /// yet, in order, each with its era.
+    /// This log's checkpoints that were found in the cluster log and still have to be checked, in
+    /// order. Each is paired with its era, a number that increases with each restore from backup.
     claims: VecDeque<(u32, Claim)>,
     /// Number of checkpoints from the cluster log that match this log.
     covered: u64,
-    /// Number of checkpoints from the cluster log that cover leaves lost in a restore.
+    /// Number of checkpoints from the cluster log that cover leaves which were lost in a restore
+    /// from backup.
     lost: u64,
     erased: Erased,
     bodies: BodyCounts,
 }
 
 impl Log {
-    /// Creates an empty log in the first era, with no checkpoints from the cluster log to check.
+    /// Creates the initial verification state for a partition's log: no leaves have been read, and
+    /// there are no checkpoints from the cluster log to check.
     fn new(group: u32) -> Self {
         Self { group, ..Self::default() }
     }

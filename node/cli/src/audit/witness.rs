@@ -1,5 +1,7 @@
 //! `nethical audit witness`: runs an independent witness for transparency logs
-//! (c2sp.org/tlog-witness) as a separate process.
+//! (c2sp.org/tlog-witness) as a separate process. A witness adds its signature to a log's
+//! checkpoint (the log's signed size and root hash) only if the checkpoint is consistent with the
+//! last one that the witness signed.
 //!
 //! The witness shares nothing with the nodes except the data formats of `nethical_audit`. It needs
 //! no keyring, configuration file or cluster. It stores each checkpoint durably before signing it,
@@ -46,13 +48,14 @@ pub struct WitnessArgs {
     /// you must replace the witness with a new one.
     #[arg(long, value_name = "DIR")]
     data: PathBuf,
-    /// Verifier key of a log to witness, from `nethical audit key vkey --cluster`. May be repeated.
+    /// Public key of a log whose checkpoints to cosign, as printed by
+    /// `nethical audit key vkey --cluster`. May be repeated.
     #[arg(long, value_name = "VKEY", required_unless_present = "print_key")]
     log: Vec<String>,
-    /// Name of the witness in signature lines. Can only be set on the first start.
+    /// Name of the witness, which appears in its signatures. It can only be set on the first start.
     #[arg(long, value_name = "NAME")]
     name: Option<String>,
-    /// Print the witness's verifier key and exit.
+    /// Print the witness's public key and exit.
     #[arg(long)]
     print_key: bool,
 }
@@ -107,8 +110,8 @@ async fn answer(request: Request<Incoming>, state: Arc<WitnessState>, failed: mp
             let (kind, text) = refusal.answer();
             respond(StatusCode::from_u16(refusal.status()).unwrap_or(StatusCode::BAD_REQUEST), kind, text)
         }
-        // Exit the process, because the witness must never sign a checkpoint that may not be
-        // durable.
+        // The checkpoint may not have reached the disk. Exit the process, because the witness must
+        // never sign a checkpoint that it could forget in a crash.
         Ok(Err(CosignError::Disk(error))) => broken(&failed, error.to_string()),
         Err(error) => broken(&failed, error.to_string()),
     }

@@ -36,7 +36,7 @@ pub enum IssuerCommand {
         nethical auth issuer put k8s --url https://kubernetes.default.svc --audience nethical --jwks keys.json \\\n    \
         --grant 'agent of {/kubernetes.io/namespace} for {sub} if sub=system:serviceaccount:*'")]
     Put(Box<PutArgs>),
-    /// List identity providers with their grants and signing key status.
+    /// List identity providers with their role grants and key status.
     #[command(after_help = "Example:\n  nethical auth issuer list")]
     List(EndpointArgs),
     /// Remove an identity provider and stop accepting its tokens.
@@ -58,7 +58,8 @@ pub enum IssuerCommand {
 
 #[derive(Debug, Args)]
 pub struct PutArgs {
-    /// Short name of the identity provider. It is used as the prefix of its callers' ids.
+    /// Short name of the identity provider. Callers who log in through this provider get ids that
+    /// start with this name.
     name: String,
     /// Issuer URL. It must exactly match the `iss` claim of the provider's tokens.
     #[arg(long)]

@@ -80,8 +80,9 @@ pub struct CreateArgs {
     /// May be repeated.
     #[arg(long = "group", value_name = "NAME")]
     groups: Vec<String>,
-    /// Assign the agents given by --agent to this home. The assignment is permanent, and applies
-    /// regardless of which credential submits their actions.
+    /// Assign the agents given by --agent to this home (a set of partitions that is led from one
+    /// region). The assignment is permanent, and applies regardless of which credential submits
+    /// their actions.
     #[arg(long, value_name = "HOME")]
     home: Option<String>,
     /// Time until the credential expires, such as 30d. Default: never.

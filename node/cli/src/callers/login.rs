@@ -68,8 +68,8 @@ fn chosen(offers: Vec<LoginProvider>, name: Option<&str>) -> anyhow::Result<Logi
     }
 }
 
-/// Returns the HTTP origins of all nodes. If the caller may not read the cluster status, only the
-/// origin of `admin` is returned.
+/// Returns the HTTP endpoints of all nodes, as `scheme://host:port`. If the caller may not read the
+/// cluster status, only the endpoint of the client `admin` is returned.
 async fn servers(admin: &Admin) -> Vec<String> {
     let status = admin.call(GetStatus {}).await.ok();
     let nodes = status.map(|status| status.nodes).unwrap_or_default();

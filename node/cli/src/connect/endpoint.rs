@@ -17,8 +17,8 @@ const ENDPOINT_DEFAULT: &str = "local";
 #[derive(Debug, Clone, Args)]
 pub struct EndpointArgs {
     /// HTTP endpoint of any node. For https://, set $NETHICAL_CA to the CA certificate file.
-    /// `local` selects the `nethical dev` cluster if it is running, or else the node of
-    /// `nethical hook install`.
+    /// `local` selects the `nethical dev` cluster if it is running, or else the node that
+    /// `nethical hook install` started.
     #[arg(long, env = ENDPOINT_VARIABLE, default_value = ENDPOINT_DEFAULT, value_name = "URL")]
     pub endpoint: String,
     /// API key (`nth_…`) or admin token.
@@ -58,13 +58,13 @@ impl EndpointArgs {
         self.connect()?.call(operation).await
     }
 
-    /// Returns a client for the endpoint. If the flag lists several endpoints, as `submit` allows,
-    /// the first HTTP endpoint is used.
+    /// Returns a client for the endpoint. If `--endpoint` lists several endpoints, which
+    /// `nethical submit` allows, the first HTTP endpoint is used.
     pub fn connect(&self) -> anyhow::Result<http::Admin> {
         http::Admin::new(self.http_listeners()[0], self.token.clone())
     }
 
-    /// Returns one client for each HTTP endpoint in the flag.
+    /// Returns one client for each HTTP endpoint in `--endpoint`.
     pub fn servers(&self) -> anyhow::Result<Vec<http::Admin>> {
         self.http_listeners().into_iter().map(|server| http::Admin::new(server, self.token.clone())).collect()
     }
@@ -74,8 +74,8 @@ impl EndpointArgs {
         self.endpoint == ENDPOINT_DEFAULT
     }
 
-    /// Returns the HTTP endpoints in the flag. If there are none, returns the flag's whole value,
-    /// so that creating the client fails with a helpful message.
+    /// Returns the HTTP endpoints in `--endpoint`. If there are none, returns the flag's whole
+    /// value, so that creating the client fails with a helpful message.
     fn http_listeners(&self) -> Vec<&str> {
         if self.is_default() {
             return vec![local::default_endpoint()];

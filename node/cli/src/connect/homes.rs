@@ -1,9 +1,9 @@
-//! Paginates a list across all homes, when data residency prevents any single node from reading all
-//! of them.
+//! Paginates a list across all homes. A home is a set of partitions whose data must stay in certain
+//! regions (data residency), so there may be no single node that can read all homes.
 //!
-//! A node's response lists the remote homes that it omitted. The client requests a separate page
-//! for each of those homes, and the node redirects each request. The client then merges the pages
-//! and combines their cursors into one.
+//! A node's response names the homes that the node may not read, called *remote homes*. The client
+//! requests a separate page for each remote home, and the node redirects each request to a node
+//! that may read it. The client then merges the pages and combines their cursors into one.
 
 use std::collections::BTreeMap;
 

@@ -1,9 +1,10 @@
 //! The HTTP client of administrative commands. It sends one request, parses the JSON response and
 //! maps errors to exit codes.
 //!
-//! The client never retries, so that the administrator sees every failure. It does follow
-//! `residency-redirect` errors, which is safe because a redirected request has had no effect.
-//! Actions are submitted through the SDK instead of this client.
+//! The client never retries, so that the administrator sees every failure. It does follow a
+//! `residency-redirect` error, with which a node that may not access the requested data points to
+//! other nodes. This is safe because a redirected request has had no effect. Actions are submitted
+//! through the SDK instead of this client.
 
 use std::path::Path;
 use std::time::Duration;
@@ -23,8 +24,8 @@ use crate::connect::certificates::{in_file, trusted};
 use crate::connect::local;
 use crate::output::{Exit, ExitError, remark, stop};
 
-/// The request timeout. It is slightly longer than the server's longest deadline, because a control
-/// change waits for every partition.
+/// The request timeout. It is slightly longer than the server's longest deadline, because the
+/// server responds to a configuration change only after waiting for every partition to apply it.
 const REQUEST_WAIT: Duration = Duration::from_secs(40);
 const CONNECT_WAIT: Duration = Duration::from_secs(3);
 /// The timeout for streaming responses, which is effectively unlimited.
@@ -189,7 +190,8 @@ pub struct Request {
     /// The endpoint whose stored credential is added when the request is sent. `None` if the
     /// request already has a credential or is anonymous.
     server: Option<String>,
-    /// A description of the request, usually its method and path, if it may modify state.
+    /// If the request may modify state, a description of it, usually its method and path. Otherwise
+    /// `None`.
     change: Option<String>,
 }
 
@@ -204,8 +206,8 @@ impl Request {
         Self { builder: self.builder.header("content-type", "text/plain; charset=utf-8").body(text), ..self }
     }
 
-    /// Marks the request as a change, so that a coding agent cannot send it with the user's stored
-    /// credential. `what` describes the change in the confirmation prompt.
+    /// Marks the request as one that modifies state, so that a coding agent cannot send it with the
+    /// user's stored credential. `what` describes the change if the user is asked to confirm it.
     pub fn changing(self, what: &str) -> Self {
         Self { change: Some(what.to_owned()), ..self }
     }
@@ -220,11 +222,13 @@ impl Request {
         Self { builder: self.builder.timeout(wait), ..self }
     }
 
-    /// Sends the request, adding the user's stored credential if no token was given. On a redirect,
-    /// sends the request again to the first listed endpoint that accepts a connection.
+    /// Sends the request, adding the user's stored credential if no token was given. If the node
+    /// responds with a redirect, sends the request again to the first endpoint in the redirect that
+    /// accepts a connection.
     async fn send(self) -> reqwest::Result<Answer> {
         let token = match &self.server {
-            // The future is boxed because the rarely used token refresh makes it large.
+            // Box the future to keep this function's own future small. It is large because it
+            // includes the rarely used token refresh.
             Some(server) => Box::pin(local::stored_credential(server, self.change.as_deref())).await,
             None => None,
         };
@@ -415,9 +419,12 @@ struct ProblemBody {
 
 /// Converts an error response to an error with advice and an exit code.
 ///
-/// The exit code is 3 for authentication, authorization and residency errors, 4 if the outcome is
-/// unknown, 5 if a hold or release has no target, 10 for retryable and internal errors, and 1
-/// otherwise.
+/// The exit code is:
+/// - 3 for authentication, authorization and data residency errors.
+/// - 4 if it is unknown whether the request took effect.
+/// - 5 if the target of a hold (kill switch) was not found, or there is no hold to release.
+/// - 10 for retryable and internal errors.
+/// - 1 otherwise.
 pub fn refusal(status: u16, text: &str) -> anyhow::Error {
     let problem: ProblemBody = serde_json::from_str(text).unwrap_or_default();
     let code = Code::ALL.iter().find(|code| code.as_str() == problem.code);

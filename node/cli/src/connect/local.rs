@@ -1,6 +1,6 @@
-//! Finds the endpoints and admin tokens of the current user's local clusters. These are the
-//! development clusters of `nethical dev` and the laptop node, which `nethical hook install`
-//! creates.
+//! Finds the endpoints and admin tokens of the current user's local clusters. There are two kinds:
+//! the development clusters that `nethical dev` starts, and the single node that
+//! `nethical hook install` creates, which is called the *laptop node*.
 //!
 //! Each admin token is stored only in its cluster's data directory. The index file `clusters.json`,
 //! which is next to the stored logins, lists only the directories and their endpoints.
@@ -19,7 +19,7 @@ use crate::output::{Exit, remark, stop};
 
 /// The HTTP endpoint of the first node of `nethical dev`.
 pub const DEV_ENDPOINT: &str = "http://127.0.0.1:8001";
-/// The HTTP endpoint of the laptop node.
+/// The HTTP endpoint of the laptop node, the single node that `nethical hook install` creates.
 pub const LAPTOP_ENDPOINT: &str = "http://127.0.0.1:8601";
 /// The name of the file in a cluster's directory that contains the admin token.
 pub const TOKEN_FILE: &str = "admin-token";
@@ -139,9 +139,10 @@ pub fn token_in(data: &Path) -> Option<String> {
 /// the admin token of a local cluster.
 ///
 /// `change` describes the request if it modifies state. Such a request gets no credential when a
-/// coding agent runs the command, unless coding agents own the cluster. The laptop node's token
-/// also requires confirmation on the terminal. When the credential is withheld, this function
-/// prints the reason and the node refuses the request.
+/// coding agent runs the command, unless the cluster is a development cluster that only coding
+/// agents have started. A change to the node that `nethical hook install` created also requires the
+/// user to confirm it on the terminal before that node's admin token is used. When the credential
+/// is withheld, this function prints the reason and the node refuses the request.
 pub async fn stored_credential(server: &str, change: Option<&str>) -> Option<String> {
     let (token, is_agents_own, needs_confirmation) = match session::token_for(server).await {
         Some(token) => (token, false, false),

@@ -1,8 +1,9 @@
 //! Prevents coding agents from using the stored credentials of the user whose account they run
-//! under.
+//! under. A coding agent is detected from environment variables and from the ancestors of this
+//! process.
 //!
-//! This is only defence in depth. A process running as that user can hide its ancestors or read the
-//! credential file directly (see SECURITY.md).
+//! This is only defence in depth. A process running as that user can hide its ancestor processes or
+//! read the credential file directly (see SECURITY.md).
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, BufRead, BufReader, Write};

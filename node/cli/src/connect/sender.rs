@@ -1,5 +1,5 @@
-//! Submits actions for `submit`, `load` and the demo. The [`Decider`] trait wraps the SDK client,
-//! which uses HTTP or QUIC.
+//! Submits actions for `nethical submit`, `nethical load` and the demo. The [`Decider`] trait wraps
+//! the SDK client, which uses HTTP or QUIC.
 //!
 //! The SDK handles retries, failover between endpoints and request ids. This module itself never
 //! sends an action twice.
@@ -32,9 +32,9 @@ use crate::output::{self, Exit, ExitError, remark, stop};
 /// The TLS server name that every node certificate contains.
 const SERVER_NAME: &str = "localhost";
 
-/// Number of in-flight requests per QUIC connection. A node accepts 64 concurrent frames on each of
-/// a connection's four streams. This value is below that total because agents are not spread evenly
-/// across the streams.
+/// Number of in-flight requests per QUIC connection. A connection has four streams, and a node
+/// accepts 64 concurrent requests on each, or 256 in total. This value is lower because each
+/// request's agent determines its stream, so requests are not spread evenly across the streams.
 const QUIC_IN_FLIGHT: usize = 128;
 
 /// A client that submits actions and returns their decisions.
@@ -107,8 +107,9 @@ impl TargetArgs {
     /// Creates the tenants in `tenants` that do not exist yet, so that a first run works without
     /// setup.
     ///
-    /// Unless `all` is set, fails if a missing tenant's name looks like a typo or if a token was
-    /// given. Does nothing without an HTTP endpoint, in which case the tenants must already exist.
+    /// Unless `all` is set, a missing tenant causes an error instead if its name looks like a typo
+    /// or if the user passed a token. Without an HTTP endpoint, this function does nothing, so the
+    /// tenants must already exist.
     pub async fn create_tenants(&self, tenants: &Actions<'_>, all: bool) -> anyhow::Result<()> {
         let Some(admin) = self.admin()? else { return Ok(()) };
         let there = match admin.call(ListTenants {}).await {
@@ -160,7 +161,7 @@ impl TargetArgs {
         Ok(Arc::new(build(builder.endpoints(endpoints).follow_leaders(false))?))
     }
 
-    /// Returns one client per endpoint, so at least one client. Each client prefers its own
+    /// Returns one client per endpoint. The result is never empty. Each client prefers its own
     /// endpoint and fails over to the others.
     pub async fn clients(&self) -> anyhow::Result<Vec<Client>> {
         let (builder, endpoints) = self.builder().await?;
@@ -219,10 +220,12 @@ fn has_code(error: &anyhow::Error, code: Code) -> bool {
 }
 
 /// Returns the reason why a missing tenant should not be created automatically, if there is one.
+/// There are two reasons:
 ///
-/// The name may be a typo: it resembles an existing tenant, or another tenant in `tenants` with at
-/// least as many actions. Or a token is in use, which indicates a cluster whose administrators
-/// create tenants explicitly.
+/// - The name may be a typo. It resembles the name of an existing tenant, or of another tenant in
+///   `tenants` that has at least as many actions.
+/// - The user passed a token, which indicates a cluster whose administrators create tenants
+///   explicitly.
 fn suspected_typo(tenant: &str, tenants: &Actions<'_>, there: &BTreeSet<&str>, has_token: bool) -> Option<String> {
     let named = tenants.iter().filter(|(other, count)| **other != tenant && **count >= tenants[tenant]);
     let twin = there.iter().chain(named.map(|(other, _)| other)).find(|known| is_typo(tenant, known));

@@ -20,8 +20,8 @@ const CUT_CHARACTERS_MAX: usize = 60;
 #[derive(Debug, Serialize)]
 struct Report {
     detectors_version: u16,
-    /// `false` if the scan was incomplete because the input contained too many near matches
-    /// (decoys).
+    /// `false` if the scan was incomplete because the input contained too many decoys, which are
+    /// strings that almost match a detector's pattern.
     complete: bool,
     spans: Vec<ExplainedSpan>,
     normalised: NormalisationChanges,
@@ -45,7 +45,8 @@ struct ExplainedSpan {
 #[derive(Debug, Serialize)]
 struct NormalisationChanges {
     changed: bool,
-    /// Number of invisible characters that were removed, or made visible because they encode text.
+    /// Number of invisible characters that were removed, or that were decoded because they
+    /// contained hidden text.
     invisible: usize,
     /// The normalised text. Omitted if it is identical to the input.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -76,7 +77,8 @@ fn read_input() -> anyhow::Result<String> {
 fn report_of(text: &str) -> Report {
     let findings = Detectors::new().scan_whole(text, Form::Plain);
     let offsets = byte_offsets(text);
-    // Spans start and end on character boundaries, so the search always finds an exact match.
+    // Convert a byte offset to a character offset. Findings start and end on character boundaries,
+    // so the binary search always finds an exact match.
     let character = |byte: usize| offsets.binary_search(&byte).unwrap_or_else(|position| position);
     let found = |span: &Span| ExplainedSpan {
         kind: label(span.detector),

@@ -61,15 +61,16 @@ pub struct GuardArgs {
     /// Tenant of the agent. Default: the tenant of the API key, or else `default`.
     #[arg(long)]
     tenant: Option<String>,
-    /// Session to use in decisions. Content that the agent reads through one guard affects the
-    /// decisions of all guards with the same session.
+    /// Session to use in decisions. If several `nethical guard` processes use the same session,
+    /// content that the agent reads through one of them affects the decisions for all of them.
     #[arg(long, default_value = "mcp", value_name = "NAME")]
     session: String,
     /// Server name, which policies can refer to as `NAME/tool`. Default: the name of the command or
     /// host.
     #[arg(long, value_name = "NAME")]
     server: Option<String>,
-    /// Obligation that the server's environment already fulfils, such as sandbox. May be repeated.
+    /// Obligation (a condition attached to an allowed action) that the server's environment already
+    /// fulfils, such as sandbox. May be repeated.
     #[arg(long = "obligation", value_name = "OBLIGATION")]
     obligations: Vec<String>,
     /// Save the server's tool definitions to this file, for `nethical policy tool import`.
@@ -105,9 +106,10 @@ impl GuardArgs {
         self.server.clone().or(host).or(program.map(|name| name.to_string_lossy().into_owned())).unwrap_or_default()
     }
 
-    /// Returns the server's pin file in `directory`. Without `--server`, the server is identified
-    /// by its full command line or URL, because one program such as `npx` can start many different
-    /// servers.
+    /// Returns the file in `directory` that stores the server's pins, which are its tool
+    /// definitions as they were first seen or last approved. Without `--server`, the server is
+    /// identified by its full command line or URL, because one program such as `npx` can start many
+    /// different servers.
     fn pins(&self, directory: &Path) -> Pins {
         let mut identity = vec![self.tenant.as_deref().unwrap_or_default(), self.agent.as_deref().unwrap_or_default()];
         match (&self.server, &self.upstream) {
@@ -147,8 +149,8 @@ async fn guard(args: GuardArgs) -> anyhow::Result<u8> {
     let answers = answers(&exchange, from_server, queue.downgrade(), &client);
     let requests = requests(&exchange, BufReader::new(stream(std::io::stdin())?), queue, &client);
     let requests = futures::future::try_join(requests, deliver(queued, to_server));
-    // The client shuts down a server by closing its input. Keep forwarding the server's output
-    // after that.
+    // An MCP client shuts down a server by closing the server's input. Keep forwarding the server's
+    // output after that.
     let whole = async {
         tokio::select! {
             ended = answers => ended?,

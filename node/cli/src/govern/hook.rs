@@ -1,5 +1,5 @@
-//! `nethical hook`: installs and runs a hook in a coding agent's settings, which requests a
-//! decision from the cluster before each tool call.
+//! `nethical hook`: installs and runs the hook for coding agents. The hook is a command in the
+//! agent's settings, and it requests a decision from the cluster before each tool call.
 
 use clap::{Args, Subcommand};
 
@@ -83,8 +83,9 @@ pub fn run(command: HookCommand, format: Format) -> anyhow::Result<()> {
     ended
 }
 
-/// Fills in the endpoints of a hook that has none. They come from the installed hook of the same
-/// coding agent if there is one, and otherwise from the defaults that other commands use.
+/// Fills in the endpoints of `hook` if none were given. If a hook is already installed for this
+/// coding agent, its endpoints are used. Otherwise, the default endpoints of the other `nethical`
+/// commands are used.
 fn completed(hook: Hook) -> anyhow::Result<Hook> {
     if !hook.endpoints.is_empty() {
         return Ok(hook);

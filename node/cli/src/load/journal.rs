@@ -29,7 +29,7 @@ pub struct DecisionRecord {
     pub decision_id: String,
     /// Verdict of the decision.
     pub verdict: Verdict,
-    /// The hex-encoded RFC 6962 leaf hash of the audit record.
+    /// The audit record's leaf hash in the audit log's Merkle tree (RFC 6962), hex-encoded.
     pub leaf_hash: String,
 }
 

@@ -49,8 +49,8 @@ pub struct Summary {
     pub decided: u64,
     /// Number of actions that failed without a decision.
     pub failed: u64,
-    /// Number of failed actions whose outcome is unknown, so that the cluster may still have
-    /// decided them.
+    /// Number of failed actions whose outcome is unknown. The cluster may have decided these
+    /// actions even though the client received an error.
     pub unknown: u64,
     /// Number of decisions by verdict.
     pub verdicts: BTreeMap<String, u64>,
@@ -62,7 +62,8 @@ pub struct Summary {
     /// kind.
     #[serde(skip)]
     pub first_failure: Option<Problem>,
-    /// The latency from the send time to the response. Open-loop load uses the scheduled send time.
+    /// The latency from the send time to the response. If load is sent at a fixed rate, latency is
+    /// measured from the scheduled send time.
     pub latency_ms: Latency,
     /// One receipt for each line of the submitted file that received a decision.
     pub receipts: Vec<Receipt>,
@@ -83,7 +84,8 @@ impl Default for Tally {
 }
 
 impl Tally {
-    /// Records one response. Its latency is recorded only if it is a decision.
+    /// Counts one response. The latency is recorded only if the response is a decision rather than
+    /// an error.
     pub fn answer(&mut self, answer: &ItemAnswer, latency: Duration) {
         self.summary.submitted += 1;
         match &answer.result {

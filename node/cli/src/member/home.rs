@@ -11,10 +11,10 @@ use nethical_protocol::topology::presets::{Residency, residency_text};
 use super::*;
 use crate::one_of;
 
-/// How long to wait for the first partition of a new home to start serving.
+/// How long to wait until the first partition of a new home can serve requests.
 const OPEN_WAIT: Duration = Duration::from_secs(120);
 
-/// List, create and change homes.
+/// List, create and change homes (named sets of partitions).
 #[derive(Debug, Subcommand)]
 pub enum HomeCommand {
     /// List homes with their settings, partitions and fault tolerance.
@@ -50,17 +50,19 @@ pub struct HomeArgs {
     /// Name of the home.
     name: String,
     /// Survival goal: the kind of failure that the home must tolerate. By default, a new home
-    /// tolerates the loss of a region, or the largest failure that its nodes allow.
+    /// tolerates the loss of a region. If its nodes cannot provide that, it gets the strongest goal
+    /// that they can meet.
     #[arg(long, value_name = "GOAL", value_parser = one_of(SurvivalGoal::ALL, SurvivalGoal::as_str))]
     survive: Option<SurvivalGoal>,
     /// Data residency: the regions that the home's records must stay in, or presets such as
     /// EU_GDPR, separated by commas.
     #[arg(long, value_name = "REGIONS")]
     residency: Option<Residency>,
-    /// Minimum redaction for actions stored in this home, regardless of their tenant's setting.
+    /// Minimum redaction of personal data from the actions that this home stores, regardless of
+    /// their tenant's setting.
     #[arg(long, value_name = "POLICY", value_parser = one_of(Redaction::ALL, Redaction::as_str))]
     storage_redaction: Option<Redaction>,
-    /// Default privacy mode for tenants that are created in this home.
+    /// Default privacy mode (exact or noisy statistics) for tenants that are created in this home.
     #[arg(long, value_name = "MODE", value_parser = one_of(PrivacyMode::ALL, PrivacyMode::as_str))]
     privacy_mode: Option<PrivacyMode>,
     #[command(flatten)]
@@ -105,7 +107,7 @@ pub async fn run(command: HomeCommand, format: Format) -> anyhow::Result<()> {
     format.print(&home, || print_homes(std::slice::from_ref(&home)))
 }
 
-/// Creates a home and waits until one of its partitions is serving.
+/// Creates a home and waits until one of its partitions can serve requests.
 async fn create(region: String, args: &HomeArgs) -> anyhow::Result<HomeStatus> {
     let (admin, members) = args.connect().await?;
     let body = args.change().applied_to(HomeSpec { name: args.name.clone(), region, ..HomeSpec::default() });

@@ -54,14 +54,14 @@ pub enum PartitionCommand {
             value_parser = when::seconds, conflicts_with = "dry_run")]
         wait: Option<u64>,
     },
-    /// Cancel an unfinished move. The partition keeps its current voters.
+    /// Cancel an unfinished move. The partition keeps its voting replicas.
     #[command(after_help = "The partition is then pinned until you run `nethical cluster partition release`, \
         because automatic balancing could otherwise start the same move again.\n\n\
         Exits with 3 if the partition is not moving, or if the move has already changed the partition's voting \
         replicas.\n\n\
         Example:\n  nethical cluster partition cancel 7")]
     Cancel(PartitionArgs),
-    /// Unpin a partition so that automatic balancing can move it again.
+    /// Let automatic balancing move a pinned partition again.
     #[command(after_help = "Example:\n  nethical cluster partition release 7")]
     Release(PartitionArgs),
 }
@@ -144,7 +144,7 @@ fn moves(found: &PartitionList, group: GroupId) -> Option<String> {
     Some(format!("{}: {}", moving.step.as_str(), moving.waiting_for))
 }
 
-/// Describes a partition's placement after a move, cancel or release operation.
+/// Describes where a partition's replicas are after a `move`, `cancel` or `release` command.
 fn describe_partition(view: &PartitionView) -> String {
     let PartitionView { group, desired_nodes, pinned, moving, .. } = view;
     let stays = if *pinned { " and is pinned there" } else { "" };

@@ -48,8 +48,8 @@ fn pending_move(found: &MemberList) -> Option<String> {
     open.first().map(|first| format!("{} moves left; partition {}: {}", open.len(), first.group, first.waiting_for))
 }
 
-/// Returns a message about the first partition whose preferred node is not its leader yet, if there
-/// is one.
+/// Finds the first partition that is not yet led by the node that should lead it, and returns a
+/// message about that partition.
 fn pending_leader(groups: &PartitionList, found: &MemberList) -> Option<String> {
     let is_up = |node: &&NodeId| {
         found.members.iter().any(|view| view.member.node == **node && view.member.state == MemberState::Up)

@@ -42,11 +42,11 @@ pub async fn until<O: Operation + Clone>(
 }
 
 /// Waits until a node has left the cluster, or until it is unreachable and all its replicas have
-/// been replaced. Returns the final member list.
+/// been replaced. Returns the final member list. `ordered` is the epoch (version number) of the
+/// member list at the time the node was asked to leave.
 ///
 /// # Errors
-/// Fails with exit code 3 if the leave is cancelled after `ordered`, the membership epoch in which
-/// it was requested.
+/// Fails with exit code 3 if a later member list shows that the request to leave was cancelled.
 pub async fn until_left(servers: ServerPool, node: NodeId, ordered: u64, end: Instant) -> anyhow::Result<MemberList> {
     let stays = |found: &MemberList| {
         found.epoch > ordered

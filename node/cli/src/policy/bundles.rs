@@ -136,8 +136,8 @@ pub async fn activate(args: ActivateArgs, format: Format) -> anyhow::Result<()> 
     report_activation(&done, &format!("policy {}{}{share}", short(&digest), scope.owner()), format)
 }
 
-/// Prints the result of the safety replay and the state of an activation. Fails if the activation
-/// is still pending.
+/// Prints the result of activating a bundle, including the replay of recent decisions that the
+/// cluster ran as a safety check. Fails if the bundle is not yet in effect everywhere.
 fn report_activation(done: &Activation, what: &str, format: Format) -> anyhow::Result<()> {
     if format == Format::Json {
         output::print_json(done)?;
@@ -208,8 +208,8 @@ pub async fn show(args: ShowArgs, format: Format) -> anyhow::Result<()> {
     output::print_line(view.text.trim_end())
 }
 
-/// Prints the canary's statistics to standard error, so that standard output contains only the
-/// bundle text.
+/// Prints statistics about the canary, the bundle that is active for only a percentage of agents.
+/// They go to standard error, so that standard output contains only the bundle text.
 fn print_canary(canary: &CanaryView) {
     let CanaryView { digest, percent, since, by_active, by_canary } = canary;
     output::remark(&format!("canary {} applies to {percent} % of agents (revision {since})", short(digest)));

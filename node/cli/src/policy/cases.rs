@@ -1,10 +1,10 @@
-//! `nethical policy test`: evaluates test cases against a bundle offline and compares the verdicts
-//! with the expected ones.
+//! `nethical policy test`: evaluates test cases against a policy bundle offline and compares the
+//! verdicts with the expected ones.
 //!
-//! The detectors, the policy evaluation and the logic that combines them into a verdict are the
-//! same as in the cluster. Limits and holds are not part of a bundle and have no effect here. Each
-//! case can set the agent's status and risk score. The file format is described in
-//! docs/how-to/policies.md.
+//! The command uses the cluster's own code to run the detectors, evaluate the policies and combine
+//! the results into a verdict. Limits and holds (kill switches) are not part of a bundle, so they
+//! have no effect on a test. Each case can set the agent's status and risk score. The file format
+//! is described in docs/how-to/policies.md.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -88,7 +88,8 @@ struct PreparedCase {
     expect: Verdict,
     rules: Vec<String>,
     agent: Agent,
-    /// The quota level by limit id. Limits that are not listed have the level `none`.
+    /// How close each limit is to being exhausted, keyed by limit id. Policies read these levels
+    /// from `context.quota`. Limits that are not listed have the level `none`.
     quota: BTreeMap<String, QuotaLevel>,
     /// The time of the action in the tenant's time zone.
     time: Option<LocalTime>,
@@ -101,7 +102,7 @@ struct Failure {
     name: String,
     expected: Verdict,
     actual: Verdict,
-    /// Expected rules that did not determine the verdict.
+    /// The rules that the test case expected to determine the verdict, but that did not.
     missing_rules: Vec<String>,
     /// The rules that actually determined the policy verdict.
     rules: Vec<String>,

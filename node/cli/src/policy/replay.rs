@@ -35,7 +35,8 @@ pub struct ReplayArgs {
     /// Replay decisions up to this time, in the same formats as --since. Default: now.
     #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
     until: Option<TimeArg>,
-    /// Replay this tenant's decisions, using the candidate as the tenant's bundle.
+    /// Replay only this tenant's decisions, and treat the candidate policies as the tenant's
+    /// bundle.
     #[arg(long, value_name = "NAME")]
     tenant: Option<String>,
     #[command(flatten)]
@@ -70,8 +71,8 @@ pub async fn run(args: ReplayArgs, format: Format) -> anyhow::Result<()> {
         return Err(stop(Exit::Usage, "--since is later than --until"));
     }
     let admin = args.endpoint.connect()?;
-    // The log sizes are needed only for the progress bar, and a tenant's credential is not allowed
-    // to read them, so errors are ignored.
+    // Fetch the sizes of the audit logs for the progress bar. Errors are ignored, because a
+    // credential that is limited to one tenant may not read these sizes.
     let groups = admin.call(GetStatus {}).await.map(|status| status.groups).unwrap_or_default();
     let leaves: BTreeMap<u32, u64> = groups.iter().map(|group| (group.id, group.leaves)).collect();
     let bar = output::bar(leaves.values().sum(), "replaying");
@@ -90,7 +91,7 @@ pub async fn run(args: ReplayArgs, format: Format) -> anyhow::Result<()> {
 }
 
 /// Returns the number of audit records before `cursor`, for the progress bar. A cursor is a
-/// partition id, optionally followed by a dot and a leaf index.
+/// partition id, optionally followed by a dot and a record's index in that partition's audit log.
 fn position(leaves: &BTreeMap<u32, u64>, cursor: &str) -> u64 {
     let (group, at) = cursor.split_once('.').unwrap_or((cursor, "0"));
     let (group, at): (u32, u64) = group.parse().ok().zip(at.parse().ok()).unwrap_or_default();

@@ -57,7 +57,8 @@ pub struct ImportArgs {
     /// names.
     #[arg(long, value_name = "NAME")]
     server: Option<String>,
-    /// Write the types to this policy file instead of a copy of the cluster's active bundle.
+    /// Write the types to this policy file. By default, they are added to a copy of the cluster's
+    /// active bundle, and the copy is stored in the cluster.
     #[arg(long, value_name = "FILE")]
     bundle: Option<PathBuf>,
     #[command(flatten)]
@@ -169,7 +170,8 @@ fn print(report: &Report, is_file: bool, format: Format) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Fails if an entire tool was skipped, as opposed to only some of its arguments.
+/// Fails if the import skipped an entire tool. Skipping only some of a tool's arguments is not an
+/// error.
 fn left_out(report: &Report) -> anyhow::Result<()> {
     let named: BTreeSet<&str> = report.untyped.iter().map(|fault| fault.tool.as_str()).collect();
     let is_left_out = |tool: &&&str| {

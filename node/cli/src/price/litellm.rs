@@ -78,8 +78,8 @@ fn price(entry: &mut Map<String, Value>) -> Result<Option<Price>, String> {
     let [Some(input), output, cache_read, cache_write] = take_rates(entry, "")? else { return Ok(None) };
     let writes_text = matches!(entry.get("mode").and_then(Value::as_str), Some("chat" | "completion" | "responses"));
     let has_other_costs = entry.iter().any(|(field, value)| field.contains("cost") && value.as_f64() > Some(0.0));
-    // Skip text models without an output price, and models that are billed only in other units.
-    // Importing them would make paid usage look free.
+    // Skip text models without an output price, and models that are billed only in units other than
+    // tokens. Importing them would make paid usage look free.
     if output.is_none() && writes_text || input == 0 && output.unwrap_or(0) == 0 && has_other_costs {
         return Ok(None);
     }

@@ -13,21 +13,23 @@ use crate::output::{self, Exit, Format, remark, stop};
 /// The differential privacy flags of `nethical stats`.
 #[derive(Debug, Args)]
 pub struct PrivacyArgs {
-    /// Add differential privacy noise, and charge this ε to the tenant's privacy budget. A higher
-    /// value adds less noise.
+    /// Add differential privacy noise with this privacy parameter (ε). A higher value adds less
+    /// noise. The value is deducted from the tenant's privacy budget.
     #[arg(long, value_parser = micros)]
     epsilon: Option<u64>,
     /// With --epsilon: a tool, model, rule or region to count separately. May be repeated.
     #[arg(long = "group", value_name = "NAME", requires = "epsilon")]
     groups: Vec<String>,
-    /// With --epsilon: the maximum that one agent contributes to all counts together. Default: 10.
+    /// With --epsilon: the maximum number of one agent's decisions that are counted, in total
+    /// across all counts. Default: 10.
     #[arg(long, value_name = "N", requires = "epsilon")]
     per_agent: Option<u32>,
     /// With --epsilon: an idempotency key (UUIDv7 or ULID). Repeating the query with the same key
-    /// returns the same counts and uses no more privacy budget. The period must be in the past.
+    /// returns the same counts and uses no more privacy budget. The queried period must be in the
+    /// past.
     #[arg(long, value_name = "ID", requires = "epsilon")]
     request_id: Option<String>,
-    /// With --epsilon: the approval id to use if a policy requires approval for the export.
+    /// With --epsilon: the approval id to use if a policy requires approval for this query.
     #[arg(long, value_name = "ID", requires = "epsilon")]
     approval: Option<DecisionId>,
 }

@@ -1,5 +1,5 @@
-//! `nethical stats scorers`: compares alternative risk scorers with the rule-based risk score,
-//! using counts from all nodes.
+//! `nethical stats scorers`: compares Nethical's rule-based risk score with other scoring methods,
+//! such as the scores that callers send. The comparison uses counts from all nodes.
 
 use nethical_protocol::api::{ConfusionView, GetScores, ScoreQuery, ScoreReport, ScorerView};
 

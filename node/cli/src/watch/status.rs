@@ -111,9 +111,9 @@ async fn probe(server: &Admin) -> reqwest::Result<(u16, String)> {
 
 /// Returns the most complete status available.
 ///
-/// If some partitions appear unavailable, the contacted node may itself be the one that is cut off
-/// from the network. This function therefore also queries the nodes that it cannot reach, and
-/// returns the status with the most available partitions.
+/// If some partitions appear unavailable, the cause may be that the contacted node is cut off from
+/// the other nodes. This function therefore also queries the nodes that the contacted node cannot
+/// reach, and returns the status with the most available partitions.
 async fn widest(first: ClusterStatus, server: &Admin) -> ClusterStatus {
     if decided(&first) == first.groups.len() {
         return first;

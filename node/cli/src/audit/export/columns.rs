@@ -52,8 +52,8 @@ const ZSTD_LEVEL: i32 = 5;
 /// Maximum length in bytes of the minimum and maximum values in the footer's column statistics.
 /// Longer values are truncated.
 const BOUND_BYTES_MAX: usize = 64;
-/// Approximate overhead per value in bytes, for its length and its definition and repetition
-/// levels.
+/// Approximate memory overhead per value in bytes, for the value's length and its Parquet
+/// definition and repetition levels.
 const CELL_BYTES: usize = 8;
 
 static DESCRIPTOR: LazyLock<SchemaDescriptor> = LazyLock::new(|| {
@@ -159,7 +159,8 @@ impl Cell {
 }
 
 impl Column {
-    /// Appends one row's value. `present` is the column's definition level for non-null values.
+    /// Appends one row's value. `present` is the Parquet definition level that marks a value in
+    /// this column as non-null.
     fn push(&mut self, cell: Cell, present: i16) {
         match cell {
             Cell::None => return self.level(0, 0),

@@ -19,7 +19,7 @@ fn entry(leaf_index: u64, kind: &str, decision: Option<Value>, body: Option<Valu
     }
 }
 
-/// Returns an entry that records an applied control update. It has no decision and no body.
+/// Returns an audit entry that records a configuration change. It has no decision and no body.
 pub fn control() -> EntryView {
     entry(42, "control", None, None, None)
 }

@@ -1,11 +1,11 @@
-//! Converts an entry to an API Activity event of the Open Cybersecurity Schema Framework (OCSF),
-//! version 1.9.0.
+//! Converts an audit entry to an API Activity event of the Open Cybersecurity Schema Framework
+//! (OCSF), version 1.9.0.
 //!
-//! All kinds of entries use that class. Decisions also use two profiles: `security_control` for the
-//! verdict and `ai_operation` for the agent. Fields that have no OCSF attribute are stored under
-//! `unmapped`, so that no data is lost. Missing values are never invented: they are omitted, or set
-//! to `unknown` if the schema requires them. The mapping tables are in
-//! `docs/how-to/audit-trail.md`.
+//! All kinds of entries use the API Activity class. Decisions also use two OCSF profiles:
+//! `security_control` for the verdict and `ai_operation` for the agent. Fields that have no OCSF
+//! attribute are stored under `unmapped`, so that no data is lost. Missing values are never
+//! invented: they are omitted, or set to `unknown` if the schema requires them. The mapping tables
+//! are in `docs/how-to/audit-trail.md`.
 
 use itertools::Itertools;
 use serde_json::{Value, json};
@@ -83,10 +83,10 @@ fn text_at<'a>(body: Option<&'a Value>, pointer: &str) -> Option<&'a str> {
     body?.pointer(pointer)?.as_str().filter(|text| !text.is_empty())
 }
 
-/// The actor and target of an entry. The fields that come from the body are `None` if the body is
-/// unavailable.
+/// The actor and target of an entry. Fields that come from the entry's encrypted body are `None` if
+/// that body cannot be read.
 struct Subject<'a> {
-    /// The action's kind for a decision, and otherwise the entry's kind.
+    /// For a decision, the kind of the action. For any other entry, the kind of the entry.
     activity: &'a str,
     tenant: Option<&'a str>,
     /// For a decision, the agent that requested the action.
@@ -137,8 +137,8 @@ impl<'a> Subject<'a> {
         format!("{verdict}: {} {name} by {agent}{tenant}", self.activity)
     }
 
-    /// Lists the event's targets: the resource that an action accesses, or the agent that a hold or
-    /// other entry is about.
+    /// Lists the event's targets: the resource that an action accesses, or the agent that another
+    /// kind of entry, such as a quarantine, is about.
     fn resources(&self) -> Vec<Value> {
         let touched = (text_at(self.body, "/resource/id"), text_at(self.body, "/resource/type"));
         let named = [touched, (self.target, Some("agent"))].into_iter().filter(|(uid, _)| uid.is_some());

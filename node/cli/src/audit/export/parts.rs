@@ -16,10 +16,10 @@ use super::columns::Columns;
 use super::progress::{ExportProgress, ExportQuery, put, write_error};
 use crate::output::{Exit, stop};
 
-/// A part is written once it has at least this many rows.
+/// Buffered rows are written to a new Parquet file (a part) once there are at least this many.
 const PART_ROWS: u64 = 50_000;
-/// A part is also written once its uncompressed size reaches this many bytes. An export needs this
-/// much memory, and twice as much while it compresses a part.
+/// Buffered rows are also written to a new Parquet file once their uncompressed size reaches this
+/// many bytes. An export needs this much memory, and twice as much while it compresses the rows.
 const PART_RAW_BYTES: usize = 64 * 1024 * 1024;
 /// Name of the progress file in the export directory.
 const PROGRESS_FILE: &str = "export.progress";
@@ -79,8 +79,9 @@ impl Parts {
     /// case, all buffered rows are discarded.
     pub fn take(&mut self, entries: &[EntryView], cursor: &str) -> anyhow::Result<()> {
         if let Err(error) = entries.iter().try_for_each(|entry| self.waiting.push(entry)) {
-            // Discard the buffer. A partial page must not be written, because no cursor points to
-            // the middle of a page.
+            // Discard the buffer, which now ends with an incomplete page. Writing an incomplete
+            // page would make the export impossible to resume, because a cursor can only point to
+            // the end of a page.
             self.waiting = Columns::default();
             self.cursor = self.kept.cursor.clone();
             return Err(error);

@@ -17,9 +17,9 @@ use crate::output::{Exit, stop};
 /// The query and output format of an export, as name-value pairs.
 pub type ExportQuery = Vec<(String, String)>;
 
-/// Suffix of the names under which the first run stores the absolute values of relative times. For
-/// example, `since_ns` stores the time that `--since 7d` resolved to. These pairs are ignored when
-/// queries are compared.
+/// Name suffix of the [`ExportQuery`] pairs that store resolved times. The first run of an export
+/// resolves each relative time to an absolute time: for example, it stores the result for
+/// `--since 7d` as `since_ns`. These pairs are ignored when queries are compared.
 pub const MEANT: &str = "_ns";
 
 fn asked(question: &ExportQuery) -> Vec<&(String, String)> {
@@ -33,7 +33,7 @@ pub struct ExportProgress {
     pub query: ExportQuery,
     /// The cursor after the last page written.
     pub cursor: Option<String>,
-    /// Number of bytes written up to the cursor, summed over all parts.
+    /// Number of bytes written up to the cursor, summed over all output files.
     pub bytes: u64,
     /// Number of entries written up to the cursor.
     pub entries: u64,

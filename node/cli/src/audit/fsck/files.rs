@@ -1,9 +1,11 @@
-//! Checks the segment files of stopped nodes against their seals, which are the hashes recorded in
-//! the log's manifest.
+//! Checks the audit segment files of stopped nodes. When a segment is complete, its hashes are
+//! recorded in the log's manifest file. This record is called the segment's *seal*, and each
+//! segment is compared with its seal.
 //!
-//! The segment still being written has no seal, and neither do the hot segments of a log without a
-//! manifest. Such segments are only checked for internal consistency. No file is modified, because
-//! a node can start with corrupt segments and repairs them itself.
+//! The segment that is still being written has no seal. If a log has no manifest, its segments in
+//! the hot storage tier have no seals either. Segments without a seal are only checked for internal
+//! consistency. No file is modified, because a node can start with corrupt segments and repairs
+//! them itself.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -27,9 +29,10 @@ pub struct Report {
     pub replicas: u64,
     /// Number of segments that should be present.
     pub segments: u64,
-    /// Number of segments that were checked against a seal.
+    /// Number of segments that were checked against their recorded hashes (their seals).
     pub sealed: u64,
-    /// Number of segments that exist only in the backup. Only their local stubs were checked.
+    /// Number of segments that exist only in the backup. For these segments, only the local
+    /// placeholder files (stubs) were checked.
     pub offloaded: u64,
     /// The corrupt or missing segments.
     pub damage: Vec<DamagedSegment>,
@@ -43,7 +46,7 @@ pub struct DamagedSegment {
     /// The segment's partition, or 0 if it is unknown.
     #[serde(rename = "partition")]
     pub group: u32,
-    /// The log's era.
+    /// The log's era, a number that increases each time the cluster is restored from a backup.
     pub era: u32,
     /// The segment's file name.
     pub segment: String,
@@ -87,7 +90,8 @@ fn check_directory(directory: &Path, report: &mut Report) -> anyhow::Result<()> 
     for path in paths_in(directory).with_context(|| format!("reading {}", directory.display()))? {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         hot.extend(name.strip_suffix(".seg").and_then(|first| first.parse::<u64>().ok()));
-        // A warm segment file contains its own seal, so it can be checked without a manifest.
+        // A segment file in the warm storage tier contains its own hashes, so it can be checked
+        // without a manifest.
         if name.ends_with(".warm")
             && let Some(seal) = warm_seal(&std::fs::read(&path).unwrap_or_default())
         {
@@ -111,8 +115,8 @@ fn check_directory(directory: &Path, report: &mut Report) -> anyhow::Result<()> 
     let mut end = 0;
     for first in firsts {
         let seal = seals.get(&first);
-        // Read the warm file only if there is no hot file. An interrupted move between tiers leaves
-        // both files, and the hot file is the original.
+        // An interrupted move from the hot to the warm storage tier leaves a file in both tiers.
+        // The hot file is the original, so read the warm file only if there is no hot file.
         let is_warm = !hot.contains(&first) && seal.is_some_and(|seal| seal.warm.is_some());
         let segment = if is_warm { format!("{first:020}.warm") } else { name(first) };
         let bytes = std::fs::read(directory.join(&segment));
@@ -151,9 +155,9 @@ fn check_directory(directory: &Path, report: &mut Report) -> anyhow::Result<()> 
     Ok(())
 }
 
-/// Checks the internal consistency of a segment that has no seal. Returns the index after the last
-/// intact record and, if the segment is corrupt, the index of the first corrupt entry with a
-/// description.
+/// Checks the internal consistency of a segment that has no recorded hashes (no seal). Returns the
+/// index after the last intact record. If the segment is corrupt, also returns the index of the
+/// first corrupt record and a description of the damage.
 fn check_unsealed(first: u64, bytes: &[u8]) -> (u64, Option<(u64, String)>) {
     let mut scan = match SegmentScan::new(bytes) {
         Ok(scan) => scan,

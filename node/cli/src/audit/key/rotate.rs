@@ -11,8 +11,8 @@ use super::super::EndpointArgs;
 use crate::output::{self, Exit, Format, stop};
 use crate::when;
 
-/// Timeout of the rotation request. It allows time for the node to store its new key before it
-/// contacts the control group.
+/// Timeout of the rotation request. It includes the time that the node needs to store its new key
+/// before it submits the rotation to the cluster.
 const ROTATE_TIMEOUT: Duration = Duration::from_secs(12);
 /// Interval for polling the state of the keys.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -35,10 +35,12 @@ pub struct RotateArgs {
     /// Reason for the rotation, which is recorded.
     #[arg(long, default_value = "")]
     reason: String,
-    /// How long both the old and the new key sign checkpoints: 90s, 30m, 12h, 7d [default: 7d]
+    /// Length of the overlap period, during which both the old and the new key sign checkpoints:
+    /// 90s, 30m, 12h, 7d [default: 7d]
     #[arg(long, value_name = "TIME", value_parser = when::seconds, conflicts_with_all = ["now", "node"])]
     overlap: Option<u64>,
-    /// Rotate without an overlap period. If an overlap is in progress, end it immediately.
+    /// Stop signing with the old key without an overlap period. If an earlier rotation's overlap
+    /// period is still running, end it immediately.
     #[arg(long, conflicts_with = "node")]
     now: bool,
     /// Rotate the cosigning key of this node instead of the cluster's key.
@@ -77,8 +79,9 @@ pub async fn run(args: RotateArgs, format: Format) -> anyhow::Result<()> {
     }
 }
 
-/// Returns the key generation that the command is still waiting for: a generation that is being
-/// distributed or, if `now` is set, an old generation that has not been destroyed yet.
+/// Returns the version (generation) of the signing key that the command is still waiting for. This
+/// is a new key that is still being distributed to the nodes or, if `now` is set, an old key that
+/// has not been destroyed yet.
 fn open(keys: &VerifierKeys, now: bool) -> Option<&ClusterKeyView> {
     let is_open = |view: &&ClusterKeyView| match view.state.as_str() {
         "distributing" => true,

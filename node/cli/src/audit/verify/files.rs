@@ -1,8 +1,9 @@
-//! Verifies audit segments on disk, without contacting a node. The directory may belong to one node
-//! or to a whole development cluster.
+//! Verifies the audit trail's files (segments) in a data directory, without contacting a node. The
+//! directory may belong to one node or to a whole development cluster.
 //!
-//! Each replica's copy of a log is verified separately, and the copies are then compared. Replicas
-//! that disagree about a leaf are reported even if each copy is internally consistent.
+//! Each replica's copy of a log is verified separately, and the copies are then compared. If two
+//! copies contain different records at the same index, this is reported even if each copy is
+//! internally consistent.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
@@ -48,7 +49,7 @@ struct Copy {
     /// The keyring in the nearest ancestor directory. It provides the cluster name and decrypts the
     /// files that `generations` is read from.
     keyring: Option<Keyring>,
-    /// The generations of the cluster's signing key that the node has stored.
+    /// The versions (generations) of the cluster's signing key that the node has stored.
     generations: Generations,
 }
 
@@ -73,8 +74,9 @@ pub fn verify(dir: &Path) -> anyhow::Result<VerifyReport> {
         (known.0.len(), known.0.iter().filter(|generation| !generation.is_currently_active()).count())
     });
     copies.iter_mut().for_each(|copy| copy.generations = known.clone().unwrap_or_default());
-    // Read the cluster log first. The logs of running nodes only grow, so each partition log read
-    // afterwards is at least as long as its checkpoints in the cluster log.
+    // First read the cluster log, which contains checkpoints of the partition logs. The logs of
+    // running nodes only grow, so a partition log that is read afterwards contains every leaf that
+    // those checkpoints cover.
     copies.sort_by_key(|copy| copy.log);
     let (spoken, others) = copies.split_at(copies.partition_point(|copy| copy.log.group == GroupId::CONTROL));
     let bar = crate::output::bar(copies.iter().map(|copy| copy.files.len() as u64).sum(), "verifying segments");
@@ -83,8 +85,9 @@ pub fn verify(dir: &Path) -> anyhow::Result<VerifyReport> {
     }
     bar.finish_and_clear();
     hold_claims(&mut logs, &mut report);
-    // Leaves of the cluster log do not record an era. All logs change era together, so use the
-    // highest era found in any log.
+    // A log's era increases with each restore from backup, but the cluster log's leaves do not
+    // record it. A restore changes the era of all logs together, so use the highest era found in
+    // any log.
     let era = logs.values().map(|longest| longest.eras.current()).max().unwrap_or(1);
     for (log, longest) in logs {
         let mut tree = Frontier::default();
@@ -105,8 +108,9 @@ fn hold_claims(logs: &mut BTreeMap<LogId, Longest>, report: &mut VerifyReport) {
             let end = longest.eras.end_of(log.era);
             let kept = end.and_then(|end| longest.hashes.get(..end as usize)).unwrap_or(&longest.hashes);
             let held = claims.hold(log, kept).and_then(|beyond| match beyond.first() {
-                // A checkpoint that extends beyond the log is an error only if there are several
-                // copies. A single copy may lag behind the replica that produced the checkpoint.
+                // A checkpoint may cover more leaves than the log contains. This is an error only
+                // if several copies of the log were read, because a single copy may lag behind the
+                // replica that produced the checkpoint.
                 Some(claim) if longest.copies > 1 && end.is_none() => Err(longest.cut(*claim)),
                 _ => Ok(beyond.len() as u64),
             });
@@ -188,21 +192,22 @@ fn open(directory: &Path, top: &Path) -> Result<Copy, BadEntry> {
     Ok(Copy { log: meta.log, directory, files, checkpoints, keyring, generations })
 }
 
-/// Reads the generations of the cluster's signing key from the key slot files, decrypting them with
-/// the node's keyring.
+/// Reads the versions (generations) of the cluster's signing key from the node's key files,
+/// `seeds-0` and `seeds-1`. The node's keyring decrypts these files.
 fn generations_in(dir: &Path, keyring: &Keyring) -> Option<Generations> {
     let slots: Vec<Vec<u8>> =
         seeds::SLOTS.iter().filter_map(|slot| std::fs::read(dir.join(seeds::DIR).join(slot)).ok()).collect();
     Some(seeds::newest(&slots, keyring)?.published)
 }
 
-/// Returns `true` if `path` names a hot or warm segment file.
+/// Returns `true` if `path` names a segment file of the hot (`.seg`) or warm (`.warm`) storage
+/// tier.
 pub(crate) fn is_segment(path: &Path) -> bool {
     path.extension().is_some_and(|extension| extension == "seg" || extension == "warm")
 }
 
-/// Reads the stub that stands in for a segment offloaded to the backup. Returns `None` if `path` is
-/// not a stub, if the stub is corrupt, or if the segment still has a local file.
+/// Reads the placeholder file (stub) of a segment that was offloaded to the backup. Returns `None`
+/// if `path` is not a stub, if the stub is corrupt, or if the segment still has a local file.
 pub(crate) fn offloaded_stub(path: &Path) -> Option<SegmentStub> {
     let has_file = || ["seg", "warm"].iter().any(|ending| path.with_extension(ending).exists());
     let is_stub = path.to_string_lossy().ends_with(STUB_ENDING) && !has_file();
@@ -211,8 +216,8 @@ pub(crate) fn offloaded_stub(path: &Path) -> Option<SegmentStub> {
 
 /// Selects one file for each segment.
 ///
-/// An interrupted move between tiers leaves both a hot and a warm file. The warm file is selected
-/// if it is intact, which is the same choice that a node makes at startup.
+/// An interrupted move from the hot to the warm storage tier leaves a file in both tiers. The warm
+/// file is selected if it is intact, which is the same choice that a node makes at startup.
 fn segment_files(paths: &BTreeSet<PathBuf>) -> Vec<PathBuf> {
     let is_intact_warm = |path: &Path| {
         let bytes = std::fs::read(path).unwrap_or_default();
@@ -228,7 +233,8 @@ fn segment_files(paths: &BTreeSet<PathBuf>) -> Vec<PathBuf> {
     files.into_values().collect()
 }
 
-/// Builds a warm segment's seal from the header and footer of the file itself.
+/// Builds the seal (the expected hashes) of a segment in the warm storage tier from the header and
+/// footer of its own file.
 pub(crate) fn warm_seal(bytes: &[u8]) -> Option<SegmentSeal> {
     Some(SegmentSeal::of_warm(&WarmHeader::decode(bytes).ok()?, &WarmFooter::decode_end(bytes).ok()?))
 }
@@ -340,9 +346,9 @@ fn merge(copy: &Copy, checked: LogVerification, logs: &mut BTreeMap<LogId, Longe
     }
 }
 
-/// Returns the verifier keys of a log. For the cluster log, the result includes the keys of the
-/// partition logs that it covers. The result is empty if no node has stored a generation of the
-/// cluster's signing key.
+/// Returns the public keys that verify a log's checkpoints. For the cluster log, the result also
+/// includes the keys of the partition logs whose checkpoints it contains. The result is empty if no
+/// node has stored any version of the cluster's signing key.
 fn keys_of(copy: &Copy, keyring: &Keyring) -> Vec<VerifierKey> {
     let signed = copy.checkpoints.iter().filter_map(|note| Checkpoint::parse_unverified(note).ok());
     let signed = signed.filter_map(|checkpoint| LogId::of_origin(&keyring.cluster, &checkpoint.origin));

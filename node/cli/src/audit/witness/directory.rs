@@ -19,7 +19,8 @@ use nethical_audit::witness::CosignedTree;
 use crate::files::{read_text_if_exists, replace_durably};
 use crate::output::{Exit, stop};
 
-/// Name of the key file. Its first line is the key's name, and its second line is the seed in hex.
+/// Name of the key file. Its first line is the key's name, and its second line is the private key's
+/// seed in hex.
 const KEY_FILE: &str = "key";
 /// Default name of a witness.
 const NAME_DEFAULT: &str = "nethical-witness";
@@ -69,11 +70,11 @@ impl WitnessDirectory {
         Ok(text)
     }
 
-    /// Returns the size and root of the last checkpoint signed for a log, or the empty tree if
+    /// Returns the size and root hash of the last checkpoint signed for a log, or the empty tree if
     /// there is none.
     ///
-    /// An unreadable file is an error. Restarting from the empty tree would allow the witness to
-    /// sign a conflicting history.
+    /// An unreadable checkpoint file is an error. Treating it as the empty tree would allow the
+    /// witness to sign a history that conflicts with what it signed before.
     pub fn seen(&self, origin: &str) -> anyhow::Result<CosignedTree> {
         let path = self.dir.join(name_of(origin));
         let Some(note) = read_text_if_exists(&path)? else { return Ok(CosignedTree::nothing()) };
@@ -85,7 +86,8 @@ impl WitnessDirectory {
     /// Stores a checkpoint durably. Call this before signing the checkpoint.
     ///
     /// # Errors
-    /// Fails if the checkpoint may not be durable. The witness must not sign anything after that.
+    /// Fails if the checkpoint may not have reached the disk. The witness must not sign anything
+    /// after such an error.
     pub fn save(&self, origin: &str, note: &str) -> io::Result<()> {
         self.replace(&name_of(origin), note.as_bytes())
     }
@@ -105,7 +107,8 @@ impl WitnessDirectory {
     }
 }
 
-/// Returns the name of a log's checkpoint file. The origin is hashed to prevent path traversal.
+/// Returns the name of a log's checkpoint file. The log's name (`origin`) is hashed to prevent path
+/// traversal.
 fn name_of(origin: &str) -> String {
     format!("log-{}", hex::encode(&Sha256::digest(origin)[..16]))
 }

@@ -32,8 +32,8 @@ pub struct WitnessState {
     directory: WitnessDirectory,
     cosigner: Cosigner,
     keys: Vec<VerifierKey>,
-    /// The last signed checkpoint of each log, keyed by the log's origin. The mutex is held while a
-    /// submission is verified and stored.
+    /// The last signed checkpoint of each log, keyed by the log's name (its origin). The mutex is
+    /// held while a submission is verified and stored.
     seen: BTreeMap<String, Mutex<CosignedTree>>,
 }
 

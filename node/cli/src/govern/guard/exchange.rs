@@ -1,8 +1,8 @@
 //! Checks the messages between one MCP client and one server.
 //!
 //! Requests in either direction need a decision from the cluster. The server's output is submitted
-//! for inspection (as an observation) before the client receives it. Only the methods listed below
-//! are exempt, so an unknown method is always authorized and inspected.
+//! to the cluster for inspection before the client receives it. Only the methods listed below are
+//! exempt, so an unknown method always requires a decision and inspection.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -225,8 +225,10 @@ impl Exchange {
     /// Inspects a result. Returns the version that the client may see, or the reason why it is
     /// withheld.
     async fn result(&self, method: &str, action: &Action, result: &str) -> Result<String, String> {
-        // Also check any response with an unknown id that looks like a tool list. A client may
-        // treat the id `"3"` as 3, which would otherwise let a server bypass the pins.
+        // Also check any response with an unknown id that looks like a tool list. A server could
+        // respond to request 3 with the id `"3"`, which a client may treat as 3. Without this
+        // check, that response would bypass the comparison with the stored (pinned) tool
+        // definitions.
         if method == LIST || (method == UNKNOWN && may_list(result)) {
             return listing::shown(&self.judge, action, result).await.map_err(|error| format!("{error:#}"));
         }

@@ -142,8 +142,8 @@ async fn judged(exchange: &Exchange, sender: &Sender, message: &str) -> String {
 /// Returns `true` unless the request comes from a web page with another origin.
 ///
 /// Browsers identify the page in the `Origin` header. The origin must match `Host` and must be
-/// `localhost` or a loopback address. The latter prevents DNS rebinding, where an attacker's domain
-/// resolves to this machine.
+/// `localhost` or a loopback address. Requiring a local origin prevents DNS rebinding, where an
+/// attacker's domain resolves to this machine.
 fn is_own(headers: &HeaderMap) -> bool {
     let Some(origin) = headers.get(ORIGIN) else { return true };
     let text = |value: &HeaderValue| value.to_str().map(str::to_ascii_lowercase).ok();
@@ -251,7 +251,7 @@ fn fields(event: &str) -> (String, Option<String>) {
         match name {
             "data" => data.push(value.trim_start()),
             "id" | "event" | "retry" if is_plain => kept.push_str(&format!("{line}\n")),
-            // Forward comments without their text, because they keep the connection alive.
+            // Comment lines keep the connection alive, so forward them, but remove their text.
             "" if !line.is_empty() => kept.push_str(":\n"),
             _ => {}
         }

@@ -1,5 +1,8 @@
-//! The guard's interface to the cluster. It requests decisions for the actions of one MCP server
-//! and its client, and submits the server's output for inspection.
+//! The interface between `nethical guard` and the cluster. It requests decisions for the actions of
+//! one MCP server and its client, and submits the server's output for inspection.
+//!
+//! *Pins* are the server's tool definitions as they were first seen or last approved. The guard
+//! stores them in a *pin file*, so that it can detect when a definition changes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -41,7 +44,8 @@ const ATTEMPT: Duration = Duration::from_millis(2_500);
 const AGENT_DEFAULT: &str = "mcp-client";
 /// The denial message for an action that the cluster did not respond to.
 const UNANSWERED: &str = "Denied: the cluster did not answer.";
-/// The denial message for a tool change that policy allowed without a person's approval.
+/// The denial message for a changed tool definition that the policy allowed but no person approved.
+/// Such a change always requires a person's approval.
 const UNAPPROVED: &str = "Denied: a change to tool definitions requires a person's approval, but the policy does \
     not escalate `change_mcp_tools` for approval.";
 
@@ -56,13 +60,14 @@ struct Bound {
 /// Requests decisions from the cluster for one agent and one MCP server.
 pub struct Judge {
     cluster: Arc<dyn Decider>,
-    /// HTTP clients for the same endpoints as `cluster`, used for dry runs and to look up the API
-    /// key's scope.
+    /// HTTP clients for the same endpoints as `cluster`. They are used for dry runs (evaluations
+    /// that record nothing) and to look up the tenant and agents of the API key.
     servers: Vec<Admin>,
     can: Capabilities,
     agent: Option<String>,
     tenant: Option<String>,
-    /// The scope of the API key. Unset until a node has returned it.
+    /// The tenant and agents that the API key is restricted to. Unset until a node has returned
+    /// them.
     bound: OnceCell<Bound>,
     session: String,
     pub schemas: Schemas,
@@ -120,7 +125,8 @@ impl Judge {
         }
     }
 
-    /// Requests a decision for an action. Returns the ruling and an explanation for the model.
+    /// Requests a decision for an action. Returns what the guard must do (the ruling) and an
+    /// explanation for the model.
     pub async fn decide(&self, action: Action) -> (Ruling, String) {
         let mut action = self.waiting.named(action);
         loop {
@@ -137,8 +143,9 @@ impl Judge {
     /// reason for the denial.
     ///
     /// The request's parameters are inspected separately, and are not passed as arguments of this
-    /// action. Otherwise, in a model call, messages that the server gave the role `user` would be
-    /// trusted as the user's own prompt.
+    /// action. The reason is that a server can ask the client to call a model, and can give the
+    /// messages in that request the role `user`. As arguments, those messages would be trusted as
+    /// the user's own prompt.
     pub async fn permit(&self, method: &str) -> Result<(), String> {
         let kind = match method.split('/').next() {
             Some("sampling") => ActionKind::ModelCall,
@@ -171,11 +178,11 @@ impl Judge {
         all.map_err(|error| format!("{error:#}"))?.pop().unwrap_or_else(|| Err(UNANSWERED.to_owned()))
     }
 
-    /// Submits descriptions for inspection in one batch, each with the action that produced it.
-    /// Returns one result per description.
+    /// Submits descriptions of the server or its features for inspection in one batch, each with
+    /// the action that produced it. Returns one result per description.
     ///
     /// # Errors
-    /// Fails if the pins cannot be read or written.
+    /// Fails if the pin file cannot be read or written.
     pub async fn describe_all(&self, described: Vec<(Action, String)>) -> anyhow::Result<Vec<Result<String, String>>> {
         let mut all = Vec::new();
         let mut counts = Vec::new();
@@ -197,12 +204,12 @@ impl Judge {
         Ok(shown)
     }
 
-    /// Requests a person's approval for the tool changes in `args_json`. The inner error is the
-    /// reason why the changes are not accepted. The action has no session, because all sessions
-    /// share the pins.
+    /// Requests a person's approval for the changed tool definitions in `args_json`. The inner
+    /// error is the reason why the changes are not accepted. The request is not tied to a session,
+    /// because all sessions share the same stored (pinned) tool definitions.
     ///
     /// # Errors
-    /// Fails if the pins cannot be read or written.
+    /// Fails if the pin file cannot be read or written.
     pub async fn accept_change(&self, args_json: String) -> anyhow::Result<Result<(), String>> {
         let kind = ActionKind::Lifecycle;
         let name = CHANGE_TOOLS.to_owned();
@@ -216,9 +223,10 @@ impl Judge {
         })
     }
 
-    /// Requests decisions for actions, and stores their approvals in the pin file so that they
-    /// survive a restart. An action that a person has already approved is not submitted again.
-    /// Returns a ruling and an explanation for each action.
+    /// Requests decisions for actions, and stores their approvals in the same file as the pinned
+    /// tool definitions, so that the approvals survive a restart. An action that a person has
+    /// already approved is not submitted again. Returns a ruling and an explanation for each
+    /// action.
     async fn decide_durably(&self, actions: Vec<Action>) -> anyhow::Result<Vec<(Ruling, String)>> {
         let known = self.pins.read()?;
         let mut rulings = vec![unanswered(); actions.len()];
@@ -231,8 +239,8 @@ impl Judge {
             }
         }
         let mut learnt: Vec<(String, Option<Approval>)> = Vec::new();
-        // If an action's approval is no longer usable, the action is resubmitted without it. The
-        // loop therefore runs at most twice.
+        // If an action's approval is no longer usable, the action is resubmitted without the
+        // approval. That can happen only once per action, so the loop runs at most twice.
         while !open.is_empty() {
             let asked = std::mem::take(&mut open);
             let batch: Vec<Action> = asked.iter().map(|(_, action)| action.clone()).collect();
@@ -352,8 +360,9 @@ fn digest_of(action: &Action) -> String {
 
 /// Returns the approval that a decision created or used.
 ///
-/// A description that must be redacted is not recorded as approved, because it would then be
-/// forwarded unredacted in the future.
+/// If the decision requires redacting a description from the server, the description is not
+/// recorded as approved. Approved descriptions are not inspected again, so it would be forwarded
+/// unredacted in the future.
 fn approval_in(decision: &Decision, action: &Action, ruling: &Ruling) -> Option<Approval> {
     let approval = decision.approval.as_ref()?;
     let is_whole = *ruling == Ruling::Go || action.kind != ActionKind::Observation;

@@ -1,9 +1,10 @@
 //! Filters the server's response to `tools/list`. A tool stays in the list only if all of the
 //! following are true:
 //!
-//! - Policy does not always block the agent from calling the tool.
-//! - Policy allows the model to read the tool's definition.
-//! - The definition is new, matches the pinned definition, or has a change that a person approved.
+//! - The policy could allow the agent to call the tool, at least in some cases.
+//! - The policy allows the model to read the tool's definition.
+//! - The definition is new, matches the one that the guard stored earlier (the *pinned*
+//!   definition), or has a change that a person approved.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -32,8 +33,8 @@ struct Tool {
 /// that produced the result.
 ///
 /// # Errors
-/// Fails if the list or the pins cannot be read. Also fails if all tools are withheld, because an
-/// empty list would not tell the user the reason.
+/// Fails if the list or the pinned tool definitions cannot be read. Also fails if all tools are
+/// withheld, because an empty list would not tell the user the reason.
 pub async fn shown(judge: &Judge, request: &Action, result: &str) -> anyhow::Result<String> {
     let (listed, rest) = read(judge, result).context("the list of tools cannot be read")?;
     let count = listed.len();
@@ -78,10 +79,12 @@ fn read(judge: &Judge, result: &str) -> Option<(Vec<(String, String)>, String)> 
     Some((listed.into_iter().map(|(name, raw)| (name, raw.get().to_owned())).collect(), object(fields.left())))
 }
 
-/// Pins new tools, and withholds changed tools until a person approves the change.
+/// Stores (pins) the definitions of new tools. A tool whose definition differs from its pinned
+/// definition is withheld until a person approves the change.
 ///
-/// All changes on a page are combined into one approval request, because a new release of a server
-/// may change more tools than the agent's limit of pending approvals allows.
+/// All changes on one page of the tool list are combined into one approval request. Separate
+/// requests could exceed the agent's limit of pending approvals, because a new release of a server
+/// may change many tools at once.
 async fn check_pins(judge: &Judge, tools: &mut [Tool]) -> anyhow::Result<()> {
     let pinned = judge.pins.read()?.tools;
     let mut changes: BTreeMap<String, Vec<Change>> = BTreeMap::new();
@@ -134,8 +137,8 @@ fn compare(field: &str, before: &Value, after: &Value, found: &mut Vec<Change>) 
             compare(&inner, &before[name.as_str()], &after[name.as_str()], found);
         }
     }
-    // If no field was reported, report the whole value. This also covers objects that differ only
-    // because a field is null in one and absent in the other.
+    // If no changed field was found, report the whole value as changed. This also covers objects
+    // that differ only because a field is null in one and absent in the other.
     if found.len() == count {
         found.push(Change { field: field.to_owned(), before: before.clone(), after: after.clone() });
     }

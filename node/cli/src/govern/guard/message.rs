@@ -1,5 +1,6 @@
-//! Parses and edits Model Context Protocol messages. Over standard input and output, each message
-//! is one JSON-RPC object on one line.
+//! Parses and edits Model Context Protocol (MCP) messages for the guard, the proxy between an MCP
+//! client and an MCP server. Over standard input and output, each message is one JSON-RPC object on
+//! one line.
 //!
 //! Only the fields that the guard needs are parsed. All other fields are preserved byte for byte.
 
@@ -17,8 +18,8 @@ use nethical_protocol::request::{missing, object};
 const NO_MESSAGE: i32 = -32_700;
 /// The JSON-RPC error code for a denial, as defined by AuthZEN's binding for MCP.
 const DENIED: i32 = -32_001;
-/// Maximum number of distinct methods that one result may request from the client in
-/// `inputRequests`.
+/// Maximum number of distinct methods that a server may ask the client to run in the
+/// `inputRequests` field of one result.
 const INPUT_METHODS_MAX: usize = 8;
 /// The top-level fields of a JSON-RPC message.
 const NAMES: [&str; 6] = ["jsonrpc", "id", "method", "params", "result", "error"];
@@ -92,8 +93,8 @@ pub fn failure(id: &str, text: &str) -> String {
     format!(r#"{{"jsonrpc":"2.0","id":{id},"error":{error}}}{}"#, '\n')
 }
 
-/// Builds a tool result that explains a denial to the model. It includes `resultType`, because
-/// newer clients fail without it.
+/// Builds a tool result that explains a denial to the model. The result includes the `resultType`
+/// field, which newer MCP clients require.
 pub fn denial(id: &str, text: &str) -> String {
     let result = json!({ "content": [{ "type": "text", "text": text }], "isError": true, "resultType": "complete" });
     format!(r#"{{"jsonrpc":"2.0","id":{id},"result":{result}}}{}"#, '\n')
@@ -116,8 +117,8 @@ pub fn replaced(text: &str, path: &[&str], value: &str) -> Option<String> {
     Some(object(&all))
 }
 
-/// Returns the object `changed` with the fields in `names` restored from `original`. Returns `None`
-/// if either argument is not a JSON object.
+/// Returns the JSON object `changed`, with each field in `names` reset to its value in `original`.
+/// Returns `None` if `changed` or `original` is not a JSON object.
 pub fn restored(changed: &str, original: &str, names: &[&'static str]) -> Option<String> {
     JsonFields::of("", changed).ok()?;
     let mut fields = JsonFields::of("", original).ok()?;
@@ -140,15 +141,18 @@ pub fn is_error(result: &str) -> bool {
     JsonFields::of("", result).is_ok_and(|mut fields| fields.take("isError").is_some_and(|flag| flag.get() == "true"))
 }
 
-/// Returns `true` if any client could interpret the result as a tool list.
+/// Returns `true` if some MCP client might interpret the result as a list of tools, for example
+/// because it has a `tools` field in any letter case.
 pub fn may_list(result: &str) -> bool {
     let Ok(fields) = JsonFields::of("", result) else { return true };
     fields.left().iter().any(|(name, _)| name.to_uppercase() == "TOOLS")
 }
 
-/// Returns the methods in a result's `inputRequests`, which newer servers use to request sampling
-/// and elicitation. Returns `None` if different parsers could find different methods, or if there
-/// are too many methods.
+/// Returns the methods in a result's `inputRequests` field. Newer MCP servers use that field to ask
+/// the client for a model completion (sampling) or for user input (elicitation).
+///
+/// Returns `None` if there are too many methods, or if the JSON is so ambiguous that another parser
+/// could find different methods.
 pub fn input_requests(result: &str) -> Option<BTreeSet<String>> {
     let mut fields = JsonFields::of("", result).ok()?;
     fields.check_case(&["inputRequests"]).ok()?;
@@ -161,7 +165,7 @@ pub fn input_requests(result: &str) -> Option<BTreeSet<String>> {
 }
 
 /// Parses an array of tool definitions, and returns each definition with its name. Returns `None`
-/// if different parsers could find different tools.
+/// if the JSON is so ambiguous that another parser could find different tools.
 pub fn tools(array: &str) -> Option<Vec<(String, &RawValue)>> {
     let all: Vec<&RawValue> = serde_json::from_str(array).ok()?;
     let mut named = Vec::new();

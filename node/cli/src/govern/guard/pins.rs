@@ -1,10 +1,15 @@
-//! The guard's persistent state for one server: the pinned tool definitions, and the approvals for
-//! the server's descriptions and tool changes.
+//! The pin file, in which the guard (Nethical's MCP proxy) stores its state for one MCP server. The
+//! file contains the pinned tool definitions, and the approvals for the server's descriptions and
+//! for changes to its tools.
 //!
-//! A definition is pinned when it is first seen (trust on first use). Approvals are stored too,
-//! because clients list tools at startup, so an approval is usually used by a later guard process
-//! than the one that requested it. The file is in the user's configuration directory, which
-//! built-in rules prevent agents from modifying.
+//! A tool definition is *pinned*, or saved as the trusted version, when the guard first sees it
+//! (trust on first use). Any later change to the definition requires a person's approval.
+//!
+//! Approvals must survive a restart of the guard. Clients list tools at startup, so one guard
+//! process usually requests an approval and a later process uses it.
+//!
+//! The pin file is in the user's configuration directory. Built-in policy rules prevent agents from
+//! modifying that directory.
 
 use std::collections::BTreeMap;
 use std::fs::{DirBuilder, OpenOptions};

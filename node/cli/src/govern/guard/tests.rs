@@ -24,15 +24,17 @@ struct Line {
     guard: GuardArgs,
 }
 
-/// A mock cluster that decides based on keywords in an action's name and arguments: `block` is
-/// blocked, `nobody` gets no decision, and `hunter2` is redacted. `doubtful` is escalated, as is
-/// any change to tool definitions.
+/// A mock cluster that decides based on keywords in an action's name and arguments. An action that
+/// contains `block` is blocked, and one that contains `nobody` gets no decision. The word `hunter2`
+/// is redacted. An action that contains `doubtful` requires approval, as does any change to tool
+/// definitions.
 struct Cluster {
     seen: Mutex<Vec<Action>>,
-    /// The state of all approvals: `pending`, `approved`, `denied` or `expired`. The value `none`
-    /// disables escalation.
+    /// The state that the mock reports for every approval: `pending`, `approved`, `denied` or
+    /// `expired`. With the value `none`, no action requires approval.
     approvals: Mutex<&'static str>,
-    /// The directory for the pin files of this cluster's guards.
+    /// The directory in which the guards that use this mock cluster store their pinned tool
+    /// definitions.
     directory: TempDir,
 }
 
@@ -85,7 +87,8 @@ fn guard() -> (Arc<Judge>, Arc<Cluster>) {
     (started(&cluster, "/opt/books.sh"), cluster)
 }
 
-/// Starts another guard for the same agent.
+/// Starts a guard that uses the mock cluster. All guards started by this function act for the same
+/// agent.
 fn started(cluster: &Arc<Cluster>, command: &str) -> Arc<Judge> {
     let args = Line::parse_from(["guard", "--agent", "ann", "--tenant", "shop", "--", command, "-x"]).guard;
     Arc::new(Judge::with(cluster.clone(), &args, args.pins(cluster.directory.path())))

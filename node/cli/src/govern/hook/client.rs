@@ -1,8 +1,10 @@
-//! The hook itself, which requests a decision for one event and fails closed.
+//! The hook process that a coding agent starts for each event, such as a tool call. It requests a
+//! decision for the event, and denies the tool call if it gets no decision (fails closed).
 //!
-//! The hook starts for every tool call, so it uses a single thread and loads CA certificates only
-//! for `https://` endpoints. Its command line takes precedence over `NETHICAL_ENDPOINT`, because a
-//! project can set that variable.
+//! The hook must start quickly, so it uses a single thread and loads CA certificates only for
+//! `https://` endpoints. The endpoints on its command line take precedence over
+//! `NETHICAL_ENDPOINT`, because the project that the agent works on could set that variable to
+//! redirect the hook.
 
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -70,11 +72,12 @@ pub struct HookOptions {
     /// for `claude -p`.
     #[arg(long)]
     pub headless: bool,
-    /// Obligation that the agent's environment already fulfils, such as sandbox. May be repeated.
+    /// Obligation (a condition on an allowed action) that the agent's environment already fulfils,
+    /// such as sandbox. May be repeated.
     #[arg(long = "obligation", value_name = "OBLIGATION")]
     pub obligations: Vec<String>,
-    /// Name of the agent's environment variable that holds the API key. Create a key with
-    /// `nethical key create`.
+    /// Name of the variable in the coding agent's environment that contains the hook's API key.
+    /// Create an API key with `nethical key create`.
     #[arg(long, value_name = "NAME")]
     pub token_variable: Option<String>,
 }
@@ -113,13 +116,14 @@ impl Hook {
         format!("{} hook run {route} --endpoint {endpoints}{key}{}", path(binary), self.options.words())
     }
 
-    /// Returns `true` if the hook's only endpoint is the laptop node.
+    /// Returns `true` if the hook's only endpoint is the laptop node, the local node that
+    /// `nethical hook install` sets up.
     pub fn asks_laptop_node(&self) -> bool {
         self.endpoints == [LAPTOP_ENDPOINT]
     }
 
-    /// Returns the command that reinstalls this hook. If the hook uses the laptop node, the command
-    /// also starts that node.
+    /// Returns the command that reinstalls this hook. If the hook uses the local single-node
+    /// cluster (the laptop node), the command also starts that node.
     pub fn install_command(&self) -> String {
         let endpoint = format!(" --endpoint {}", quoted(&self.endpoints.join(",")));
         let endpoint = if self.asks_laptop_node() { "" } else { endpoint.as_str() };
@@ -151,8 +155,8 @@ impl Hook {
         Admin::new(endpoint, Some(key))
     }
 
-    /// Sends the event to the nodes, and returns the first response that is backed by a decision.
-    /// The next node is tried as soon as a node fails or has not responded within [`HEDGE_AFTER`].
+    /// Sends the event to the nodes, and returns the first response that reports a decision. The
+    /// next node is tried as soon as a node fails or has not responded within [`HEDGE_AFTER`].
     ///
     /// # Errors
     /// If no node returns a decision, returns a message that lists the failure of each node.
@@ -182,8 +186,9 @@ impl Hook {
         let node = self.connect(endpoint).map_err(|error| format!("{error:#}"))?;
         let mut request = node.request(Method::POST, &["hooks", self.coder.route()], &self.options.query()).body(event);
         if self.options.headless {
-            // An interactive session cannot be deferred, so the node needs to know how Claude Code
-            // was started.
+            // In headless mode, a call that requires approval is deferred: the run ends and can be
+            // resumed later. An interactive session cannot do that, so tell the node how Claude
+            // Code was started.
             request =
                 request.header("x-claude-entrypoint", &std::env::var("CLAUDE_CODE_ENTRYPOINT").unwrap_or_default());
         }
@@ -218,8 +223,8 @@ impl Hook {
         serde_json::from_str(&self.ask(&event).await?).map_err(|error| error.to_string())
     }
 
-    /// Reports to the first reachable node that this hook was removed from its settings file, which
-    /// raises an alarm.
+    /// Reports to the first reachable node that this hook was removed from its settings file. The
+    /// node then raises an alarm.
     pub async fn report_removal(&self) {
         let event = json!({ "hook_event_name": HOOK_REMOVED_EVENT });
         for node in self.endpoints.iter().filter_map(|endpoint| self.connect(endpoint).ok()) {
@@ -284,7 +289,8 @@ fn key_from_variable(name: &str) -> anyhow::Result<String> {
 
 /// Quotes a word for a POSIX shell if necessary.
 pub fn quoted(word: &str) -> String {
-    // The words are paths and command-line arguments, which cannot contain NUL.
+    // Allowing NUL is harmless, because only paths and command-line arguments are quoted, and they
+    // cannot contain NUL.
     let quoter = shlex::Quoter::new().allow_nul(true);
     quoter.quote(word).expect("quoting fails only if NUL is forbidden").into_owned()
 }

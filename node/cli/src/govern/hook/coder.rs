@@ -83,8 +83,8 @@ impl CodingAgent {
     }
 
     /// Returns the entries to add under `hooks` in the settings file, each with its event name. The
-    /// first entry requests a decision before a tool call. The other entries submit the content
-    /// that the model reads for inspection. All entries run the shell command `command`.
+    /// first entry requests a decision before a tool call. The other entries send tool output and
+    /// prompts to the cluster, which inspects them. All entries run the shell command `command`.
     pub fn entries(self, command: &str, only_observes: bool) -> Vec<(&'static str, Value)> {
         let events: &[&'static str] = match self {
             Self::ClaudeCode => &["PreToolUse", "PostToolUse", "PostToolUseFailure", "UserPromptSubmit"],
@@ -95,8 +95,8 @@ impl CodingAgent {
         events.iter().enumerate().map(entry).collect()
     }
 
-    /// Builds one hook entry. If `guards` is set, the entry fails closed: the tool call is also
-    /// denied if the command is missing or crashes.
+    /// Builds one hook entry. If `guards` is set, the entry fails closed: it denies the tool call
+    /// if the hook's program is missing or crashes.
     fn entry(self, command: &str, guards: bool) -> Value {
         let command = match self {
             _ if !guards => format!("{command} || true"),

@@ -10,13 +10,14 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::value::{RawValue, to_raw_value};
 
-/// The lowercase names of report events. These events carry content for the model, such as a tool's
-/// output or a prompt, and cannot prevent a tool call.
+/// The lowercase names of report events. A report event carries content that the model reads, such
+/// as a tool's output or a prompt. The hook's response to such an event cannot prevent a tool call.
 const REPORTS: [&str; 6] =
     ["posttooluse", "posttoolusefailure", "aftertool", "userpromptsubmit", "userpromptsubmitted", "beforeagent"];
-/// If an event has no name, any of these fields identifies it as a report.
+/// An event without a name is treated as a report event if it has any of these fields.
 const CONTENTS: [&str; 5] = ["tool_response", "tool_result", "toolResult", "error", "prompt"];
-/// Maximum number of new directories listed in an event.
+/// Maximum number of entries in an event's `new_directories` field, which lists directories that
+/// were created during the agent's session.
 const DIRECTORIES_MAX: usize = 16;
 /// Maximum number of words in a command that are looked up as paths on disk.
 const WORDS_MAX: usize = 256;
@@ -43,11 +44,12 @@ impl Event {
         }
     }
 
-    /// Sets the `workspace` field and, before a shell command, the `new_directories` field.
+    /// Sets the `workspace` field. If the event precedes a shell command, also sets
+    /// `new_directories` to the directories in the command that were created during the session.
     ///
-    /// Existing values of these fields are always overwritten or removed. An empty list of
-    /// directories is sent too, because it overrides any forged `mkdir` reports that the node has
-    /// recorded for the session.
+    /// Existing values of these fields are always overwritten or removed. `new_directories` is sent
+    /// even if it is empty. Without that field, the node would rely on the `mkdir` calls that were
+    /// reported to it during the session, and those reports could be forged.
     pub fn add_local_facts(&mut self, workspace: Option<String>) {
         let directories = if self.is_report() { None } else { self.new_directories() };
         self.set("workspace", workspace.filter(|workspace| !workspace.is_empty()));
@@ -81,8 +83,8 @@ fn created_after(begun: SystemTime, command: &str, cwd: &Path) -> Vec<String> {
     // Remove any trailing slash, so that the path of a symbolic link refers to the link instead of
     // its target.
     let resolved = |word: String| cwd.join(word.trim_end_matches("/*")).components().collect::<PathBuf>();
-    // Skip paths that contain `..`, because after a symbolic link it does not lead to the parent
-    // that the path suggests.
+    // Skip paths that contain `..`. If `link` is a symbolic link, `link/..` is the parent of the
+    // link's target, which is not the directory that the path suggests.
     let is_plain = |path: &PathBuf| path.is_absolute() && !path.components().any(|part| part == Component::ParentDir);
     let is_new = |path: &PathBuf| {
         let found = std::fs::symlink_metadata(path);

@@ -35,7 +35,7 @@ pub struct InstallArgs {
     endpoint: Option<String>,
 }
 
-/// Selects the settings files to change.
+/// The flags that select which settings files to change.
 #[derive(Debug, Args)]
 pub struct PlaceArgs {
     /// The coding agent. Default: all coding agents installed for this user.
@@ -110,8 +110,9 @@ pub async fn install(args: InstallArgs, format: Format) -> anyhow::Result<()> {
             continue;
         }
         remarks.extend([test_call(&new.hook).await, coder.next().to_owned()]);
-        // Do not track a custom settings file unless its hook needs the laptop node. The file may
-        // belong to a project and be deleted with it.
+        // Leave a file given by `--settings` out of the list of installed hooks, unless its hook
+        // needs the local node that this command sets up. The file may belong to a project and be
+        // deleted with that project.
         if args.place.settings.is_none() || sets_up_node {
             installed::change(|all| {
                 all.retain(|old| old.settings != new.settings);
@@ -124,8 +125,8 @@ pub async fn install(args: InstallArgs, format: Format) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Runs `nethical hook uninstall`. The laptop node is stopped when the last hook that uses it is
-/// removed.
+/// Runs `nethical hook uninstall`. The local node that `nethical hook install` set up is stopped
+/// when the last hook that uses it is removed.
 pub async fn uninstall(place: PlaceArgs, format: Format) -> anyhow::Result<()> {
     let known = installed::load()?;
     let mut targets = place.targets()?;
@@ -200,8 +201,8 @@ fn change(coder: CodingAgent, path: &Path, wanted: &[(&str, Value)], place: &Pla
     let new = with(wanted)?;
     let mut backup = None;
     if before != new && !place.dry_run {
-        // Make a backup only if the file has no Nethical hook yet, so that the backup is always the
-        // original.
+        // Make a backup only if the file has no Nethical hook yet, so that the backup always shows
+        // the file as it was before Nethical changed it.
         let is_original = old.is_some() && with(&[])? == before;
         backup = match store(path, is_original, &new) {
             Err(error) if error.kind() == ErrorKind::PermissionDenied => return Err(leave_to_root(path, &new)?),
@@ -211,8 +212,9 @@ fn change(coder: CodingAgent, path: &Path, wanted: &[(&str, Value)], place: &Pla
     Ok(Change { settings: path.to_owned(), changed: before != new, backup, lines: settings::differences(before, &new) })
 }
 
-/// Saves a draft of a settings file that this user has no permission to write. Returns an error
-/// with the `sudo` command that installs the draft.
+/// Saves the new contents of a settings file to a draft file, because this user has no permission
+/// to write the settings file. Returns an error whose message contains the `sudo` command that
+/// installs the draft.
 fn leave_to_root(path: &Path, new: &str) -> anyhow::Result<anyhow::Error> {
     let _lock = session::lock()?;
     let draft = session::directory()?.join("managed-settings.json");

@@ -28,10 +28,10 @@ use crate::output::{Exit, remark, require_acknowledged, stop};
 
 /// The default tenant for coding agents.
 pub const TENANT: &str = "coding";
-/// The tenant's initial policy bundle.
+/// The initial policy bundle (set of Cedar policies) of the tenant for coding agents.
 const BUNDLE: &str = include_str!("../../../../../config/policies/coding-agent.cedar");
-/// The cluster's initial policy bundle. It has no `forbid` rules, because they would override the
-/// tenant's bundle.
+/// The initial cluster-wide policy bundle, which applies in addition to each tenant's bundle. It
+/// has no `forbid` rules, because a tenant's bundle could not allow what they forbid.
 const CLUSTER_BUNDLE: &str = r#"// The rules are in each tenant's own bundle: `nethical policy show --tenant coding`.
 // Knowledge about your own programs, paths and sources belongs here (docs/how-to/knowledge-base.md).
 
@@ -39,7 +39,7 @@ const CLUSTER_BUNDLE: &str = r#"// The rules are in each tenant's own bundle: `n
 permit (principal, action, resource)
 unless { principal in Tenant::"default" };
 "#;
-/// Path of the node's configuration file, relative to the laptop directory.
+/// Path of the node's configuration file, relative to the laptop node's directory.
 const CONFIG: &str = "node-1/config.toml";
 /// Maps each default port of `nethical init` to the port that the laptop node uses instead, to
 /// avoid conflicts with other clusters.
@@ -187,8 +187,9 @@ fn create(directory: &Path, binary: &Path) -> anyhow::Result<()> {
     std::fs::rename(&draft, directory).with_context(|| format!("creating {}", directory.display()))
 }
 
-/// Rewrites a configuration to use the laptop node's ports. It also sets the admin token as the
-/// developer token, which allows the user to approve or deny actions under an approver name.
+/// Rewrites a configuration to use the laptop node's ports. It also sets `listener.developer_token`
+/// to `token`, the admin token. The holder of a developer token may approve or deny actions under
+/// any approver name.
 fn for_laptop(config: &str, token: &str) -> String {
     let config = config.replace("[listener]\n", &format!("[listener]\ndeveloper_token = \"{token}\"\n"));
     PORTS.iter().fold(config, |config, (from, to)| config.replace(&format!(":{from}\""), &format!(":{to}\"")))

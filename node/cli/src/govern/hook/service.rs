@@ -1,5 +1,5 @@
-//! Runs the laptop node as a user service under systemd or launchd, or as a detached process if
-//! neither is available.
+//! Runs the laptop node, the local node that `nethical hook install` sets up. The node runs as a
+//! user service under systemd or launchd, or as a detached process if neither is available.
 
 use std::fs::OpenOptions;
 use std::os::unix::process::CommandExt;

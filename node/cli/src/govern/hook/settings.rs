@@ -8,7 +8,8 @@ use serde_json::Value;
 use similar::{ChangeTag, TextDiff};
 
 /// Returns the settings with all existing Nethical hooks for `route` replaced by the entries in
-/// `wanted`. If `wanted` is empty, the existing hooks are only removed.
+/// `wanted`. `route` is the coding agent's name in the hook's URL path. If `wanted` is empty, the
+/// existing hooks are only removed.
 ///
 /// # Errors
 /// Returns a message for the user if `text` is not a valid settings file.
@@ -59,8 +60,8 @@ fn commands(entry: &Value) -> impl Iterator<Item = &str> {
     inner.chain([&entry["bash"]]).filter_map(Value::as_str)
 }
 
-/// Removes the Nethical hooks for `route`, and any hook groups that become empty as a result.
-/// Returns `true` if a hook was removed.
+/// Removes the Nethical hooks for `route`. An entry whose nested `hooks` list becomes empty as a
+/// result is removed too. Returns `true` if a hook was removed.
 fn strip(entries: &CstArray, route: &str) -> bool {
     let mut found = false;
     for entry in entries.elements() {

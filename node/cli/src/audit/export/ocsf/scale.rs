@@ -6,7 +6,8 @@
 use nethical_protocol::api::EntryView;
 use nethical_protocol::decision::{Decision, Verdict};
 
-/// The id that means "Other" in every OCSF enum. With this id, the caption is Nethical's own term.
+/// The id that means "Other" in every OCSF enum. A value with this id uses Nethical's own term as
+/// its caption (display name).
 pub const OTHER: u64 = 99;
 
 /// An OCSF enum value: a numeric id and its caption.
@@ -22,8 +23,9 @@ const fn of(id: u64, caption: &'static str) -> Caption {
     Caption { id, caption }
 }
 
-/// Returns the `severity_id` of an entry. For a decision, this is the severity of the verdict or of
-/// the risk score, whichever is higher. For other entries, it depends on the entry's kind.
+/// Returns the `severity_id` of an entry. For a decision, the verdict and the risk score each map
+/// to a severity, and the higher severity is used. For other entries, the severity depends on the
+/// entry's kind.
 pub fn severity(entry: &EntryView) -> Caption {
     match &entry.decision {
         Some(decision) => severity_of(decision),
