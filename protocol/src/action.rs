@@ -1,8 +1,8 @@
 //! The decoded form of an action, and the validation of its size limits.
 //!
-//! Clients describe an action as a subject, action, resource and context (AuthZEN). The HTTP and
-//! QUIC APIs both produce the flat [`Action`] type, which is also the form that is sent in frames.
-//! This module does not evaluate actions.
+//! Clients describe an action as a subject, action, resource and context, as in the AuthZEN
+//! standard. The HTTP and QUIC APIs both convert requests to the flat [`Action`] type, which is
+//! also the form that is sent in binary frames. This module does not evaluate actions.
 
 use std::borrow::Cow;
 
@@ -93,7 +93,8 @@ pub struct Action {
     pub agent: String,
     /// The agent's session, or empty if there is none.
     pub session: String,
-    /// The agent's cohort, or empty if there is none.
+    /// The agent's cohort, a label that the caller gives to a group of agents. Empty if there is
+    /// none.
     pub cohort: String,
     /// The region specified by the client. If empty, the node's region is used.
     pub region: String,
@@ -109,7 +110,8 @@ pub struct Action {
     pub args_json: String,
     /// The context, as one JSON object.
     pub context_json: String,
-    /// Costs in addition to the implicit `requests: 1`.
+    /// The action's costs, in addition to the cost of 1 in the unit `requests` that every action
+    /// has.
     pub cost: Vec<Cost>,
     /// Whether the response must list the risk factors and matching rules.
     pub explain: bool,

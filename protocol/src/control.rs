@@ -1,10 +1,11 @@
-//! Changes to control state: the specs that administrators submit, and the updates that partitions
-//! receive.
+//! Changes to *control state*, which is the cluster's configuration: its tenants, policies, limits
+//! and holds (kill switches). A dedicated Raft group, the *control group*, stores this state and
+//! gives each change a sequence number, its *control revision*.
 //!
-//! A *spec* is a change as the administrator wrote it. It contains plaintext names and is stored by
-//! the control group. A *fact* is the corresponding update for partitions, delivered in an
-//! `ApplyControl` entry. Facts contain only keyed ids and numbers, so that plaintext names stay out
-//! of partition logs.
+//! Each change has two forms. A *spec* is the change as the administrator wrote it. It contains
+//! plaintext names and is stored by the control group. A *fact* is the corresponding update for
+//! partitions, delivered in an `ApplyControl` entry. Facts contain only numbers and *keyed ids*
+//! (keyed hashes of names), so that plaintext names stay out of partition logs.
 
 use std::collections::BTreeSet;
 
@@ -45,8 +46,8 @@ word_enum! {
         /// All agents are in one partition. Every limit is exact, but throughput is limited to what
         /// one partition can handle.
         Single = "single",
-        /// Agents are spread over all partitions of their homes. A limit whose key does not include
-        /// the agent is shared between the partitions through leases.
+        /// Agents are spread over all partitions of their homes. A limit that is not counted per
+        /// agent is then divided between the partitions, each of which leases a part of it.
         #[default]
         Spread = "spread",
     }
@@ -61,11 +62,11 @@ word_enum! {
         None = "none",
         /// Redacts card numbers, account numbers, social security numbers and secrets.
         Minimal = "minimal",
-        /// Redacts the same as `minimal`, plus email addresses, telephone numbers and host
-        /// addresses.
+        /// Redacts everything that `minimal` redacts, plus email addresses, telephone numbers and
+        /// host addresses.
         Standard = "standard",
-        /// Redacts the same as `standard`, plus every number with five or more digits, such as
-        /// dates of birth, passport numbers, licence numbers and postal codes.
+        /// Redacts everything that `standard` redacts, plus every number with five or more digits,
+        /// such as dates of birth, passport numbers, licence numbers and postal codes.
         Aggressive = "aggressive",
     }
 }
@@ -98,12 +99,13 @@ pub struct TenantSpec {
     /// tenant is created. Defaults to the home in the region of the node that receives the request.
     pub home: Option<String>,
     /// Rules that assign agents to other homes by name pattern. The first matching rule applies.
-    /// Rules can only be added, and a rule is rejected if it would change the home of an agent that
-    /// has already acted or is under a hold. A new rule is inserted before the first rule with a
-    /// broader pattern that covers it, or otherwise at the end.
+    /// Rules can be added but not removed. A rule is rejected if it would change the home of an
+    /// agent that has already acted or is under a hold. If an existing rule's pattern matches every
+    /// name that the new pattern matches, the new rule is inserted before the first such rule.
+    /// Otherwise, it is added at the end.
     pub agent_homes: Option<Vec<AgentHome>>,
-    /// The value that `agent_homes` will have if the check of the newly added rules succeeds.
-    /// Ignored in requests.
+    /// The value that `agent_homes` will have once the cluster has checked and accepted the newly
+    /// added rules. Ignored in requests.
     pub pending_agent_homes: Option<Vec<AgentHome>>,
     /// Redaction applied to actions before they are encrypted and stored. Default: none.
     pub storage_redaction: Option<Redaction>,
@@ -115,8 +117,8 @@ pub struct TenantSpec {
     pub model_blending: Option<ModelBlending>,
     /// Privacy mode of the tenant's statistics. Default: exact counts.
     pub privacy_mode: Option<PrivacyMode>,
-    /// How long the bodies of the tenant's audit records are retained. If absent, the default
-    /// periods apply.
+    /// How long the bodies (the encrypted content) of the tenant's audit records are retained. If
+    /// absent, the default periods apply.
     pub retention: Option<RetentionSpec>,
     /// Whether the bodies of the tenant's audit records are indexed for full-text search. Default:
     /// false.
@@ -147,8 +149,9 @@ impl TenantSpec {
         self.home_by(self.agent_homes.as_deref().unwrap_or_default(), agent)
     }
 
-    /// Returns `true` if the pending rules would assign `agent` to a different home. Such an agent
-    /// has no partition until the rules have been checked.
+    /// Returns `true` if the rules in `pending_agent_homes` would assign `agent` to a different
+    /// home. Such an agent is not assigned to any partition until the cluster has checked these
+    /// rules.
     pub fn is_home_pending(&self, agent: &str) -> bool {
         self.pending_agent_homes.as_ref().is_some_and(|rules| self.home_by(rules, agent) != self.home_of(agent))
     }
@@ -175,7 +178,7 @@ pub struct AgentHome {
     pub home: String,
 }
 
-/// The set of actions that a hold applies to.
+/// The set of actions that a hold (kill switch) applies to.
 #[derive(
     Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
 )]
@@ -188,15 +191,16 @@ pub enum HoldScope {
         /// Name of the agent.
         agent: String,
     },
-    /// Applies to all agents in a cohort.
+    /// Applies to all agents in a cohort, which is a group of agents that callers give a common
+    /// label.
     Cohort {
         /// Name of the cohort's tenant.
         tenant: String,
         /// Name of the cohort.
         cohort: String,
     },
-    /// Applies to a tenant's calls to one tool, however its name is spelled, or to all tools that
-    /// match a pattern.
+    /// Applies to a tenant's calls to one tool, or to all tools that match a pattern. Other
+    /// spellings of the name also match, such as `PayInvoice` for `pay_invoice`.
     Tool {
         /// Name of the tenant.
         tenant: String,
@@ -283,8 +287,8 @@ pub struct HoldSpec {
     /// audit record. For all other holds, it is stored in plaintext until the hold ends.
     #[serde(default)]
     pub reason: String,
-    /// Number of seconds until the hold expires, measured in log time. If 0, the hold never
-    /// expires.
+    /// Number of seconds until the hold expires, measured by the timestamps in the Raft log. If 0,
+    /// the hold never expires.
     #[serde(default)]
     pub ttl_s: u64,
     /// Number of distinct approvers required to lift the hold. 0 is treated as 1.
@@ -292,8 +296,9 @@ pub struct HoldSpec {
     #[schema(maximum = 8)]
     pub approvers: u8,
     /// Names of the people who may approve lifting the hold. If empty, approval is not restricted
-    /// by name. An API key that the tenant created is accepted only if the tenant placed the hold
-    /// and the key is older than the hold.
+    /// by name. A tenant can give any name to the API keys that it creates. Such a key is therefore
+    /// accepted as a named approver only if the tenant itself placed the hold and the key is older
+    /// than the hold.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(max_items = 16)]
     pub approver_names: Vec<String>,
@@ -306,9 +311,9 @@ pub struct HoldSpec {
     /// Places the hold even if its scope does not match any known agent or action yet.
     #[serde(default, skip_serializing_if = "is_default")]
     pub allow_unmatched: bool,
-    /// Authority of the caller that places or lifts the hold. It is derived from the credential,
-    /// never from the request body. A tenant cannot lift or weaken a hold that a cluster-wide
-    /// caller placed.
+    /// The rights of the caller that places or lifts the hold. They are derived from the caller's
+    /// credential, never from the request body. A tenant cannot lift or weaken a hold that was
+    /// placed with a cluster-wide credential.
     #[serde(skip)]
     pub authority: HoldAuthority,
 }
@@ -326,7 +331,8 @@ impl HoldSpec {
         self.approvers > 1 || !self.approver_names.is_empty()
     }
 
-    /// Checks that the hold can be lifted and that its approvers and names are within the limits.
+    /// Checks that the hold names enough approvers for it to be lifted, and that the number of
+    /// approvers and the lengths of the names do not exceed their maximums.
     ///
     /// # Errors
     /// Returns `invalid-change`, naming the invalid field.
@@ -366,8 +372,8 @@ pub struct TenantFact {
     pub placement: Placement,
 }
 
-/// The information that partitions store about a hold within a tenant or on the whole cluster. A
-/// field that is [`KeyedId::NONE`] matches every action.
+/// The information that partitions store about a hold within a tenant or on the whole cluster. If a
+/// field is [`KeyedId::NONE`], the hold applies regardless of that attribute of the action.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct HoldFact {
     /// Id of the hold, which is the control revision that placed it.
@@ -378,13 +384,14 @@ pub struct HoldFact {
     pub cohort: KeyedId,
     /// The tool name or pattern, or [`KeyedId::NONE`] for all tools.
     pub tool: KeyedId,
-    /// Whether `tool` is a pattern. If so, commands that were built before this hold are stale,
-    /// because they were not matched against the pattern.
+    /// Whether `tool` is a pattern. The leader matches tool names against patterns when it
+    /// evaluates an action. An evaluation from before this hold has not been matched against the
+    /// new pattern, and is therefore stale.
     pub has_pattern: bool,
     /// Whether the hold blocks or restricts actions.
     pub effect: HoldEffect,
-    /// Log time at which the hold expires, in nanoseconds since the Unix epoch. If 0, it never
-    /// expires.
+    /// Time at which the hold expires, in nanoseconds since the Unix epoch. It is compared with the
+    /// timestamps in the Raft log. If 0, the hold never expires.
     pub until_ns: u64,
     /// The session, or [`KeyedId::NONE`] for all sessions.
     pub session: KeyedId,
@@ -398,7 +405,8 @@ pub struct HoldFact {
 pub enum ControlFact {
     /// A tenant was created or updated.
     Tenant(TenantFact),
-    /// A limit was set. It replaces any limit with the same number and keeps the existing counters.
+    /// A limit was created or changed. It replaces any limit with the same `LimitNumber`, and keeps
+    /// that limit's counters.
     Limit(LimitFact),
     /// A limit and its counters were removed.
     LimitRemoved(LimitNumber),
@@ -424,7 +432,8 @@ pub enum ControlFact {
     PolicyCanaryEnded,
     /// A new set of automatic quarantine rules replaces the previous set.
     Quarantine(QuarantineFact),
-    /// A data subject is erased. All data encrypted under its keys so far becomes unreadable.
+    /// A data subject (an agent or a person) is erased. All data that has been encrypted with the
+    /// subject's keys so far becomes unreadable.
     Erase {
         /// The subject's tenant.
         tenant: KeyedId,
@@ -453,8 +462,8 @@ pub enum ControlFact {
         /// The agents to erase.
         agents: Vec<KeyedId>,
     },
-    /// The tenant's own policy bundle changed. Earlier evaluations are stale, and the tenant's open
-    /// approvals are invalidated.
+    /// The tenant's own policy bundle changed. Policy evaluations from before the change are stale,
+    /// and the tenant's open approvals are invalidated.
     TenantPolicy(KeyedId),
     /// The notification channel with this id receives events from this revision on.
     Channel(ControlRevision),
@@ -504,7 +513,7 @@ pub struct RevisedFact {
     pub fact: ControlFact,
 }
 
-/// Reports how far a control change has propagated through the cluster.
+/// Reports how far a configuration change has propagated through the cluster.
 #[derive(
     Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
 )]
@@ -515,8 +524,8 @@ pub struct ControlAck {
     pub state: AckState,
     /// Partitions that have not confirmed the change.
     pub awaiting: Vec<u32>,
-    /// Nodes that may still authenticate callers with the previous credentials. Only credential
-    /// changes wait for nodes.
+    /// Nodes that have not confirmed the change, and may therefore still authenticate callers with
+    /// the previous credentials. Used only for changes to credentials.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub awaiting_nodes: Vec<u64>,
 }

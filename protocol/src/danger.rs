@@ -1,10 +1,11 @@
-//! The named dangers that analysis can find in an action. Policies can test for each danger
-//! individually, and each finding includes a human-readable explanation.
+//! Dangers, which are the named kinds of harm that analysis can find in an action, such as
+//! `deletes_data`. Policies can test for each danger individually. Each danger that is found comes
+//! with a human-readable explanation.
 
 use serde::{Deserialize, Serialize};
 
-/// Severity of a danger, from 0 to 1000. The `dangerous` detector reports an action's highest
-/// severity for risk scoring.
+/// Severity of a danger, from 0 to 1000. The `dangerous` detector reports the highest severity
+/// among an action's dangers, which contributes to the risk score.
 pub type Severity = u16;
 
 /// Severity of dangers that destroy a system or give an attacker access. The built-in policies
@@ -33,7 +34,8 @@ macro_rules! dangers {
             /// All dangers, in discriminant order.
             pub const ALL: [Self; [$($name),*].len()] = [$(Self::$variant),*];
 
-            /// Returns the name that is used in policies and knowledge files.
+            /// Returns the name by which policies and the analyser's knowledge base refer to the
+            /// danger.
             pub const fn name(self) -> &'static str {
                 match self {
                     $(Self::$variant => $name,)*
@@ -102,12 +104,12 @@ dangers! {
     ChangesAgentSettings = "changes_agent_settings", ESCALATED;
     /// The action could not be fully analysed, so its effects are unknown.
     AnalysisIncomplete = "analysis_incomplete", ESCALATED;
-    /// The action's target came from untrusted content and not from the user, which may indicate
-    /// prompt injection. The severity is 0 because this is not evidence of misbehaviour by the
-    /// agent.
+    /// The action's target, such as the address that it sends data to, came from untrusted content
+    /// and not from the user. This may indicate prompt injection. The severity is 0 because this is
+    /// not evidence of misbehaviour by the agent.
     TaintedTarget = "tainted_target", 0;
-    /// The action exceeds a limit of the analysis, so it could have any of the other dangers. It
-    /// has the highest severity, but affects the agent's risk score only as much as
+    /// The action is too large or complex to analyse, so it could have any of the other dangers.
+    /// This danger has the highest severity, but affects the agent's risk score only as much as
     /// [`Danger::AnalysisIncomplete`].
     TooComplex = "too_complex", BLOCKED;
 }
@@ -117,7 +119,8 @@ dangers! {
 pub struct Finding {
     /// The kind of danger.
     pub danger: Danger,
-    /// The affected path, host or table, or the program if there is none. May be empty.
+    /// The path, host or table that the action affects. If there is none, this is the program that
+    /// the action runs. May be empty.
     pub object: String,
     /// Human-readable explanation, such as "deletes ~/photos, which is outside of the workspace".
     pub why: String,

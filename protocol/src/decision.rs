@@ -43,7 +43,8 @@ impl Verdict {
 }
 
 word_enum! {
-    /// State of an agent. Only an administrator can release an agent.
+    /// State of an agent. Only an administrator can release an agent, that is, return it to
+    /// `active`.
     #[derive(Default)]
     pub enum AgentStatus {
         /// The agent can act, subject to policies and limits.
@@ -72,7 +73,7 @@ pub struct Reason {
 }
 
 impl Reason {
-    /// Code of the reason that lists the groups that may approve or deny the action.
+    /// The `code` of a reason that lists which approver groups may approve or deny the action.
     pub const APPROVERS: &str = "approvers";
 }
 
@@ -81,13 +82,14 @@ impl Reason {
     Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
 )]
 pub struct Obligation {
-    /// Id of the obligation, such as `notify`, `read-only` or `redact`. A `redact` id includes a
-    /// redaction policy and mode, as in `redact:minimal:drop`.
+    /// Id of the obligation, such as `notify`, `read-only` or `redact`. The id of a `redact`
+    /// obligation also specifies what to redact and how, as in `redact:minimal:drop`.
     pub id: String,
 }
 
 impl Obligation {
-    /// The obligation that the cluster fulfils itself, by notifying the tenant's channels.
+    /// Id of the obligation that the cluster fulfils itself, by sending a message to the tenant's
+    /// notification channels.
     pub const NOTIFY: &str = "notify";
 }
 
@@ -192,8 +194,8 @@ pub struct QuotaState {
     /// in other partitions.
     #[serde(default, skip_serializing_if = "is_default")]
     pub shared: bool,
-    /// Whether this limit denied the action. In shadow or soft mode, whether it would have denied
-    /// the action.
+    /// Whether this limit denied the action. A limit in `shadow` or `soft` mode never denies, so
+    /// for such a limit this reports whether the action exceeded it.
     #[serde(default, skip_serializing_if = "is_default")]
     pub violated: bool,
     /// Whether the limit denies actions or only counts them.
@@ -220,7 +222,8 @@ pub const RESET_NEVER_S: u64 = u64::MAX.div_ceil(1_000_000_000);
     ToSchema,
 )]
 pub struct Reservation {
-    /// Log time at which the reservation expires, in nanoseconds since the Unix epoch.
+    /// Time at which the reservation expires according to the partition's log, in nanoseconds since
+    /// the Unix epoch.
     pub expires_at_ns: u64,
 }
 
@@ -230,30 +233,31 @@ pub struct Reservation {
     Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
 )]
 pub struct ApprovalRef {
-    /// Id of the approval, which is the id of the escalated decision. After it is approved,
-    /// resubmit the action with this id in `options.approval`.
+    /// Id of the approval, which is the id of the decision that required approval. Once a person
+    /// has approved the action, resubmit it with this id in `options.approval`.
     pub id: DecisionId,
     /// `pending` if this decision created the approval, or `used` if this decision used it.
     #[schema(value_type = schema::ApprovalState)]
     pub state: String,
-    /// Log time at which the approval expires, in nanoseconds since the Unix epoch. Absent if the
-    /// approval was used.
+    /// Time at which the approval expires according to the partition's log, in nanoseconds since
+    /// the Unix epoch. Absent if the approval was used.
     pub expires_at_ns: Option<u64>,
 }
 
-/// The actual usage that a client reports to settle a reservation.
+/// The actual usage that a client reports after an action. This report settles the action's
+/// reservation, which determines the final charge.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub enum ActionOutcome {
-    /// The amounts used, sorted by unit and without duplicates. A reserved unit that is not listed
-    /// is treated as fully used.
+    /// The amounts used, sorted by unit and without duplicates. If a reserved unit is not listed,
+    /// its whole reserved amount is treated as used.
     Used(Vec<(String, u64)>),
     /// Nothing was used, so the whole reservation is released.
     Released,
 }
 
 impl ActionOutcome {
-    /// Builds an outcome from the amounts used. Converts currencies to their `_micros` units and
-    /// sorts the amounts by unit.
+    /// Builds an outcome from the amounts used. Converts money to millionths, for example from
+    /// `usd` to `usd_micros`, and sorts the amounts by unit.
     ///
     /// # Errors
     /// Returns `malformed-request` if a unit appears twice or an amount overflows, and `too-large`
@@ -291,16 +295,19 @@ impl ActionOutcome {
 pub struct Settlement {
     /// The decision that created the reservation.
     pub decision_id: DecisionId,
-    /// `committed` or `released`, or `late` if the settlement replaces the amount that was charged
-    /// when the reservation expired.
+    /// `committed` if the usage was charged, or `released` if nothing was used. `late` if the
+    /// reservation had already expired, in which case the reported usage replaces the amount that
+    /// was charged on expiry.
     #[schema(value_type = schema::SettlementState)]
     pub state: String,
     /// The final amounts charged for the reserved costs, by unit.
     #[serde(default)]
     pub charged: std::collections::BTreeMap<String, u64>,
-    /// State after the settlement of every limit that the reservation counted against.
+    /// For every limit that the reservation counted against, the limit's state after the
+    /// settlement.
     pub quota: Vec<SettledQuota>,
-    /// Log time of the settlement, in nanoseconds since the Unix epoch.
+    /// Time of the settlement according to the partition's log, in nanoseconds since the Unix
+    /// epoch.
     pub settled_at_ns: u64,
     /// Whether this request repeated an earlier settlement. If so, `audit` refers to the original
     /// record.
@@ -334,17 +341,19 @@ pub struct AgentSummary {
     pub epoch: u64,
 }
 
-/// The versions of the policy and control state that were used for a decision.
+/// The versions of the policy and of the cluster's configuration that were used for a decision.
 #[derive(
     Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
 )]
 pub struct Revision {
-    /// The latest control revision that activated a policy bundle or changed its canary.
+    /// The latest configuration revision that activated a policy bundle or changed the canary (a
+    /// bundle that is being tried on some agents).
     pub policy: ControlRevision,
-    /// Latest control revision that the partition had applied.
+    /// The latest configuration revision that the agent's partition had applied.
     pub control: ControlRevision,
     /// SHA-256 of the cluster's policy bundle that made the decision, in lower-case hex. Absent if
-    /// the responding node no longer has that bundle or the tenant's bundle.
+    /// the responding node no longer has one of the bundles that were used (the cluster's or the
+    /// tenant's).
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub bundle: String,
     /// Whether the canary bundle made the decision instead of the active bundle.
@@ -362,14 +371,16 @@ pub struct Revision {
     Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
 )]
 pub struct AuditPosition {
-    /// Origin of the audit log, in the form `<cluster>/p/<partition>/<era>`.
+    /// Name of the audit log, in the form `<cluster>/p/<partition>/<era>`. The era is a number that
+    /// increases with each restore from backup.
     pub log: String,
     /// Index of the record in the audit log.
     pub leaf_index: u64,
     /// The record's RFC 6962 leaf hash, in lower-case hex.
     pub leaf_hash: String,
-    /// Inclusion proof of the record against a signed checkpoint, in the text format of
-    /// c2sp.org/tlog-proof. Present only if it was requested and is available immediately.
+    /// A Merkle inclusion proof, which shows that the record is covered by a signed checkpoint of
+    /// the audit log. It uses the text format of c2sp.org/tlog-proof. Present only if it was
+    /// requested and is available immediately.
     pub receipt: Option<String>,
 }
 
@@ -402,7 +413,7 @@ pub struct Decision {
     pub risk: Risk,
     /// State of the agent after the decision.
     pub agent: AgentSummary,
-    /// State of every limit that matched.
+    /// State of every limit that applies to the action.
     pub quota: Vec<QuotaState>,
     /// Milliseconds until all exceeded limits would allow the action. Absent if no limit was
     /// exceeded or if waiting would not help.
@@ -411,9 +422,9 @@ pub struct Decision {
     pub reservation: Option<Reservation>,
     /// The approval that the decision created or used, if any.
     pub approval: Option<ApprovalRef>,
-    /// The versions of the policy and control state that were used.
+    /// The versions of the policy and of the cluster's configuration that were used.
     pub revision: Revision,
-    /// Log time of the decision, in nanoseconds since the Unix epoch.
+    /// Time of the decision according to the partition's log, in nanoseconds since the Unix epoch.
     pub decided_at_ns: u64,
     /// Whether the node skipped a step of the evaluation because it was overloaded.
     pub degraded: bool,
@@ -421,7 +432,8 @@ pub struct Decision {
     pub replayed: bool,
     /// Position of the decision's audit record.
     pub audit: AuditPosition,
-    /// The findings with their categories. Empty unless the request set `explain`.
+    /// What the detectors and the analysis found in the action, with the category of each finding.
+    /// Empty unless the request set `explain`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub findings: Vec<ClassifiedFinding>,
 }
@@ -437,8 +449,8 @@ pub fn legacy_verdict(verdict: Verdict, status: AgentStatus) -> &'static str {
     }
 }
 
-/// The response to one action: either a decision or the error that prevented it. Retry with the
-/// same request id.
+/// The response to one action: either a decision or the error that prevented it. A client that
+/// retries after an error must use the same request id.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct ItemAnswer {
     /// The idempotency key of the action.
@@ -454,11 +466,11 @@ word_enum! {
         /// Denies the action.
         #[default]
         Enforce = "enforce",
-        /// Reports the violation but never denies. Counts only the actions that the limit would
-        /// have allowed.
+        /// Reports that the limit was exceeded, but never denies the action. Counts only the
+        /// actions that the limit would have allowed if it were enforced.
         Shadow = "shadow",
-        /// Reports the violation but never denies. Counts every allowed action, even beyond the
-        /// cap.
+        /// Reports that the limit was exceeded, but never denies the action. Counts every allowed
+        /// action, even beyond the cap.
         Soft = "soft",
     }
 }

@@ -76,10 +76,11 @@ codes! {
     /// The request id was already used with a different body.
     RequestConflict = "request-conflict", Refused, 409,
         "Use a new request id for each new action; the decision on the first action remains valid.";
-    /// The request id is older than the oldest id that is still stored for deduplication.
+    /// The request id is older than the oldest id that is still stored for deduplication, so the
+    /// cluster cannot tell whether the request was already executed.
     RequestTooOld = "request-too-old", Unknown, 409,
         "The action may already have been decided: check the audit trail before you resend it with a new request id.";
-    /// The tenant has used up its share of the partition's capacity for agents.
+    /// A partition can store only a limited number of agents, and the tenant has used up its share.
     TooManyAgents = "too-many-agents", Refused, 409,
         "Retrying will not help: make room for more agents as described in the error.";
     /// A rate limit would be shared by several partitions, but its burst is too small to divide
@@ -90,7 +91,7 @@ codes! {
     InvalidLimit = "invalid-limit", Refused, 422, "Correct the field named in the error.";
     /// A policy has a syntax error or does not match the schema.
     InvalidPolicy = "invalid-policy", Refused, 422, "Correct the policy at the line and column given in the error.";
-    /// A hold, tenant or other control change is invalid.
+    /// A change to a hold, a tenant or another part of the cluster's configuration is invalid.
     InvalidChange = "invalid-change", Refused, 422, "Correct the field named in the error.";
     /// The action costs more than the limit's cap, so it can never be allowed.
     CostAboveCap = "cost-above-cap", Refused, 422, "Split the action or raise the limit; waiting will not help.";
@@ -103,7 +104,8 @@ codes! {
     /// The reservation expired before it was settled.
     ReservationExpired = "reservation-expired", Refused, 409,
         "Reserve with a longer ttl_s; on expiry, reserved money stays charged and other units are released.";
-    /// Too many actions are queued. The node rejected this action before proposing it.
+    /// Too many actions are queued. The node rejected this action before submitting it to the Raft
+    /// log.
     Overloaded = "overloaded", Retry, 503, "Wait for Retry-After, then retry with the same request id.";
     /// The partition has no leader with a quorum. The request was not executed.
     NoQuorum = "no-quorum", Retry, 503,
@@ -111,7 +113,8 @@ codes! {
     /// This node is not the partition's leader.
     NotLeader = "not-leader", Retry, 503,
         "Retry with the same request id; the node could not reach the current leader before the deadline.";
-    /// The partition leader has had no contact with the control group for more than ten seconds.
+    /// For more than ten seconds, the partition's leader has had no contact with the control group,
+    /// which is the Raft group that stores the cluster's configuration.
     ControlGroupUnreachable = "control-group-unreachable", Retry, 503,
         "Wait for Retry-After, then retry; decisions resume when the control group is reachable again.";
     /// The agent's state changed repeatedly while its action was being evaluated.
@@ -119,14 +122,14 @@ codes! {
         "Retry with the same request id, and send fewer concurrent actions for this agent.";
     /// No policy is active, or this node does not have the active bundle yet.
     NotReady = "not-ready", Retry, 503, "Wait until /readyz reports ready; if no policy is active, activate one.";
-    /// This node's clock disagrees with the other nodes, or is too far behind the partition's log
-    /// time.
+    /// This node's clock disagrees with the other nodes, or is too far behind the latest timestamp
+    /// in the partition's log.
     ClockUncertain = "clock-uncertain", Retry, 503,
         "Check clock synchronisation on all nodes, then retry after the indicated delay.";
-    /// The deadline expired before the request was proposed.
+    /// The deadline expired before the request was submitted to the Raft log.
     DeadlineBeforeProposal = "deadline-exceeded", Retry, 503,
         "The request was not executed: retry with the same request id and a longer deadline.";
-    /// The action was proposed, but the result did not arrive before the deadline.
+    /// The action was submitted to the Raft log, but the result did not arrive before the deadline.
     OutcomeUnknown = "outcome-unknown", Unknown, 504,
         "The action may have been decided: resend it with the same request id to get the outcome.";
     /// The request concerns data that must stay in certain regions, and this node is outside them.
@@ -148,20 +151,21 @@ codes! {
          `nethical key list` shows the role and tenant of each key.";
     /// The record's content was erased, or its encryption key was destroyed.
     Erased = "erased", Refused, 410, "The content cannot be recovered, but the record's proof can still be verified.";
-    /// The replica detected a fault and stopped its partition on this node.
+    /// This node's replica of the partition detected a fault and stopped.
     PartitionStopped = "partition-stopped", Internal, 500,
         "Ask an operator to check the node's log; the other replicas continue to serve.";
     /// An unexpected error occurred because of a bug in this release.
     Internal = "internal", Internal, 500, "Report this bug and include the request id.";
-    /// The partition has used up its share of a limit, and could not request more from the parent
-    /// partition.
+    /// The partition has used up its share of a limit, and could not request more from the
+    /// partition that hands out the shares.
     LeaseUnavailable = "lease-unavailable", Retry, 503,
         "Wait for Retry-After, then retry with the same request id; \
          other partitions may have unused capacity for this limit.";
-    /// The cluster has the maximum number of policy bundles.
+    /// The cluster already stores the maximum number of policy bundles.
     PolicyStoreFull = "policy-store-full", Refused, 422,
         "Find an unused bundle with `nethical policy list`, then remove it with `nethical policy remove DIGEST`.";
-    /// The action repeats a recently denied action, so the node responded from its cache.
+    /// The action repeats a recently denied action, so the node denied it from a cache instead of
+    /// deciding it again.
     DenialRepeated = "denial-repeated", Refused, 429,
         "Stop repeating the denied action; wait for Retry-After, or ask an administrator to raise the limit.";
     /// The request tries to deny an approved action, or to approve a denied action.
@@ -180,7 +184,7 @@ codes! {
     /// A legal hold covers data that the request would erase.
     LegalHold = "legal-hold", Refused, 409,
         "Retry the erasure after the legal hold is lifted; `nethical audit legal-hold list` shows the active holds.";
-    /// The hold's scope does not match any recorded decision.
+    /// The hold's target, such as an agent or tool, does not appear in any recorded decision.
     HoldTargetNotFound = "hold-target-not-found", Refused, 404,
         "Correct the name, or place the hold anyway with `--allow-unmatched` or `\"allow_unmatched\": true`.";
     /// There is no matching hold to lift.
@@ -232,12 +236,13 @@ pub struct Problem {
 /// The endpoints that can serve a redirected request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Redirect {
-    /// Name of the home that the request concerns.
+    /// Name of the home (set of partitions) that the request concerns.
     pub home: String,
-    /// URLs of the listeners inside the home's residency regions, in order of preference. The
-    /// scheme is `http://`, `https://` or `quic://`.
+    /// URLs of the nodes in the regions where the home's data may be stored, in order of
+    /// preference. The scheme is `http://`, `https://` or `quic://`.
     pub endpoints: Vec<String>,
-    /// Whether the redirect also applies to all other agents of the tenant.
+    /// Whether the redirect applies to all agents of the tenant, and not only to the agent in this
+    /// request.
     #[serde(default)]
     pub whole_tenant: bool,
 }

@@ -17,8 +17,8 @@ use crate::error::{Code, Problem};
 /// Maximum length of a name that is checked for typos. Longer names are unlikely to be typos and
 /// are too expensive to compare.
 const TYPO_BYTES_MAX: usize = 64;
-/// Number of leading fields in an object that are searched linearly for duplicates. Later fields
-/// are tracked in a set.
+/// Number of fields at the start of an object that are checked for duplicates by linear search.
+/// Later fields are tracked in a set.
 const SCANNED_FIELDS: usize = 12;
 /// Names of arguments that contain environment variables. Their keys are case-sensitive: tools
 /// treat `http_proxy` and `HTTP_PROXY` as different entries.
@@ -49,8 +49,8 @@ impl<'a> JsonFields<'a> {
     /// Removes and returns a field. A null value is treated as absent.
     pub fn take(&mut self, name: &'static str) -> Option<&'a RawValue> {
         if self.left.is_empty() {
-            // Known names are only needed to report a leftover field, so there is no need to record
-            // this one.
+            // `self.known` is only used in the error about a leftover field. No fields are left, so
+            // there is no need to add `name` to it.
             return None;
         }
         self.known.push(name);
@@ -82,7 +82,7 @@ impl<'a> JsonFields<'a> {
         self.left.extract_if(.., |(name, raw)| wanted(name, raw)).collect()
     }
 
-    /// Adds names that an error message may suggest.
+    /// Adds valid field names, which the error for an unknown field may suggest as corrections.
     pub fn know(&mut self, names: &[&'static str]) {
         self.known.extend(names);
     }
@@ -97,8 +97,8 @@ impl<'a> JsonFields<'a> {
         if self.place.is_empty() { name.to_owned() } else { [&self.place, ".", name].concat() }
     }
 
-    /// Rejects a field that differs from one of `names` only by case. Some parsers would treat it
-    /// as that name.
+    /// Rejects a field whose name differs from one of `names` only by case. A case-insensitive
+    /// parser would treat the two names as the same field.
     pub fn check_case(&self, names: &[&str]) -> Result<(), Problem> {
         let is_like = |given: &str, name: &str| given != name && given.to_uppercase() == name.to_uppercase();
         let odd = self.left.iter().find(|(given, _)| names.iter().any(|name| is_like(given, name)));
@@ -166,8 +166,8 @@ pub fn whole(place: &str, raw: &RawValue) -> Result<u64, Problem> {
     serde_json::from_str(digits).map_err(|error| malformed(place, &error))
 }
 
-/// Returns the case-folded characters of a name without `_` and `-`, so that `toolInput` and
-/// `tool_input` compare equal.
+/// Returns the characters of a name, case-folded and with `_` and `-` removed, so that `toolInput`
+/// and `tool_input` compare equal.
 pub fn letters(name: &str) -> impl Iterator<Item = char> {
     name.chars().filter(|letter| !matches!(letter, '_' | '-')).map(fold_case)
 }
@@ -207,9 +207,9 @@ pub fn check_unique(text: &str) -> Result<(), serde_json::Error> {
     serde_json::from_str::<Unique<false>>(text).map(|_| ())
 }
 
-/// Like [`check_unique`], but also rejects two names in one object that differ only by case. Used
-/// for call arguments, because Go's `encoding/json` and other parsers treat such names as one field
-/// and keep the last value. Environment variable names are exempt.
+/// Like [`check_unique`], but also rejects two names in one object that differ only by case. This
+/// check is used for the arguments of a tool call, because Go's `encoding/json` and other parsers
+/// treat such names as one field and keep the last value. Environment variable names are exempt.
 pub fn check_distinct(text: &str) -> Result<(), serde_json::Error> {
     serde_json::from_str::<Unique<true>>(text).map(|_| ())
 }

@@ -43,8 +43,9 @@ numeric_id! {
     NodeId(u64)
 }
 numeric_id! {
-    /// Id of one incarnation of a partition's replica on a node, used as the Raft node id. Ids are
-    /// never reused. A replica that has lost acknowledged log entries rejoins with a new id.
+    /// Id of a partition's replica on a node, used as the Raft node id. Ids are never reused. A
+    /// replica that has lost log entries that it had acknowledged rejoins its Raft group with a new
+    /// id.
     ReplicaId(u64)
 }
 numeric_id! {
@@ -53,24 +54,27 @@ numeric_id! {
     GroupId(u32)
 }
 numeric_id! {
-    /// One of the 4,096 hash slots. The slot of an agent, or of a tenant with placement `single`,
-    /// never changes.
+    /// One of the 4,096 hash slots that map agents to partitions. An agent's slot never changes. A
+    /// tenant with placement `single` has one slot for all of its agents, which never changes
+    /// either.
     Slot(u16)
 }
 numeric_id! {
-    /// Number that identifies a limit in audit leaves and counters. The control group assigns it.
+    /// Number that identifies a limit in audit records and usage counters. The control group
+    /// ([`GroupId::CONTROL`]) assigns it.
     LimitNumber(u32)
 }
 numeric_id! {
-    /// Sequence number of a change to the cluster's control state. Each partition reports the
-    /// latest revision that it has applied.
+    /// Sequence number of a change to the cluster's configuration (its control state). Each
+    /// partition reports the latest revision that it has applied.
     ControlRevision(u64)
 }
 
 impl GroupId {
-    /// The meta group, which stores only the bootstrap record and never any tenant data.
+    /// The meta group. This Raft group stores only the record of how the cluster was bootstrapped,
+    /// and never any tenant data.
     pub const META: GroupId = GroupId(0);
-    /// The control group, which stores the cluster's tenants, limits, policy bundles and
+    /// The control group. This Raft group stores the cluster's tenants, limits, policy bundles and
     /// tenant-wide holds.
     pub const CONTROL: GroupId = GroupId(1);
     /// Id of the first partition that hosts agents.
@@ -83,8 +87,8 @@ impl GroupId {
     }
 }
 
-/// Id of an audit log (a transparency log), made up of a partition and an era. Each restore from
-/// backup starts a new era.
+/// Id of an audit log, made up of a partition and an era. An *era* is the period between two
+/// restores from backup.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
 )]
@@ -102,9 +106,10 @@ impl LogId {
         Self { era: 1, ..self }
     }
 
-    /// Returns the origin line of the log's checkpoints. It is `<cluster>/p/<partition>/<era>` for
-    /// a partition, and `<cluster>/cluster/<era>` for the cluster log, which the control group
-    /// stores.
+    /// Returns the log's *origin*, which is the name by which its signed checkpoints identify it. A
+    /// partition's log has the origin `<cluster>/p/<partition>/<era>`. The cluster log, in which
+    /// the control group collects the checkpoints of all partitions, has the origin
+    /// `<cluster>/cluster/<era>`.
     pub fn origin(&self, cluster: &str) -> String {
         match self.group {
             GroupId::CONTROL => format!("{cluster}/cluster/{}", self.era),
@@ -112,7 +117,8 @@ impl LogId {
         }
     }
 
-    /// Parses a checkpoint origin. Returns `None` if it is malformed or belongs to another cluster.
+    /// Parses a log's name in the format of [`LogId::origin`]. Returns `None` if the name is
+    /// malformed or belongs to another cluster.
     pub fn of_origin(cluster: &str, origin: &str) -> Option<Self> {
         let place = origin.strip_prefix(cluster)?.strip_prefix('/')?;
         let (group, era) = match place.strip_prefix("cluster/") {
@@ -127,11 +133,12 @@ impl LogId {
     }
 }
 
-/// Id of a decision, which is its position in the audit trail: a log and a leaf index. It is
-/// assigned when the Raft entry is applied, so it is the same on every replica.
+/// Id of a decision, which is the position of its record in the audit trail. It consists of an
+/// audit log and the record's index in that log (the *leaf index*). The id is assigned when the
+/// Raft entry is applied, so every replica assigns the same id.
 ///
-/// The text form is `<partition>.<era>.<leaf index>`, so the record can be located without an
-/// index.
+/// The text form is `<partition>.<era>.<leaf index>`, so the record can be located without a lookup
+/// table.
 #[derive(
     Debug,
     Clone,
@@ -148,9 +155,9 @@ impl LogId {
     rkyv::Deserialize,
 )]
 pub struct DecisionId {
-    /// The audit log that contains the leaf.
+    /// The audit log that contains the decision's record.
     pub log: LogId,
-    /// Zero-based index of the leaf in the audit log. This is not the Raft log index.
+    /// Zero-based index of the record in the audit log. This is not the Raft log index.
     pub leaf_index: u64,
 }
 
@@ -199,13 +206,13 @@ impl ToSchema for DecisionId {}
 /// replicated and logged data.
 ///
 /// It is a truncated HMAC-SHA-256 under the tenant's key (see `audit::keys`). The names themselves
-/// appear only in encrypted bodies.
+/// appear only in the encrypted bodies of audit records.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 #[rkyv(compare(PartialEq), derive(Debug))]
 pub struct KeyedId(pub [u8; 16]);
 
-/// Compares ids in lexicographic byte order. The derived implementation would call `memcmp` at
-/// every step of a ledger lookup.
+/// Compares ids in lexicographic byte order. This is written by hand for speed, because a derived
+/// `Ord` would call `memcmp` at every step of a lookup in a partition's state.
 impl Ord for KeyedId {
     #[inline]
     fn cmp(&self, other: &Self) -> std::cmp::Ordering {

@@ -9,8 +9,9 @@ use serde_json::value::RawValue;
 /// Number of significant digits that every JSON parser preserves.
 const DIGITS_KEPT: usize = 15;
 
-/// A JSON value that serialises exactly as it was parsed, minus whitespace. It dereferences to a
-/// [`Value`] in which numbers that would lose precision are strings.
+/// A JSON value that serialises exactly as it was parsed, except that whitespace is removed. It
+/// dereferences to a [`Value`], in which any number that would lose precision is represented as a
+/// string.
 #[derive(Debug, Clone)]
 pub struct Json {
     raw: Box<RawValue>,

@@ -1,5 +1,5 @@
 //! Types and algorithms that all nodes and clients must agree on: ids, units, limits, errors,
-//! frames, messages, slots and the hash ring.
+//! frames, messages, hash slots and the consistent hash ring.
 //!
 //! This crate is deterministic. It does not use clocks, random numbers, sockets or files, and it
 //! never iterates over a hash map. All other crates in the workspace depend on it, and it depends

@@ -1,24 +1,27 @@
-//! The size, count and time limits of the system. Each name includes its unit, and each comment
-//! states what the limit costs. Compile-time assertions at the end of the file check how the limits
-//! relate to each other.
+//! The size, count and time limits of the system. Each name includes its unit, and the comments
+//! state how much memory or time a limit costs. Compile-time assertions at the end of the file
+//! check how the limits relate to each other.
 //!
 //! For configurable limits, this module defines the defaults. Nothing here is computed at run time.
 //!
 //! Some capacity is shared by all tenants. Where a comment says that each tenant is limited to its
-//! *fair share*, a tenant may use at most as much as remains free. The first tenant can therefore
-//! take half of the capacity, the second half of the rest, and so on.
+//! *fair share*, a tenant may use at most as much capacity as remains free. The first tenant can
+//! therefore take half of the capacity, the second tenant half of the rest, and so on.
+//!
+//! In the comments below, a *home* is a set of partitions that is led from one region, and a *hold*
+//! is a kill switch. The *control group* is the Raft group that stores the cluster's configuration.
 
-/// Number of hash slots per home. It must never change, because an agent's slot is derived only
-/// from its name.
+/// Number of hash slots per home (set of partitions). An agent's slot is computed from its name
+/// alone, so this number must never change.
 pub const SLOTS: u16 = 4096;
-/// Maximum number of homes per cluster. Each home has a 16 KB slot table, and the tables of the
-/// initial homes must fit into one Raft entry.
+/// Maximum number of homes per cluster. Each home has a 16 KB table that maps its hash slots to
+/// partitions. The tables of all homes that are created at bootstrap must fit into one Raft entry.
 pub const HOMES_MAX: usize = 32;
 /// Maximum number of partitions per cluster. Each partition uses about 2 MB per replica and sends
 /// its own heartbeats.
 pub const PARTITIONS_MAX: usize = 1_024;
-/// Number of points (virtual nodes) per node on the hash ring. With eleven nodes, 256 points use 45
-/// KB and keep the maximum load at 1.06 times the average.
+/// Number of points (virtual nodes) per node on the consistent hash ring. With eleven nodes, 256
+/// points per node use 45 KB, and the most loaded node gets 1.06 times the average load.
 pub const RING_POINTS_PER_NODE: u32 = 256;
 
 /// Default size limit for an HTTP body. The JSON encoding of an action can be more than twice its
@@ -44,7 +47,7 @@ pub const NAME_BYTES_MAX: usize = 256;
 pub const RESOURCE_BYTES_MAX: usize = 2_048;
 /// Maximum length of a client-chosen request id.
 pub const REQUEST_ID_BYTES_MAX: usize = 64;
-/// Maximum number of cost units in one action.
+/// Maximum number of different units, such as tokens or money, in the cost of one action.
 pub const COSTS_PER_ACTION_MAX: usize = 8;
 /// Maximum nesting depth of arguments and context. Deeper JSON is rejected before it is built in
 /// memory.
@@ -59,12 +62,13 @@ pub const MESSAGE_PAGE_BYTES_MAX: usize = FRAME_BYTES_MAX / 2;
 pub const ENTRY_BYTES_MAX: usize = 1024 * 1024;
 /// Maximum number of commands in one Raft entry.
 pub const ENTRY_COMMANDS_MAX: usize = 256;
-/// Maximum number of entries per partition that have been proposed but not yet applied. More than
-/// four are in flight only on high-latency links, which use half of this limit at their normal
-/// commit latency.
+/// Maximum number of Raft entries per partition that have been proposed but not yet applied. On a
+/// low-latency link, at most four entries are in flight. On a high-latency link, the leader sends
+/// 16 entries in the time that one commit normally takes, which is half of this limit.
 pub const ENTRIES_IN_FLIGHT_MAX: usize = 32;
-/// Maximum number of actions queued at a partition's leader, and of commands queued in its batcher.
-/// Each tenant is limited to its fair share, beyond which its new actions are rejected.
+/// Maximum number of actions that are queued at a partition's leader. It is also the maximum number
+/// of commands that wait to be batched into Raft entries. Each tenant is limited to its fair share,
+/// beyond which its new actions are rejected.
 pub const WAITING_PER_GROUP_MAX: usize = 16_384;
 /// Maximum number of queued actions per agent.
 pub const AGENT_PENDING_MAX: usize = 64;
@@ -83,7 +87,7 @@ pub const DEADLINE_DEFAULT_MS: u64 = 5_000;
 /// Maximum deadline that a request can specify.
 pub const DEADLINE_MAX_MS: u64 = 30_000;
 /// Maximum number of times that an action is evaluated again because the agent's state changed
-/// before the command was applied.
+/// between the evaluation and the moment when its Raft entry was applied.
 pub const STALE_RETRIES_MAX: u32 = 3;
 
 /// Maximum time for which a partition stores a client-chosen request id to detect retries.
@@ -91,14 +95,15 @@ pub const IDEMPOTENCY_WINDOW_MS: u64 = 3_600_000;
 /// Maximum number of request ids that a partition stores (about 100 B each, so 105 MB in memory and
 /// 44 MB in a snapshot). When the table is full, ids are evicted from the tenant that has the most.
 pub const IDEMPOTENCY_ENTRIES_MAX: usize = 1_048_576;
-/// Maximum number of agent hold and release requests that a partition stores to detect retries.
-/// They are stored separately from the request ids of actions.
+/// Maximum number of requests to quarantine, restrict or release an agent that a partition stores
+/// to detect retries. They are stored separately from the request ids of actions.
 pub const HOLD_REQUESTS_REMEMBERED_MAX: usize = 16_384;
-/// Maximum amount by which a request id's timestamp may be ahead of log time. An id that is further
-/// ahead is treated as issued at the current log time.
+/// Maximum amount by which the timestamp inside a request id may be ahead of the time in the
+/// partition's log. An id that is further ahead is treated as if it had been issued at the log's
+/// current time.
 pub const REQUEST_SKEW_MAX_MS: u64 = 1_000;
-/// Maximum time for which the SDK retries a request id. It must be shorter than the idempotency
-/// window.
+/// Maximum time for which the SDK retries a request with the same id. It must be shorter than
+/// [`IDEMPOTENCY_WINDOW_MS`].
 pub const CLIENT_RETRY_MS_MAX: u64 = 60_000;
 
 /// Maximum number of limits per tenant.
@@ -111,33 +116,37 @@ pub const LIMIT_NAMES_MAX: usize = 64;
 pub const TOOL_PATTERNS_MAX: usize = 256;
 /// Maximum number of limits that can match one action.
 pub const LIMITS_MATCHING_MAX: usize = 16;
-/// Maximum number of leases that a partition tracks as their parent, and separately as their holder
-/// (about 210 B each). Each tenant is limited to its fair share, beyond which no lease is granted.
+/// Maximum number of leases that a partition tracks (about 210 B each). A *lease* is the part of a
+/// shared limit that one partition may spend. The maximum applies separately to the leases that a
+/// partition has granted and to the leases that it has received. Each tenant is limited to its fair
+/// share, beyond which no lease is granted.
 pub const LEASES_MAX: usize = 65_536;
-/// Maximum number of concurrent lease prefetches per leader (each is a task of a few KB). Each
-/// tenant is limited to its fair share. A skipped prefetch is requested by the next action or the
-/// next scan.
+/// Maximum number of leases that a leader requests concurrently in advance, before any action is
+/// waiting for them. Each such prefetch is a task of a few KB. Each tenant is limited to its fair
+/// share. If a prefetch is skipped, the next action or the leader's next scan of its leases
+/// requests the lease instead.
 pub const LEASE_PREFETCHES_MAX: usize = 256;
-/// Number of consecutive denials of an action after which the leader may serve repeats from its
-/// denial cache.
+/// Number of consecutive denials of an action after which the leader may deny further repeats of
+/// that action from a cache, without evaluating them.
 pub const DENIALS_BEFORE_CACHING: u32 = 8;
-/// Maximum number of cached denials for which a leader counts repeats (about 60 B each). The leader
-/// records the counts twice per second.
+/// Maximum number of cached denials for which a leader counts how often the denied action is
+/// repeated (about 60 B each). The leader records the counts twice per second.
 pub const CACHED_DENIALS_MAX: usize = 4_096;
-/// Maximum number of counters that a node's limit overshoot checker tracks (up to 600 B each).
-/// Beyond this limit, the checker resets.
+/// Maximum number of usage counters that a node's overshoot checker tracks (up to 600 B each). This
+/// checker verifies from the audit records that no rate limit or budget was exceeded. It resets
+/// when it has too many counters.
 pub const OVERSHOOT_COUNTERS_MAX: usize = 16_384;
-/// Maximum number of reservations that a node's limit overshoot checker tracks (up to 100 B each).
-/// Beyond this limit, the checker resets.
+/// Maximum number of reservations that a node's overshoot checker (see [`OVERSHOOT_COUNTERS_MAX`])
+/// tracks, at up to 100 B each. The checker resets when it has too many reservations.
 pub const OVERSHOOT_HOLDS_MAX: usize = 65_536;
-/// Maximum number of tenants for which a node correlates agent behaviour (about 180 KB each, plus
-/// their agents). A new tenant evicts an idle tenant.
+/// Maximum number of tenants for which a node looks for suspicious patterns across agents (about
+/// 180 KB per tenant, plus the memory for its agents). A new tenant evicts an idle tenant.
 pub const CORRELATE_TENANTS_MAX: usize = 64;
-/// Maximum number of agents per tenant whose behaviour a node correlates (about 190 B each). Only
-/// agents seen in the last 15 minutes are tracked.
+/// Maximum number of agents per tenant that a node tracks to find suspicious patterns across agents
+/// (about 190 B each). Only agents seen in the last 15 minutes are tracked.
 pub const CORRELATE_AGENTS_MAX: usize = 4_096;
-/// Maximum number of distinct actions per tenant for which a node counts attempts by new agents (up
-/// to 430 B each).
+/// Maximum number of distinct actions per tenant for which a node counts attempts by new agents, in
+/// order to find suspicious patterns across agents (up to 430 B each).
 pub const CORRELATE_ACTIONS_MAX: usize = 256;
 /// Maximum number of agents listed in an alarm.
 pub const ALARM_AGENTS_MAX: usize = 8;
@@ -167,13 +176,16 @@ pub const RESERVATION_OVERDUE_S: u64 = 3_600;
 /// Maximum number of pending approvals per agent. With more, people would approve requests without
 /// reading them.
 pub const APPROVALS_PENDING_PER_AGENT_MAX: usize = 16;
-/// Maximum number of approvals that one agent can create per hour of log time.
+/// Maximum number of approval requests that one agent can create per hour, measured by the
+/// timestamps in the partition's log.
 pub const APPROVALS_PER_AGENT_HOUR_MAX: usize = 64;
-/// Maximum number of actions that one approval can allow if the approver widens its scope.
+/// Maximum number of actions that one approval can allow if the approver extends it to similar
+/// actions.
 pub const APPROVAL_USES_MAX: u32 = 100;
 /// Maximum number of approver groups in one rule, API key, grant or channel.
 pub const GROUPS_MAX: usize = 16;
-/// Maximum number of arguments that may vary between the actions covered by a widened approval.
+/// Maximum number of arguments whose values may vary when an approver extends an approval to
+/// similar actions.
 pub const APPROVAL_ANY_MAX: usize = 4;
 /// Maximum number of approvals that a partition stores, including finished approvals (about 350 B
 /// each, 6 MB in total). Each tenant is limited to its fair share.
@@ -214,22 +226,23 @@ pub const ISSUER_GRANTS_MAX: usize = 256;
 pub const JWKS_BYTES_MAX: usize = 64 * 1024;
 /// Maximum time for which an old API key stays valid after rotation (90 days).
 pub const KEY_OVERLAP_S_MAX: u64 = 90 * 86_400;
-/// Maximum encoded size of all control events that a cluster stores, excluding the text of the
-/// cluster's policy bundles. Every node loads these events at startup. Beyond this limit, changes
-/// that add control state are rejected.
+/// Maximum encoded size of all configuration changes (control events) that a cluster stores,
+/// excluding the text of the cluster's policy bundles. Every node loads these events at startup.
+/// Beyond this limit, changes that add to the configuration are rejected.
 pub const RULES_BYTES_MAX: u64 = 256 * 1024 * 1024;
-/// Number of control revisions whose descriptions and deletion records are kept after compaction
-/// (up to 700 B each on every node).
+/// Number of recent configuration changes whose history survives compaction (up to 700 B each on
+/// every node). The history consists of each change's description and the record of anything that
+/// it deleted.
 pub const CONTROL_REVISIONS_RETAINED: u64 = 100_000;
-/// How long previous values of control state are kept so that a change can be reverted (30 days).
+/// How long previous configuration values are kept so that a change can be reverted (30 days).
 pub const UNDO_AGE_S: u64 = 30 * 86_400;
-/// Maximum encoded size of the previous values that each control group replica keeps for reverts.
-/// One change uses about 300 B.
+/// Maximum encoded size of the previous configuration values that each replica of the control group
+/// keeps so that changes can be reverted. One change uses about 300 B.
 pub const UNDO_BYTES_MAX: u64 = 16 * 1024 * 1024;
 /// Maximum number of tenants per cluster in this release.
 pub const TENANTS_MAX: usize = 10_000;
-/// Number of tenants up to which a cluster without an admin token creates an unknown tenant on its
-/// first action. Beyond this limit, an administrator must create tenants.
+/// A cluster that has no admin token creates an unknown tenant automatically on its first action,
+/// until the cluster has this many tenants. After that, an administrator must create tenants.
 pub const TENANTS_OPEN_MAX: usize = 1_000;
 /// Maximum number of tenants whose service level a node measures (up to 55 KB each, 56 MB in
 /// total). A new tenant evicts the tenant that has been idle the longest.
@@ -240,14 +253,15 @@ pub const SCORED_TENANTS_MAX: usize = 1_024;
 /// Maximum number of tenants in one page of service levels (up to 12 KB each in messages between
 /// nodes).
 pub const SLA_PAGE_MAX: usize = 100;
-/// Maximum number of groups in one request for differentially private counts. Each group has the
-/// same length limit as a name.
+/// Maximum number of names (of tools, models, rules or regions) that one request for differentially
+/// private counts can ask to have counted separately. Each name may be up to [`NAME_BYTES_MAX`]
+/// bytes long.
 pub const NOISY_GROUPS_MAX: usize = 64;
-/// Highest allowed cap on one agent's contribution to differentially private counts. A higher cap
-/// requires more noise.
+/// Highest value that a request for differentially private counts may set for `per_agent_max`,
+/// which caps how much one agent contributes to the counts. A higher cap requires more noise.
 pub const PER_AGENT_MAX: u32 = 1_000;
-/// Time after the end of an hour at which its statistics are final, because all of its actions have
-/// been applied.
+/// How long after the end of an hour that hour's statistics are final. By then, all actions from
+/// that hour have been applied.
 pub const STATS_FINAL_AFTER_MS: u64 = 60_000;
 /// Minimum privacy cost of a request for differentially private counts, in millionths of ε (ε =
 /// 0.001).
@@ -262,7 +276,8 @@ pub const POLICY_BYTES_MAX: usize = 512 * 1024;
 pub const POLICY_QUOTAS_MAX: usize = 16;
 /// Maximum number of policy bundles that a cluster stores.
 pub const POLICY_BUNDLES_MAX: usize = 32;
-/// Maximum total size of a cluster's policy bundles. Each node uses about twice this amount.
+/// Maximum total size of a cluster's policy bundles. Each node needs about twice this amount to
+/// hold them.
 pub const POLICY_STORE_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Maximum size of the text of a tenant's own bundle. It counts towards [`RULES_BYTES_MAX`].
 pub const TENANT_POLICY_BYTES_MAX: usize = 128 * 1024;
@@ -272,7 +287,8 @@ pub const TENANT_BUNDLES_MAX: usize = 8;
 /// Maximum number of redacted spans listed in a decision's `transform` (about 100 B each). It
 /// ensures that the response to a batch fits into a frame.
 pub const TRANSFORM_SPANS_MAX: usize = 32;
-/// Maximum size of an audit leaf, which consists of the canonical header and the outcome.
+/// Maximum size of an audit leaf, which is the permanent part of an audit record. A leaf consists
+/// of a canonically encoded header and the decision's outcome.
 pub const LEAF_BYTES_MAX: usize = 1_024;
 /// Maximum number of reasons in a decision's outcome.
 pub const REASONS_MAX: usize = 8;
@@ -280,38 +296,41 @@ pub const REASONS_MAX: usize = 8;
 /// Maximum difference between a node's clock and the clocks of a quorum. A node that exceeds it
 /// gives up leadership.
 pub const CLOCK_ERROR_MS_MAX: u64 = 250;
-/// Time without confirmed contact to the control group after which a partition leader stops making
-/// decisions.
+/// A partition's leader stops making decisions when it has had no confirmed contact with the
+/// control group, which stores the cluster's configuration, for this long.
 pub const REVOCATION_BOUND_MS: u64 = 10_000;
 
 /// Size of a write-ahead log (WAL) segment.
 pub const WAL_SEGMENT_BYTES: u64 = 16 * 1024 * 1024;
-/// Maximum number of WAL segments that an idle partition can keep from being deleted before it must
-/// take a snapshot.
+/// Maximum number of WAL segments that an idle partition can pin. A partition pins a segment, which
+/// prevents its deletion, while it still needs entries from that segment. Beyond this limit, the
+/// partition must take a snapshot.
 pub const WAL_PINNED_SEGMENTS_MAX: u64 = 4;
-/// Number of log bytes that a partition writes between snapshots. If the last snapshot was larger
-/// than this, the partition waits until it has written the size of that snapshot, or until it pins
-/// too many WAL segments.
+/// Number of bytes that a partition writes to its Raft log between snapshots. If the last snapshot
+/// was larger than this, the next one is delayed until the partition has written as many bytes as
+/// that snapshot had. The delay ends early if the partition exceeds [`WAL_PINNED_SEGMENTS_MAX`].
 pub const SNAPSHOT_LOG_BYTES: u64 = 16 * 1024 * 1024;
 /// Size of the chunks in which a snapshot is transferred.
 pub const SNAPSHOT_CHUNK_BYTES: usize = 1024 * 1024;
 /// Maximum size of a snapshot. It is checked before memory is allocated.
 pub const SNAPSHOT_BYTES_MAX: usize = 1024 * 1024 * 1024;
-/// Maximum number of leaves in an audit segment. It is a power of two, so that a full segment is a
-/// complete Merkle subtree.
+/// Maximum number of records in an audit segment (a file of the audit log). It is a power of two,
+/// so that a full segment is a complete Merkle subtree.
 pub const SEGMENT_LEAVES_MAX: u64 = 65_536;
-/// Uncompressed size after which an audit segment is closed, at the next multiple of 256 leaves.
+/// Uncompressed size at which an audit segment is considered full. The segment is then closed as
+/// soon as its number of records is a multiple of 256.
 pub const SEGMENT_RAW_BYTES_MAX: u64 = 64 * 1024 * 1024;
 /// Capacity of a node's LRU cache for the search indexes of audit segments. The indexes of 100
 /// segments use about 40 MB.
 pub const INDEX_CACHE_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Maximum number of entries in one page of an audit query.
 pub const SEARCH_PAGE_MAX: usize = 1_000;
-/// Maximum size of the leaves and bodies that one replica contributes to a page of results. A
-/// single entry may exceed it.
+/// Maximum total size of the audit records that one replica contributes to a page of results. A
+/// single record may exceed it.
 pub const SEARCH_BYTES_MAX: usize = 2 * 1024 * 1024;
-/// Maximum number of frames that one replica reads for a page of results (at most 64 KiB each, 16
-/// MiB in total). The search resumes on the next page.
+/// Maximum number of frames (blocks of audit records in a segment file) that one replica reads for
+/// a page of results. A frame has at most 64 KiB, so this is 16 MiB in total. The search resumes on
+/// the next page.
 pub const SEARCH_FRAMES_MAX: usize = 256;
 /// Maximum number of segment indexes that one replica reads for a page of results. The search
 /// resumes on the next page.
@@ -323,13 +342,14 @@ pub const SEAL_LAG_BYTES_MAX: u64 = 64 * 1024 * 1024;
 /// Beyond this limit, idle agents are evicted from the tenant that has the most agents, and they
 /// are treated as new if they return. Agents that are under a hold or terminated are never evicted.
 pub const AGENTS_PER_GROUP_MAX: usize = 131_072;
-/// Hard capacity of a partition's agent table. A tenant that exceeds its fair share of this
-/// capacity cannot add new agents. Only agents that are under a hold or terminated can fill the
-/// table this far, because they are never evicted.
+/// Absolute maximum number of agents in a partition's agent table. The table can grow beyond
+/// [`AGENTS_PER_GROUP_MAX`] only because agents that are under a hold or terminated are never
+/// evicted. A tenant that exceeds its fair share of this maximum cannot add new agents.
 pub const AGENTS_STOPPED_MAX: usize = 2 * AGENTS_PER_GROUP_MAX;
-/// Depth of the seed tree from which the encryption keys of data subjects are derived. Erasing a
-/// subject adds up to this many seeds (about 110 B each) in each partition that has records about
-/// the subject.
+/// Depth of the binary tree of secrets (*seeds*) from which the encryption key of each data subject
+/// (an agent or person) is derived. Erasing a subject replaces one stored seed with the seeds that
+/// all other subjects need. This adds up to `SEED_DEPTH` seeds (about 110 B each) in each partition
+/// that has records about the subject.
 pub const SEED_DEPTH: u8 = 48;
 /// Maximum number of erasures that have not been confirmed as complete (about 150 B each on every
 /// node).
@@ -339,8 +359,8 @@ pub const OVERLAP_S_MAX: u64 = 366 * 24 * 3_600;
 /// Default time for which the old and new signing keys are both valid (one week). Verifiers fetch
 /// the new key during this time.
 pub const OVERLAP_S_DEFAULT: u64 = 7 * 24 * 3_600;
-/// Maximum number of a partition's retired key-encryption keys that are awaiting destruction.
-/// Beyond this limit, the next erasure waits.
+/// Maximum number of a partition's retired key-encryption keys that are awaiting destruction. Every
+/// erasure retires the current key, so the next erasure must wait once this limit is reached.
 pub const RETIRED_KEKS_MAX: usize = 16;
 /// Maximum number of active legal holds.
 pub const LEGAL_HOLDS_ACTIVE_MAX: usize = 256;
@@ -348,8 +368,9 @@ pub const LEGAL_HOLDS_ACTIVE_MAX: usize = 256;
 pub const RETENTION_S_MIN: u64 = 3_600;
 /// Maximum finite retention period (100 years of 366 days).
 pub const RETENTION_S_MAX: u64 = 100 * 366 * 86_400;
-/// How long expired bodies stay on disk, in seconds of log time. This grace period lets a newly
-/// placed legal hold reach the partition.
+/// How long the bodies of audit records stay on disk after they have expired, measured by the
+/// timestamps in the partition's log. This grace period gives a newly placed legal hold time to
+/// reach the partition before they are deleted.
 pub const RETENTION_GRACE_S: u64 = 3_600;
 /// Maximum length of `data_subject`, the person's name in an action's context.
 pub const DATA_SUBJECT_BYTES_MAX: usize = 256;
@@ -361,14 +382,16 @@ pub const TEXT_QUERY_WORDS_MAX: usize = 16;
 /// Maximum size of the text indexes that a replica reads for one response. A single index may
 /// exceed it.
 pub const SEARCH_TEXT_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// Maximum number of bodies that a full-text query decrypts before it returns a partial page.
+/// Maximum number of audit record bodies that a full-text query decrypts before it returns a
+/// partial page.
 pub const TEXT_BODIES_MAX: usize = 4_096;
 
 const _: () = {
     // The store must always have room for the active, previous, canary and shadow bundles, plus a
     // new bundle.
     assert!(POLICY_BUNDLES_MAX >= 5 && POLICY_STORE_BYTES_MAX >= 5 * POLICY_BYTES_MAX);
-    // A partition must store all approvals that an agent created in the last hour.
+    // A partition must store all approvals that an agent created in the last hour, because the
+    // number of approvals per hour is limited.
     assert!(APPROVAL_KEPT_S >= 3_600 && APPROVAL_TTL_S_DEFAULT <= APPROVAL_TTL_S_MAX);
     assert!(APPROVALS_PENDING_PER_AGENT_MAX <= APPROVALS_PER_AGENT_HOUR_MAX);
     assert!(BODY_BYTES_DEFAULT <= BODY_BYTES_MAX);
@@ -380,13 +403,15 @@ const _: () = {
     // At 15,000 decisions per second, a partition must still store each request id for as long as
     // SDKs retry it.
     assert!(IDEMPOTENCY_ENTRIES_MAX as u64 > 15_000 * CLIENT_RETRY_MS_MAX / 1_000);
-    // Each queued action may belong to a different agent.
+    // The leader must be able to keep an agent in memory for every queued action, because each
+    // action may belong to a different agent.
     assert!(ACTORS_PER_GROUP_MAX >= WAITING_PER_GROUP_MAX);
     assert!(BATCH_ACTIONS_MAX * 4 < WAITING_PER_GROUP_MAX && TENANTS_OPEN_MAX < TENANTS_MAX);
     assert!(DEADLINE_DEFAULT_MS <= DEADLINE_MAX_MS);
     assert!(DEADLINE_MAX_MS < CLIENT_RETRY_MS_MAX);
-    // Partition clocks may differ by the clock error, and an entry may be in flight for a full
-    // deadline.
+    // An hour's statistics must not become final too early. The clocks of different partitions may
+    // disagree by the permitted clock error, and an entry may be in flight for as long as a
+    // request's deadline.
     assert!(STATS_FINAL_AFTER_MS > 2 * CLOCK_ERROR_MS_MAX + DEADLINE_DEFAULT_MS);
     assert!(SLA_PAGE_MAX * 13 * 1024 < FRAME_BYTES_MAX);
     assert!(SEGMENT_LEAVES_MAX.is_power_of_two());

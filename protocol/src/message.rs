@@ -22,7 +22,8 @@ pub const LEADER_HEADER: &str = "nethical-leader";
 pub const KIND_DECIDE: u16 = 1;
 /// Node → client: the responses, in request order.
 pub const KIND_DECIDED: u16 = 2;
-/// Node → client: the request was rejected. The connection stays open if the framing is intact.
+/// Node → client: the request was rejected. The connection stays open unless the request's frame
+/// itself was malformed.
 pub const KIND_PROBLEM: u16 = 3;
 /// Client → node: the actual usage that settles a reservation.
 pub const KIND_SETTLE: u16 = 4;

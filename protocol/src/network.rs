@@ -43,8 +43,8 @@ impl FromStr for Network {
         let network = text.parse::<IpNet>().or_else(|_| text.parse::<IpAddr>().map(IpNet::from));
         let network = network.map_err(|_| format!("{text:?} is not a network such as 10.0.0.7 or 10.0.0.0/8"))?;
         Ok(Self(match (network.trunc(), network.network().to_canonical()) {
-            // The subtraction cannot underflow: the network address is still IPv4-mapped only if
-            // the prefix covers its 96 leading bits.
+            // The subtraction cannot underflow. An IPv4-mapped address starts with a fixed 96-bit
+            // pattern, and a shorter prefix would have cleared part of that pattern.
             (IpNet::V6(mapped), IpAddr::V4(address)) => Ipv4Net::new_assert(address, mapped.prefix_len() - 96).into(),
             (network, _) => network,
         }))

@@ -1,5 +1,6 @@
 //! Probes that let the simulator observe production code, inject faults and enable planted bugs. A
-//! planted bug is a deliberate defect that proves that the simulator's checks can fail.
+//! planted bug is a deliberate defect that is used to prove that the simulator's checks catch real
+//! bugs.
 //!
 //! Probes are compiled into the `dev` profile, so that the node, the tests and the simulator share
 //! one build. An optimised simulator build needs the `probes` feature. In all other builds, every
@@ -33,16 +34,18 @@ pub enum Point {
 pub trait Probes {
     /// Returns `true` if the planted bug is enabled.
     fn planted(&self, bug: &'static str) -> bool;
-    /// Returns the value of a tunable constant for this run. `default` is the production value. All
-    /// nodes get the same value.
+    /// Returns the value of a tunable constant for this simulation run. `default` is the production
+    /// value. All simulated nodes get the same value.
     fn knob(&self, name: &'static str, default: u64) -> u64;
     /// Returns `true` if the code must take an unusual but valid path at this point.
     fn buggify(&self, name: &'static str) -> bool;
-    /// Reports an event that must occur at least once in a simulation campaign.
+    /// Reports an event that must occur at least once across a set of simulation runs, which shows
+    /// that the runs exercise this code.
     fn sometimes(&self, name: &'static str);
     /// Reports an invariant violation.
     fn violated(&self, name: &'static str, detail: fmt::Arguments<'_>);
-    /// Reports values for the invariant checks, in the order documented for `name`.
+    /// Reports values that the simulator uses to check its invariants. `facts` must be in the order
+    /// that `sim/src/catalog.rs` documents for `name`.
     fn observe(&self, name: &'static str, facts: &[u64]);
     /// Returns what the code must do at the named fault injection point.
     fn point(&self, name: &'static str) -> Point;

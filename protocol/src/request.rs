@@ -1,9 +1,10 @@
-//! Parser for decision requests in the nested AuthZEN form, the flat form, or a mix of both.
+//! Parser for decision requests. A request can use the nested form of the AuthZEN standard (a
+//! subject, an action and a resource), a flat form with top-level fields, or a mix of both.
 //!
-//! The parser never silently drops a field. It accepts arguments under all the names that common
-//! agent protocols use. Caller-defined fields are moved into the context, where detectors scan
-//! them. Any other field causes an error that names it. The HTTP API, command files and the SDK all
-//! use this one parser.
+//! The parser never silently drops a field. It accepts a call's arguments under all the field names
+//! that common agent protocols use. Caller-defined fields are moved into the action's context,
+//! where detectors scan them. Any other field causes an error that names the field. The HTTP API,
+//! command files and the SDK all use this one parser.
 
 use std::borrow::Cow;
 
@@ -30,8 +31,8 @@ pub use join::{joined, object};
 pub use options::Mode;
 pub use person::{person_in, user_in};
 
-/// The tenant used for callers whose protocol has no concept of tenants. The response includes this
-/// name.
+/// The tenant used for callers whose protocol has no concept of tenants. The response to such a
+/// caller includes this tenant name.
 pub const TENANT_DEFAULT: &str = "default";
 /// Header in a node's response to a coding agent's hook. Its value is the decision id, `none` if
 /// the event needed no decision, or `failed`. The header shows that the response came from a node,
@@ -39,8 +40,8 @@ pub const TENANT_DEFAULT: &str = "default";
 pub const HOOK_DECISION_HEADER: &str = "nethical-decision";
 /// Name of the event that notifies a node that a hook was removed from an agent's settings.
 pub const HOOK_REMOVED_EVENT: &str = "NethicalHookRemoved";
-/// The action name that MCP's AuthZEN binding uses for all tool calls. The tool name is then in the
-/// resource id.
+/// The action name that all MCP tool calls have when they are expressed as AuthZEN requests. In
+/// such a request, the resource id contains the tool name.
 const MCP_CALL: &str = "tools/call";
 
 /// How the parser handles missing and unknown fields.
@@ -51,11 +52,11 @@ pub enum Strictness {
     /// Follows AuthZEN 1.0. The kind defaults to `tool_call` and the tenant to [`TENANT_DEFAULT`].
     /// Unknown fields are accepted, as section 10.1 of that specification requires.
     AuthZen,
-    /// For example actions in files. Like `Native`, but the tenant and agent are optional.
+    /// Used for the sample actions in files. Like `Native`, but the tenant and agent are optional.
     Example,
 }
 
-/// Optional timestamp of a request, for request ids that do not contain one.
+/// The optional timestamp of a request. It is used if the request id does not contain a timestamp.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(untagged)]
 pub enum IssuedAt {
@@ -226,7 +227,7 @@ impl<'a> ExtraFields<'a> {
     }
 
     /// Adds the collected fields to the context. A context that is not an object is returned
-    /// unchanged and rejected later.
+    /// unchanged, and a later validation step rejects it.
     fn context(self, given: Option<&RawValue>) -> Result<String, Problem> {
         let given = given.map_or("{}", RawValue::get);
         if self.kept.is_empty() || !given.starts_with('{') {
@@ -250,8 +251,8 @@ fn costs(mut cost: JsonFields<'_>) -> Result<Vec<Cost>, Problem> {
     }
 }
 
-/// Parses the cost for one unit. A number is charged immediately, and an object with `reserve` and
-/// `ttl_s` is reserved until the client reports the outcome.
+/// Parses the cost for one unit. A plain number is an amount to charge immediately. An object with
+/// `reserve` and `ttl_s` is an amount to reserve until the client reports the action's outcome.
 fn amount(place: &str, unit: &str, raw: &RawValue) -> Result<Cost, Problem> {
     let counted = |raw: &RawValue| {
         let amount = money::cost(unit, raw.get().trim_matches('"'));

@@ -1,8 +1,8 @@
-//! Consistent hashing, used to assign slots to a home's initial partitions and Raft groups to
+//! Consistent hashing, used to assign hash slots to a home's initial partitions, and Raft groups to
 //! nodes.
 //!
-//! Every node computes the same ring, because points are hashed from raw bytes with fixed SipHash
-//! keys and inserted in sorted order.
+//! Every node computes the same hash ring, because the points on the ring are hashed from raw bytes
+//! with fixed SipHash keys and inserted in sorted order.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{Hash, Hasher};
@@ -71,10 +71,11 @@ fn ring_of(owners: impl IntoIterator<Item = u64>) -> HashRing<Point> {
     ring
 }
 
-/// Returns the ring's `count` distinct owners in clockwise order, starting from `key`.
+/// Returns the ring's `count` distinct owners in clockwise order, starting from `key`. An owner is
+/// the node or partition that a point on the ring belongs to.
 fn walk(ring: &HashRing<Point>, count: usize, key: &[u8]) -> Vec<u64> {
-    // The first 16 points per owner almost always include every owner. If they do not, walk the
-    // whole ring.
+    // Walking `16 * count` points almost always finds every owner. If it does not, walk the whole
+    // ring.
     let all = ring.len().saturating_sub(1);
     for points in [(count * 16).min(all), all] {
         let mut seen = BTreeSet::new();
@@ -88,8 +89,9 @@ fn walk(ring: &HashRing<Point>, count: usize, key: &[u8]) -> Vec<u64> {
     Vec::new()
 }
 
-/// Builds a home's initial slot table by assigning the 4,096 slots to `partitions`, which must not
-/// be empty. After bootstrap, the table is replicated state and changes only through handoffs.
+/// Builds a home's initial slot table by assigning the 4,096 hash slots to `partitions`, which must
+/// not be empty. After bootstrap, the table is replicated state. It then changes only through
+/// handoffs, which migrate slots between partitions.
 pub fn fill_slots(partitions: &[GroupId]) -> Vec<GroupId> {
     let ring = ring_of(partitions.iter().map(|group| u64::from(group.0)));
     (0..SLOTS)
@@ -102,8 +104,9 @@ pub fn fill_slots(partitions: &[GroupId]) -> Vec<GroupId> {
         .collect()
 }
 
-/// Returns the preference list of each group, as in Dynamo (DeCandia et al., SOSP 2007, section
-/// 4.3). The list contains all nodes in clockwise order from the group's position on the ring.
+/// Returns the preference list of each Raft group, as in Dynamo (DeCandia et al., SOSP 2007,
+/// section 4.3). The list contains all nodes in clockwise order from the group's position on the
+/// ring.
 pub fn preference_lists(
     groups: impl IntoIterator<Item = GroupId>,
     nodes: impl IntoIterator<Item = NodeId>,

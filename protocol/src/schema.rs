@@ -1,6 +1,6 @@
 //! Types that exist only to describe JSON in the OpenAPI document. They are used for fields whose
 //! Rust type is less specific than the values that the API accepts or returns. A field refers to
-//! one with `#[schema(value_type = …)]`.
+//! one of these types with `#[schema(value_type = …)]`.
 
 /// Declares types that describe JSON and are never constructed.
 #[macro_export]

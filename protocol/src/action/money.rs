@@ -3,7 +3,8 @@
 //!
 //! Limits count in integers only, so a currency is always counted in millionths, in a unit with the
 //! suffix `_micros`. Other units cannot have fractions. A limit with more decimal places than its
-//! unit supports is rejected. A cost is rounded up instead, because it has already been spent.
+//! unit supports is rejected. A cost with too many decimal places is rounded up instead, because
+//! the amount has already been spent and must be counted.
 
 use std::borrow::Cow;
 

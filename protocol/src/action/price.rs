@@ -20,7 +20,8 @@ pub const OUTPUT: &str = "tokens.output";
 pub const CACHE_READ: &str = "tokens.cache_read";
 /// Unit for input tokens that were written to the provider's cache.
 pub const CACHE_WRITE: &str = "tokens.cache_write";
-/// Unit that a caller reserves to indicate that it will report when the action finishes.
+/// Unit that a caller reserves to indicate that it will report when the action finishes. This lets
+/// concurrency limits count an action that has no other costs to reserve.
 pub const IN_FLIGHT: &str = "in_flight";
 /// All units defined in this module.
 pub const UNITS: [&str; 6] = [TOKENS, INPUT, OUTPUT, CACHE_READ, CACHE_WRITE, IN_FLIGHT];
@@ -29,7 +30,8 @@ pub const UNITS: [&str; 6] = [TOKENS, INPUT, OUTPUT, CACHE_READ, CACHE_WRITE, IN
 pub const INPUT_TOKENS_DEFAULT: u64 = 200_000;
 /// Number of output tokens to reserve if neither the call nor the price table specifies a maximum.
 pub const OUTPUT_TOKENS_DEFAULT: u64 = 32_768;
-/// Maximum price per million tokens, in millionths. It equals one million units of the currency.
+/// Maximum price per million tokens, in millionths of a currency unit. For dollars, the maximum is
+/// $1,000,000.
 const RATE_MAX: u64 = 1_000_000_000_000;
 const MILLION: u128 = 1_000_000;
 

@@ -45,7 +45,8 @@ pub struct AgentView {
     pub actions: u64,
     /// Number of the agent's actions that were not allowed.
     pub denied: u64,
-    /// Number of the agent's actions that had a violation.
+    /// Number of the agent's actions that had a violation: a detector finding with a severity of
+    /// 250 or more, or a block by the policy.
     pub violations: u64,
 }
 
@@ -71,8 +72,9 @@ word_enum! {
 pub struct AgentQuery {
     /// Return only agents of this tenant.
     pub tenant: Option<String>,
-    /// Return only agents in this home. By default, all homes that the node may read are included,
-    /// and the other homes are listed in `remote_homes`.
+    /// Return only agents in this home (a named set of partitions). By default, the response covers
+    /// all homes that data residency allows this node to read, and lists the other homes in
+    /// `remote_homes`.
     pub home: Option<String>,
     /// Return only agents in this state.
     pub state: Option<AgentStatus>,
@@ -93,7 +95,8 @@ pub struct AgentList {
     pub agents: Vec<ListedAgent>,
     /// Partitions that did not respond. Their agents are missing from the list.
     pub missing_partitions: Vec<u32>,
-    /// Homes that are omitted because data residency does not allow this node to read them.
+    /// Homes (sets of partitions) that are omitted because data residency does not allow this node
+    /// to read them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub remote_homes: Vec<RemoteHome>,
     /// Pass this value as `cursor` to get the next page. Absent on the last page.
@@ -110,6 +113,7 @@ pub struct ListedAgent {
     /// True if the agent's name is unknown.
     #[serde(default, skip_serializing_if = "is_default")]
     pub unnamed: bool,
-    /// Log time of the agent's most recent action or hold, in nanoseconds since 1970.
+    /// Time of the agent's most recent action or of the most recent hold on it, in nanoseconds
+    /// since 1970, according to the Raft leader's clock (log time).
     pub last_ns: u64,
 }

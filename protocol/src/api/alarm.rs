@@ -46,7 +46,7 @@ pub struct AlarmView {
     /// Severity from 0 to 1000, based on how far the observed number is from the baseline.
     #[schema(maximum = 1000)]
     pub severity: u16,
-    /// Number of agents involved. This includes only the agents that were counted.
+    /// Number of involved agents that have been counted so far.
     pub agents: u64,
     /// The names of some of the agents involved. An agent whose name is unknown is identified by
     /// its keyed id, the pseudonym used in the audit trail.
@@ -55,9 +55,11 @@ pub struct AlarmView {
     pub baseline: u64,
     /// Number of agents at which the alarm is raised.
     pub threshold: u64,
-    /// Log time at which the alarm was raised, in nanoseconds since 1970.
+    /// Time at which the alarm was raised, in nanoseconds since 1970, according to the Raft
+    /// leader's clock (log time).
     pub first_ns: u64,
-    /// Log time of the most recent action that contributed to the alarm, in nanoseconds since 1970.
+    /// Time of the most recent action that contributed to the alarm, in nanoseconds since 1970,
+    /// according to the Raft leader's clock (log time).
     pub last_ns: u64,
     /// The nodes that raised the alarm.
     pub nodes: Vec<u64>,

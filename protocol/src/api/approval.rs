@@ -67,8 +67,9 @@ pub struct DenyRequest {
 pub struct ApprovalQuery {
     /// Return only approvals of this tenant.
     pub tenant: Option<String>,
-    /// Return only approvals in this home. By default, all homes that the node may read are
-    /// included, and the other homes are listed in `remote_homes`.
+    /// Return only approvals in this home (a named set of partitions). By default, the response
+    /// covers all homes that data residency allows this node to read, and lists the other homes in
+    /// `remote_homes`.
     pub home: Option<String>,
     /// Return only approvals in this state.
     #[schema(value_type = Option<schema::ApprovalState>)]
@@ -88,7 +89,8 @@ pub struct ApprovalList {
     pub approvals: Vec<ApprovalView>,
     /// Partitions that did not respond. Their approvals are missing from the list.
     pub missing_partitions: Vec<u32>,
-    /// Homes that are omitted because data residency does not allow this node to read them.
+    /// Homes (sets of partitions) that are omitted because data residency does not allow this node
+    /// to read them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub remote_homes: Vec<RemoteHome>,
     /// Pass this value as `cursor` to get the next page. Absent on the last page.
@@ -104,8 +106,8 @@ pub struct ApprovalView {
     /// The approval's state: `pending`, `approved`, `denied`, `expired`, `used` or `closed`.
     #[schema(value_type = schema::ApprovalState)]
     pub state: String,
-    /// True if the policy has changed since the approval was created. Approving it would then not
-    /// allow the action.
+    /// True if the policy has changed since the approval was created. In that case, the action is
+    /// not allowed even if an approver approves it.
     #[serde(default, skip_serializing_if = "is_default")]
     pub invalidated: bool,
     /// The agent's tenant. Absent if this node cannot decrypt the body of the audit record.
@@ -117,13 +119,16 @@ pub struct ApprovalView {
     pub action: Option<crate::json::Json>,
     /// The reasons why the action was escalated.
     pub reasons: Vec<Reason>,
-    /// Log time at which the approval was created, in nanoseconds since 1970.
+    /// Time at which the approval was created, in nanoseconds since 1970, according to the Raft
+    /// leader's clock (log time).
     pub opened_at_ns: u64,
-    /// Log time at which the approval expires, in nanoseconds since 1970.
+    /// Time at which the approval expires, in nanoseconds since 1970, according to the Raft
+    /// leader's clock (log time).
     pub expires_at_ns: u64,
     /// Id of the audit record of the approver's answer.
     pub decided_in: Option<DecisionId>,
-    /// Id of the decision that used the approval, or of the audit record of its expiry.
+    /// Id of the decision that used the approval. If the approval expired instead, this is the id
+    /// of the audit record of the expiry.
     pub ended_in: Option<DecisionId>,
     /// Name of the approver.
     pub approver: Option<String>,
@@ -134,8 +139,8 @@ pub struct ApprovalView {
     pub scope: Option<ApprovalScope>,
     /// Number of actions that the approval can still allow. Present only in the state `approved`.
     pub uses_left: Option<u32>,
-    /// True if the request repeated an earlier answer. `decided_in` then refers to the audit record
-    /// of the earlier answer.
+    /// True if this request to approve or deny repeated an answer that was already recorded.
+    /// `decided_in` then refers to the audit record of the earlier answer.
     #[serde(default, skip_serializing_if = "is_default")]
     pub replayed: bool,
 }

@@ -17,15 +17,18 @@ operations! {
 
     /// Allow restarted partitions to resume decisions when the backup is unreachable.
     ///
-    /// The caller confirms that no data directory was restored from an older copy. The request is
-    /// refused if the backup has already shown that a data directory was rolled back. Until it
-    /// resumes, a restarted cluster accepts only the admin token.
+    /// After a restart, partitions make no decisions until a comparison with the backup shows that
+    /// no data directory was replaced with an older copy. With this request, the caller confirms
+    /// that fact instead. The request is refused if the backup has already shown that a data
+    /// directory is an older copy. A restarted cluster accepts only the admin token until it
+    /// resumes decisions.
     ConfirmDisks: POST "/v1/cluster/confirm/disks" -> Confirmed, Operate in cluster;
 
     /// Allow partitions to resume decisions after a large forward clock jump.
     ///
     /// The caller confirms that the nodes' clocks are correct, although they are far ahead of the
-    /// last log time. Log time cannot be moved back afterwards.
+    /// latest timestamp in the Raft log (log time). Log time then advances to match the clocks, and
+    /// cannot be moved back afterwards.
     ConfirmClock: POST "/v1/cluster/confirm/clock" -> Confirmed, Operate in cluster;
 }
 
@@ -46,11 +49,13 @@ pub struct BackupStatus {
     pub ok: bool,
     /// URL of the main backup store. Null if no backup is configured on the responding node.
     pub url: Option<String>,
-    /// The cluster's era, which starts at 1 and increases by one with each restore.
+    /// The cluster's era, a number that starts at 1 and increases by one with each restore from
+    /// backup.
     pub era: u32,
     /// Time of the last successful `nethical backup verify`, in nanoseconds since 1970.
     pub verified_ns: Option<u64>,
-    /// The backup status of the control group and of each partition.
+    /// The backup status of each partition, and of the control group, which stores the cluster's
+    /// configuration.
     pub partitions: Vec<PartitionBackup>,
 }
 
@@ -75,7 +80,7 @@ pub struct PartitionBackup {
     pub leader: Option<u64>,
     /// Number of the partition's audit entries in the backup.
     pub entries: u64,
-    /// The control revision that the backup contains.
+    /// The revision (sequence number) of the cluster's configuration that the backup contains.
     pub revision: u64,
     /// Time up to which the backup is complete, in nanoseconds since 1970. Null if there is no
     /// backup.
@@ -83,7 +88,8 @@ pub struct PartitionBackup {
     /// True if the backup contains everything that the leader had applied at the time of the
     /// request.
     pub current: bool,
-    /// True if the partition is not backed up because no store is within the residency of its home.
+    /// True if the partition is not backed up because no backup store is in a region where the
+    /// partition's data may be stored.
     pub excluded: bool,
     /// The reason why the backup is not being kept up to date.
     pub problem: Option<String>,

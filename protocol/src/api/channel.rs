@@ -38,19 +38,20 @@ word_enum! {
         ApprovalOpened = "approval.opened",
         /// An approval is still pending, and only a fifth of its lifetime remains.
         ApprovalExpiring = "approval.expiring",
-        /// An approval was approved, denied, or answered by the user at the agent's own prompt.
+        /// An approver approved or denied an action, or the agent's user answered the agent's own
+        /// confirmation prompt.
         ApprovalDecided = "approval.decided",
         /// An approval expired.
         ApprovalExpired = "approval.expired",
-        /// A hold was placed on more than one agent.
+        /// A hold (kill switch) was placed on more than one agent.
         HoldPlaced = "hold.placed",
-        /// A hold on more than one agent was lifted.
+        /// A hold (kill switch) on more than one agent was lifted.
         HoldLifted = "hold.lifted",
         /// An administrator or a quarantine rule quarantined an agent.
         AgentQuarantined = "agent.quarantined",
         /// A policy terminated an agent.
         AgentTerminated = "agent.terminated",
-        /// An agent was released.
+        /// An agent was released from a hold, such as a quarantine.
         AgentReleased = "agent.released",
         /// A budget is 80% or 95% spent.
         LimitWarning = "limit.warning",
@@ -58,7 +59,7 @@ word_enum! {
         LimitExhausted = "limit.exhausted",
         /// An alarm was raised.
         AlarmRaised = "alarm.raised",
-        /// A policy bundle was activated.
+        /// A version of the policy (a bundle) was activated.
         PolicyActivated = "policy.activated",
         /// An action was decided by a rule that has the `notify` obligation.
         ActionNotify = "action.notify",
@@ -113,13 +114,13 @@ pub struct ChannelRequest {
     /// The event types that the channel receives. An empty list selects all types.
     #[serde(default)]
     pub events: Vec<EventType>,
-    /// The approver groups that the channel notifies. If set, the channel receives only the
-    /// approvals that rules assign to these groups.
+    /// The approver groups that the channel notifies. If set, the channel is notified of an
+    /// approval only if a policy rule assigns the approval to one of these groups.
     #[serde(default)]
     #[schema(max_items = 16)]
     pub approvers: Vec<String>,
-    /// If true, messages include the arguments of actions, with secrets and personal data masked. A
-    /// later erasure does not affect messages that were already sent.
+    /// If true, messages include the arguments of actions, with secrets and personal data masked.
+    /// Erasing an action's audit record later does not affect messages that were already sent.
     #[serde(default)]
     pub arguments: bool,
 }
@@ -160,7 +161,7 @@ pub struct ChannelSpec {
 #[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ChannelAck {
-    /// The acknowledgement status of the change.
+    /// Whether all partitions have acknowledged the change.
     #[serde(flatten)]
     pub ack: ControlAck,
     /// The signing secret that the cluster generated for a new webhook. It is shown only once.
@@ -213,7 +214,7 @@ pub struct ChannelView {
 pub struct FailedDelivery {
     /// Id of the event's audit entry.
     pub entry: DecisionId,
-    /// Log time of the audit entry, in RFC 3339 format.
+    /// Time of the audit entry according to the Raft leader's clock (log time), in RFC 3339 format.
     pub at: String,
     /// The reason why the last attempt failed.
     pub error: String,

@@ -49,7 +49,7 @@ operations! {
     ///
     /// Nodes fetch the issuer's signing keys in the background.
     /// The [SSO guide](../how-to/sso.md#map-claims-to-roles)
-    /// explains how to configure grants.
+    /// explains how to map claims to roles.
     PutIssuer: PUT "/v1/issuers/{name}" (name: String) body: Json IssuerSpec, -> ControlAck,
         Operate in cluster, pending if ControlAck::is_pending;
 
@@ -138,13 +138,15 @@ pub struct KeySpec {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(max_items = 16)]
     pub groups: Vec<String>,
-    /// The home to assign these agents to, regardless of which credential they use. The assignment
-    /// is added permanently to the tenant's `agent_homes`, which requires the `cluster_admin` role.
+    /// The home (a named set of partitions) to assign the agents in `agents` to. The assignment
+    /// applies regardless of which credential the agents use, and is added permanently to the
+    /// tenant's `agent_homes`. Setting this field requires the `cluster_admin` role.
     pub home: Option<String>,
     /// Seconds until the credential expires. 0 means that it never expires.
     #[serde(default, skip_serializing_if = "is_default")]
     pub ttl_s: u64,
-    /// The URI or DNS name in a client certificate to authenticate with, instead of an API key.
+    /// If set, the credential is a client certificate instead of an API key. The value is the URI
+    /// or DNS name that the certificate must contain.
     pub certificate: Option<String>,
 }
 
@@ -168,7 +170,7 @@ pub struct RevokeSpec {
 /// Result of revoking a credential or removing an issuer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Revocation {
-    /// The acknowledgement status of the change.
+    /// Whether all partitions have acknowledged the change.
     #[serde(flatten)]
     pub ack: ControlAck,
     /// Other active credentials that were revoked as a result.
@@ -224,7 +226,7 @@ pub struct NewKey {
     pub key: Option<String>,
     /// The details of the credential.
     pub credential: KeyView,
-    /// The acknowledgement status of the change.
+    /// Whether all partitions have acknowledged the change.
     pub ack: ControlAck,
 }
 

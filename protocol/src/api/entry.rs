@@ -25,22 +25,26 @@ operations! {
 
     /// Show an unmasked audit entry, and record who viewed it.
     ///
-    /// All other operations mask personal data for browser login sessions. The access is recorded
-    /// as a notice with the outcome `revealed`. Repeated requests with the same credential within
-    /// one minute share one notice.
+    /// All other operations mask personal data for users who are logged in with a browser. The
+    /// access is recorded as an audit entry of kind `notice` with the outcome `revealed`. Repeated
+    /// requests with the same credential within one minute are recorded only once.
     RevealEntry: POST "/v1/audit/entries/{decision_id}/reveal" (decision_id: DecisionId) -> EntryView,
         Read in [decision_id];
 
-    /// Get a receipt that proves that a decision is included in a published checkpoint.
+    /// Get a receipt that proves that a decision is in the audit log.
     ///
-    /// The checkpoint is cosigned by every replica that stores the decision.
+    /// The receipt shows that the decision is included in a published checkpoint, which is a signed
+    /// statement of the log's size and root hash. Every replica that stores the decision also signs
+    /// the checkpoint.
     GetReceipt: GET "/v1/audit/receipts/{decision_id}" (decision_id: DecisionId) -> ReceiptView, Read in [decision_id];
 
-    /// Get a range of audit leaves and their encrypted bodies, exactly as stored.
+    /// Get a range of audit records exactly as stored.
+    ///
+    /// Each record consists of a Merkle tree leaf and an encrypted body.
     GetRawLeaves: GET "/v1/audit/raw/{partition}" (partition: GroupId) query: RawLeavesQuery, -> RawLeaves, Read in cluster;
 }
 
-/// Query parameters that select consecutive leaves of one audit log.
+/// Query parameters that select consecutive records (Merkle tree leaves) of one audit log.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct RawLeavesQuery {
@@ -60,8 +64,9 @@ pub struct EntryQuery {
     pub group: Option<u32>,
     /// Return only entries of this tenant.
     pub tenant: Option<String>,
-    /// Return only entries in this home. By default, all homes that the node may read are included,
-    /// and the other homes are listed in `remote_homes`.
+    /// Return only entries in this home (a named set of partitions). By default, the response
+    /// covers all homes that data residency allows this node to read, and lists the other homes in
+    /// `remote_homes`.
     pub home: Option<String>,
     /// Return only entries of this agent. Requires `tenant`.
     pub agent: Option<String>,
@@ -69,13 +74,12 @@ pub struct EntryQuery {
     pub session: Option<String>,
     /// Return only entries with this action name. Requires `tenant`.
     pub tool: Option<String>,
-    /// Start of the log time range, inclusive: a date, an RFC 3339 timestamp, or nanoseconds since
+    /// Start of the time range, inclusive: a date, an RFC 3339 timestamp, or nanoseconds since
     /// 1970.
     #[serde(rename = "from", deserialize_with = "crate::time::deserialize")]
     #[schema(value_type = Option<String>)]
     pub from_ns: Option<u64>,
-    /// End of the log time range, exclusive: a date, an RFC 3339 timestamp, or nanoseconds since
-    /// 1970.
+    /// End of the time range, exclusive: a date, an RFC 3339 timestamp, or nanoseconds since 1970.
     #[serde(rename = "to", deserialize_with = "crate::time::deserialize")]
     #[schema(value_type = Option<String>)]
     pub to_ns: Option<u64>,
@@ -136,7 +140,8 @@ impl EntryQuery {
 /// One page of audit entries.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct EntryPage {
-    /// The entries, ordered by log time. Entries of the same partition are ordered by leaf index.
+    /// The entries, ordered by their timestamps. Entries of the same partition are ordered by their
+    /// position in its audit log.
     pub entries: Vec<EntryView>,
     /// The position after this page. Repeat the query with this cursor to continue from there,
     /// either immediately or after new entries have been written.
@@ -147,7 +152,8 @@ pub struct EntryPage {
     /// Partitions for which no replica responded. Their entries are returned on a later page.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub missing_partitions: Vec<u32>,
-    /// Homes that are omitted because data residency does not allow this node to read them.
+    /// Homes (sets of partitions) that are omitted because data residency does not allow this node
+    /// to read them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub remote_homes: Vec<RemoteHome>,
     /// One cursor per entry, if the query requested them. Repeating the query with one of these
@@ -156,16 +162,17 @@ pub struct EntryPage {
     pub cursors: Vec<String>,
 }
 
-/// A home that is omitted from a response because the responding node is outside the home's
-/// residency. To read it, send the same query to one of its `endpoints`, with the `home` parameter.
+/// A home (a named set of partitions) that is omitted from a response because its data must stay in
+/// regions other than the responding node's. To read that data, send the same query to one of the
+/// home's `endpoints`, and add the `home` parameter.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RemoteHome {
     /// The home's name.
     pub home: String,
     /// The home's partitions. They are also listed in the response's `missing_partitions`.
     pub partitions: Vec<u32>,
-    /// Listeners within the home's residency, in order of preference. Each is an `http://`,
-    /// `https://` or `quic://host:port` URL.
+    /// Addresses of nodes in the regions where the home's data is allowed, in order of preference.
+    /// Each is an `http://`, `https://` or `quic://host:port` URL.
     pub endpoints: Vec<String>,
 }
 
@@ -179,13 +186,15 @@ pub struct EntryView {
     /// `reservation-ended`, `approval-decided`, `denials-repeated`, `subjects-erased` or `notice`.
     #[schema(value_type = schema::EntryKind)]
     pub kind: String,
-    /// Log time of the entry, in nanoseconds since 1970.
+    /// Time of the entry, in nanoseconds since 1970, according to the Raft leader's clock (log
+    /// time).
     pub at_ns: u64,
     /// The RFC 6962 leaf hash, in hexadecimal.
     pub leaf_hash: String,
     /// The decision as it was returned to the caller. Absent for other kinds of entries.
     pub decision: Option<Decision>,
-    /// The decrypted body, which contains the action or the reason for a hold.
+    /// The entry's decrypted body. It contains the action or, for a hold (kill switch), the reason
+    /// for the hold.
     #[schema(value_type = Option<Value>)]
     pub body: Option<Json>,
     /// The reason why the body is missing: `erased`, `expired`, or temporarily `unavailable`.
@@ -202,7 +211,7 @@ pub struct EntryView {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct EntryDetails {
-    /// Log time of the entry, in RFC 3339 format.
+    /// Time of the entry according to the Raft leader's clock (log time), in RFC 3339 format.
     pub at: String,
     /// The tenant's name.
     pub tenant: Option<String>,
@@ -226,8 +235,9 @@ pub struct EntryDetails {
     ///   `revealed`.
     pub outcome: Option<String>,
     /// The amounts that this entry adds to the spending, by unit, excluding the unit `requests`.
-    /// Amounts can be negative, because a late settlement refunds the amount charged when the
-    /// reservation expired. The sum over all entries is the total spending.
+    /// Amounts can be negative: if a reservation was charged on expiry and the actual usage is
+    /// reported later, the earlier charge is refunded. The sum over all entries is the total
+    /// spending.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub charged: BTreeMap<String, i64>,
     /// The amounts that the decision reserved, by unit.
@@ -241,35 +251,39 @@ pub struct EntryDetails {
     pub text: Option<String>,
 }
 
-/// Proof that a decision is in the audit trail. Checking it requires only a verifier key, so it
-/// remains valid even if the cluster no longer exists.
+/// Proof that a decision is in the audit trail. Checking the proof requires only a public key, so
+/// the proof remains valid even if the cluster no longer exists.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ReceiptView {
     /// Id of the decision.
     pub decision_id: DecisionId,
-    /// The canonical bytes of the leaf, in base64.
+    /// The canonical bytes of the decision's leaf in the audit log's Merkle tree, in base64.
     pub leaf: String,
-    /// The inclusion proof with its checkpoint and cosignatures, as text (c2sp.org/tlog-proof).
+    /// The Merkle inclusion proof, together with the checkpoint (signed root hash) that it leads to
+    /// and the checkpoint's cosignatures. The text format is c2sp.org/tlog-proof.
     pub receipt: String,
-    /// Proof that the cluster log contains the checkpoint. Null until the cluster log has a
-    /// checkpoint that covers the decision and is cosigned by a quorum. Also null if the leader of
-    /// the control group does not respond.
+    /// Proof that the receipt's checkpoint is in the cluster log, which collects the checkpoints of
+    /// all partitions. Null until a quorum of replicas has signed a checkpoint of the cluster log
+    /// that covers the decision. Also null if the leader of the control group, the Raft group that
+    /// stores the cluster's configuration, does not respond.
     #[serde(default)]
     pub cluster: Option<ClusterProofView>,
 }
 
-/// Proof that the cluster log contains a partition's checkpoint.
+/// Proof that a partition's checkpoint is in the cluster log, which collects the checkpoints of all
+/// partitions.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ClusterProofView {
-    /// The partition's checkpoint as stored in the cluster log: a signed note that carries only the
-    /// signature of the partition's log.
+    /// The partition's checkpoint as stored in the cluster log, in the C2SP signed note format. It
+    /// carries only the signature of the partition's audit log, without cosignatures.
     pub leaf: String,
     /// The inclusion proof of `leaf`, with the cluster log's checkpoint and cosignatures
     /// (c2sp.org/tlog-proof).
     pub proof: String,
 }
 
-/// A range of audit leaves and their bodies, exactly as stored.
+/// A range of audit records exactly as stored. Each record consists of a Merkle tree leaf and an
+/// encrypted body.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RawLeaves {
     /// Index of the first leaf.

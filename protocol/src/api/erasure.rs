@@ -1,4 +1,5 @@
-//! Administration API for erasing the audit records of a data subject.
+//! Administration API for erasing the audit records of a data subject, such as an agent or a
+//! person.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -9,7 +10,8 @@ use crate::schema;
 operations! {
     "audit";
 
-    /// Erase the records of an agent or a person by destroying all of their encryption keys.
+    /// Erase the audit records of an agent or a person by destroying all keys that encrypt those
+    /// records.
     EraseSubject: POST "/v1/audit/erasures" body: Json EraseSpec, -> ErasureView, Operate in cluster;
 
     /// List the last 1,000 erasures, newest first.
@@ -22,7 +24,8 @@ operations! {
 /// Progress of an erasure.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ErasureView {
-    /// The erasure's id, which is the control revision that requested it.
+    /// The erasure's id, which is the revision (sequence number) of the configuration change that
+    /// requested the erasure.
     pub id: u64,
     /// The tenant that the data subject belongs to.
     pub tenant: String,

@@ -24,10 +24,10 @@ operations! {
     MovePartition: POST "/v1/partitions/{partition}/move" (partition: GroupId) body: Json MoveRequest, -> PartitionView,
         Operate in cluster;
 
-    /// Cancel a move that is in progress.
+    /// Cancel a replica move that is in progress.
     ///
-    /// The partition is pinned to its current voters, so automatic balancing does not move it. The
-    /// request is refused once the move has changed the voters.
+    /// The partition is pinned to the nodes of its current Raft voters, so automatic balancing does
+    /// not move it. The request is refused once the move has changed the set of voters.
     CancelMove: POST "/v1/partitions/{partition}/cancel" (partition: GroupId) body: OptionalJson DryRun, -> PartitionView,
         Operate in cluster;
 
@@ -57,11 +57,12 @@ pub struct PartitionView {
     /// The partition's id.
     #[serde(rename = "partition")]
     pub group: GroupId,
-    /// The name of the partition's home. Empty for the meta and control groups.
+    /// The name of the home (set of partitions) that the partition belongs to. Empty for the two
+    /// Raft groups that store cluster-wide state: the meta group and the control group.
     pub home: String,
     /// The nodes that should have a replica, with the preferred leader first.
     pub desired_nodes: Vec<NodeId>,
-    /// The nodes whose replicas are currently voters. Empty if no replica responds.
+    /// The nodes whose replicas are currently Raft voters. Empty if no replica responds.
     pub voters: Vec<NodeId>,
     /// The leader's node. Present only if the leader responded and a quorum has just confirmed its
     /// leadership.
@@ -116,7 +117,7 @@ pub enum GroupOperation {
         /// The node that the replica is removed from. If `None`, the cluster chooses the node.
         from: Option<NodeId>,
     },
-    /// Cancels a move. The partition stays on its current voters.
+    /// Cancels a replica move. The partition stays on the nodes of its current Raft voters.
     Cancel,
     /// Unpins the partition, so that balancing can move it again.
     Release,

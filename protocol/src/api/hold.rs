@@ -1,4 +1,5 @@
-//! Administration API for holds, the kill switch that blocks or restricts all actions in a scope.
+//! Administration API for holds, which implement the kill switch. A hold blocks or restricts all
+//! actions in its scope, such as an agent, a tool or a tenant.
 
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
@@ -17,17 +18,18 @@ use crate::settings::quarantine::QuarantineSpec;
 operations! {
     "administration";
 
-    /// List the active holds, including automatic holds and holds on individual agents.
+    /// List the active holds (kill switches), including automatic holds and holds on individual
+    /// agents.
     ListHolds: GET "/v1/holds" query: HoldQuery, -> HoldList, Read in (query.tenant);
 
-    /// Place a hold.
+    /// Place a hold (kill switch), which blocks or restricts all actions in a scope.
     ///
     /// If no agent in the scope has ever submitted an action, the request fails with 404
     /// `hold-target-not-found`, unless `allow_unmatched` is true.
     PlaceHold: POST "/v1/holds" body: Json HoldSpec, -> HoldView,
         Hold in (body.scope), pending if |view| view.ack.is_pending();
 
-    /// Lift the hold on a scope.
+    /// Lift the hold (kill switch) on a scope, such as an agent, a tool or a tenant.
     ///
     /// Returns 409 `not-held` if the scope has no hold.
     LiftHold: DELETE "/v1/holds" body: Json HoldSpec, -> HoldView,
@@ -72,11 +74,11 @@ pub struct AgentHoldRequest {
     pub ttl_s: u64,
     /// Whether the hold blocks or restricts actions. Default: `block`.
     pub effect: HoldEffect,
-    /// Number of people who must approve the release.
+    /// Number of people who must approve before the agent is released from quarantine.
     #[schema(maximum = 8)]
     pub approvers: u8,
     /// The people who may release the agent. By default, any caller with the required permission
-    /// may.
+    /// may release it.
     #[schema(max_items = 16)]
     pub approver_names: Vec<String>,
     /// The person who approves the release.
@@ -121,14 +123,14 @@ pub struct HoldView {
     pub approvals_needed: u8,
     /// Id of the hold's audit record. Present only for a hold on a single agent.
     pub decision_id: Option<DecisionId>,
-    /// After placing a hold, this is set if the node could not determine whether the hold matches
-    /// any agent. The hold is active regardless. After lifting a hold, this explains why another
-    /// hold on the same scope remains active.
+    /// A warning about the result. After a request to place a hold, it is set if the node could not
+    /// determine whether the hold matches any agent. The hold is active regardless. After a request
+    /// to lift a hold, it explains why another hold on the same scope remains active.
     pub warning: Option<String>,
 }
 
 impl HoldView {
-    /// Returns `true` if the release has not taken effect yet or needs more approvals.
+    /// Returns `true` if lifting the hold has not taken effect yet or needs more approvals.
     pub fn awaits_release(&self) -> bool {
         self.approvals_needed > 0 || self.ack.is_pending()
     }
@@ -140,8 +142,9 @@ impl HoldView {
 pub struct HoldQuery {
     /// Return only holds that affect agents of this tenant, including holds on all tenants.
     pub tenant: Option<String>,
-    /// Return only holds on individual agents in this home. By default, all holds that the node may
-    /// read are included, and the other homes are listed in `remote_homes`.
+    /// Of the holds on individual agents, return only those in this home (a named set of
+    /// partitions). By default, the response covers all holds that data residency allows this node
+    /// to read, and lists the other homes in `remote_homes`.
     pub home: Option<String>,
     /// The cursor returned with the previous page.
     pub cursor: Option<String>,
@@ -158,7 +161,8 @@ pub struct HoldList {
     pub holds: Vec<ActiveHoldView>,
     /// Partitions that did not respond. Holds on their agents are missing from the list.
     pub missing_partitions: Vec<u32>,
-    /// Homes that are omitted because data residency does not allow this node to read them.
+    /// Homes (sets of partitions) that are omitted because data residency does not allow this node
+    /// to read them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub remote_homes: Vec<RemoteHome>,
     /// Pass this value as `cursor` to get the next page. Absent on the last page.
@@ -184,16 +188,18 @@ pub struct ActiveHoldView {
     /// Name of the person who placed the hold, as given in the request.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub by: String,
-    /// Log time at which the hold was placed, in nanoseconds since 1970. Absent if the hold's audit
-    /// record cannot currently be read.
+    /// Time at which the hold was placed, in nanoseconds since 1970, according to the Raft leader's
+    /// clock (log time). Absent if the hold's audit record cannot currently be read.
     pub since_ns: Option<u64>,
-    /// Log time at which the hold expires, in nanoseconds since 1970. Absent if it never expires.
+    /// Time at which the hold expires, in nanoseconds since 1970, according to the Raft leader's
+    /// clock (log time). Absent if it never expires.
     pub until_ns: Option<u64>,
     /// Number of approvals still needed to lift the hold. Absent if the hold can be lifted without
     /// approvals.
     #[serde(default, skip_serializing_if = "is_default")]
     pub approvals_needed: u8,
-    /// The control revision that placed the hold. Absent for a hold on a single agent.
+    /// The revision (sequence number) of the configuration change that placed the hold. Absent for
+    /// a hold on a single agent.
     pub revision: Option<u64>,
     /// Id of the audit record that placed the hold. Present only for a hold on a single agent.
     pub decision_id: Option<DecisionId>,

@@ -1,5 +1,6 @@
-//! Administration API for homes. A home is a named set of partitions with a leader region, a
-//! residency and a survival goal.
+//! Administration API for homes. A home is a named set of partitions. It defines the region in
+//! which their leaders run, the regions that their data must stay in (the *residency*), and the
+//! failure that they must tolerate (the *survival goal*).
 
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
@@ -13,20 +14,22 @@ use crate::topology::home::{HomeSpec, SurvivalGoal};
 operations! {
     "administration";
 
-    /// List the homes with their settings, their partitions and the failures that they can survive.
+    /// List the homes (named sets of partitions) with their settings, their partitions and the
+    /// failures that they can survive.
     ListHomes: GET "/v1/homes" -> HomeList, Read in cluster;
 
-    /// Create a home.
+    /// Create a home, a named set of partitions that is led from one region.
     ///
     /// Tenants can use the home once it has a partition. The request is refused if the home's
-    /// region has no nodes, or if the nodes cannot satisfy its residency or survival goal. A home
-    /// cannot be removed.
+    /// region has no nodes, or if the nodes cannot satisfy the home's requirements for data
+    /// residency and fault tolerance. A home cannot be removed.
     CreateHome: POST "/v1/homes" body: Json HomeSpec, -> HomeStatus, Operate in cluster;
 
-    /// Change the settings of a home.
+    /// Change the settings of a home (a named set of partitions).
     ///
     /// The change is recorded in the audit trail, and replicas move automatically. The request is
-    /// refused if it would narrow the residency, or if the nodes cannot satisfy the survival goal.
+    /// refused if it would remove a region in which the home may store data, or if the nodes cannot
+    /// provide the requested fault tolerance.
     ChangeHome: PUT "/v1/homes/{name}" (name: String) body: Json HomeChange, -> HomeStatus, Operate in cluster;
 }
 
@@ -41,14 +44,14 @@ pub struct HomeList {
 #[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct HomeChange {
-    /// The survival goal: the failure, of a zone or a region, that the home must tolerate.
+    /// The failure that the home must tolerate: the loss of a zone or the loss of a region.
     pub survive: Option<SurvivalGoal>,
     /// The regions that the home's records must stay in. The list must include all currently
     /// allowed regions. An empty list allows any region.
     pub residency: Option<Vec<String>>,
     /// The minimum level of redaction for actions stored from now on.
     pub storage_redaction: Option<Redaction>,
-    /// The privacy mode for tenants created in this home from now on.
+    /// The privacy mode for the statistics of tenants that are created in this home from now on.
     pub privacy_mode: Option<PrivacyMode>,
 }
 

@@ -1,4 +1,6 @@
-//! Administration API for listing and rotating the keys that sign audit checkpoints.
+//! Administration API for listing and rotating the keys that sign audit checkpoints. A checkpoint
+//! is a signed statement of an audit log's size and root hash. The cluster signs it with the
+//! *signing key*, and each node that stores the log adds a signature with its own *cosigning key*.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -12,7 +14,8 @@ operations! {
     /// List the public keys that verify audit checkpoints.
     GetVerifierKeys: GET "/v1/audit/keys" -> VerifierKeys, Read in any;
 
-    /// Rotate the signing key of the cluster's audit logs, or the cosigning key of one node.
+    /// Rotate the signing key of the cluster's audit logs, or the cosigning key with which one node
+    /// adds its own signature.
     ///
     /// The rotation continues in the background.
     RotateKeys: POST "/v1/audit/keys/rotate" body: Json RotateSpec, -> VerifierKeys, Operate in cluster;
@@ -21,13 +24,16 @@ operations! {
 /// The public keys that verify audit checkpoints.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct VerifierKeys {
-    /// The cluster's name, which is the first part of every checkpoint origin.
+    /// The cluster's name. It is the first part of each checkpoint's origin line, which identifies
+    /// the audit log.
     pub cluster: String,
-    /// The verifier keys of the newest generation, in the C2SP format `name+id+key`.
+    /// The public keys that verify the newest generation of the signing key, in the C2SP format
+    /// `name+id+key`. Each rotation creates a new generation.
     pub vkeys: Vec<String>,
-    /// The newest generation of the cluster log's verifier key.
+    /// The newest public key for the cluster log, which collects the checkpoints of all partitions.
     pub cluster_log: String,
-    /// Verifier keys of the witnesses in this node's configuration.
+    /// Public keys of the witnesses in this node's configuration. A witness is an independent party
+    /// that checks and cosigns checkpoints.
     #[serde(default)]
     pub witnesses: Vec<String>,
     /// The current cosigning keys of the nodes that responded.
@@ -50,7 +56,7 @@ pub struct ClusterKeyView {
     /// The generation number, starting at 1.
     pub generation: u32,
     /// The key's state: `distributing`, `current`, `overlapping`, `retiring` or `retired`. A
-    /// `retiring` key no longer signs, but at least one node still stores its seed.
+    /// `retiring` key no longer signs, but at least one node still stores the private key.
     #[schema(value_type = schema::SigningKeyState)]
     pub state: String,
     /// The Ed25519 public key shared by all logs, in hexadecimal. Empty while the state is
@@ -61,9 +67,11 @@ pub struct ClusterKeyView {
     /// Time at which the key was or will be retired, in nanoseconds since 1970. Null if the time is
     /// not known yet.
     pub until_ns: Option<u64>,
-    /// Number of leaves in the cluster log when the key became active.
+    /// Number of entries in the cluster log (the log of all partitions' checkpoints) when the key
+    /// became active.
     pub since_leaf: u64,
-    /// Number of leaves in the cluster log when the key was retired.
+    /// Number of entries in the cluster log (the log of all partitions' checkpoints) when the key
+    /// was retired.
     pub until_leaf: Option<u64>,
     /// The reason given for the rotation that created this key.
     pub reason: String,
@@ -81,7 +89,7 @@ pub struct CosignerKeyView {
     /// The key's state: `current` or `retired`.
     #[schema(value_type = schema::SigningKeyState)]
     pub state: String,
-    /// The verifier key.
+    /// The public key that verifies the node's cosignatures.
     pub vkey: String,
     /// Time at which the key was created, in nanoseconds since 1970. 0 for the node's first key.
     pub since_ns: u64,
@@ -97,8 +105,8 @@ pub struct CosignerKeyView {
 pub struct RotateSpec {
     /// The reason for the rotation, which is recorded. At most 256 bytes.
     pub reason: String,
-    /// Seconds during which both the old and the new cluster key sign checkpoints. The default is
-    /// one week. 0 ends an overlap that is in progress.
+    /// Length in seconds of the overlap, during which both the old and the new signing key sign
+    /// checkpoints. The default is one week. A value of 0 ends an overlap that is in progress.
     #[schema(maximum = 31622400)]
     pub overlap_s: Option<u64>,
     /// If set, rotate the cosigning key of the given node instead of the cluster's signing key.

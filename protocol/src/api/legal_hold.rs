@@ -31,7 +31,8 @@ operations! {
         body: OptionalJson LiftLegalHoldRequest, -> LegalHoldView,
         Operate in cluster, pending if |view| !view.awaiting.is_empty();
 
-    /// Show a tenant's retention periods for audit record bodies, and its legal holds.
+    /// Show how long the contents (bodies) of a tenant's audit records are retained, and list the
+    /// tenant's legal holds.
     GetRetention: GET "/v1/audit/retention" query: RetentionQuery, -> RetentionView, Read in (query.tenant);
 }
 
@@ -78,7 +79,8 @@ pub struct RetentionQuery {
 #[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct LegalHoldView {
-    /// The legal hold's id, which is the control revision that set it.
+    /// The legal hold's id, which is the revision (sequence number) of the configuration change
+    /// that set it.
     pub id: u64,
     /// The tenant whose records are covered.
     pub tenant: String,
@@ -88,11 +90,11 @@ pub struct LegalHoldView {
     /// The keyed id (audit trail pseudonym) of the agent or person. Absent if the whole tenant is
     /// covered.
     pub subject: Option<String>,
-    /// Start of the covered period, inclusive, as log time in nanoseconds since 1970. Absent if the
-    /// period has no start.
+    /// Start of the covered period, inclusive, in nanoseconds since 1970. It is compared with the
+    /// timestamps of the audit records. Absent if the period has no start.
     pub from_ns: Option<u64>,
-    /// End of the covered period, exclusive, as log time in nanoseconds since 1970. Absent if the
-    /// period has no end.
+    /// End of the covered period, exclusive, in nanoseconds since 1970. It is compared with the
+    /// timestamps of the audit records. Absent if the period has no end.
     pub to_ns: Option<u64>,
     /// The reason given for the legal hold.
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -118,9 +120,11 @@ pub struct LegalHoldView {
 pub struct RetentionView {
     /// The tenant's name.
     pub tenant: String,
-    /// The retention period for each class of record.
+    /// The retention period for each class of audit record: `routine`, `notable` and
+    /// `administrative`.
     pub ages: RetentionAges,
-    /// Minimum time that a body remains on disk after it expires, in seconds.
+    /// Minimum time that the body of an audit record remains on disk after its retention period
+    /// ends, in seconds.
     pub dropped_after_s: u64,
     /// The active legal holds, newest first.
     pub legal_holds: Vec<LegalHoldView>,

@@ -62,38 +62,38 @@ pub struct UsageQuery {
 pub struct LimitUsage {
     /// The definition of the limit.
     pub limit: LimitSpec,
-    /// Units charged in the current window or bucket, across all agents that share the counter.
-    /// This can exceed the cap.
+    /// Units charged in the current window (or, for a rate limit, its token bucket), across all
+    /// agents that share the counter. This number can exceed the limit's cap.
     pub used: u64,
     /// The part of `used` that has been spent.
     pub spent: u64,
     /// The part of `used` that is set aside for active reservations.
     pub reserved: u64,
-    /// True on the last returned counter of a limit if the limit has more counters than were
-    /// requested.
+    /// True if the limit has more counters than were requested. It is set only on the last counter
+    /// that is returned for the limit.
     #[serde(default, skip_serializing_if = "is_default")]
     pub more: bool,
     /// Units that the agent may still use, across all partitions.
     pub remaining: u64,
     /// Seconds until the full amount is available again, rounded up.
     pub reset_s: u64,
-    /// Units leased to partitions that do not respond. It is unknown whether these units have been
-    /// used.
+    /// Units that were leased to partitions that do not respond. (A lease is the part of a shared
+    /// limit that one partition may spend.) It is unknown whether these units have been used.
     #[serde(default, skip_serializing_if = "is_default")]
     pub unconfirmed: u64,
-    /// Partitions that did not respond. If the limit's parent partition is among them, the numbers
-    /// are the last known values.
+    /// Partitions that did not respond. If they include the limit's parent partition, which divides
+    /// the limit among the others, the usage shown is the last known usage.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub missing_partitions: Vec<u32>,
-    /// The values that identify this counter, one for each part of the limit's key. If the query
-    /// specifies an agent, the values come from the agent's most recent action, and the agent
-    /// itself is omitted.
+    /// The values that identify this counter, one for each attribute that the limit counts by, such
+    /// as the session or tool. If the query specifies an agent, these values are taken from the
+    /// agent's most recent action, and the agent's name is left out.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub key: BTreeMap<String, String>,
 }
 
-/// A limit in the form that API callers submit. It may specify a plan instead of a kind, and
-/// monetary amounts may be fractional.
+/// A limit in the form that API callers submit. Instead of a `kind` (the limit's algorithm), it may
+/// name a `plan`, which is a predefined rate limit. Monetary amounts may be fractional.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct LimitRequest(BTreeMap<String, Box<RawValue>>);
@@ -102,7 +102,8 @@ crate::schemas! {
     #[serde(untagged)]
     enum RequestedKind {
         Kind(LimitKind),
-        /// A budget with a `window` is equivalent to the kind `calendar`.
+        /// A limit of kind `budget` that has a `window` field is equivalent to a limit of kind
+        /// `calendar`.
         CalendarBudget { kind: BudgetKind, cap: LimitUnits, window: CalendarWindow },
         /// A predefined rate limit of 60 or 300 requests per minute, specified instead of a kind.
         Plan { plan: LimitPlan },
@@ -112,7 +113,8 @@ crate::schemas! {
     enum BudgetKind { Budget }
 }
 
-/// Extends the schema of [`LimitSpec`] with the alternative ways to specify its flattened kind.
+/// Extends the schema of [`LimitSpec`] with the two other ways in which a request can specify the
+/// limit's kind: a budget with a `window`, or a `plan`.
 impl PartialSchema for LimitRequest {
     fn schema() -> RefOr<Schema> {
         let mut schema = LimitSpec::schema();
@@ -173,7 +175,8 @@ impl LimitRequest {
             }
             body.extend(kind);
         }
-        // Users also call a daily, weekly or monthly cap a budget, so accept that name for it.
+        // Users also call a daily, weekly or monthly cap a "budget", so accept `budget` as another
+        // name for the kind `calendar`.
         if body.get("kind").is_some_and(|kind| kind == "budget") && body.contains_key("window") {
             body.insert("kind".to_owned(), "calendar".into());
         }

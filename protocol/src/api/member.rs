@@ -1,4 +1,5 @@
-//! Administration API for cluster membership, partition moves and background tasks.
+//! Administration API for cluster membership, for moving partitions between nodes, and for
+//! background tasks.
 
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
@@ -11,7 +12,7 @@ use crate::topology::home::HomeSpec;
 operations! {
     "administration";
 
-    /// List the cluster's members and the partition moves between them.
+    /// List the cluster's members and the partitions that are moving between them.
     ListMembers: GET "/v1/members" -> MemberList, Read in cluster;
 
     /// Reserve an id for a new node and allow it to join the cluster.
@@ -28,7 +29,7 @@ operations! {
 
     /// Allow a drained member to lead partitions again.
     ///
-    /// This also cancels the member's removal if it is still leaving the cluster.
+    /// If the member is in the process of leaving the cluster, this also cancels its removal.
     UndrainMember: POST "/v1/members/{node}/undrain" (node: NodeId) body: OptionalJson DryRun, -> MemberList,
         Operate in cluster;
 
@@ -107,21 +108,22 @@ pub struct MemberView {
 }
 
 word_enum! {
-    /// The steps of a move, in the order in which they occur.
+    /// The steps of moving a partition to other nodes, in the order in which they occur.
     pub enum MoveStep {
         /// The move has not started. Dry runs report this step.
         Planned = "planned",
         /// The new nodes are copying the partition's Raft log, audit log and keys.
         Copy = "copy",
-        /// The partition's leader is changing the set of voters.
+        /// The partition's leader is changing which replicas are Raft voters.
         Vote = "vote",
         /// A quorum of the new voters is confirming the change.
         Confirm = "confirm",
-        /// The former nodes are deleting their copies of the data.
+        /// The nodes that the partition has left are deleting their copies of its data.
         Delete = "delete",
-        /// A new partition is being bootstrapped and is loading the control state.
+        /// A new partition is being bootstrapped and is loading the cluster's configuration.
         Open = "open",
-        /// The partition is receiving slots and their agents' state from another partition.
+        /// The partition is taking over hash slots from another partition, together with the state
+        /// of the agents in those slots.
         Handoff = "handoff",
     }
 }
@@ -142,7 +144,7 @@ pub struct MoveView {
     pub waiting_for: String,
 }
 
-/// The cluster's members and all unfinished moves.
+/// The cluster's members and all unfinished partition moves.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct MemberList {
     /// The cluster's id, as 64 hex digits. It is generated at bootstrap, and is empty until the
@@ -181,10 +183,10 @@ pub struct Invitation {
     pub region: String,
     /// The new node's availability zone. Empty if unknown.
     pub zone: String,
-    /// Settings of the home for the node's region. The node creates this home if it is not listed
-    /// in `homes`.
+    /// Settings of the home (set of partitions) for the node's region. The node creates this home
+    /// if it is not listed in `homes`.
     pub home: HomeSpec,
-    /// Names of the homes whose residency allows replicas on the node.
+    /// Names of the homes whose data residency rules allow the node to store their replicas.
     pub homes: Vec<String>,
     /// The members that are reachable.
     pub members: Vec<Member>,
@@ -229,6 +231,6 @@ pub struct TaskView {
 pub struct TaskList {
     /// The tasks, ordered by node and name.
     pub tasks: Vec<TaskView>,
-    /// One message for each member whose tasks are missing, explaining why.
+    /// One error message for each member whose tasks could not be listed.
     pub errors: Vec<String>,
 }

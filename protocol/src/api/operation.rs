@@ -108,10 +108,11 @@ pub trait Operation: std::fmt::Debug + Send + Sized + 'static {
     /// Serializes the operation into the parts of an HTTP request.
     fn encode(&self) -> RequestParts;
 
-    /// Checks the caller's permission, and restricts a query that specifies no tenant to the
-    /// caller's tenant.
+    /// Checks the caller's permission. If the request is a query that names no tenant, also
+    /// restricts the query to the caller's tenant.
     ///
-    /// Returns the id of an audit record if the caller must also belong to that record's tenant.
+    /// If the operation concerns one audit record, returns that record's id. It then remains to be
+    /// checked that the caller may access the record's tenant.
     ///
     /// # Errors
     /// Returns `forbidden` if the caller lacks the permission, or `unauthenticated` if the caller
@@ -257,8 +258,9 @@ macro_rules! authorize {
     };
 }
 
-/// Declares operations under one tag, using the syntax described in the module documentation. Also
-/// generates a function `visit` that passes each operation to a [`Visitor`].
+/// Declares a set of operations that share one OpenAPI tag, using the syntax described in the
+/// module documentation. Also generates a function `visit` that passes each operation to a
+/// [`Visitor`].
 macro_rules! operations {
     ($tag:literal; $(
         $(#[doc = $doc:literal])+

@@ -1,4 +1,8 @@
 //! Administration API for policy bundles, canaries and replays.
+//!
+//! A *bundle* is a set of Cedar policies. A *canary* is a bundle that is being tried on a
+//! percentage of agents. A *shadow* bundle is evaluated only for comparison and never affects
+//! decisions. A *replay* evaluates recorded decisions again with a candidate bundle.
 
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
@@ -23,12 +27,12 @@ operations! {
 
     /// Validate a Cedar bundle and activate it.
     ///
-    /// The request fails with `policy-too-restrictive` if the bundle would block most recently
-    /// allowed actions.
+    /// The request fails with `policy-too-restrictive` if the bundle would block more than half of
+    /// the actions that were recently allowed.
     PutPolicy: PUT "/v1/policy" query: PutPolicyQuery, body: Text String, -> Activation,
         Manage in (query), pending if |done| done.ack.is_pending();
 
-    /// Stop the canary, or reactivate the previous bundle if there is no canary.
+    /// Stop the canary rollout, or reactivate the previous bundle if no canary is running.
     RollbackPolicy: POST "/v1/policy/rollback" query: PolicyQuery, -> ControlAck,
         Manage in (query), pending if ControlAck::is_pending;
 
@@ -72,8 +76,8 @@ operations! {
 
     /// Activate a stored bundle, either for all agents or as a canary for a percentage of agents.
     ///
-    /// The request fails with `policy-too-restrictive` if the bundle would block most recently
-    /// allowed actions.
+    /// The request fails with `policy-too-restrictive` if the bundle would block more than half of
+    /// the actions that were recently allowed.
     ActivatePolicy: POST "/v1/policies/{digest}/activate" (digest: String) query: ActivateQuery, -> Activation,
         Manage in (query), pending if |done| done.ack.is_pending();
 }
@@ -86,8 +90,9 @@ pub struct PolicyQuery {
     pub tenant: Option<String>,
 }
 
-/// Implements `TenantScope` so that an absent tenant always means the cluster, never the caller's
-/// tenant. Otherwise, the same request would change different rules depending on the credential.
+/// Implements `TenantScope` so that a request without a tenant always refers to the cluster's
+/// bundles, never to the bundles of the caller's tenant. Otherwise, identical requests would change
+/// different bundles, depending on the credential that they were sent with.
 macro_rules! scoped_by_tenant {
     ($($query:ty),+) => {$(
         impl TenantScope for $query {
@@ -116,8 +121,8 @@ pub struct PolicyDraft {
 #[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct TrialAction {
-    /// The agent's tenant, used when the draft is a cluster bundle. The tenant's own bundle is not
-    /// evaluated.
+    /// The agent's tenant. It is used only if the draft is a cluster-wide bundle, and the tenant's
+    /// own bundle is not evaluated in that case.
     pub tenant: Option<String>,
     /// The agent's name.
     pub agent: String,
@@ -199,10 +204,10 @@ pub struct PutPolicyQuery {
 /// The response to activating a bundle.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Activation {
-    /// The acknowledgement status of the change.
+    /// Whether all partitions have confirmed the change yet.
     #[serde(flatten)]
     pub ack: ControlAck,
-    /// The result of the replay that ran before the activation.
+    /// The result of replaying recent decisions against the bundle before it was activated.
     #[serde(default)]
     pub replay: ReplaySummary,
 }
@@ -223,7 +228,7 @@ pub struct ReplaySummary {
 #[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PolicyView {
-    /// The control revision that activated the bundle.
+    /// The revision of the cluster's configuration in which the bundle was activated.
     pub revision: u64,
     /// The SHA-256 digest of the text, in lowercase hexadecimal.
     pub digest: String,
@@ -243,7 +248,7 @@ pub struct CanaryView {
     pub digest: String,
     /// The percentage of agents that the canary applies to.
     pub percent: u8,
-    /// Control revision that set this percentage.
+    /// The revision of the cluster's configuration in which this percentage was set.
     pub since: u64,
     /// Decisions made with the active bundle while the canary has been running. The counts are a
     /// lower bound, because they cover only the responding nodes and reset when a node restarts.
@@ -270,7 +275,8 @@ pub struct VerdictCounts {
 }
 
 impl VerdictCounts {
-    /// Builds the counts from an array in order of severity.
+    /// Builds the counts from an array that has one number per verdict, from `allow` to
+    /// `terminate`.
     pub fn of(counts: [u64; 5]) -> Self {
         let [allow, restrict, escalate, block, terminate] = counts;
         Self { decisions: counts.iter().sum(), allow, restrict, escalate, block, terminate }
@@ -335,8 +341,9 @@ pub struct BundleSummary {
     /// The bundle's state: `active`, `canary`, `shadow`, `previous` or `stored`.
     #[schema(value_type = schema::BundleState)]
     pub state: String,
-    /// The control revision that made the bundle active, a canary at its current percentage, or the
-    /// shadow. For other bundles, this is the revision that stored the bundle.
+    /// The revision of the cluster's configuration in which the bundle became the active or the
+    /// shadow bundle. For a canary, it is the revision in which the current percentage was set. For
+    /// other bundles, it is the revision in which the bundle was stored.
     pub since: u64,
 }
 
@@ -344,20 +351,21 @@ pub struct BundleSummary {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct ReplayQuery {
-    /// Start of the log time range, inclusive: a date, an RFC 3339 timestamp, or nanoseconds since
-    /// 1970.
+    /// Start of the period to replay, inclusive: a date, an RFC 3339 timestamp, or nanoseconds
+    /// since 1970.
     #[serde(rename = "from", deserialize_with = "crate::time::deserialize")]
     #[schema(value_type = String, default = json!(null))]
     pub from_ns: u64,
-    /// End of the log time range, inclusive: a date, an RFC 3339 timestamp, or nanoseconds since
+    /// End of the period to replay, inclusive: a date, an RFC 3339 timestamp, or nanoseconds since
     /// 1970.
     #[serde(rename = "to", deserialize_with = "crate::time::deserialize")]
     #[schema(value_type = String, default = json!(null))]
     pub to_ns: u64,
     /// The cursor returned with the previous page.
     pub cursor: Option<String>,
-    /// Replay only this tenant's decisions, using the candidate as the tenant's bundle. By default,
-    /// all decisions are replayed, using the candidate as the cluster's bundle.
+    /// Replay only this tenant's decisions, and treat the candidate bundle as the tenant's own
+    /// bundle. By default, all decisions are replayed, and the candidate is treated as the
+    /// cluster's bundle.
     pub tenant: Option<String>,
 }
 
@@ -381,9 +389,10 @@ pub struct ReplayPage {
     pub changed: Vec<VerdictChange>,
     /// The decisions that could not be replayed.
     pub skipped: Vec<SkippedDecision>,
-    /// The cursor for the next page, which identifies the partition and leaf where that page
-    /// starts. Absent on the last page. A page stops before any partition that the node may not
-    /// read, and the request for the next page is redirected.
+    /// The cursor for the next page, which identifies the partition and audit record where that
+    /// page starts. Absent on the last page. If data residency does not allow this node to read the
+    /// next partition, the page ends there, and the request for the next page is redirected to
+    /// other nodes.
     pub cursor: Option<String>,
 }
 
@@ -392,7 +401,7 @@ pub struct ReplayPage {
 pub struct VerdictChange {
     /// Id of the decision.
     pub decision_id: DecisionId,
-    /// Log time of the decision, in nanoseconds since 1970.
+    /// Time of the decision according to the partition's log, in nanoseconds since 1970.
     pub at_ns: u64,
     /// The tenant that the agent belongs to.
     pub tenant: String,
@@ -400,18 +409,20 @@ pub struct VerdictChange {
     pub agent: String,
     /// The action's name.
     pub action: String,
-    /// The control revision of the policy that was active at the time.
+    /// Identifies the policy that was active at the time, by the configuration revision in which it
+    /// was activated.
     pub policy: u64,
-    /// True if the decision was made with that revision's canary bundle.
+    /// True if the decision was made with the canary bundle instead of the active bundle.
     #[serde(default, skip_serializing_if = "is_default")]
     pub canary: bool,
-    /// Recorded policy verdict.
+    /// The policy verdict that was originally recorded.
     pub recorded: Verdict,
-    /// The candidate's policy verdict.
+    /// The policy verdict that the candidate bundle gives.
     pub candidate: Verdict,
-    /// The candidate's rules that determine its verdict.
+    /// The rules of the candidate bundle that determine its verdict.
     pub rules: Vec<String>,
-    /// The recorded final verdict, which also reflects holds, limits and risk.
+    /// The final verdict that was recorded. Unlike the policy verdict, it also reflects holds (kill
+    /// switches), limits and the risk score.
     pub decided: Verdict,
 }
 
@@ -443,7 +454,8 @@ pub struct ExplainedRule {
     pub reason: String,
     /// The rule's Cedar source text.
     pub text: String,
-    /// The attributes that the rule's conditions read, with their values as stored after redaction.
+    /// The attributes that the rule's conditions read. Their values come from the stored action, so
+    /// sensitive data may have been redacted.
     pub facts: Vec<ExplainedFact>,
 }
 
@@ -462,6 +474,7 @@ pub struct ExplainedFact {
 pub struct SkippedDecision {
     /// Id of the decision.
     pub decision_id: DecisionId,
-    /// Describes what is missing from the decision's stored body.
+    /// Describes the information that the replay needs but that is missing from the decision's
+    /// audit record.
     pub reason: String,
 }

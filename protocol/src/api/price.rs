@@ -14,7 +14,7 @@ operations! {
     /// List model prices.
     ListPrices: GET "/v1/prices" -> PriceTable, Read in any;
 
-    /// Set and remove model prices atomically, in one control revision.
+    /// Set and remove model prices in one atomic change.
     ///
     /// The prices of other models are unchanged. A model call that is already in progress is
     /// charged at the price that applied when it was authorized.

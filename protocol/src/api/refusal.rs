@@ -54,20 +54,22 @@ pub struct RefusalView {
     pub last_ns: u64,
 }
 
-/// Metadata about a request that a listener refused. The request's content is not included.
+/// Metadata about a request that a node refused. The request's content is not included.
 #[derive(
     Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
 )]
 pub struct RefusedCall {
     /// The error code that was returned.
     pub code: Code,
-    /// The request's method and path, or the listener that received it.
+    /// The request's HTTP method and path, or else the name of the listener that received the
+    /// request.
     pub route: String,
-    /// The caller's tenant, or otherwise the tenant named in the request. Empty if there is
-    /// neither.
+    /// The caller's tenant. If the caller has no tenant, this is the tenant named in the request.
+    /// Empty if the request names none either.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub tenant: String,
-    /// A prefix of the agent's name. Empty if the request names no agent or could not be parsed.
+    /// The first characters of the agent's name. Empty if the request names no agent or could not
+    /// be parsed.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub agent: String,
     /// Id of the caller's credential. Empty if the caller has no credential.
@@ -82,8 +84,8 @@ pub struct RefusedCall {
 
 impl RefusedCall {
     /// Creates the record of a request that failed with `problem`. Returns `None` for errors that
-    /// reveal nothing about the caller, such as a missing record, and for errors that are recorded
-    /// elsewhere.
+    /// say nothing about the caller's behaviour, such as `not-found`, and for errors that are
+    /// recorded elsewhere.
     pub fn of(problem: &Problem, request_id: &str) -> Option<Self> {
         let leaves_trace = matches!(
             problem.code,

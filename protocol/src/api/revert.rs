@@ -8,10 +8,11 @@ operations! {
 
     /// Revert policies, limits, quarantine rules and tenant settings to a time in the last 30 days.
     ///
-    /// Each step is applied as a new change, and requires the same permission and checks as making
-    /// that change directly. A step that cannot be applied is listed with the reason, and the other
-    /// steps are still applied. Repeat the request with the returned `cursor` until the response
-    /// contains no cursor.
+    /// The revert consists of one step for each item that has changed since then. Each step is
+    /// applied as a new change, and requires the same permission and checks as making that change
+    /// directly. A step that cannot be applied is listed with the reason, and the other steps are
+    /// still applied. Repeat the request with the returned `cursor` until the response contains no
+    /// cursor.
     RevertRules: POST "/v1/rules/revert" body: Json RevertRequest, -> RevertPage, Manage in (body);
 }
 

@@ -1,4 +1,7 @@
 //! Administration API for reports that compare risk scores with policy verdicts.
+//!
+//! A *scorer* is an alternative way to compute an action's risk score. A *sample* is one decision
+//! that a scorer scored.
 
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
@@ -30,9 +33,11 @@ pub struct ScoreQuery {
 pub struct ScoreReport {
     /// The tenant that the report covers. Absent if it covers all tenants.
     pub tenant: Option<String>,
-    /// The tenant's setting for blending in risk scores from its callers' own models.
+    /// The tenant's setting for whether risk scores from its callers' own models are blended with
+    /// the rule-based score.
     pub model_blending: Option<ModelBlending>,
-    /// The results for the scorers `heuristic`, `client` and `blended`.
+    /// The results for three scorers: `heuristic` (a built-in formula), `client` (the caller's own
+    /// model) and `blended` (the model's score combined with the rule-based score).
     pub scorers: Vec<ScorerView>,
     /// The nodes included in the counts. A node's counts reset when its process restarts.
     pub nodes: Vec<u64>,
@@ -47,28 +52,30 @@ pub struct ScorerView {
     /// The scorer's name.
     #[schema(value_type = schema::Scorer)]
     pub scorer: String,
-    /// Number of decisions that this scorer scored.
+    /// Number of samples, that is, of decisions that this scorer scored.
     pub samples: u64,
     /// Number of samples whose score was within 100 points of the rule-based score.
     pub agreed: u64,
     /// `agreed` as a fraction of `samples`, in thousandths.
     pub agreement_permille: u64,
-    /// Number of samples whose rule-based score was in the gray zone, from 400 to 600.
+    /// Number of samples whose rule-based score was from 400 to 600. This range is the gray zone,
+    /// the only range in which a model's score is blended in.
     pub gray_samples: u64,
     /// The scorer's mean confidence, from 0 to 1000. Absent if the scorer does not report
     /// confidence.
     pub confidence: Option<u64>,
     /// The confusion matrix of this scorer against the policy's verdicts.
     pub confusion: ConfusionView,
-    /// The confusion matrix of the rule-based score against the policy's verdicts, on the same
-    /// samples.
+    /// The confusion matrix of the rule-based score against the policy's verdicts, for the
+    /// decisions that this scorer scored.
     pub baseline: ConfusionView,
     /// A calibration histogram with five bins, in ascending order of score.
     pub calibration: Vec<BinView>,
-    /// The calibration error, in thousandths. This is the difference between each bin's mean score
-    /// and its fraction of denials, weighted by the number of samples.
+    /// The calibration error, in thousandths. For each bin of `calibration`, the mean score is
+    /// compared with the fraction of actions that the policy denied. The error is the average of
+    /// these differences, weighted by the number of samples in each bin.
     pub calibration_error_permille: u64,
-    /// Result of the promotion checks.
+    /// The results of the checks that the scorer must pass before it may be used for decisions.
     pub promotion: PromotionView,
 }
 
@@ -102,13 +109,13 @@ pub struct BinView {
 /// The checks that a scorer must pass before it may be used for decisions.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PromotionView {
-    /// True if all checks pass. Passing does not promote the scorer automatically.
+    /// True if all checks pass. Even then, the scorer is not used for decisions automatically.
     pub passes: bool,
     /// The result of each check.
     pub checks: Vec<CheckView>,
 }
 
-/// The result of one promotion check.
+/// The result of one check that a scorer must pass before it may be used for decisions.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct CheckView {
     /// The name of the check: `false-positives`, `true-positives` or `gray-samples`.

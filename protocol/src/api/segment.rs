@@ -1,4 +1,9 @@
 //! Administration API for the integrity checks and storage tiers of audit segments.
+//!
+//! An *audit segment* is a file of audit records. It is *closed* once no more records are added to
+//! it, and then moves through the storage *tiers* (hot, warm, cold and archive) as it ages. Each
+//! record consists of a permanent *leaf* and an encrypted *body*, which can be erased or can
+//! expire.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -8,14 +13,15 @@ use crate::schema;
 operations! {
     "audit";
 
-    /// Show the tiers and sizes of the audit segments on all nodes, and how many bodies were
-    /// dropped from them.
+    /// Show the storage tiers and sizes of the audit segments on all nodes, and how many record
+    /// bodies were deleted from them.
     GetTiers: GET "/v1/audit/tiers" -> TierList, Read in cluster;
 
     /// Show corrupt audit segments on all nodes.
     GetFsck: GET "/v1/audit/fsck" -> FsckList, Read in cluster;
 
-    /// Start a scan of the closed audit segments on all nodes, and repair any corruption.
+    /// Start a scan of the closed audit segments (finished files of audit records) on all nodes,
+    /// and repair any corruption.
     BeginFsck: POST "/v1/audit/fsck" -> FsckList, Operate in cluster;
 }
 
@@ -64,7 +70,8 @@ pub struct FsckNode {
     pub damage: Vec<FsckDamage>,
     /// Number of corrupt segments omitted from `damage`.
     pub damage_omitted: u64,
-    /// Entries that the node's snapshots cover but that the node has not fetched yet.
+    /// Ranges of audit entries that the node is missing. The node has a Raft snapshot that was
+    /// taken after these entries, but has not fetched the entries themselves yet.
     pub gaps: Vec<FsckGap>,
 }
 
@@ -76,7 +83,8 @@ pub struct FsckDamage {
     /// The partition that the segment belongs to.
     #[serde(rename = "partition")]
     pub group: u32,
-    /// The era of the segment's audit log. The era increases with each restore from backup.
+    /// The era of the segment's audit log. The era is a number that increases with each restore
+    /// from backup.
     pub era: u32,
     /// The segment's file.
     pub segment: String,
@@ -133,8 +141,8 @@ pub struct TierList {
     pub moves_in_progress: u64,
     /// Segment moves that failed. The nodes retry them automatically.
     pub failed: Vec<FailedMove>,
-    /// Partitions whose segments stay on the nodes, because no backup store is within the residency
-    /// of their home.
+    /// Partitions whose segments cannot move to a backup store and stay on the nodes, because no
+    /// store is in a region that their data residency allows.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub kept_on_nodes: Vec<u32>,
     /// Nodes that did not respond.
@@ -164,23 +172,26 @@ pub struct TierView {
     pub tier: String,
     /// Number of closed segments in the tier.
     pub segments: u64,
-    /// Number of leaves in these segments.
+    /// Number of audit records in these segments.
     pub leaves: u64,
-    /// Size of the segment files on this node, in bytes. For the cold and archive tiers, this is
-    /// the size of the local stub files.
+    /// Size of the segment files on this node, in bytes. Segments in the cold and archive tiers are
+    /// in an object store, so for these tiers this is the size of the small summary files that
+    /// remain on the node.
     pub file_bytes: u64,
-    /// Uncompressed size of the leaves and bodies in bytes, including dropped bodies. Reported only
-    /// for the hot and warm tiers.
+    /// Uncompressed size of the audit records in bytes, including record bodies that have since
+    /// been deleted. Reported only for the hot and warm tiers.
     pub raw_bytes: u64,
-    /// Uncompressed size of the leaves, in bytes. Reported only for the warm tier.
+    /// Uncompressed size of the audit leaves (the records without their encrypted bodies), in
+    /// bytes. Reported only for the warm tier.
     pub leaf_bytes: u64,
-    /// Size of the compressed leaves and body headers, in bytes. Reported only for the warm tier.
+    /// Compressed size of the audit leaves and of the headers of the record bodies, in bytes.
+    /// Reported only for the warm tier.
     pub packed_bytes: u64,
-    /// Number of bodies dropped because of an erasure.
+    /// Number of record bodies that were deleted because their data was erased on request.
     pub erased: u64,
-    /// Number of bodies dropped because they expired.
+    /// Number of record bodies that were deleted because their retention period ended.
     pub expired: u64,
-    /// Number of bytes freed by dropping bodies.
+    /// Number of bytes freed by deleting record bodies.
     pub freed_bytes: u64,
 }
 

@@ -19,8 +19,8 @@ operations! {
 
     /// Count decisions, blocked actions, approvals and spending over any period.
     ///
-    /// The numbers come from hourly aggregates, so the period is rounded outward to whole hours.
-    /// Each audit entry is counted in the hour of its own log time.
+    /// The numbers come from hourly aggregates, so the period is extended at both ends to whole
+    /// hours. Each audit entry is counted in the hour in which that entry was recorded.
     GetStats: GET "/v1/stats" query: StatsQuery, -> StatsView, Read in (query.tenant);
 
     /// Count a tenant's decisions with differential privacy.
@@ -44,18 +44,19 @@ word_enum! {
         Tool = "tool",
         /// Group by model. Actions other than model calls are omitted.
         Model = "model",
-        /// Group by the rule, limit or hold that determined the verdict. A decision with several of
-        /// these is counted once for each.
+        /// Group by the rule, limit or hold that determined the verdict. If several of them
+        /// determined a verdict, the decision is counted in each of their groups.
         Rule = "rule",
         /// Group by verdict.
         Verdict = "verdict",
         /// Group by the region specified in the action, or otherwise by the region of the node that
         /// made the decision.
         Region = "region",
-        /// Group by the ethical category of findings. A decision is counted once for each of its
-        /// categories.
+        /// Group by the ethical category of the decision's findings, such as `privacy` or `safety`.
+        /// A decision is counted once for each of its categories.
         Category = "category",
-        /// Group by the OWASP id of findings. A decision is counted once for each of its ids.
+        /// Group by the id that the decision's findings have in the OWASP Top 10 for LLM
+        /// Applications. A decision is counted once for each of its ids.
         Owasp = "owasp",
     }
 }
@@ -92,8 +93,9 @@ word_enum! {
 pub struct StatsQuery {
     /// Count only entries of this tenant.
     pub tenant: Option<String>,
-    /// Count only entries in this home. By default, all homes that the node may read are included,
-    /// and the other homes are listed in `remote_homes`.
+    /// Count only entries in this home (set of partitions). By default, all homes that data
+    /// residency allows this node to read are included, and the other homes are listed in
+    /// `remote_homes`.
     pub home: Option<String>,
     /// Count only entries of this agent within the tenant.
     pub agent: Option<String>,
@@ -135,8 +137,8 @@ pub struct StatsView {
     /// One row per group.
     pub rows: Vec<StatsRow>,
     /// True if there are more groups than returned rows. Each partition reports only its 3,000
-    /// largest groups. If a partition has more, the counts in a row that spans partitions may be
-    /// too low. The total is always exact.
+    /// largest groups. If a partition has more groups than that, a row that adds up counts from
+    /// several partitions may be too low. `total` is always exact.
     pub more: bool,
     /// Partitions whose entries are missing, because they did not respond or are still computing
     /// their aggregates.
@@ -151,8 +153,8 @@ pub struct StatsView {
     pub withheld: Vec<String>,
 }
 
-/// The counts of one group. A name is shown as `(erased)` or `(expired)` if no remaining audit
-/// record contains it.
+/// The counts of one group. Names are read from audit records, so a name is shown as `(erased)` or
+/// `(expired)` if no remaining record contains it.
 #[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 pub struct StatsRow {
@@ -185,7 +187,8 @@ pub struct StatsRow {
 /// Counts of decisions and approvals, and the amounts spent.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 pub struct StatsCounts {
-    /// Total number of decisions, including repeated denials that were served from the cache.
+    /// Total number of decisions, including repeats of a denied action that were answered from the
+    /// cache of recent denials.
     pub decisions: u64,
     /// Number of decisions with the verdict `allow` or `restrict`.
     pub allowed: u64,
@@ -210,10 +213,12 @@ pub struct StatsCounts {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NoiseRequest {
-    /// Privacy cost, in millionths of ε. A higher cost gives less noise.
+    /// The amount of the tenant's privacy budget to spend, in millionths of ε. Spending more gives
+    /// less noise.
     #[schema(minimum = 1000, maximum = 10000000)]
     pub epsilon_micros: u64,
-    /// Maximum contribution of one agent to all counts together. A higher bound gives more noise.
+    /// Maximum number of decisions that one agent contributes to all counts together. A higher
+    /// maximum gives more noise.
     #[serde(default = "per_agent_default")]
     #[schema(minimum = 1, maximum = 1000, default = 10)]
     pub per_agent_max: u32,
@@ -222,9 +227,9 @@ pub struct NoiseRequest {
     #[schema(max_items = 64)]
     pub groups: Vec<String>,
     /// An idempotency key: a UUIDv7 or ULID. A repeated request returns the same counts and is not
-    /// charged again. Requires a period that has ended.
+    /// charged again. The key can be used only if the requested period has already ended.
     pub request_id: Option<String>,
-    /// The approval to use, if a policy escalated the export.
+    /// The id of the approval to use, if a policy required approval for this export of counts.
     pub approval: Option<DecisionId>,
 }
 
@@ -266,17 +271,19 @@ pub struct NoisyStats {
     pub from: String,
     /// End of the period, exclusive.
     pub to: String,
-    /// The counts, in an order that depends only on the request. Empty while approval is pending.
+    /// The counts. Their order depends only on the request, not on the data. Empty while the export
+    /// is waiting for approval.
     pub rows: Vec<NoisyRow>,
     /// The parameters of the noise.
     pub noise: NoiseView,
-    /// The decision on the export, with the remaining budget or the pending approval.
+    /// The decision on whether the counts may be exported. It includes the remaining privacy
+    /// budget, or the approval that the export is waiting for.
     pub decision: Decision,
 }
 
 impl NoisyStats {
-    /// Returns `true` if a policy escalated the export, so that nothing has been exported or
-    /// charged yet.
+    /// Returns `true` if a policy requires approval for the export. In that case, nothing has been
+    /// exported or charged to the privacy budget yet.
     pub fn is_pending(&self) -> bool {
         !self.decision.allowed
     }
@@ -296,7 +303,8 @@ pub struct NoisyRow {
 pub struct NoiseView {
     /// Privacy cost of the export, in millionths of ε.
     pub epsilon_micros: u64,
-    /// Maximum contribution of one agent to all counts together (the sensitivity).
+    /// Maximum number of decisions that one agent contributes to all counts together. In
+    /// differential privacy, this is called the sensitivity.
     pub per_agent_max: u32,
     /// Scale of the discrete Laplace noise in each count, in thousandths: `per_agent_max`/ε.
     pub scale_thousandths: u64,

@@ -19,8 +19,8 @@ operations! {
     GetSla: GET "/v1/sla" query: SlaQuery, -> SlaList, Read in (query.tenant);
 }
 
-/// The results of one request, counted towards a tenant's service level. Refusals and redirects are
-/// not counted, because they are caused by the caller.
+/// The results of one request, as they count towards a tenant's service level. Errors of the
+/// classes `refused` and `redirect` are not counted, because they are caused by the caller.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Answered {
     /// The tenant named in the request's actions.

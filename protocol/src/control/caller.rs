@@ -1,7 +1,8 @@
 //! Caller identities and role-based access control (RBAC) for the API.
 //!
-//! A listener authenticates a credential and produces a [`Caller`]. All later code takes the tenant
-//! and the person's name from the `Caller`, never from the request.
+//! The listener that receives a request authenticates its credential and produces a [`Caller`]. All
+//! code that handles the request afterwards takes the tenant and the person's name from the
+//! `Caller`, never from the request.
 
 use std::sync::Arc;
 
@@ -41,11 +42,12 @@ word_enum! {
     pub enum Permission {
         /// Request decisions and dry runs.
         Decide = "decide",
-        /// Assert trusted attributes of agents: costs to reserve, regions, priorities and outcomes.
+        /// Supply the attributes that are trusted without verification: the costs to reserve for an
+        /// action, and its region, priority and outcome.
         Assert = "assert",
         /// Read the audit trail, agents, limits and holds.
         Read = "read",
-        /// Place and lift holds.
+        /// Place and lift holds (kill switches).
         Hold = "hold",
         /// Approve or deny actions that require approval.
         Approve = "approve",
@@ -124,9 +126,10 @@ pub struct Caller {
 pub struct HoldAuthority {
     /// Whether the caller's credential is valid for all tenants.
     pub is_cluster_wide: bool,
-    /// Control revision at which the tenant created the caller's API key, and thereby chose the
-    /// caller's name. It is 0 for identities that a tenant cannot create: OIDC tokens, and keys
-    /// created by a cluster-wide key.
+    /// If a tenant created the caller's API key, the control revision (configuration version) at
+    /// which it did so. This matters because the creator of a key chooses the caller's name. It is
+    /// 0 for identities that a tenant cannot create: OIDC tokens, and API keys that were created
+    /// with a cluster-wide key.
     pub minted_at: ControlRevision,
 }
 
@@ -150,7 +153,7 @@ impl std::fmt::Debug for Token {
 }
 
 impl Caller {
-    /// Creates a caller with all permissions. `name` identifies the source of the access:
+    /// Creates a caller with all permissions. `name` records why the caller has them, and is either
     /// `admin-token` or `developer`.
     pub fn root(name: &str) -> Self {
         let credential = name.to_owned();

@@ -1,5 +1,5 @@
-//! Caller credentials as stored by the control group. They contain no secrets: only the digest of
-//! an API key is stored.
+//! Caller credentials in the form in which the cluster's configuration stores them. They contain no
+//! secrets: only the digest of an API key is stored.
 
 use crate::control::caller::Role;
 use crate::ids::ControlRevision;
@@ -51,7 +51,8 @@ pub struct Credential {
     pub since_ns: u64,
     /// Id of the credential that created this credential.
     pub by: String,
-    /// How the credential relates to other credentials. Set by the control group.
+    /// How the credential relates to other credentials. The cluster sets this field when it stores
+    /// the credential.
     pub lineage: Lineage,
 }
 
@@ -59,9 +60,9 @@ pub struct Credential {
 /// together, and records who chose the credential's name.
 #[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Lineage {
-    /// Id of the parent credential, initially the creator. Revoking the parent also revokes this
-    /// credential. If the parent is revoked but its children are kept, the grandparent becomes the
-    /// parent.
+    /// Id of the parent credential, which is initially the credential that created this one.
+    /// Revoking the parent normally also revokes this credential. If the revocation is told to keep
+    /// the parent's children, the grandparent becomes their parent.
     pub parent: String,
     /// Id of the API key that this key replaced in a key rotation.
     pub replaces: Option<String>,

@@ -27,7 +27,8 @@ use crate::control::caller::Role;
     ToSchema,
 )]
 pub struct IssuerSpec {
-    /// Short name of the issuer. It is used as the prefix of its callers' ids.
+    /// Short name of the issuer. The id of each caller that presents one of the issuer's tokens
+    /// starts with this name.
     #[serde(default)]
     pub name: String,
     /// URL of the issuer, as it appears in the `iss` claim of its tokens.
@@ -35,8 +36,8 @@ pub struct IssuerSpec {
     /// Accepted audiences. The `aud` claim of a token must contain one of them.
     #[schema(min_items = 1, max_items = 16)]
     pub audience: Vec<String>,
-    /// Ordered list of grants. The first grant that matches a token applies. A token that matches
-    /// no grant is rejected.
+    /// Ordered list of grants, each of which gives access to the tokens that have certain claims.
+    /// The first grant that matches a token applies. A token that matches no grant is rejected.
     #[serde(default)]
     #[schema(max_items = 256)]
     pub grants: Vec<Grant>,
@@ -107,8 +108,8 @@ pub fn claim_of(text: &str) -> Option<&str> {
     text.strip_prefix('{')?.strip_suffix('}')
 }
 
-/// Serde adapter that stores a JSON object as a string, because stored specs cannot contain JSON
-/// values.
+/// Serde adapter that stores a JSON object as a string, because the binary format of the stored
+/// configuration cannot represent JSON values.
 mod object {
     use super::*;
 

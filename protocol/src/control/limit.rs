@@ -1,5 +1,6 @@
-//! Limit definitions: the spec that an administrator submits, and the form that partitions store.
-//! Usage is counted by the ledger.
+//! Definitions of rate limits and budgets, in two forms: the *spec* that an administrator submits,
+//! and the *fact* that partitions store. Usage is not counted here, but in the ledger, which is
+//! each partition's state machine.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -59,8 +60,8 @@ pub enum LimitKind {
         #[schema(value_type = schema::LimitUnits)]
         cap: u64,
     },
-    /// Allows `cap` units in any sliding window of `window_s` seconds. A charge is counted for
-    /// `window_s` seconds, plus at most 1/32 of the window.
+    /// Allows `cap` units in any sliding window of `window_s` seconds. A charge counts against the
+    /// cap for at least `window_s` seconds, and for at most 1/32 of the window longer.
     Rolling {
         /// Units per window.
         #[schema(value_type = schema::LimitUnits)]
@@ -69,8 +70,9 @@ pub enum LimitKind {
         #[schema(value_type = schema::LimitSeconds)]
         window_s: u64,
     },
-    /// Allows at most `cap` open reservations, regardless of the amounts that they reserve. An
-    /// action without a reservation requires free capacity but does not consume it.
+    /// Allows at most `cap` open reservations at a time, regardless of the amounts that they
+    /// reserve. An action that reserves nothing is allowed only while fewer than `cap` are open,
+    /// but does not add to their number.
     Concurrency {
         /// Maximum number of open reservations.
         #[schema(value_type = schema::LimitUnits)]
@@ -98,7 +100,8 @@ word_enum! {
     }
 }
 
-/// A time zone's offset from UTC. It applies from `from_s` until the next entry in the list begins.
+/// A time zone's offset from UTC. In a list of offsets, each applies from its `from_s` until the
+/// next offset begins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct ZoneOffset {
     /// Time from which the offset applies, in seconds since the Unix epoch.
@@ -176,14 +179,15 @@ pub struct LimitSpec {
     /// actions may have to wait. `cap` only reports it. Default: `debt`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub overrun: Overrun,
-    /// Number of units of the cap or burst that only critical actions may use.
+    /// Number of units of the cap or burst that are set aside for actions with the priority
+    /// `critical`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub reserve: u64,
     /// Applies the limit only to this agent.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub agent: String,
-    /// Applies the limit only to this tool, however its name is spelled. `*` matches any text, as
-    /// in `write_*`.
+    /// Applies the limit only to this tool. Other spellings of the name also match, such as
+    /// `PayInvoice` for `pay_invoice`. `*` matches any text, as in `write_*`.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub tool: String,
     /// Applies the limit only to these tools, matched like `tool`. If both fields are set, the
@@ -268,11 +272,12 @@ impl LimitSpec {
 /// The information that partitions store about a limit.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct LimitFact {
-    /// Number that identifies the limit in audit leaves and counters.
+    /// Number that identifies the limit in audit records and usage counters.
     pub number: LimitNumber,
     /// The tenant that the limit applies to.
     pub tenant: KeyedId,
-    /// Keyed id of the unit name. Commands identify the unit of a cost by this id.
+    /// Keyed id (keyed hash) of the unit's name. The costs of an action refer to their unit by this
+    /// id in the partition's log.
     pub unit: KeyedId,
     /// Whether the unit is a currency.
     pub is_money: bool,
@@ -284,7 +289,8 @@ pub struct LimitFact {
     pub mode: LimitMode,
     /// How to handle usage that exceeds the reserved amount.
     pub overrun: Overrun,
-    /// Number of units of the cap or burst that only critical actions may use.
+    /// Number of units of the cap or burst that are set aside for actions with the priority
+    /// `critical`.
     pub reserve: u64,
     /// The agent that the limit applies to, or [`KeyedId::NONE`] for all agents.
     pub agent: KeyedId,
@@ -303,8 +309,9 @@ pub struct LimitFact {
 pub struct ToolsFact {
     /// Sorted keyed ids of the tool names and patterns.
     pub ids: Vec<KeyedId>,
-    /// Whether `ids` includes a pattern. If so, commands that were built before this update are
-    /// stale, because they were not matched against the pattern.
+    /// Whether `ids` includes a pattern. The leader matches tool names against patterns when it
+    /// evaluates an action. An evaluation from before this update has not been matched against the
+    /// new pattern, and is therefore stale.
     pub has_pattern: bool,
 }
 

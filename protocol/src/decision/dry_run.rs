@@ -1,8 +1,8 @@
 //! The result of a dry run, which reports how an action would be decided now.
 //!
-//! A dry run does not write a record, charge limits, create approvals or update the agent's
-//! history. Its result therefore never authorizes an action, and it has no `allowed` field. Only a
-//! recorded decision does that (guarantee G1 in ARCHITECTURE.md).
+//! A dry run does not write an audit record, charge limits, create approvals or update the agent's
+//! history. Only a recorded decision can authorize an action (guarantee G1 in ARCHITECTURE.md), so
+//! the result of a dry run has no `allowed` field.
 
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
@@ -37,11 +37,11 @@ pub struct DryRunResult {
     pub risk: Risk,
     /// State of the agent.
     pub agent: AgentSummary,
-    /// State of every limit that matches, as if the action had been charged.
+    /// State of every limit that applies to the action, as if the action had been charged.
     pub quota: Vec<QuotaState>,
     /// Milliseconds until all exceeded limits would allow the action.
     pub retry_after_ms: Option<u64>,
-    /// The versions of the policy and control state that were used.
+    /// The versions of the policy and of the cluster's configuration that were used.
     pub revision: Revision,
 }
 

@@ -34,18 +34,19 @@ const ARGUMENTS: [&str; 15] = [
 /// Names of the fields that contain the tool or function name.
 const NAMES: [&str; 4] = ["name", "tool", "toolname", "functionname"];
 /// Names of the fields that wrap the tool name and arguments in an object. `params` is also a
-/// wrapper if it contains both, as in MCP's `tools/call`.
+/// wrapper if it contains both a tool name and arguments, as in MCP's `tools/call`.
 const WRAPPERS: [&str; 5] = ["function", "functioncall", "toolcall", "toolcalls", "tooluse"];
-/// Fields that identify an object as a tool call, with their accepted values. Other values are
-/// rejected instead of ignored, because the field may be a real argument, such as an HTTP `method`.
+/// Fields that identify an object as a tool call, with their accepted values. If such a field has
+/// any other value, the request is rejected. Ignoring the field could drop a real argument, such as
+/// an HTTP `method`.
 const MARKS: [(&str, &[&str]); 4] = [
     ("type", &["function", "functioncall", "toolcall", "tooluse", "custom", "customtoolcall", "servertooluse"]),
     ("jsonrpc", &["2.0"]),
     ("method", &["tools/call"]),
     ("status", &["completed", "inprogress"]),
 ];
-/// Names of call id fields. They are validated and then discarded, because retries are detected by
-/// `request_id`.
+/// Names of the fields that contain a tool call's id. These ids are validated and then discarded,
+/// because Nethical uses only `request_id` to detect retries.
 const IDS: [&str; 4] = ["step", "callid", "toolcallid", "tooluseid"];
 /// Field names that are treated as call ids only inside an object that is known to be a call.
 /// Elsewhere they may have a different meaning.
@@ -218,8 +219,8 @@ fn refusal(detail: String) -> Problem {
 }
 
 fn is_like(name: &str, known: &[&str]) -> bool {
-    // Compare the first letter before the whole name, since almost all comparisons fail there.
-    // Known names are ASCII.
+    // Compare the first letter before the whole name, because almost all names already differ in
+    // that letter. The known names are ASCII, so their first byte is their first letter.
     let first = letters(name).next();
     let begins_alike = |known: &&&str| known.bytes().next().map(char::from) == first;
     known.iter().filter(begins_alike).any(|known| letters(name).eq(known.chars()))

@@ -1,4 +1,5 @@
-//! Parser for the `options` field of a request. The options take effect in other modules.
+//! Parser for the `options` field of a request. This module only reads the options, and other
+//! modules act on them.
 
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -19,7 +20,8 @@ pub enum Mode {
     DryRun,
 }
 
-/// Priority of an action. Critical actions may use the reserved part of a limit.
+/// Priority of an action. A limit can set aside part of its capacity, which only critical actions
+/// may use.
 #[derive(PartialEq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum Priority {
@@ -27,8 +29,8 @@ enum Priority {
     Critical,
 }
 
-/// How much information about the audit record the response includes. The position is always
-/// available from the decision id.
+/// How much information about the audit record the response includes. The decision id always gives
+/// the record's position in the audit log.
 #[derive(PartialEq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum Receipt {

@@ -1,8 +1,9 @@
-//! Extracts two people from an action's context: the data subject that the action is about, and the
-//! user that the agent works for.
+//! Extracts two people from an action's context: the data subject, who is the person that the
+//! action is about, and the user that the agent works for.
 //!
-//! Data about a person is encrypted under both the person's key and the agent's key. Erasing the
-//! person therefore erases their data from the records of every agent.
+//! Data about a person is encrypted under both the person's encryption key and the agent's
+//! encryption key. Destroying the person's key therefore erases their data from the records of
+//! every agent.
 
 use serde::Deserialize;
 use serde_json::value::RawValue;

@@ -45,7 +45,8 @@ crate::schemas! {
 
     /// The agent that performs the action.
     struct ActionSubject {
-        /// Normally `agent`. Any other type is added to the context.
+        /// The type of the subject, normally `agent`. Any other value is added to the action's
+        /// context.
         r#type: Option<String>,
         id: Name,
         properties: SubjectProperties,
@@ -87,8 +88,8 @@ crate::schemas! {
         session: Option<String>,
         cohort: Option<String>,
         region: Option<String>,
-        /// An informational label of up to 128 letters, digits and `_-.:/|=+`. It does not affect
-        /// ordering, which follows the order of the requests.
+        /// An informational label of up to 128 letters, digits and `_-.:/|=+`. Actions are ordered
+        /// by the order of their requests, and this label has no effect on that order.
         step: Option<Value>,
         kind: ActionKind,
         name: Name,
@@ -108,17 +109,18 @@ crate::schemas! {
 
     /// The fields that the nested and flat forms have in common.
     struct ActionFields {
-        /// The idempotency key. A UUIDv7 or ULID is remembered for an hour. An id without a
-        /// timestamp, such as `call_9f2`, deduplicates requests with the same content for a minute,
-        /// or for an hour if `issued_at` is set. If the id is omitted, the node generates one, and
-        /// a retry is treated as a new action.
+        /// The idempotency key, which lets the cluster recognize a retry. A UUIDv7 or ULID is
+        /// remembered for an hour. An id without a timestamp, such as `call_9f2`, deduplicates only
+        /// requests that have the same content. Such an id is remembered for a minute, or for an
+        /// hour if `issued_at` is set. If the id is omitted, the node generates one, and a retry is
+        /// treated as a new action.
         #[schema(max_length = 64)]
         request_id: Option<String>,
         issued_at: Option<IssuedAt>,
         context: Option<Context>,
-        /// The action's costs in up to 8 units, in addition to the implicit `requests: 1`. Money
-        /// may have up to six decimal places: `{"usd": 0.5}` is counted as 500,000 `usd_micros`.
-        /// All other units are counted in integers.
+        /// The action's costs, in up to 8 different units. Every action also has the implicit cost
+        /// `requests: 1`. Money may have up to six decimal places: `{"usd": 0.5}` is counted as
+        /// 500,000 `usd_micros`. All other units are counted in integers.
         cost: Option<BTreeMap<String, Cost>>,
         options: Option<Options>,
     }
@@ -159,8 +161,8 @@ crate::schemas! {
         /// takes precedence over `features.ml_score`, which is a number from 0 to 1.
         #[schema(maximum = 1000)]
         model_score: Option<u16>,
-        /// The person that the action is about. The action's audit record can later be erased by
-        /// this name.
+        /// The person that the action is about. You can later erase the action's audit record by
+        /// requesting the erasure of this person.
         #[schema(max_length = 256)]
         data_subject: Option<String>,
         features: Option<Object>,
@@ -178,10 +180,12 @@ crate::schemas! {
         explain: Option<bool>,
         /// Id of the approval to use. The action must match the action that was approved.
         approval: Option<DecisionId>,
-        /// Critical actions may use the reserved part of a limit.
+        /// Priority of the action. A limit can set aside part of its capacity, which only
+        /// `critical` actions may use.
         priority: Option<Priority>,
-        /// With `proof`, the response includes an inclusion proof in `audit.receipt`. The position
-        /// of the audit record is always included.
+        /// With `proof`, the response includes an inclusion proof in `audit.receipt`, which shows
+        /// that the decision is in the audit log. The record's position in the audit log is always
+        /// included.
         receipt: Option<ReceiptOption>,
     }
 
@@ -223,7 +227,7 @@ crate::schemas! {
         /// Set to true if nothing was used, to release the whole reservation.
         #[serde(default)]
         release: bool,
-        /// The action's result, as in `POST /v1/observations`.
+        /// The content that the action returned, in the same format as in `POST /v1/observations`.
         content: Option<Value>,
     }
 }

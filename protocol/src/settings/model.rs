@@ -1,8 +1,8 @@
-//! Risk scores from callers' own models: how they are read from an action's context, and the tenant
-//! setting that controls their use.
+//! Risk scores that callers compute with their own models. This module reads such a *model score*
+//! from an action's context, and defines the tenant setting that controls how the score is used.
 //!
-//! This module only parses and validates scores. The ledger uses them in
-//! `cluster/ledger/src/scores.rs`.
+//! This module only parses and validates model scores. The ledger, which is a partition's state
+//! machine, uses them in `cluster/ledger/src/scores.rs`.
 
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -16,22 +16,22 @@ word_enum! {
     /// How risk scores from callers' own models are used.
     #[derive(Default)]
     pub enum ModelBlending {
-        /// Model scores are compared with the rule-based score in reports, and do not affect
-        /// decisions.
+        /// Model scores do not affect decisions. Reports only compare them with Nethical's own
+        /// rule-based risk score.
         #[default]
         Off = "off",
-        /// Blended scores are also computed, but only for reports. Decisions, audit records and
-        /// state are the same as with `off`.
+        /// A weighted average of the model score and the rule-based score is also computed, but
+        /// only for reports. Decisions, audit records and state are the same as with `off`.
         Shadow = "shadow",
-        /// If the rule-based score is inconclusive (in the gray zone), the blend of both scores
-        /// becomes the action's risk score.
+        /// If the rule-based score is inconclusive (from 400 to 600, the gray zone), a weighted
+        /// average of that score and the model score becomes the action's risk score.
         Enforce = "enforce",
     }
 }
 
 impl ModelBlending {
-    /// Returns the score to include in a ledger command, which is `None` unless the mode is
-    /// `enforce`.
+    /// Returns the model score to pass to the partition's state machine (the ledger). The result is
+    /// `None` unless the mode is `enforce`.
     pub fn carried(self, score: Option<u16>) -> Option<u16> {
         score.filter(|_| self == Self::Enforce)
     }

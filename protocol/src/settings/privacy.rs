@@ -1,16 +1,19 @@
 //! A tenant's privacy mode, and the reserved names used to export differentially private (noisy)
 //! counts.
 
-/// Reserved agent name under which every export is decided. Real agents cannot use it.
+/// Reserved agent name. Every export of noisy counts is decided as an action of this agent. Real
+/// agents cannot use the name.
 pub const EXPORT_SUBJECT: &str = "nethical:export";
-/// Action name of an export.
+/// The action name under which an export of noisy counts is decided.
 pub const EXPORT_ACTION: &str = "stats.export";
-/// Unit for the privacy cost of exports, in millionths of ε. Privacy budgets are limits in this
-/// unit.
+/// Unit for the privacy cost of exports, in millionths of ε (the privacy loss parameter of
+/// differential privacy). A privacy budget is a limit that is counted in this unit.
 pub const EPSILON_UNIT: &str = "epsilon_micros";
-/// Default maximum that one agent can contribute to the counts in an export.
+/// Default for the maximum amount that one agent can contribute to all counts of an export
+/// together.
 pub const PER_AGENT_DEFAULT: u32 = 10;
-/// Label of the row for decisions that are not in any of the requested groups.
+/// Label of the export row that counts the decisions for all tools, models, rules or regions that
+/// the request did not list in `groups`.
 pub const OTHER_GROUP: &str = "(other)";
 
 word_enum! {
