@@ -1,8 +1,8 @@
 //! Measures the encoded size of values, so that size limits on messages and log entries use the
 //! real size instead of an estimate.
 //!
-//! The encoding is unaligned rkyv, so the size of a list is the sum of its items' sizes plus eight
-//! bytes.
+//! Values are encoded with rkyv, without alignment padding. The size of a list is therefore the sum
+//! of its items' sizes plus eight bytes.
 
 use rkyv::api::high::{HighSerializer, to_bytes_in};
 use rkyv::rancor::Error;
@@ -34,8 +34,8 @@ where
 }
 
 /// Returns how many leading items fit into `bytes_max` encoded bytes. The first item is always
-/// included, so that pagination makes progress. The size of a single item must therefore be limited
-/// when the item is accepted.
+/// included, even if it is too large, so that pagination makes progress. The code that accepts an
+/// item must therefore limit the item's size.
 pub fn page_len<T>(items: &[T], bytes_max: usize) -> usize
 where
     T: for<'a> rkyv::Serialize<HighSerializer<ByteCounter, ArenaHandle<'a>, Error>>,

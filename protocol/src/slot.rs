@@ -1,5 +1,5 @@
-//! Assigns agents to slots with a fixed hash function. The function must never change, because
-//! ledgers, keys and snapshots are organised by slot.
+//! Assigns each agent to one of 4,096 hash slots, which determines the agent's partition. The hash
+//! function must never change, because partition state, keys and snapshots are organised by slot.
 
 use sha2::{Digest, Sha256};
 
@@ -7,8 +7,9 @@ use crate::control::Placement;
 use crate::ids::Slot;
 use crate::limits::SLOTS;
 
-/// Returns the slot of an agent. It depends on the tenant and agent names, or only on the tenant
-/// name if the placement is `single`.
+/// Returns the hash slot of an agent. The slot normally depends on the tenant and agent names. If
+/// `placement` is `single`, it depends only on the tenant name, so all of the tenant's agents share
+/// one slot.
 ///
 /// The hash is SHA-256 over `"nethical slot 1"` followed by the two names, each prefixed with its
 /// length as a little-endian `u32`. The slot is the first two bytes of the hash, read as

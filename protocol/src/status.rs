@@ -23,8 +23,8 @@ pub struct NodeStatus {
     /// Whether the node has been unreachable for so long that its replicas are moved to other
     /// nodes.
     pub presumed_dead: bool,
-    /// The node's membership state. Only participating members are listed, so it is never
-    /// `invited`, `lost` or `left`.
+    /// The node's membership state. The status lists only members that have joined and have not
+    /// left, so the state is never `invited`, `lost` or `left`.
     pub state: MemberState,
     /// Address of the node's HTTP API.
     pub http: String,
@@ -36,12 +36,13 @@ pub struct NodeStatus {
     /// Absent if the node did not respond.
     pub started_ms: Option<u64>,
     /// For a node that did not respond, the last time that any other node had contact with it, in
-    /// milliseconds since the Unix epoch. The other nodes only track contact since their own start,
-    /// so the outage may have begun earlier.
+    /// milliseconds since the Unix epoch. The other nodes know only what has happened since they
+    /// last started, so the outage may have begun earlier.
     pub unreachable_since_ms: Option<u64>,
     /// Whether the node is ready to serve decisions.
     pub ready: bool,
-    /// The partitions that the node leads. Each leadership has been confirmed by a quorum.
+    /// The partitions that the node leads. For each of them, a quorum has confirmed that the node
+    /// is the leader.
     pub leader_of: Vec<u32>,
 }
 
@@ -59,8 +60,8 @@ pub struct HomeStatus {
     pub name: String,
     /// The region in which the home's partition leaders run.
     pub region: String,
-    /// The kind of failure that the home must survive. Null means a region failure, or the best
-    /// that the available nodes allow.
+    /// The kind of failure that the home must survive. If null, the home survives the loss of a
+    /// region if its nodes allow that, and otherwise the largest failure that they do allow.
     pub survive: Option<SurvivalGoal>,
     /// The regions that the home's records must stay in. If empty, any region is allowed.
     pub residency: Vec<String>,
@@ -68,7 +69,7 @@ pub struct HomeStatus {
     pub storage_redaction: Redaction,
     /// Default privacy mode for tenants that are created in this home.
     pub privacy_mode: PrivacyMode,
-    /// The home's serving partitions. Empty while the home is being set up.
+    /// The home's partitions that are ready for use. Empty while the home is being set up.
     pub partitions: Vec<GroupId>,
     /// Human-readable description of the failures that the home can currently survive.
     pub survival: String,
@@ -97,7 +98,8 @@ impl HomeStatus {
 pub struct PartitionStatus {
     /// The partition's number.
     pub id: u32,
-    /// Name of the partition's home. Empty for the meta and control groups.
+    /// Name of the partition's home. Empty for the two cluster-wide Raft groups (the meta and
+    /// control groups), which have no home.
     pub home: String,
     /// Desired number of replicas.
     pub replication_factor: u32,
@@ -110,11 +112,11 @@ pub struct PartitionStatus {
     pub unavailable_reason: Option<String>,
     /// The current Raft term.
     pub term: u64,
-    /// Last Raft index applied by the reporting replica.
+    /// Last Raft index applied by the replica that reported this status.
     pub applied: u64,
-    /// Number of records in the reporting replica's audit log.
+    /// Number of records in the audit log of the replica that reported this status.
     pub leaves: u64,
-    /// Ids of the nodes that host the partition's voters.
+    /// Ids of the nodes that host the partition's voting replicas.
     pub replicas: Vec<u64>,
     /// Ids of the nodes in `replicas` whose replica responded.
     pub reachable_replicas: Vec<u64>,
@@ -144,20 +146,21 @@ word_enum! {
 }
 
 word_enum! {
-    /// Degradation level, which describes the service that callers get. A degraded cluster never
-    /// allows an action that it would deny at L0.
+    /// Degradation level, which describes how much of the service is still available to callers. A
+    /// degraded cluster never allows an action that it would deny when fully operational (`L0`).
     #[derive(Default)]
     pub enum Level {
         /// The cluster is fully operational.
         L0 = "L0",
-        /// A backup store, witness or token issuer is failing. All agents still get verdicts.
+        /// An external service is failing: a backup store, an audit log witness or a token issuer.
+        /// All agents still get verdicts.
         L1 = "L1",
         /// A node is unreachable or not ready, or some partitions cannot make decisions.
         L2 = "L2",
         /// The cluster cannot make decisions. The records and proofs stored on the node can still
         /// be read.
         L3 = "L3",
-        /// The queried node has no data to serve.
+        /// The queried node has no data yet, so it cannot serve requests.
         #[default]
         L4 = "L4",
     }
@@ -187,15 +190,18 @@ pub struct ClusterStatus {
     pub diagnosis: Diagnosis,
     /// The node that collected this status. The report has no data from nodes that it cannot reach.
     pub reported_by: u64,
-    /// Desired number of replicas per partition, if the partition's residency allows enough nodes.
+    /// Desired number of replicas per partition. A partition has fewer replicas if there are too
+    /// few nodes in the regions that its data must stay in.
     pub replication_factor: u32,
     /// Number of partitions that are being moved to other nodes.
     pub moves: u32,
     /// Human-readable description of the failures that all homes can currently survive. Empty
     /// before bootstrap.
     pub survival: String,
-    /// Human-readable warnings. They report a pending bootstrap or waiting replica, unmet survival
-    /// goals, nodes whose settings differ from their home's settings, and regions without a home.
+    /// Human-readable warnings. They report an unfinished bootstrap, replicas that are still
+    /// starting or have stopped, and homes that cannot survive the failure that they are configured
+    /// to survive. They also report nodes whose settings differ from their home's settings, and
+    /// regions without a home.
     pub warnings: Vec<String>,
     /// Human-readable descriptions of the external services that are failing.
     pub outages: Vec<String>,

@@ -1,5 +1,6 @@
-//! The taxonomy of findings: ethical categories, and ids from the OWASP Top 10 for LLM Applications
-//! (2025). `nethical_analysis::detect::taxonomy` assigns them to findings.
+//! The taxonomy for the findings of detectors. It consists of ethical categories and of ids from
+//! the OWASP Top 10 for LLM Applications (2025). `nethical_analysis::detect::taxonomy` assigns the
+//! categories and ids to findings.
 
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
@@ -65,7 +66,8 @@ pub struct Classification {
     Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
 )]
 pub struct ClassifiedFinding {
-    /// Name of the detector or danger, such as `injection` or `reads_secrets`.
+    /// Name of the detector, such as `injection`, or of the kind of harm that was found, such as
+    /// `reads_secrets`.
     pub name: String,
     /// The ethical category.
     pub category: Category,

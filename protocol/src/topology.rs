@@ -1,10 +1,15 @@
-//! The cluster topology: its members, its [`home`]s, and the nodes that host each partition's
-//! replicas.
+//! The cluster topology: its members, its [`home`]s (named sets of partitions), and the nodes that
+//! host each partition's replicas.
 //!
-//! The control group replicates a log of [`Change`]s. Every node applies them in order and arrives
-//! at the same topology. For each partition, the topology lists the desired nodes (`wanted`) and
-//! the nodes that may still store its data. The current voters are determined by the partition's
-//! own Raft membership. [`plan`] chooses the next change.
+//! Besides the partitions, a cluster has two more Raft groups. The *meta group* stores only the
+//! bootstrap record. The *control group* stores the cluster's configuration, and replicates a log
+//! of topology [`Change`]s. Every node applies these changes in order and arrives at the same
+//! topology. The [`plan`] module chooses the next change.
+//!
+//! For each partition, the topology has a *placement*. It lists the *desired* nodes, which should
+//! host the partition's replicas (`wanted`), and the *former* nodes, which may still store its
+//! data. The topology does not say which replicas currently vote. The partition's own Raft
+//! membership determines that.
 //!
 //! Moving a partition takes three kinds of change:
 //!
@@ -14,7 +19,7 @@
 //! Wiped:   a former node has deleted its log, segments and keys
 //! ```
 //!
-//! Administrators can also request changes. [`orders`] validates these requests.
+//! Administrators can also request changes. The [`orders`] module validates these requests.
 
 use std::collections::BTreeMap;
 
@@ -35,11 +40,14 @@ pub mod presets;
 pub mod restore;
 pub mod survival;
 
-/// Number of replica incarnation numbers that one placement of a partition may use on a node. Each
-/// lost disk consumes one number. A node that rejoins a partition starts above all the numbers that
-/// it used for that partition before.
+/// How many incarnation numbers a node may use for one placement of a partition.
+///
+/// An incarnation is one lifetime of a replica. Each time a node loses its disk, its replica starts
+/// a new incarnation with a higher number. A node that rejoins a partition starts above all the
+/// numbers that it used for that partition before.
 pub const INCARNATIONS_PER_PLACEMENT: u16 = 16;
-/// Maximum number of times that a partition can move before its incarnation numbers are exhausted.
+/// Maximum number of times that a partition can move. Each move reserves a new range of incarnation
+/// numbers, and more moves would exhaust these numbers.
 pub const MOVES_MAX: u16 = u16::MAX / INCARNATIONS_PER_PLACEMENT - 1;
 
 word_enum! {
@@ -131,17 +139,19 @@ pub type RoundTrips = BTreeMap<String, BTreeMap<String, u32>>;
 pub struct Placement {
     /// The partition's id.
     pub group: GroupId,
-    /// The name of the partition's home. Empty for the meta and control groups.
+    /// The name of the partition's home. Empty for the two cluster-wide Raft groups (the meta and
+    /// control groups), which have no home.
     pub home: String,
-    /// False while a partition that was added to a running cluster is still being set up. Until the
-    /// partition is open, it has no agents and cannot move.
+    /// True once the partition is open, which means ready for use. A partition that is added to a
+    /// running cluster must be set up first. Until it is open, it has no agents and cannot move.
     pub is_open: bool,
     /// The desired nodes, which should each host a replica. The preferred leader comes first.
     pub wanted: Vec<NodeId>,
     /// True once a quorum has confirmed that the Raft membership consists of exactly the desired
     /// nodes.
     pub is_settled: bool,
-    /// Nodes that are no longer desired, but may still store the partition's data or keys.
+    /// Nodes that should no longer host a replica, but may still store the partition's data or
+    /// encryption keys.
     pub former: Vec<NodeId>,
     /// Number of placement changes that added new nodes. See [`INCARNATIONS_PER_PLACEMENT`].
     pub moves: u16,
@@ -164,14 +174,15 @@ impl Placement {
         self.wanted.iter().chain(&self.former).copied()
     }
 
-    /// Returns `true` if `node` should be running a replica of the partition. This includes former
-    /// nodes until the placement has settled, because they may still be voters.
+    /// Returns `true` if `node` should be running a replica of the partition. Former nodes may
+    /// still be voters, so they are included until a quorum has confirmed the new Raft membership
+    /// (`is_settled`).
     pub fn runs_on(&self, node: NodeId) -> bool {
         self.wanted.contains(&node) || (self.former.contains(&node) && !self.is_settled)
     }
 
-    /// Returns `true` until the partition is open on exactly the desired nodes and all former nodes
-    /// have deleted its data.
+    /// Returns `true` if the partition is still being set up or moved. A move is complete when the
+    /// partition runs on exactly the desired nodes and all former nodes have deleted its data.
     pub fn is_moving(&self) -> bool {
         !self.is_open || !self.is_settled || !self.former.is_empty()
     }
@@ -186,7 +197,8 @@ impl Placement {
     }
 }
 
-/// The members, homes and replica placements of a cluster, as of one epoch.
+/// The members, homes and replica placements of a cluster, as of one version of the topology (its
+/// `epoch`).
 #[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Topology {
     /// Number of changes applied since bootstrap.
@@ -206,7 +218,8 @@ pub struct Topology {
     pub next_group: GroupId,
     /// The measured round-trip times between regions.
     pub round_trips: RoundTrips,
-    /// The cluster's history of restores from backup, oldest first. Each restore started a new era.
+    /// The cluster's history of restores from backup, oldest first. Each restore started a new era,
+    /// whose number is part of every later decision id.
     pub restores: Vec<Restore>,
 }
 
@@ -287,7 +300,8 @@ pub enum Change {
     },
     /// Creates a home, initially without partitions.
     HomeCreated(HomeSpec),
-    /// Changes the settings of a home. This is the only way to widen a residency.
+    /// Changes the settings of a home. This is the only way to add regions to those in which the
+    /// home may store data (its residency).
     HomeChanged {
         /// The settings that the change is based on. As in a compare-and-swap, the change is
         /// refused if these are no longer the current settings.
@@ -304,7 +318,9 @@ pub enum Change {
         /// The nodes that bootstrap the partition, with the preferred leader first.
         wanted: Vec<NodeId>,
     },
-    /// Opens a new partition for use, once it has settled and loaded the control state.
+    /// Opens a new partition for use. This happens once a quorum has confirmed the partition's Raft
+    /// membership and the partition has loaded the cluster's configuration, such as tenants,
+    /// policies and limits.
     PartitionOpened {
         /// The partition's id.
         group: GroupId,
@@ -314,14 +330,15 @@ pub enum Change {
         /// The partition's id.
         group: GroupId,
     },
-    /// Starts a handoff of slots from one partition to another.
+    /// Starts a handoff, which migrates hash slots and their agents' state from one partition to
+    /// another.
     HandoffBegun(Handoff),
-    /// Completes a handoff. The receiving partition has copied the state of the moved slots, and
-    /// owns them from now on.
+    /// Completes a handoff. The receiving partition has copied the state of the moved hash slots,
+    /// and owns these slots from now on.
     HandoffEnded {
         /// Id of the handoff.
         id: u64,
-        /// The offered slots that were actually moved.
+        /// The hash slots that were actually moved. These may be fewer than the handoff offered.
         moved: Vec<Slot>,
     },
     /// Records that the cluster was restored from backup onto other nodes. Only the restore
@@ -362,9 +379,9 @@ impl Topology {
 
     /// Returns the number of partitions whose new voters have not been confirmed yet.
     ///
-    /// Partitions that may have lost their quorum are excluded. They are not copying any data, and
-    /// counting them towards the limit on concurrent moves would block the repair of all other
-    /// partitions.
+    /// Partitions that may have lost their quorum are excluded, because they are not copying any
+    /// data. If they counted towards the limit on concurrent moves, they would block the repair of
+    /// all other partitions.
     fn moving_count(&self) -> usize {
         let is_dead = |node: &NodeId| self.is_presumed_dead(*node) || self.state(*node) == Some(MemberState::Lost);
         let has_quorum = |one: &&Placement| one.holders().filter(is_dead).count() * 2 < one.wanted.len();
@@ -473,7 +490,8 @@ impl Topology {
     fn check_placed(&self, placement: &Placement, wanted: &[NodeId]) -> Result<bool, String> {
         let group = placement.group;
         let twice = (1..wanted.len()).any(|at| wanted[..at].contains(&wanted[at]));
-        // The leader may have planned this change before it learned that a node is leaving.
+        // The control group's leader may have planned this change before it learned that one of the
+        // nodes is leaving.
         let may_hold = |node: &NodeId| placement.wanted.contains(node) || self.state(*node) == Some(MemberState::Up);
         if wanted.is_empty() || twice || !wanted.iter().all(may_hold) {
             return Err(format!("partition {group} cannot be placed on nodes {wanted:?}"));
@@ -593,7 +611,7 @@ impl Topology {
     }
 
     /// Records a member's addresses. If the node was invited, this completes its join and allows
-    /// all homes to grow.
+    /// all homes to add partitions.
     fn announce(&mut self, node: NodeId, addresses: &Addresses) {
         self.with_member(node, |member| member.addresses = addresses.clone());
         if self.state(node) == Some(MemberState::Invited) {

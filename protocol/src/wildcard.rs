@@ -1,6 +1,7 @@
 //! Wildcard patterns, in which `*` matches any text and every other character is literal.
 //!
-//! API keys, token issuers, home assignment rules and knowledge files all use this syntax.
+//! This syntax is used in the settings of API keys and token issuers, in the rules that assign
+//! agents to homes, and in the knowledge base files that describe programs and tools.
 
 /// Returns true if `pattern` matches the whole of `text`. Takes linear time and does not allocate.
 #[inline]
@@ -9,8 +10,8 @@ pub fn matches(pattern: &str, text: &str) -> bool {
     let (middle, suffix) = rest.rsplit_once('*').unwrap_or(("", rest));
     let Some(mut text) = text.strip_prefix(prefix).and_then(|text| text.strip_suffix(suffix)) else { return false };
 
-    // The leftmost match of each part leaves the most text for later parts, so there is no need to
-    // backtrack.
+    // Match each literal part between two `*` as early as possible. That leaves the most text for
+    // later parts, so there is no need to backtrack.
     for part in middle.split('*') {
         let Some(start) = text.find(part) else { return false };
         text = &text[start + part.len()..];

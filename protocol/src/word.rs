@@ -1,5 +1,5 @@
-//! Macro for enums that are encoded as a string in JSON, and as a number in audit leaves and on the
-//! wire.
+//! Macro for enums that are encoded as a string in JSON, and as a number in audit records and
+//! binary messages.
 
 // `$word` is matched as `tt`, because utoipa ignores a `rename` whose value is a `literal`
 // fragment.
@@ -17,7 +17,8 @@ macro_rules! word_enum {
         pub enum $name { $($(#[$of])* #[serde(rename = $word)] $variant,)* }
 
         impl $name {
-            /// All variants. A variant's index is its encoding in audit leaves and on the wire.
+            /// All variants. A variant's index is the number that represents it in audit records
+            /// and binary messages.
             pub const ALL: [Self; [$($word),*].len()] = [$(Self::$variant),*];
 
             /// Returns the name of the variant as used in JSON.

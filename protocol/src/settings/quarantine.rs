@@ -1,21 +1,23 @@
 //! Automatic quarantine rules, which let a partition place a hold on an agent without an operator's
-//! involvement.
+//! involvement. A *hold* is the kill switch: it blocks or restricts the agent's actions.
 //!
-//! The spec types are the rules as an administrator submits them, and the fact types are the form
-//! that partitions store. Automatic quarantine is disabled until an administrator sets a rule.
+//! The rules exist in two forms. Administrators submit them as a *spec*, and partitions store them
+//! as the types whose names end in `Fact`. Automatic quarantine is disabled until an administrator
+//! sets a rule.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::ids::KeyedId;
 
-/// Maximum number of rules in one set. At most 16 rules apply to an agent: its tenant's set and the
-/// cluster's set.
+/// Maximum number of rules for one tenant, or for the whole cluster. Both sets of rules apply to an
+/// agent, so an agent is subject to at most 16 rules.
 pub const QUARANTINE_RULES_MAX: usize = 8;
-/// Maximum number of violations that a rule can require. A partition stores this many violations
-/// per agent.
+/// Maximum number of violations that a rule's condition can require. A partition stores this many
+/// violations per agent.
 pub const QUARANTINE_VIOLATIONS_MAX: u8 = 10;
-/// Maximum number of consecutive actions at the elevated risk tier that a rule can require.
+/// Maximum number of consecutive actions at the `elevated` risk tier that a rule's condition can
+/// require.
 pub const QUARANTINE_RUN_MAX: u16 = 1_000;
 /// Maximum length of a rule's time window and of the hold that it places, in seconds (one year).
 pub const QUARANTINE_SECONDS_MAX: u64 = 366 * 86_400;
@@ -46,8 +48,8 @@ pub struct QuarantineRule {
     /// Whether the hold blocks or restricts actions. Default: `block`.
     #[serde(default)]
     pub effect: HoldEffect,
-    /// Number of seconds until the hold expires, measured in log time. If 0, the hold never
-    /// expires.
+    /// Number of seconds until the hold expires, measured in log time (the timestamps that the
+    /// partition's leader writes into its log). If 0, the hold never expires.
     #[serde(default)]
     pub ttl_s: u64,
 }
@@ -59,19 +61,21 @@ pub struct QuarantineRule {
 )]
 #[serde(rename_all = "snake_case", tag = "when")]
 pub enum QuarantineWhen {
-    /// The agent's risk tier was `elevated` after each of this many consecutive actions. Only
+    /// The agent's risk tier was `elevated` after each of `actions` consecutive actions. Only
     /// actions that were allowed or were violations are counted.
     Elevated {
         /// Number of actions, 1 to 1,000.
         actions: u16,
     },
-    /// The agent had `count` violations of at least `severity` within `within_s` seconds.
+    /// The agent had `count` violations of at least `severity` within `within_s` seconds. A
+    /// violation is a detector finding of severity 250 or more, or an action that the policy
+    /// blocked.
     Violations {
         /// Number of violations, 1 to 10.
         count: u8,
         /// Minimum severity, from 250 to 1000.
         severity: u16,
-        /// Length of the time window in seconds of log time.
+        /// Length of the time window in seconds, measured by the timestamps in the partition's log.
         within_s: u64,
     },
     /// A content or behaviour detector reported a finding of at least `severity`.
@@ -88,7 +92,7 @@ pub enum QuarantineWhen {
 pub struct QuarantineFact {
     /// The tenant, or [`KeyedId::NONE`] for the whole cluster.
     pub tenant: KeyedId,
-    /// The rules, in the same order as in the spec.
+    /// The rules, in the order in which the administrator submitted them.
     pub rules: Vec<QuarantineRuleFact>,
 }
 
@@ -99,7 +103,8 @@ pub struct QuarantineRuleFact {
     pub when: QuarantineWhenFact,
     /// Whether the hold blocks or restricts actions.
     pub effect: HoldEffect,
-    /// Nanoseconds of log time until the hold expires. If 0, the hold never expires.
+    /// Nanoseconds until the hold expires, measured by the timestamps in the partition's log. If 0,
+    /// the hold never expires.
     pub ttl_ns: u64,
 }
 
@@ -117,12 +122,13 @@ pub enum QuarantineWhenFact {
         count: u8,
         /// Minimum severity.
         severity: u16,
-        /// Length of the time window in nanoseconds of log time.
+        /// Length of the time window in nanoseconds, measured by the timestamps in the partition's
+        /// log.
         within_ns: u64,
     },
     /// A detector reported a finding.
     Finding {
-        /// The detector's number.
+        /// The numeric id of the detector.
         detector: u8,
         /// Minimum severity.
         severity: u16,

@@ -1,7 +1,7 @@
-//! Settings for the retention of audit record bodies: retention classes, their periods, and legal
-//! holds.
+//! Settings for the retention of audit records: retention classes, their periods, and legal holds.
 //!
-//! Leaves and proofs are kept permanently. Only the encrypted body of a record expires. This module
+//! An audit record consists of a *leaf* in the audit log's Merkle tree and an encrypted *body* with
+//! the record's content. Only the body expires. Leaves and proofs are kept permanently. This module
 //! defines the settings and does not enforce them.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
@@ -22,19 +22,21 @@ const UNITS: [(&str, u64); 5] = [("y", YEAR_S), ("d", DAY_S), ("h", HOUR_S), ("m
 const FOREVER: &str = "forever";
 
 word_enum! {
-    /// Retention class of an audit record's body. It is determined only by the record's leaf.
+    /// Retention class of an audit record, which determines how long the record's encrypted content
+    /// (its body) is kept. The class depends only on the permanent part of the record (its leaf).
     pub enum RetentionClass {
         /// Actions by agents of low or normal risk that were allowed without obligations and within
         /// all limits.
         Routine = "routine",
         /// All other actions.
         Notable = "notable",
-        /// Operations performed by people: holds on agents, releases and approvals.
+        /// Operations performed by people: placing a hold (kill switch) on agents, releasing agents
+        /// from a hold, and approvals.
         Administrative = "administrative",
     }
 }
 
-/// A period of time measured from an audit record's log time, such as `36h`, `30d`, `7y` or
+/// A period of time measured from an audit record's timestamp, such as `36h`, `30d`, `7y` or
 /// `forever`. A year is 366 days.
 #[derive(
     Debug,
@@ -146,8 +148,8 @@ pub struct RetentionSpec {
     /// Retention period for all other actions.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub notable: Option<Age>,
-    /// Retention period for operations performed by people: holds on agents, releases and
-    /// approvals.
+    /// Retention period for operations performed by people: placing a hold (kill switch) on agents,
+    /// releasing agents from a hold, and approvals.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub administrative: Option<Age>,
 }
@@ -205,8 +207,8 @@ pub struct RetentionAges {
     pub routine: Age,
     /// Retention period for all other actions.
     pub notable: Age,
-    /// Retention period for operations performed by people: holds on agents, releases and
-    /// approvals.
+    /// Retention period for operations performed by people: placing a hold (kill switch) on agents,
+    /// releasing agents from a hold, and approvals.
     pub administrative: Age,
 }
 
@@ -247,11 +249,11 @@ pub struct LegalHoldSpec {
     /// `agent` and `person` are empty, the hold covers the whole tenant.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub person: String,
-    /// Start of the covered range of log time, in nanoseconds since the Unix epoch. If 0, the range
-    /// has no start.
+    /// The hold covers records with timestamps from this time on, in nanoseconds since the Unix
+    /// epoch. If 0, the time range has no start.
     #[serde(default)]
     pub from_ns: u64,
-    /// End of the covered range of log time (exclusive). If 0, the range has no end.
+    /// The hold covers records with timestamps before this time. If 0, the time range has no end.
     #[serde(default)]
     pub to_ns: u64,
     /// Reason for the hold, such as the case number of a court order. At most `NAME_BYTES_MAX`
@@ -314,16 +316,17 @@ impl LegalScope {
     }
 }
 
-/// A legal hold in the form that partitions store. Its id is the control revision that placed it.
+/// A legal hold in the form that partitions store. The hold's id is the sequence number of the
+/// configuration change (the control revision) that placed it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct LegalHoldFact {
     /// The tenant.
     pub tenant: KeyedId,
     /// Scope within the tenant.
     pub scope: LegalScope,
-    /// Start of the covered range of log time.
+    /// The hold covers records with timestamps from this time on.
     pub from_ns: u64,
-    /// End of the covered range of log time (exclusive). If 0, the range has no end.
+    /// The hold covers records with timestamps before this time. If 0, the time range has no end.
     pub to_ns: u64,
 }
 

@@ -44,8 +44,8 @@ impl Default for SlaTargets {
 }
 
 impl SlaTargets {
-    /// Checks that the targets are in range, leave an error budget, and that `p95_ms` does not
-    /// exceed `p99_ms`.
+    /// Checks that the targets are in range, that the availability target allows some failures (an
+    /// error budget), and that `p95_ms` does not exceed `p99_ms`.
     ///
     /// # Errors
     /// Returns `invalid-change`, naming the invalid field.
@@ -153,11 +153,11 @@ pub struct SlaBudget {
 /// Measurements for a time window that ends now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SlaWindow {
-    /// Length of the window in seconds. Up to the first tenth of the window may be missing from the
-    /// measurements.
+    /// Length of the window in seconds. The measurements may omit the oldest part of the window, up
+    /// to a tenth of its length.
     pub window_s: u64,
-    /// Number of seconds of the window that have measurements, on the node that has tracked this
-    /// tenant the longest.
+    /// Number of seconds of the window that have measurements. The value comes from the node that
+    /// has tracked this tenant the longest.
     pub counted_s: u64,
     /// Total number of responses, including both decisions and failures.
     pub answered: u64,

@@ -25,11 +25,11 @@ use crate::settings::retention::Age;
 )]
 #[serde(default, deny_unknown_fields)]
 pub struct TierAges {
-    /// How long records stay in the hot tier, measured from their log time.
+    /// How long records stay in the hot storage tier, measured from each record's timestamp.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hot: Option<Age>,
-    /// How long records stay on the nodes' disks, measured from their log time. With `forever`,
-    /// they never move to the object store.
+    /// How long records stay on the nodes' disks, measured from each record's timestamp. With
+    /// `forever`, records never move to the object store.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub warm: Option<Age>,
 }

@@ -1,16 +1,18 @@
-//! Scores candidate sets of voters by failure-domain diversity and latency, and determines how many
-//! voters a Raft group should have.
+//! Scores candidate sets of Raft voters by their latency and by how widely they are spread across
+//! regions and zones (their *diversity*). This module also determines how many voters a Raft group
+//! should have.
 //!
-//! Residency is a hard constraint. All other criteria are preferences, ranked in the order of the
-//! fields of [`PlacementPenalty`].
+//! A home's *residency*, the regions that its data must stay in, is a hard constraint. All other
+//! criteria are preferences, ranked in the order of the fields of [`PlacementPenalty`].
 
 use super::home::{HomeSpec, SurvivalGoal};
 use super::{Member, Topology};
 use crate::ids::{GroupId, NodeId};
 use crate::probe;
 
-/// Number of voters in the meta and control groups if the cluster is large enough. Every home
-/// depends on these groups, so they should survive the loss of any two nodes.
+/// Number of voters in the two cluster-wide Raft groups (the meta and control groups), if the
+/// cluster is large enough. Every home depends on these groups, so they should survive the loss of
+/// any two nodes.
 const SYSTEM_VOTERS: usize = 5;
 /// Granularity of round-trip times, in milliseconds. Regions at a similar distance compare as
 /// equal, so that node load breaks the tie.
@@ -92,7 +94,7 @@ impl Topology {
     ///
     /// The meta and control groups normally grow to five voters, but stay at three if five would
     /// tolerate fewer failures. This happens when a majority of five voters would be in one region
-    /// or zone, while three voters could be spread over three.
+    /// or zone, while three voters could each be in a different region or zone.
     pub(super) fn voters_wanted(&self, home: &str) -> usize {
         let replicas = self.replicas as usize;
         let all: Vec<NodeId> = self.staying().map(|member| member.node).collect();
@@ -114,10 +116,10 @@ impl Topology {
         if survived(SYSTEM_VOTERS) < survived(replicas) { replicas } else { SYSTEM_VOTERS }
     }
 
-    /// Returns the replica count below which a group is reported as under-replicated.
+    /// Returns the replica count below which a Raft group is reported as under-replicated.
     ///
-    /// If a home's residency allows too few nodes for full replication, its groups are not
-    /// considered under-replicated as long as they have as many replicas as the residency permits.
+    /// The regions that a home's data must stay in may have too few nodes for full replication. The
+    /// home's groups then need only as many replicas as these regions can host.
     pub fn replication_target(&self, group: GroupId) -> usize {
         let replicas = self.replicas as usize;
         let Some(placement) = self.placement(group) else { return replicas };
@@ -139,9 +141,9 @@ impl Topology {
         }
     }
 
-    /// Returns the members that should lead a home's partitions: the members in its region, or all
-    /// members within its residency if the region has none. The result may include drained or
-    /// unreachable members.
+    /// Returns the members that should lead a home's partitions, which are the members in the
+    /// home's region. If that region has no members, returns the members in all regions that may
+    /// store the home's data. The result may include drained or unreachable members.
     pub(super) fn leaders_of(&self, spec: &HomeSpec) -> Vec<NodeId> {
         let is_inhabited = self.staying().any(|member| member.region == spec.region);
         let may_lead =
@@ -150,10 +152,11 @@ impl Topology {
     }
 }
 
-/// Returns the number of voters that a group can have on `nodes` nodes, up to `wanted`.
+/// Returns the number of voters that a Raft group can have on `nodes` nodes, up to `wanted`.
 ///
 /// If there are too few nodes, the result is rounded down to an odd number, because an even number
-/// of voters tolerates no more failures than one voter fewer.
+/// of voters adds no fault tolerance. For example, four voters tolerate only one failure, as three
+/// do.
 pub(super) fn voters_max(nodes: usize, wanted: usize) -> usize {
     let most = nodes.min(wanted).max(1);
     if most < wanted && most.is_multiple_of(2) { most - 1 } else { most }

@@ -1,14 +1,15 @@
-//! Homes. A home is a set of partitions whose leaders are in one region, and it has its own slot
-//! table.
+//! Homes. A *home* is a set of partitions whose leaders are in one region. Its *residency* lists
+//! the regions that its data must stay in, and its *survival goal* is the failure that it must
+//! tolerate.
 //!
-//! An agent belongs to one home permanently, and its hash slot determines its partition within that
-//! home. A home grows by adding a partition, which then takes over slots from the existing
-//! partitions:
+//! An agent belongs to one home permanently. The agent hashes to a *slot*, and the home's slot
+//! table maps that slot to a partition. A home grows by adding a partition, which then takes over
+//! slots from the existing partitions in *handoffs*:
 //!
 //! ```text
-//! PartitionAdded:  the assigned nodes bootstrap a Raft group, which loads the control state
+//! PartitionAdded:  the assigned nodes bootstrap a Raft group, which loads the cluster's settings
 //! PartitionOpened: the partition is ready for use; a home's first partition receives all slots
-//! HandoffBegun:    an existing partition offers some of its slots, and their state is copied
+//! HandoffBegun:    an existing partition offers some of its slots, and the slots' state is copied
 //! HandoffEnded:    the slot table assigns the moved slots to their new owner
 //! ```
 
@@ -65,10 +66,11 @@ pub struct HomeSpec {
     /// The home's name.
     pub name: String,
     /// The region that hosts the leaders of the home's partitions. While this region has no
-    /// members, the leaders may be anywhere within the residency.
+    /// members, the leaders may be in any region that `residency` allows.
     pub region: String,
     /// The survival goal: the failure that the home must tolerate. If absent, the home survives the
-    /// loss of a region, or otherwise the largest failure that its nodes allow.
+    /// loss of a region if its nodes allow that, and otherwise the largest failure that they do
+    /// allow.
     pub survive: Option<SurvivalGoal>,
     /// The regions that the home's records must stay in (data residency). An empty list allows any
     /// region.
@@ -97,11 +99,13 @@ impl HomeSpec {
 pub struct Home {
     /// The home's settings.
     pub spec: HomeSpec,
-    /// The slot table, which maps each of the [`SLOTS`] slots to a partition. Empty until the
-    /// home's first partition is open.
+    /// The slot table, which maps each of the [`SLOTS`] hash slots to a partition. Empty until the
+    /// home's first partition is ready for use.
     pub slots: Vec<GroupId>,
-    /// The partitions that the home started with. They are the parent partitions that grant leases
-    /// for its tenants' shared limits, and they keep this role when slots move.
+    /// The partitions that the home started with. They act as *parent partitions* for the limits
+    /// that several partitions share: a parent grants each partition a lease, which is a part of
+    /// the limit that the partition may spend. They keep this role when hash slots move to other
+    /// partitions.
     pub first_partitions: Vec<GroupId>,
     /// True if the home should grow to one partition per node in its region. A home that was
     /// created at bootstrap keeps its initial partitions until a new node joins.
@@ -116,8 +120,8 @@ impl Home {
         self.slots.get(usize::from(slot.0)).copied()
     }
 
-    /// Returns the parent partition that grants the leases in `slot`. It does not change when slots
-    /// move.
+    /// Returns the parent partition that grants leases for the shared limits in the hash slot
+    /// `slot`. The parent stays the same when the slot moves to another partition.
     pub fn lease_parent(&self, slot: Slot) -> Option<GroupId> {
         let at = usize::from(slot.0).checked_rem(self.first_partitions.len())?;
         Some(self.first_partitions[at])
@@ -129,17 +133,18 @@ impl Home {
     }
 }
 
-/// A migration of slots between two partitions of the same home.
+/// A migration of hash slots, with their agents' state, between two partitions of the same home.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Handoff {
-    /// The handoff's id, which is the topology epoch in which it was planned. Later handoffs have
-    /// higher ids.
+    /// The handoff's id, which is the topology's version number (`epoch`) at the time when the
+    /// handoff was planned. Later handoffs have higher ids.
     pub id: u64,
     /// The partition that currently owns the slots.
     pub from: GroupId,
     /// The partition that receives the slots.
     pub to: GroupId,
-    /// The offered slots, in ascending order. The partition `from` may keep some of them.
+    /// The hash slots that are offered to the receiving partition, in ascending order. The
+    /// partition `from` may keep some of them, such as slots with open reservations or approvals.
     pub slots: Vec<Slot>,
 }
 
@@ -182,15 +187,16 @@ impl Topology {
     /// Returns the default home for a tenant that is created through `node`.
     ///
     /// This is the first home in the node's region, or otherwise a home without a region. Another
-    /// region's home is never chosen, because the node's own region may be about to get a home with
-    /// a residency restriction.
+    /// region's home is never chosen, because the node's own region may be about to get a home that
+    /// restricts where data may be stored.
     pub fn default_home(&self, node: NodeId) -> Option<&Home> {
         let near = self.homes.iter().find(|home| home.spec.region == self.region(node));
         near.or_else(|| self.homes.iter().find(|home| home.spec.region.is_empty()))
     }
 
-    /// Returns the partition of an agent. Returns `None` if the agent's home assignment is pending,
-    /// or if the home is unknown or has no open partition.
+    /// Returns the partition of an agent. Returns `None` if a pending change to the tenant's rules
+    /// would assign the agent to a different home. Also returns `None` if the home is unknown or
+    /// has no partition that is ready for use.
     pub fn partition_of_agent(&self, tenant: &TenantSpec, agent: &str) -> Option<GroupId> {
         if tenant.is_home_pending(agent) {
             return None;
@@ -311,8 +317,8 @@ impl Topology {
                 "this requires nodes in {FAILURE_DOMAINS_MIN} {what}s{place}, but the home can use only {found}"
             ));
         }
-        // A new leader must compare its clock with a majority of all members, including members
-        // outside the residency.
+        // Before a new leader can make decisions, it must compare its clock with a majority of all
+        // members. This includes members in regions that may not store the home's data.
         let members: Vec<&Member> = self.staying().filter(|member| Some(member.node) != without).collect();
         for Member { region, zone, .. } in &members {
             let fails =
@@ -361,7 +367,8 @@ impl Topology {
         self.homes.iter().filter_map(|home| home.handoff.as_ref())
     }
 
-    /// Returns an id such that all handoffs with a lower id in the partition's home have ended.
+    /// Returns a threshold for handoff ids: in the home of the partition `group`, every handoff
+    /// with a lower id has ended.
     pub fn handoffs_ended_below(&self, group: GroupId) -> u64 {
         self.home_of(group).map_or(0, |home| home.handoff.as_ref().map_or(self.epoch, |handoff| handoff.id))
     }

@@ -1,9 +1,9 @@
 //! Validates administrative operations on the topology before any data moves, and reports which
 //! partition an operation would harm.
 //!
-//! All checks are pure functions. A node runs them for `--dry-run` and before it forwards an
-//! operation. The control group runs them again, so that concurrent operations are validated
-//! against each other.
+//! All checks are pure functions. A node runs them for `--dry-run`, and before it forwards an
+//! operation to the control group (the Raft group that stores the topology). The control group runs
+//! the checks again, so that concurrent operations are validated against each other.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,8 +14,8 @@ use super::{Change, MemberState, Placement, Topology};
 use crate::ids::{GroupId, NodeId};
 use crate::probe;
 
-/// Maximum number of planned changes per partition. This is a safety limit, and plans converge much
-/// sooner.
+/// Maximum number of changes per partition when the outcome of a plan is predicted. This is only a
+/// safety limit, because the planner finishes after far fewer changes.
 const PLANNED_CHANGES_MAX: usize = 32;
 
 impl Topology {
@@ -80,9 +80,9 @@ impl Topology {
     /// Returns a partition's desired nodes after an administrator moves one of its replicas to
     /// `to`.
     ///
-    /// If `from` is `None`, a replica on an unreachable node is moved first. Otherwise, the replica
-    /// on the most loaded node is moved, provided that the partition still spans as many regions
-    /// and zones.
+    /// If `from` is `None`, this function chooses the replica to move. It prefers a replica on an
+    /// unreachable node. If there is no such replica, it chooses the replica on the most loaded
+    /// node, provided that the partition still spans as many regions and zones afterwards.
     ///
     /// # Errors
     /// Returns a message that explains why the replica cannot move.
@@ -129,8 +129,8 @@ impl Topology {
         for node in wanted.iter().filter(|node| !placement.wanted.contains(node)) {
             self.check_host(*node)?;
         }
-        // Returning to nodes that still run their replicas does not start a new move, so these
-        // checks do not apply.
+        // Moving the partition back to nodes that still run its replicas does not start a new move.
+        // The following checks therefore apply only if another node is involved.
         if wanted.iter().any(|node| !placement.runs_on(*node)) {
             let moving = self.moving_count();
             if !placement.is_settled {
@@ -192,8 +192,8 @@ impl Topology {
         }
     }
 
-    /// Describes how moving a partition to `wanted` would make its placement worse, or returns
-    /// `None` if it would not. Distance is ignored.
+    /// Describes how moving a partition to the nodes `wanted` would make its placement worse, or
+    /// returns `None` if it would not. Round-trip times between regions are ignored.
     fn harm(&self, placement: &Placement, wanted: &[NodeId]) -> Option<String> {
         let home = &placement.home;
         if !wanted.iter().all(|node| self.may_hold(home, *node)) {
@@ -257,8 +257,8 @@ impl Topology {
         }
     }
 
-    /// Checks that the replicas that `change` moves have a destination node that is reachable
-    /// (`present`) and whose disk is not `full`.
+    /// Checks that every replica that `change` would move has a destination node. That node must be
+    /// reachable (`present`), and its disk must not be `full`.
     ///
     /// # Errors
     /// Returns a message that names the unavailable nodes and the first partition that would wait

@@ -29,7 +29,8 @@ use crate::ring::{RingNode, fill_slots, preference_lists};
 
 /// Maximum number of partitions that can move concurrently.
 pub const MOVING_MAX: usize = 2;
-/// Maximum number of slots in one handoff. Agents in these slots must wait until the handoff ends.
+/// Maximum number of hash slots in one handoff, which migrates slots between partitions. Agents in
+/// these slots must wait until the handoff ends.
 const HANDOFF_SLOTS_MAX: usize = 256;
 
 impl Topology {
@@ -79,8 +80,8 @@ impl Topology {
         Ok(self)
     }
 
-    /// Balances groups that have not started yet by editing their placements directly, so that no
-    /// data has to move later.
+    /// Balances Raft groups that have not started yet by editing their placements directly, so that
+    /// no data has to move later.
     pub(super) fn balance_at_once(&mut self) {
         let all = self.hosts().collect();
         while let Some(Change::Placed { group, wanted }) = self.balanced(&all) {
@@ -88,8 +89,8 @@ impl Topology {
         }
     }
 
-    /// Adds `count` groups to `home`. They start out settled, because the initial members bootstrap
-    /// them.
+    /// Adds `count` Raft groups to `home`. The initial members bootstrap these groups, so their
+    /// Raft membership counts as confirmed (`is_settled`) from the start.
     pub(super) fn bootstrap_groups(&mut self, home: &str, count: usize) {
         let groups = (self.next_group.0..).take(count).map(GroupId);
         for (group, order) in preference_lists(groups, self.hosts()) {
@@ -99,12 +100,14 @@ impl Topology {
         }
     }
 
-    /// Chooses the voters of a new group by extending `voters` with the best of the `candidates`.
+    /// Chooses the voters of a new Raft group by extending `voters` with the best of the
+    /// `candidates`.
     fn first_voters(&self, home: &str, mut voters: Vec<NodeId>, candidates: &[NodeId]) -> Vec<NodeId> {
         let mut allowed: Vec<NodeId> = candidates.iter().copied().filter(|node| self.may_hold(home, *node)).collect();
         let count = voters_max(allowed.len(), self.voters_wanted(home));
         if self.is_single_for_now(count) {
-            // Put all groups on the same node, so that the failure of the other node causes no
+            // With fewer than three nodes, each Raft group has a single replica. Put all groups on
+            // the same node, so that in a two-node cluster the failure of the other node causes no
             // outage.
             allowed.sort_unstable();
             allowed.truncate(if self.staying().count() < 3 { 1 } else { allowed.len() });
@@ -114,8 +117,8 @@ impl Topology {
         voters
     }
 
-    /// Returns `true` if a group has a single voter only because there are too few nodes. Moving
-    /// such a group has no benefit.
+    /// Returns `true` if a Raft group has a single voter only because there are too few nodes.
+    /// Moving such a group has no benefit.
     fn is_single_for_now(&self, voters: usize) -> bool {
         voters == 1 && self.replicas >= 3
     }
@@ -141,8 +144,8 @@ impl Topology {
         if urgent.is_some() || self.moving_count() >= MOVING_MAX {
             return urgent;
         }
-        // A partition without a quorum cannot finish a move, and would use up the limit on
-        // concurrent moves that other partitions need.
+        // Skip partitions without a quorum. They cannot finish a move, and would use up the limit
+        // on concurrent moves, which would block other partitions.
         let reachable = |placement: &&Placement| {
             let there = placement.wanted.iter().filter(|node| present.contains(node)).count();
             placement.may_move() && there * 2 > placement.wanted.len()
@@ -158,8 +161,8 @@ impl Topology {
         })
     }
 
-    /// Returns a change that unblocks a group whose move or setup is waiting for a dead or departed
-    /// node.
+    /// Returns a change that unblocks a Raft group whose move or setup is waiting for a dead or
+    /// departed node.
     fn unstuck(&self, present: &BTreeSet<NodeId>, takers: &BTreeSet<NodeId>) -> Option<Change> {
         let is_lost = |node: &NodeId| match self.state(*node) {
             Some(MemberState::Leaving) => !present.contains(node),
@@ -173,8 +176,8 @@ impl Topology {
         })
     }
 
-    /// Returns a change that replaces a group's departing or presumed-dead nodes and brings the
-    /// group to its target number of voters. Returns `None` if no repair is needed or possible.
+    /// Returns a change that replaces a Raft group's departing or presumed-dead nodes and brings
+    /// the group to its target number of voters. Returns `None` if no repair is needed or possible.
     fn repaired(&self, placement: &Placement, present: &BTreeSet<NodeId>, takers: &BTreeSet<NodeId>) -> Option<Change> {
         let home = &placement.home;
         let stays = |node: &NodeId| self.state(*node).is_some_and(|state| !state.is_departing());
@@ -208,15 +211,16 @@ impl Topology {
         Some(Change::Became { node: empty.node, state: MemberState::Left })
     }
 
-    /// Returns the next step in growing a home: a handoff to a partition that has too few slots, or
-    /// a new partition for a node that leads none.
+    /// Returns the next step in growing a home. The step either migrates hash slots to a partition
+    /// that has too few, or adds a partition for a node that does not lead one yet.
     fn grown(&self, present: &BTreeSet<NodeId>, takers: &BTreeSet<NodeId>) -> Option<Change> {
         let mut growing = self.homes.iter().filter(|home| home.grows);
         growing.find_map(|home| self.handoff(home, present).or_else(|| self.added(&home.spec, takers)))
     }
 
-    /// Plans a handoff from the home's partition with the most slots to the added partition with
-    /// the fewest slots.
+    /// Plans a handoff of hash slots within a home. The source is the partition with the most
+    /// slots. The destination is the partition with the fewest slots among those that were added
+    /// after the home's initial partitions.
     fn handoff(&self, home: &Home, present: &BTreeSet<NodeId>) -> Option<Change> {
         let mut counts = self.slot_counts(home);
         let share = usize::from(SLOTS).checked_div(counts.len()).filter(|_| home.handoff.is_none())?;
@@ -224,12 +228,13 @@ impl Topology {
         counts.retain(|group, _| self.placement(*group).is_some_and(is_whole));
         let (from, most) = counts.iter().max_by_key(|(_, count)| **count)?;
         let added = counts.iter().filter(|(group, _)| !home.first_partitions.contains(group));
-        // A partition may stay 10% below its fair share, which avoids many small handoffs.
+        // A partition may have up to 10% fewer slots than its fair share, which avoids many small
+        // handoffs.
         let enough = share * 9 / 10;
         let (to, least) = added.min_by_key(|(_, count)| **count).filter(|(_, count)| **count < enough)?;
         let count = (share - least).min(most.saturating_sub(enough)).min(HANDOFF_SLOTS_MAX);
-        // Start each offer at a different offset, so that slots that cannot move are not offered
-        // over and over.
+        // Start each handoff at a different offset in the source's list of slots. Otherwise, slots
+        // that cannot move would be offered again in every handoff.
         let mut slots: Vec<Slot> = home.slots_of(*from).collect();
         slots.rotate_left((self.epoch as usize * HANDOFF_SLOTS_MAX).checked_rem(*most)?);
         slots.truncate(count);
@@ -253,8 +258,8 @@ impl Topology {
         // Wait for temporarily unreachable nodes, instead of starting the partition with fewer
         // replicas than it could have.
         let allowed = self.staying().filter(|member| spec.allows(&member.region) && !member.presumed_dead).count();
-        // Agents will migrate here from the home's other partitions, and that must not reduce their
-        // replication factor.
+        // Agents will migrate to the new partition from the home's other partitions, so the new
+        // partition must have at least as many replicas as those partitions.
         let others = own.iter().map(|one| one.wanted.len()).max().unwrap_or(0);
         (wanted.len() >= voters_max(allowed, self.replicas as usize).max(others)).then(|| Change::PartitionAdded {
             group: self.next_group,
@@ -263,8 +268,8 @@ impl Topology {
         })
     }
 
-    /// Returns one change that improves a group's voters, or evens out the number of leaders or
-    /// replicas per node.
+    /// Returns one change that chooses better voters for a Raft group, or evens out the number of
+    /// leaders or replicas per node.
     fn balanced(&self, takers: &BTreeSet<NodeId>) -> Option<Change> {
         let loads: BTreeMap<NodeId, usize> = self.hosts().map(|node| (node, self.partition_load(node))).collect();
         let balancer = Balancer { topology: self, takers, loads };
@@ -273,8 +278,8 @@ impl Topology {
         improved.or_else(leaders).or_else(|| balancer.balance_replicas())
     }
 
-    /// Returns the change that places a group on `wanted`, with a node in the home's region as the
-    /// preferred leader.
+    /// Returns the change that places a Raft group on the nodes `wanted`, with a node in the home's
+    /// region as the preferred leader.
     fn placed(&self, placement: &Placement, mut wanted: Vec<NodeId>) -> Change {
         let region = self.spec_of(&placement.home).map(|spec| spec.region.as_str());
         let leader = wanted.iter().position(|node| Some(self.region(*node)) == region);
@@ -300,7 +305,8 @@ impl Topology {
     }
 }
 
-/// Searches for a change that improves the placement of groups that already have all their voters.
+/// Searches for a change that improves the placement of Raft groups that already have all their
+/// voters.
 struct Balancer<'a> {
     topology: &'a Topology,
     /// Nodes that can currently receive replicas.
@@ -310,8 +316,9 @@ struct Balancer<'a> {
 }
 
 impl Balancer<'_> {
-    /// Returns the single replica move that most improves a group's diversity and distance, or a
-    /// change that moves its leader into the home's region.
+    /// Returns the single replica move that most improves a Raft group's spread across regions and
+    /// zones, and its round-trip times. The returned change may also move the group's leader into
+    /// the home's region.
     fn improve(&self, placement: &Placement) -> Option<Change> {
         let Self { topology, takers, loads } = self;
         let now = topology.penalty(&placement.home, &placement.wanted);
@@ -327,9 +334,10 @@ impl Balancer<'_> {
             .then_some(change)
     }
 
-    /// Transfers the leadership of one partition to a node that leads at least two fewer of the
-    /// home's partitions. A replica is moved only if the receiving node has no replica of any
-    /// partition that the other node leads.
+    /// Transfers the leadership of one partition between two nodes, if the first node leads at
+    /// least two more of the home's partitions than the second. It prefers a partition that already
+    /// has a replica on the second node. If there is no such partition, it also moves a replica to
+    /// that node.
     fn balance_leaders(&self, spec: &HomeSpec) -> Option<Change> {
         let groups = &self.topology.groups;
         let led_by = |node: NodeId| groups.iter().filter(move |one| one.home == spec.name && one.wanted[0] == node);
@@ -348,7 +356,7 @@ impl Balancer<'_> {
         })
     }
 
-    /// Moves one follower replica to a node that hosts at least two fewer replicas.
+    /// Moves one follower replica from its node to a node that hosts at least two fewer replicas.
     fn balance_replicas(&self) -> Option<Change> {
         uneven(&self.loads).find_map(|(from, to)| {
             let mut followed =
@@ -357,8 +365,8 @@ impl Balancer<'_> {
         })
     }
 
-    /// Returns a group's nodes after moving its replica from `from` to `to`. Returns `None` if the
-    /// move is not allowed or would worsen the placement penalty.
+    /// Returns a Raft group's nodes after moving its replica from node `from` to node `to`. Returns
+    /// `None` if the move is not allowed or would worsen the group's score (`PlacementPenalty`).
     fn swapped(&self, placement: &Placement, from: NodeId, to: NodeId) -> Option<Vec<NodeId>> {
         let topology = self.topology;
         let home = &placement.home;

@@ -1,5 +1,6 @@
-//! Parses and formats a residency in the notation that operators use: a comma-separated list of
-//! presets and regions.
+//! Parses and formats a *residency*, which is the list of regions that a home's data must stay in.
+//! Operators write it as a comma-separated list of regions and presets. A *preset*, such as
+//! `EU_GDPR`, is a name for a list of regions.
 //!
 //! A home stores the expanded list of regions, never the name of a preset. As a result, adding
 //! regions to a preset in a later release does not widen any existing residency.

@@ -1,8 +1,11 @@
-//! Eras, and the topology of a cluster that is restored from backup.
+//! The topology of a cluster that is restored from backup, and eras. An *era* is the period between
+//! two restores.
 //!
-//! A restore loses the end of each audit log, and clients may already have seen signed checkpoints
-//! of the lost leaves. To avoid reusing their ids, the restore starts a new era. Each log continues
-//! under a new checkpoint origin, and new leaves get ids that contain the new era:
+//! A restore loses the newest records (*leaves*) of each audit log, and clients may already have
+//! seen signed checkpoints that cover these leaves. To avoid reusing the ids of the lost leaves,
+//! the restore starts a new era. Each log continues under a new name (the *origin* in its
+//! checkpoints), and new leaves get ids that contain the new era. An id has the form
+//! `<partition>.<era>.<leaf index>`:
 //!
 //! ```text
 //! leaf   0 ............ 40 | 41 ...... 57
@@ -15,54 +18,56 @@ use super::home::Home;
 use crate::ids::{DecisionId, GroupId, LogId};
 use crate::ring::RingNode;
 
-/// The record of one restore from backup. A restore starts a new era for all of the cluster's logs
-/// at once.
+/// The record of one restore from backup. A restore starts a new era for all of the cluster's audit
+/// logs at once.
 #[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Restore {
     /// Time of the restore, in nanoseconds since 1970.
     pub at_ns: u64,
     /// Id of the cluster whose backup was restored.
     pub former_cluster_id: [u8; 32],
-    /// Number of leaves that survived the restore in each log. No leaves survived in logs that are
-    /// not listed.
+    /// Number of records that survived the restore in each audit log. If a log is not listed, none
+    /// of its records survived.
     pub kept: Vec<(GroupId, u64)>,
-    /// If the restore rewound an incorrect log time, this is the incorrect value, in nanoseconds
-    /// since 1970.
+    /// If the latest timestamp in the backup's logs was too far in the future, the restore set the
+    /// logs' clock back. This is that incorrect timestamp, in nanoseconds since 1970.
     pub rewound_from_ns: Option<u64>,
 }
 
 impl Restore {
-    /// Returns the number of leaves in a group's log that survived the restore.
+    /// Returns the number of records in a Raft group's audit log that survived the restore.
     pub fn kept(&self, group: GroupId) -> u64 {
         self.kept.iter().find(|(kept, _)| *kept == group).map_or(0, |(_, leaves)| *leaves)
     }
 }
 
 impl Topology {
-    /// Returns the current era, starting at 1.
+    /// Returns the current era. The first era is 1, and each restore from backup starts the next
+    /// one.
     pub fn era(&self) -> u32 {
         self.restores.len() as u32 + 1
     }
 
-    /// Returns the id of a group's log in the current era.
+    /// Returns the id of a Raft group's audit log in the current era.
     pub fn log(&self, group: GroupId) -> LogId {
         LogId { group, era: self.era() }
     }
 
-    /// Returns the id of a leaf. The id contains the era in which the leaf was written.
+    /// Returns the id of an audit record. The id contains the era in which the record was written.
     pub fn id_of(&self, group: GroupId, leaf_index: u64) -> DecisionId {
         let last_before = self.restores.iter().rposition(|restore| restore.kept(group) <= leaf_index);
         DecisionId { log: LogId { group, era: last_before.map_or(1, |at| at as u32 + 2) }, leaf_index }
     }
 
-    /// Returns `true` if `id` belongs to an earlier era and refers to a leaf that was lost in a
-    /// restore.
+    /// Returns `true` if `id` belongs to an earlier era and refers to an audit record that was lost
+    /// in a restore.
     pub fn was_lost(&self, id: DecisionId) -> bool {
         (1..self.era()).contains(&id.log.era) && self.id_of(id.log.group, id.leaf_index).log.era > id.log.era
     }
 
-    /// Returns the topology for the next era, with this topology's homes and open partitions placed
-    /// on the new `nodes`. Slot tables are unchanged, and handoffs in progress are abandoned.
+    /// Returns the topology of the restored cluster, which places this topology's homes and open
+    /// partitions on the new `nodes`. Hash slots stay with their partitions, and slot migrations
+    /// (handoffs) in progress are abandoned.
     ///
     /// # Errors
     /// Returns a message that names a home whose residency or survival goal the new nodes cannot

@@ -1,7 +1,8 @@
 //! Computes which failures a cluster or a home can survive, as a pure function of the topology.
 //!
-//! An agent can get decisions as long as its partition and the control group each have a quorum,
-//! and a majority of all members are available to compare clocks.
+//! An agent can get decisions under two conditions. First, its partition and the control group (the
+//! Raft group that stores the cluster's configuration) must each have a quorum. Second, a majority
+//! of all members must be available, because a new leader checks its clock against their clocks.
 
 use std::collections::BTreeSet;
 
@@ -58,9 +59,9 @@ impl Topology {
     }
 }
 
-/// Returns `true` if enough clock readings are `known` to trust their median, which requires a
-/// majority of the members. In a two-member cluster one reading is enough, because two clocks
-/// cannot outvote each other anyway.
+/// Returns `true` if `known` clock readings are enough to trust their median, which requires
+/// readings from a majority of the members. In a two-member cluster one reading is enough, because
+/// a second reading could not show which of the two clocks is wrong.
 pub fn has_clock_quorum(known: usize, members: usize) -> bool {
     known > members / 2 || (members == 2 && known == 1)
 }

@@ -387,8 +387,8 @@ fn a_cluster_stays_balanced_while_it_grows_and_shrinks() {
             }
             let (moved, _) = settle(&mut topology);
             let case = format!("{regions} regions, {partitions} partitions, turn {turn}");
-            // Apart from its own replicas, a new node causes at most two more moves: one to balance
-            // leaders, and one for the control group's voters.
+            // Apart from the replicas that it receives, a new node causes at most two more moves:
+            // one to balance leaders, and one to adjust the control group's voters.
             let own = topology.load(NodeId(turn));
             assert!(turn >= 13 || moved <= own + 2, "{case}: {moved} replicas moved for {own}");
             assert!(spread(&topology, |node| leads(&topology, node)) <= 1, "{case}: leaders");

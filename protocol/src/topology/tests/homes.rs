@@ -91,8 +91,8 @@ fn the_survival_line_names_the_smallest_failure_that_stops_agents() {
         (&["eu/a", "eu/a", "eu/b"], "survives any one node; does not survive zone a of eu"),
         (&["eu", "eu", "us"], "survives any one node; does not survive eu"),
         (&["eu", "us"], "does not survive node 1"),
-        // The other two regions do not contain a majority of the nodes, which is needed to compare
-        // clocks.
+        // If `eu` fails, the other two regions do not contain a majority of the nodes. A new leader
+        // needs that majority to check its clock.
         (&["eu", "eu", "eu", "us", "ap"], "survives any one node; does not survive eu"),
     ] {
         assert_eq!(default_cluster(places).survival(None).to_string(), line, "{places:?}");
