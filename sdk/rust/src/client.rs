@@ -92,8 +92,9 @@ impl Default for Builder {
 impl Builder {
     /// Sets the nodes to connect to, in order of preference.
     ///
-    /// Any node accepts requests for any agent. If the node is outside the residency of the agent's
-    /// home, it redirects the client to nodes within that residency.
+    /// Any node accepts requests for any agent. If the agent's data must stay in certain regions
+    /// (data residency) and the node is outside them, the node redirects the client to nodes in
+    /// those regions.
     pub fn endpoints<S: Into<String>>(mut self, endpoints: impl IntoIterator<Item = S>) -> Self {
         self.endpoints = endpoints.into_iter().map(Into::into).collect();
         self
@@ -109,7 +110,8 @@ impl Builder {
     /// maximum is one minute.
     ///
     /// If a call times out because all endpoints are down, later calls fail immediately with
-    /// `not-ready` until an endpoint responds to a circuit breaker probe.
+    /// `not-ready`. The client's circuit breakers let an occasional call through as a probe, and
+    /// normal operation resumes when an endpoint responds.
     pub fn deadline(mut self, deadline: Duration) -> Self {
         self.deadline = deadline.min(Duration::from_millis(CLIENT_RETRY_MS_MAX));
         self
@@ -170,8 +172,9 @@ impl Builder {
 
     /// Returns a transport for an endpoint named in a redirect.
     ///
-    /// Returns `None` if the endpoint uses a different protocol, or if it would receive the
-    /// credential in plaintext although one of the configured endpoints uses TLS.
+    /// Returns `None` if the endpoint uses a different protocol than this client. Also returns
+    /// `None` if any configured endpoint uses TLS but this endpoint would receive the credential in
+    /// plaintext.
     fn redirected(&self, endpoint: &str) -> Option<Box<dyn Transport>> {
         let needs_tls = self.endpoints.iter().any(|configured| configured.starts_with("https://"));
         match (self.protocol, endpoint.split_once("://")?) {
@@ -254,10 +257,12 @@ impl Client {
         readable(result, ruling, text)
     }
 
-    /// Settles a reservation by reporting the actual usage, or by releasing it if nothing was used.
+    /// Settles a reservation, which is the cost that a decision set aside for an action. Either
+    /// report the actual usage, or release the reservation if nothing was used.
     ///
-    /// The call is idempotent, because the decision id identifies the reservation. Repeating it
-    /// returns the first settlement, while reporting a different outcome is refused.
+    /// The call is idempotent, because the decision id identifies the reservation. Repeating the
+    /// call returns the first settlement. A second call that reports a different outcome is
+    /// refused.
     ///
     /// # Errors
     /// Returns errors such as `reservation-expired`, `reservation-conflict` and `no-reservation`.

@@ -246,9 +246,9 @@ async fn read(mut response: reqwest::Response) -> Result<Vec<u8>, ClientError> {
     Ok(bytes)
 }
 
-/// Converts an error response into a `ClientError`. If the body is not a problem document from a
-/// node, the error is inferred from the HTTP status, which may come from a proxy. After a gateway
-/// timeout, the node may still have made the decision.
+/// Converts an error response into a `ClientError`. A node describes an error in an RFC 9457
+/// problem document. Any other body may come from a proxy, so the error is then inferred from the
+/// HTTP status. After a gateway timeout, the node may still have made the decision.
 fn refused(status: StatusCode, bytes: &[u8]) -> ClientError {
     if let Ok(problem) = serde_json::from_slice::<Problem>(bytes) {
         return ClientError::Refused(problem);

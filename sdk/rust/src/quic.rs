@@ -54,7 +54,8 @@ mod tls;
 use reconnect::{Link, Reconnector};
 use stream::{Reply, Stream};
 
-/// Maximum number of calls in flight. Additional calls wait for a permit until their deadline.
+/// Maximum number of calls in flight. An additional call waits until another call finishes or its
+/// own deadline passes.
 pub const IN_FLIGHT_MAX: usize = 1_024;
 
 /// A client certificate and its private key, for nodes that require mutual TLS.
@@ -175,7 +176,8 @@ impl QuicTransport {
         Ok(SettledV1::from_bytes(&body_of(reply, KIND_SETTLED)?).map_err(unreadable)?.settlement)
     }
 
-    /// Waits until the deadline `until` for an in-flight permit and a stream.
+    /// Waits for a stream, and for a semaphore permit that allows one more call to be in flight.
+    /// Gives up at the deadline `until`.
     async fn acquire_until(&self, until: Instant, key: u64) -> Result<(SemaphorePermit<'_>, Stream), ClientError> {
         let in_time = timeout_at(until, async {
             let permit = self.permits.acquire().await.expect("the semaphore is never closed");

@@ -1,5 +1,5 @@
-//! Decodes JSON requests into actions that are ready for `submit`, each with a request id and its
-//! timestamp.
+//! Decodes JSON requests into actions that are ready to be submitted for a decision. Each action
+//! gets a request id and that id's timestamp.
 
 use serde_json::value::RawValue;
 

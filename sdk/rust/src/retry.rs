@@ -1,14 +1,14 @@
-//! Retries failed calls at other nodes, with backoff. Retries are safe because request ids never
-//! change.
+//! Retries failed calls at other nodes, with backoff. Retries are safe because an action keeps its
+//! request id in every attempt.
 //!
-//! The error class determines what happens to each action. An error of class *refused* is final,
-//! while *retry* and *outcome unknown* cause the action to be sent to the next node. If the
-//! deadline passes and any attempt may have been decided, the result is `outcome-unknown`,
-//! regardless of what the last attempt returned. A redirected action is sent to the nodes named in
-//! the redirect, and so are later actions of the same agent or tenant.
+//! The class of an error determines what happens to the action. An error of class *refused* is
+//! final. After an error of class *retry* or *outcome unknown*, the action is sent to the next
+//! node. If the deadline passes and any attempt may have led to a decision, the result is
+//! `outcome-unknown`, regardless of what the last attempt returned. A redirected action is sent to
+//! the nodes named in the redirect, and so are later actions of the same agent or tenant.
 //!
-//! Each endpoint has a circuit breaker. Breakers reject a call only before its first attempt, so
-//! the `not-ready` error that they produce never hides an unknown outcome.
+//! Each endpoint has a circuit breaker. Breakers reject a call only before its first attempt. Their
+//! `not-ready` error therefore always means that nothing was sent.
 
 use std::collections::VecDeque;
 use std::future::Future;
@@ -64,21 +64,23 @@ pub struct Policy {
     pub pause: Duration,
     /// Maximum backoff, unless a node requests a longer delay.
     pub pause_max: Duration,
-    /// Interval between probes of an open circuit breaker. It is also the minimum cooldown, during
-    /// which new calls avoid a node that has failed.
+    /// Interval between the probes that test an endpoint whose circuit breaker is open. It is also
+    /// the minimum time for which new calls avoid a node that has failed (the cooldown).
     pub rest: Duration,
-    /// If true, an agent's actions are sent directly to the leader that decided its previous
-    /// action.
+    /// If true, an agent's actions are sent directly to the partition leader that decided the
+    /// agent's previous action.
     pub follows_leaders: bool,
 }
 
-/// Maximum size of the retry budget, which allows a burst of 100 retries and earns one more retry
-/// for every ten responses. Without a budget, retries would multiply the load during an outage.
+/// Maximum size of the retry budget. The budget allows a burst of 100 retries, and every ten
+/// responses add one more retry. Without a budget, retries would multiply the load during an
+/// outage.
 const BUDGET_MAX: i64 = 100 * BUDGET_PER_RETRY;
 /// Cost of one retry, in budget units. Each attempt that gets a final response earns one unit.
 const BUDGET_PER_RETRY: i64 = 10;
 
-/// The listeners of a cluster. Each call tries them in turn until it gets a final result.
+/// The endpoints of a cluster's nodes. Each call tries the endpoints in turn until it gets a final
+/// result.
 pub struct ServerPool {
     routes: Routes,
     policy: Policy,
@@ -92,7 +94,7 @@ struct Open {
     failures: Failures,
 }
 
-/// The actions of one call that share a route.
+/// The actions of one call that share a route, which is the list of endpoints to try.
 struct Part {
     open: Vec<Open>,
     walk: Walk,
@@ -119,15 +121,15 @@ impl ServerPool {
     }
 
     /// Retries until every action has a final result or the deadline passes. Returns one result per
-    /// action, in the same order. If the actions need different routes, attempts alternate between
-    /// the routes.
+    /// action, in the same order. If the actions must go to different lists of endpoints (routes),
+    /// attempts alternate between the routes.
     pub async fn decide(&self, actions: Vec<Action>) -> Vec<ItemAnswer> {
         let until = now() + self.policy.overall;
         let mut answers: Vec<Option<ItemAnswer>> = actions.iter().map(|_| None).collect();
         let mut parts = self.split(actions, &mut answers);
         while let Some(mut part) = parts.pop_front() {
-            // Skip an attempt that has almost no time left, because its timeout would hide the
-            // errors of earlier attempts.
+            // Skip an attempt that has almost no time left. It would probably time out, and the
+            // caller would then see the timeout instead of an earlier attempt's error.
             let has_time = part.due.max(now()) + self.policy.overall / 100 < until;
             if has_time {
                 sleep(part.due.saturating_duration_since(now())).await;
@@ -274,8 +276,8 @@ impl ServerPool {
         let doubled = self.policy.pause * (1 << rounds.saturating_sub(1).min(16));
         let own = if rounds == 0 { Duration::ZERO } else { jittered(doubled.min(self.policy.pause_max)) };
         let paced = if self.spend() { own } else { own.max(self.policy.pause_max) };
-        // Jitter is only added to a delay that a node requested, never subtracted, because an
-        // earlier attempt would be refused again.
+        // If a node requested a delay, jitter may only lengthen that delay, because the node would
+        // refuse an earlier attempt again.
         asked.map_or(paced, |asked| paced.max(asked + jittered(asked / 10)))
     }
 
@@ -308,8 +310,9 @@ impl Failures {
             Code::PartitionStopped | Code::Internal => {}
             code if code.class() == Class::Retry => {}
             code if self.maybe_done && is_transient_node_error(code) => {}
-            // This includes `request-too-old`, because the node has already looked up the id, and
-            // it will still be too old on a retry.
+            // All other errors are final. This includes `request-too-old`: the node has already
+            // searched for an earlier decision with this request id, and the request would still be
+            // too old on a retry.
             _ => return false,
         }
         self.last = problem.clone();
@@ -347,8 +350,8 @@ fn problem_of(error: ClientError) -> Problem {
     }
 }
 
-/// Returns `true` for temporary refusals that are specific to one node. They do not show whether an
-/// earlier attempt took effect.
+/// Returns `true` for temporary refusals that are specific to one node. Such a refusal does not
+/// reveal whether an earlier attempt took effect.
 fn is_transient_node_error(code: Code) -> bool {
     use Code::*;
     matches!(

@@ -1,8 +1,10 @@
 //! Converts a decision into a [`Ruling`], which tells an enforcement point what to do given its
-//! capabilities.
+//! capabilities. An *enforcement point* is the hook, SDK, proxy or gateway that requests a decision
+//! and enforces it.
 //!
-//! All enforcement points interpret verdicts through this module. It fails closed: an obligation
-//! that cannot be fulfilled results in a denial, and an error never allows an action.
+//! All enforcement points interpret verdicts through this module, which fails closed. A decision
+//! can have *obligations*, which are conditions for running the action. An obligation that cannot
+//! be fulfilled results in a denial, and an error never allows an action.
 
 use nethical_protocol::decision::{AgentStatus, ApprovalRef, Decision, ItemAnswer, Obligation, Transform, Verdict};
 use nethical_protocol::error::{Class, Code, Problem};
@@ -18,8 +20,8 @@ pub use waiting::PendingApprovals;
 
 /// Obligations that the cluster fulfils itself when it records the decision.
 pub const FULFILLED: [&str; 3] = ["log-full", "notify", "redact-logs"];
-/// Maximum number of dangers included in a message. The same limit applies separately to all other
-/// reasons.
+/// Maximum number of dangers (kinds of harm, such as `deletes_data`) that a message lists. A
+/// message lists at most the same number of other reasons.
 const REASONS_SHOWN_MAX: usize = 3;
 
 /// The capabilities of an enforcement point. By default, it can only allow or deny an action.
@@ -40,7 +42,7 @@ pub enum Ruling {
     Go,
     /// Allow the action, but replace its arguments with this JSON object.
     GoWith(String),
-    /// Pause the action until an approver has answered this approval.
+    /// Pause the action until an approver has approved or denied this approval request.
     Wait(ApprovalRef),
     /// Deny the action.
     No {
@@ -80,8 +82,8 @@ fn decided(decision: &Decision, can: &Capabilities) -> (Ruling, String) {
             Ok(ruling) => (ruling, format!("Allowed with redacted arguments{why} (decision {id}).")),
             Err(lack) => (refusal, unable(&lack, &why, id)),
         },
-        // Approval does not waive obligations, so do not wait for an approver if this caller could
-        // not fulfil them anyway.
+        // Obligations still apply after an approval, so do not wait for an approver if this caller
+        // could not fulfil the obligations anyway.
         (Verdict::Escalate, Some(approval)) => match (unmet_obligations(decision, can), can.wait) {
             (Some(lack), _) => (refusal, unable(&lack, &why, id)),
             (None, true) => {
@@ -105,8 +107,8 @@ fn waiting(decision: &Decision) -> Option<&ApprovalRef> {
 /// Returns the ruling for an allowed action, or a description of the requirement that the caller
 /// cannot meet.
 fn granted(decision: &Decision, can: &Capabilities) -> Result<Ruling, String> {
-    // The node no longer has the policy bundle that made this decision, so it cannot report the
-    // obligations.
+    // An empty `bundle` means that the node no longer has the policy version that made this
+    // decision. The node then cannot report the decision's obligations.
     if decision.verdict == Verdict::Restrict && decision.revision.bundle.is_empty() {
         return Err(
             "the obligations of this decision are no longer known, because the node no longer has its policy bundle"
@@ -131,8 +133,9 @@ fn unmet_obligations(decision: &Decision, can: &Capabilities) -> Option<String> 
 /// Returns `true` if an enforcement point with these capabilities can fulfil all of the
 /// obligations.
 ///
-/// Use this for dry runs and escalations, which do not include a `transform` yet. A redaction
-/// obligation therefore requires [`Capabilities::transform`].
+/// Use this for dry runs and for decisions that require approval. These do not yet include the
+/// redacted arguments (`transform`), so it is unknown whether anything needs redacting. This
+/// function therefore requires [`Capabilities::transform`] for every redaction obligation.
 pub fn fulfils(obligations: &[Obligation], can: &Capabilities) -> bool {
     obligations.iter().all(|duty| match duty.id.as_str() {
         id if redacts(id) => can.transform,
@@ -149,8 +152,9 @@ fn unable(lack: &str, why: &str, id: DecisionId) -> String {
     format!("Denied: {lack}{} (decision {id}).", why.replacen(':', ";", 1))
 }
 
-/// Returns `true` for redaction obligations, which are fulfilled by applying the decision's
-/// `transform`. If the decision has no `transform`, there was nothing to redact.
+/// Returns `true` for redaction obligations. The caller fulfils them by using the redacted
+/// arguments in the decision's `transform`. If the decision has no `transform`, there was nothing
+/// to redact.
 fn redacts(id: &str) -> bool {
     id == "redact" || id.starts_with("redact:")
 }
@@ -170,7 +174,8 @@ fn undecided(problem: &Problem, request_id: &str) -> (Ruling, String) {
         let text = format!("Denied again: {detail}{} ({of}).", wait(*retry_after_ms));
         return (Ruling::No { retry_after_ms: *retry_after_ms }, text);
     }
-    // A refusal is the caller's mistake, so include advice on how to fix it.
+    // An error of class `refused` is the caller's mistake, so include advice on how to fix the
+    // request.
     let advice = if code.class() == Class::Refused { format!(". {}", code.advice()) } else { String::new() };
     let advice = advice.trim_end_matches('.');
     (
@@ -179,8 +184,8 @@ fn undecided(problem: &Problem, request_id: &str) -> (Ruling, String) {
     )
 }
 
-/// Formats the first few reasons, preceded by a colon. Dangers, which describe what the action
-/// does, come before the rules that matched.
+/// Formats the first few reasons, preceded by a colon. The kinds of harm that the action would
+/// cause (dangers) come before the policy rules that matched.
 fn reasons(decision: &Decision) -> String {
     let first = |is_danger: bool| {
         decision.reasons.iter().filter(move |reason| (reason.code == "danger") == is_danger).take(REASONS_SHOWN_MAX)

@@ -1,9 +1,9 @@
-//! A single QUIC stream. It sends calls in order, coalesces them into few writes, and matches
-//! replies to calls by call number.
+//! A single QUIC stream. It sends calls in order, and combines several calls into one write where
+//! possible. Each call has a number, which the node's reply repeats.
 //!
 //! Any stream failure closes the whole connection. Calls that were already written then fail with
-//! `Lost`, and all other calls fail with `NotSent`. Each call's `Ticket` records whether it was
-//! written.
+//! `Lost`, and all other calls fail with `NotSent`. Each call's `Ticket` records whether the call
+//! was written.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -108,8 +108,8 @@ struct Table {
 }
 
 impl Table {
-    /// Registers a call and returns its new call number, which is never 0. If the table is full,
-    /// calls whose callers have stopped waiting are removed first.
+    /// Registers a call and returns its new call number, which is never 0. If the table of pending
+    /// calls is full, calls whose callers have stopped waiting are removed first.
     fn enter(&mut self, reply: oneshot::Sender<Reply>) -> u32 {
         if self.waiting.len() >= IN_FLIGHT_MAX {
             self.waiting.retain(|_, reply| !reply.is_closed());

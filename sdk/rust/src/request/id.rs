@@ -11,7 +11,8 @@ use nethical_protocol::request::time_in;
 pub struct RequestId {
     /// The idempotency key.
     pub text: String,
-    /// False if the listener generated the id.
+    /// True if the client supplied the id, and false if the node that received the request
+    /// generated it.
     pub client_chosen: bool,
     /// Time at which the id was issued, in milliseconds since 1970. 0 if the id has no timestamp.
     pub issued_at_ms: u64,

@@ -1,7 +1,7 @@
 //! Validates JSON text before it is parsed. The text must be a single object with unique field
 //! names and limited nesting depth.
 //!
-//! serde_json checks the rest of the syntax without allocating values.
+//! The rest of the syntax is checked with `serde_json`, without building the values in memory.
 
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::fields::{self, check_distinct, check_unique};

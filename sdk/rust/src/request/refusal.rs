@@ -67,14 +67,14 @@ pub fn refuse(request_id: impl Into<String>, problem: Problem) -> Refusal {
     Refusal { request_id: request_id.into(), problem, tenant: String::new(), agent: String::new() }
 }
 
-/// Validates an action against all limits, including its arguments, its context and any model score
-/// in the context.
+/// Validates an action, including its size limits, its arguments, its context and any
+/// caller-supplied risk score in the context.
 pub fn check(action: &Action) -> Result<(), Problem> {
     action.check_bounds()?;
     check_reserved(action)?;
     match action.kind {
-        // An observation is never passed to a tool as arguments, so field names may differ only in
-        // case.
+        // An observation is never passed to a tool as arguments, so it may contain two field names
+        // that differ only in case.
         ActionKind::Observation => json::check_object("args", &action.args_json)?,
         _ => json::check_arguments(&action.args_json)?,
     }

@@ -3,13 +3,14 @@
 //! - *Closed*: attempts are allowed. After a failed attempt, the endpoint enters a *cooldown*,
 //!   during which new calls prefer other endpoints.
 //! - *Open*: after [`FAILURES_TO_OPEN`] consecutive failures, calls skip the endpoint.
-//! - *Half-open*: one interval after the last failure, a single call probes the endpoint. A
-//!   response closes the breaker, and a failure opens it again.
+//! - *Half-open*: once the probe interval has passed since the last failure, a single call probes
+//!   the endpoint. A response closes the breaker, and a failure opens it again.
 //!
 //! This implementation differs from the standard pattern in one way. When all breakers are open,
 //! calls keep retrying until one call has reached its deadline, and only then start to fail fast.
-//! Concurrent calls can open a breaker within milliseconds, so requests would otherwise fail every
-//! time that a client's only node restarts.
+//! The reason is that concurrent calls can open a breaker within milliseconds. With the standard
+//! pattern, a client that has only one node would see failed requests every time that node
+//! restarts.
 
 use std::time::Duration;
 
@@ -22,8 +23,8 @@ const FAILURES_TO_OPEN: u32 = 3;
 const COOLDOWN_FACTOR: u32 = 10;
 /// Maximum cooldown for an unresponsive endpoint.
 const COOLDOWN_MAX: Duration = Duration::from_secs(30);
-/// How long calls fail fast after the last call gave up. The state expires so that an old outage
-/// does not cause concurrent calls to be rejected when a client resumes after being idle.
+/// How long calls fail fast after the last call gave up. Without this time limit, a client that
+/// resumes after being idle would reject concurrent calls because of an old outage.
 const FAIL_FAST: Duration = Duration::from_secs(30);
 
 /// The way in which an attempt failed.
@@ -81,8 +82,9 @@ impl Breaker {
         is_half_open
     }
 
-    /// Like [`Self::admit`], but returns `false` during a cooldown. When the cooldown ends, only
-    /// one call is admitted at first.
+    /// Like [`Self::admit`], but returns `false` during a cooldown. When the cooldown ends, a
+    /// single call is admitted, and other calls keep avoiding the endpoint while that call tests
+    /// it.
     pub(super) fn admit_after_cooldown(&mut self, now: Instant, attempt: Duration) -> bool {
         let is_admitted = self.rests_until <= Some(now) && self.admit(now, attempt);
         if is_admitted && self.rests_until.is_some() {

@@ -1,10 +1,10 @@
-//! Chooses the listener for each attempt.
+//! Chooses the *listener*, which is a node's HTTP or QUIC endpoint, for each attempt.
 //!
 //! A *route* is a list of listeners in order of preference. It consists of either the configured
-//! endpoints or the endpoints named in a redirect. A call starts at its agents' partition leader if
-//! the leader is on the route, and otherwise at the first listener that is not cooling down after a
-//! failure. The call then tries the listeners in order, skipping any whose [circuit
-//! breaker](super::breaker) is open.
+//! endpoints or the endpoints named in a redirect. A call starts at the leader of its agents'
+//! partition if that leader is on the route. Otherwise, it starts at the first listener that is not
+//! cooling down after a failure. The call then tries the listeners in order, skipping any whose
+//! [circuit breaker](super::breaker) is open.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher as _};
@@ -27,7 +27,8 @@ const REMEMBERED_MAX: usize = 65_536;
 const LEARNED_MAX: usize = 256;
 /// Maximum number of listeners taken from one redirect.
 const ROUTE_MAX: usize = 16;
-/// Maximum number of redirects that a call follows, in addition to one per configured listener.
+/// Number of redirects that a call may follow. One more redirect is allowed for each configured
+/// listener.
 const REDIRECTS_MAX: usize = 3;
 
 /// One node's listener, with its transport and circuit breaker.
@@ -99,8 +100,8 @@ pub(super) struct Walk {
     redirects: usize,
     /// The route on which the call started.
     origin: Route,
-    /// True if the call started during an outage that is still ongoing. Such a call tries each
-    /// half-open listener once, without backoff.
+    /// True if the call started during an outage that is still ongoing. Such a call is a probe: it
+    /// tries each listener whose circuit breaker is half-open once, without backoff.
     pub(super) is_probe: bool,
 }
 
@@ -163,8 +164,8 @@ impl Routes {
     /// at that leader.
     ///
     /// # Errors
-    /// Returns `not-ready` during an outage, unless this call is admitted as a probe. In that case,
-    /// nothing has been sent.
+    /// Returns `not-ready` during an outage, unless this call is admitted to probe an endpoint. The
+    /// error means that nothing has been sent.
     pub(super) fn begin(&self, route: Route, mut agents: impl Iterator<Item = Key>) -> Result<Walk, Problem> {
         let leaders = lock(&self.leaders);
         let leader = agents.next().and_then(|agent| leaders.get(&agent));
@@ -206,8 +207,9 @@ impl Routes {
         Walk { route, first, steps: 0, unreached: 0, redirects, origin: walk.origin.clone(), is_probe: walk.is_probe }
     }
 
-    /// Advances past listeners with open breakers before an attempt. If all breakers are open, a
-    /// normal call keeps retrying, but a probe must end. Returns `false` if the call must end.
+    /// Skips listeners with open circuit breakers before an attempt. If all breakers are open, a
+    /// normal call keeps retrying, but a call that is only probing during an outage must end.
+    /// Returns `false` if the call must end.
     pub(super) fn advance(&self, walk: &mut Walk) -> bool {
         if walk.steps == 0 {
             return true;
@@ -228,8 +230,8 @@ impl Routes {
         walk.redirects == 0 && walk.route != self.configured
     }
 
-    /// Caches an agent's leader. This is the `leader` named in the response, or otherwise the
-    /// listener that handled the call.
+    /// Caches the leader of an agent's partition. This is the `leader` named in the response, or
+    /// otherwise the listener that handled the call.
     pub(super) fn record_leader(&self, walk: &Walk, agent: Key, leader: Option<&str>) {
         let mut leaders = lock(&self.leaders);
         match leader.map(|address| walk.route.iter().find(|server| server.address == address)) {
@@ -256,8 +258,8 @@ impl Routes {
     /// Continues a call on the route that a redirect specifies.
     ///
     /// If this client cannot use any endpoint in the redirect, it tries the other listeners on the
-    /// current route, because they may be within the required residency. Returns `None` if there is
-    /// no listener to try, or if the call has been redirected too often.
+    /// current route, because they may be in a region that is allowed to handle the agent's data.
+    /// Returns `None` if there is no listener to try, or if the call has been redirected too often.
     pub(super) fn follow(&self, walk: &Walk, redirect: &Redirect) -> Option<Walk> {
         if walk.redirects >= REDIRECTS_MAX + self.configured.len() {
             return None;
@@ -285,8 +287,8 @@ impl Routes {
     }
 }
 
-/// If every listener on the route is failing fast, returns the last error message of the first
-/// listener.
+/// If calls must fail fast for every listener on the route, returns the last error message of the
+/// first listener.
 fn outage(route: &Route) -> Option<String> {
     let why = route[0].breaker().outage(now())?.to_owned();
     route[1..].iter().all(|server| server.breaker().outage(now()).is_some()).then_some(why)

@@ -1,9 +1,9 @@
-//! Retries the settlement of a reservation. Retries are safe because the reservation's id never
-//! changes.
+//! Retries the settlement of a reservation, which reports how much of a reserved cost was used.
+//! Retries are safe because the reservation's id never changes.
 //!
-//! The same rules apply as for decisions. An error of class *refused* is final, while *retry* and
-//! *outcome unknown* cause a retry at the next node. If the deadline passes and any attempt may
-//! have settled the reservation, the result is `outcome-unknown`.
+//! Settlements follow the same retry rules as decisions. An error of class *refused* is final. An
+//! error of class *retry* or *outcome unknown* causes a retry at the next node. If the deadline
+//! passes and any attempt may have settled the reservation, the result is `outcome-unknown`.
 
 use std::time::Duration;
 

@@ -38,8 +38,8 @@ pub fn observations(about: &Action, from: Source, content: &str) -> Vec<Action> 
         Source::ToolDescription => "tool_description",
     };
     let context = if about.context_json.is_empty() { "{}" } else { about.context_json.as_str() };
-    // Listeners reject some JSON, such as objects with duplicate fields. Send such content as a
-    // string, so that it is still inspected.
+    // Nodes reject some JSON, such as objects with duplicate fields. Send such content as a string,
+    // so that it is still inspected.
     let fits = content.len() <= PART_BYTES_MAX && check_object("args", &format!(r#"{{"content":{content}}}"#)).is_ok();
     let parts = if fits { vec![content.to_owned()] } else { parts(content) };
     let report = |part: String| {

@@ -7,15 +7,15 @@ use nethical_protocol::fields::JsonFields;
 use super::Ruling;
 use crate::request::json::check_object;
 
-/// Maximum size in bytes of the call arguments that are included in the observation of the call's
-/// result. Longer arguments are omitted.
+/// Maximum size, in bytes, of the call arguments that are sent along when a call's result is
+/// submitted for inspection. Longer arguments are omitted.
 pub const CALL_BYTES_MAX: usize = 32 * 1024;
 
 /// Returns an action that describes the source of a call's result, for use with
 /// [`observations`](super::observation::observations).
 ///
-/// Its context contains `failed` and the call's arguments as `call.args`. The call's costs and
-/// approval are not copied, because they apply only to the call itself.
+/// The returned action's context contains `failed`, and the call's arguments as `call.args`. The
+/// call's costs and approval are not copied, because they apply only to the call itself.
 pub fn source_of(call: &Action, failed: bool) -> Action {
     let whole = format!(r#"{{"call":{{"args":{}}},"failed":{failed}}}"#, call.args_json);
     let fits = call.args_json.len() <= CALL_BYTES_MAX && check_object("context", &whole).is_ok();

@@ -1,9 +1,9 @@
 //! Tracks which actions are waiting for which approvals.
 //!
 //! An agent retries an action after a person has approved it, but most agents cannot include the
-//! approval id in the retry. The enforcement point uses this cache to add the id for them. The
-//! cache has no authority, because the cluster checks every approval against the exact action. If
-//! the cache is lost, the approver is simply asked again.
+//! approval id in the retry. The enforcement point (the hook, SDK or proxy) uses this cache to add
+//! the id for them. The cache cannot allow an action by itself, because the cluster checks every
+//! approval against the exact action. If the cache is lost, the approver is simply asked again.
 
 use std::collections::VecDeque;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -49,9 +49,9 @@ impl PendingApprovals {
 
     /// Updates the cache from the response to an action.
     ///
-    /// If the response is a replay of an earlier escalation, an approver may have answered in the
-    /// meantime. This method then returns a new request that includes the approval id, which the
-    /// caller should submit instead.
+    /// For a retried request, the cluster repeats its earlier decision. If that decision required
+    /// approval, an approver may have answered in the meantime. This method then returns a new
+    /// request that includes the approval id, which the caller should submit instead.
     pub fn learn(&self, asked: &Action, answer: &mut ItemAnswer) -> Option<Action> {
         let Ok(decision) = &mut answer.result else { return None };
         name_pending(asked, decision);
@@ -93,8 +93,8 @@ fn naming(action: Action, approval: DecisionId) -> Action {
     Action { request_id: text, client_chosen: true, issued_at_ms, approval: approval.to_string(), ..action }
 }
 
-/// Copies the request's approval id into a decision that is still waiting for that approval. The
-/// cluster includes an approval only in the decisions that create or use it.
+/// Copies the request's approval id into a decision that is still waiting for that approval. This
+/// is needed because the cluster includes an approval only in the decisions that create or use it.
 fn name_pending(asked: &Action, decision: &mut Decision) {
     let is_pending = decision.reasons.iter().any(|reason| reason.code == "approval-pending");
     if let (true, None, Ok(id)) = (is_pending, &decision.approval, asked.approval.parse()) {
