@@ -9,8 +9,8 @@ use nethical_protocol::control::caller::{Caller, DEVELOPER};
 
 /// Extension trait for executing API operations directly on a node's service.
 pub trait Execute: Service {
-    /// Executes an operation with all permissions. Names of people in the operation are accepted
-    /// without verification.
+    /// Executes an operation with all permissions. If the operation names a person, that name is
+    /// accepted without verification.
     fn execute<O: Operation>(&self, operation: O) -> Answer<'static, O::Response> {
         self.handlers().execute(&Arc::new(Caller::root(DEVELOPER)), operation)
     }

@@ -1,4 +1,5 @@
-//! Lists the names that probes in production code use: injected bugs, observations, tunable
+//! Lists the names that probes use. A probe is a hook in production code through which the
+//! simulator observes or influences a node. The names identify injected bugs, observations, tunable
 //! constants (knobs) and coverage goals.
 
 /// The injected bugs used for mutation testing, each with its name and a description. They imitate
@@ -126,9 +127,12 @@ pub const PLANTED: &[(&str, &str)] = &[
     ),
 ];
 
-/// Observations that production code reports to the simulator. Each has a name and a description,
-/// which lists the reported values in order and, after the semicolon, describes the event. The
-/// node is inferred from the reporting task. A missing index or term is reported as 0.
+/// Observations that production code reports to the simulator. Each has a name and a description.
+/// The part of the description before the semicolon lists the reported values in order, and the
+/// part after it describes the event.
+///
+/// The simulator infers the node from the task that reports the observation. A missing Raft log
+/// index or term is reported as 0.
 pub const OBSERVED: &[(&str, &str)] = &[
     ("vote.saved", "partition, term, replica voted for; the vote is durable"),
     ("vote.loaded", "partition, local replica, term, replica voted for; the partition is starting"),
@@ -151,8 +155,9 @@ pub const OBSERVED: &[(&str, &str)] = &[
     ("topology.used", "topology epoch; this node uses this topology from now on"),
 ];
 
-/// Constants that a run may override, each with its name and a description. Smaller values let a
-/// short run exercise snapshots, WAL segment recycling, actor passivation and eviction.
+/// Constants that a run may override (knobs), each with its name and a description. Smaller values
+/// let a short run take snapshots, recycle write-ahead log (WAL) segments, stop the actors of idle
+/// agents, and trigger eviction.
 pub const KNOBS: &[(&str, &str)] = &[
     ("dedup.entries", "request ids that a partition retains; fixed when its log is created, and stored in snapshots"),
     ("dedup.window-ms", "log time for which a partition retains request ids; fixed when its log is created"),
@@ -188,8 +193,9 @@ pub const KNOBS: &[(&str, &str)] = &[
     ("retention.look-s", "time between two scans of warm segments for expired bodies, in seconds of log time"),
 ];
 
-/// Coverage goals that production code counts with `sometimes!`. Across all of its runs, a campaign
-/// must reach every goal.
+/// Coverage goals, which are situations that the simulation should reach. Production code counts
+/// them with `sometimes!`. In a campaign (a series of runs with different seeds), every goal must
+/// be reached by at least one run.
 pub const SOMETIMES: &[&str] = &[
     "a backup got a new base",
     "a body had expired",

@@ -1,8 +1,18 @@
 //! Checks that run at the end of a simulation. After all faults have ended and the cluster has
 //! recovered, they compare the responses that clients received with the audit logs of all nodes.
 //!
-//! Each module checks one invariant, cites its source and returns one message per violation. The
-//! checks do not know which bug, if any, was injected. Never weaken a check to make a run pass.
+//! Each module checks one invariant, cites where that invariant is specified, and returns one
+//! message per violation. The checks do not know which bug, if any, was injected. Never weaken a
+//! check to make a run pass.
+//!
+//! The checks use these terms:
+//!
+//! - An audit record consists of a *leaf*, which is its permanent entry in the log's Merkle tree,
+//!   and a *body*, which is its encrypted and erasable content.
+//! - *Log time* is the timestamp that a Raft leader writes into each log entry.
+//! - The *control state* consists of the tenants, policies, limits, holds, credentials and cluster
+//!   membership. Each change to it has a sequence number, the *control revision*.
+//! - A *hold* is the kill switch, which blocks or restricts all actions in a scope.
 
 use std::collections::BTreeMap;
 
@@ -44,19 +54,20 @@ pub struct Entry {
     pub id: DecisionId,
     /// The request id and the decision, if the record is a decision.
     pub decision: Option<(String, DecisionResponse)>,
-    /// The reason why the API did not return the body, or `None` if it did.
+    /// The reason why the API did not return the record's body, or `None` if it did.
     pub body_state: Option<String>,
 }
 
 /// One node's replica of an audit log.
 #[derive(Debug, Clone)]
 pub struct Log {
-    /// The leaves as stored.
+    /// The audit leaves, as stored on the node.
     pub leaves: Vec<LeafV1>,
-    /// Control revision of the state that the partition started from, if it was added after
-    /// bootstrap. Otherwise 0.
+    /// For a partition that was added after bootstrap, the revision of the control state that the
+    /// partition started from. For other partitions, 0.
     pub copied_rev: u64,
-    /// The control updates stored in the bodies of the log's control leaves, in order.
+    /// The control state updates that the log has recorded, in order. They are read from the bodies
+    /// of its `Control` leaves.
     pub facts: Vec<RevisedFact>,
     /// The leaf hashes, recomputed from the stored leaves.
     pub hashes: Vec<[u8; 32]>,
@@ -64,7 +75,8 @@ pub struct Log {
     pub root: [u8; 32],
     /// The Merkle root recomputed from `hashes`.
     pub recomputed: [u8; 32],
-    /// The term and index of the last applied entry, and the digest of the ledger after that entry.
+    /// The term and index of the last applied Raft entry, and the digest of the ledger (the
+    /// partition's state machine) after that entry.
     pub ledger: ((u64, u64), [u8; 32]),
 }
 
@@ -79,7 +91,8 @@ pub struct Copy {
 
 /// Each node's copy of a segment, or the error that occurred while reading the copy.
 pub type Copies = BTreeMap<NodeId, Result<Copy, String>>;
-/// The copies of all closed segments, keyed by group and index of the first leaf.
+/// The copies of all closed audit segments, keyed by Raft group and by the index of the segment's
+/// first leaf.
 pub type Segments = BTreeMap<(GroupId, u64), Copies>;
 
 /// The data that is collected after a run as input to the checks.
@@ -90,13 +103,13 @@ pub struct Findings<'a> {
     pub history: History,
     /// All client requests, keyed by request id.
     pub operations: BTreeMap<String, Operation>,
-    /// The audit records of all groups, sorted by group and index.
+    /// The audit records of all Raft groups, sorted by group and leaf index.
     pub entries: Vec<Entry>,
     /// Every replica of every audit log.
     pub logs: BTreeMap<(GroupId, NodeId), Log>,
     /// The copies of each closed audit segment.
     pub segments: Segments,
-    /// Descriptions of bodies that were wrongly deleted or wrongly retained.
+    /// Descriptions of audit record bodies that were wrongly deleted or wrongly retained.
     pub misplaced: Vec<String>,
     /// The results of the searches that each replica ran on its local log.
     pub searches: Vec<search::SearchResult>,
@@ -104,9 +117,10 @@ pub struct Findings<'a> {
     pub texts: Vec<text::TextSearchResult>,
     /// Inclusion proofs requested from nodes, each with the leaf hash that the client received.
     pub proofs: Vec<proofs::ProofResponse>,
-    /// The verifier keys of each group's log, in text form. All key generations are included.
+    /// The public keys that verify each Raft group's audit log, in text form. Keys from before and
+    /// after every key rotation are included.
     pub keys: BTreeMap<GroupId, Vec<String>>,
-    /// The verifier keys with which nodes cosign checkpoints.
+    /// The public keys that verify the nodes' cosignatures on checkpoints.
     pub cosigners: Vec<String>,
     /// The state of the signing keys after the run.
     pub signing: signing::Keys,
@@ -114,9 +128,11 @@ pub struct Findings<'a> {
     pub unfinished: Vec<String>,
     /// The log times at which `entries` were read, for the retention check.
     pub kept: retention::ReadTimes,
-    /// The leaves of the cluster log by node.
+    /// Each node's copy of the leaves of the cluster log, which records the checkpoints of all
+    /// partitions.
     pub cluster: BTreeMap<NodeId, Vec<Vec<u8>>>,
-    /// Size and root of each tree of the cluster log that the witness signed.
+    /// The size and Merkle root of each version of the cluster log that the external witness
+    /// signed.
     pub witnessed: Vec<(u64, [u8; 32])>,
 }
 
@@ -200,9 +216,9 @@ impl<'a> Findings<'a> {
 
     /// Returns the leaves of all logs, sorted by log time.
     ///
-    /// This preserves the order of each agent's leaves even across a handoff, because a partition
-    /// adopts slots only at a later log time than the one at which the source partition released
-    /// them.
+    /// Each agent's leaves stay in order even if the agent was handed off to another partition.
+    /// This is because the new partition takes over the agent's hash slot only at a later log time
+    /// than the one at which the old partition gave it up.
     pub fn timeline(&self) -> Vec<&LeafV1> {
         let mut leaves: Vec<&LeafV1> = self.longest().into_values().flat_map(|log| &log.leaves).collect();
         leaves.sort_by_key(|leaf| leaf.now_ns);

@@ -9,10 +9,11 @@ pub mod clock;
 pub mod rng;
 pub mod runtimes;
 
-/// Returns the detectors that all nodes share.
+/// Returns the content detectors that all nodes share.
 ///
-/// They are compiled on a separate thread. The keys of a hash map depend on how many maps its
-/// thread has already created, so compiling the detectors on a run's thread would affect the run.
+/// They are compiled on a separate thread. The iteration order of a hash map depends on how many
+/// maps its thread has already created. Compiling the detectors on a run's thread would create
+/// maps, and would therefore change the run.
 pub fn detectors() -> &'static Detectors {
     static DETECTORS: OnceLock<Detectors> = OnceLock::new();
     DETECTORS.get_or_init(|| {

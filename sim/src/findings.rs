@@ -42,8 +42,8 @@ const PROOFS: usize = 6;
 /// Collects all input for the checks from the running nodes.
 pub async fn gather<'a>(plan: &'a Plan, workload: &Workload, rng: &mut ChaCha12Rng) -> Findings<'a> {
     let fleet = &workload.fleet;
-    // Do all waiting before the logs are read. Leaves are appended in the meantime, and all
-    // replicas must be read at the same point in time.
+    // Finish every step that waits before reading the logs. New audit leaves are appended during a
+    // wait, and all replicas must be read at the same point in time.
     let unfinished = unfinished(fleet).await;
     let signing = keys::gather(fleet).await;
     // Read the checkpoints before the logs that they describe. The logs keep growing, so a
@@ -117,14 +117,14 @@ pub async fn gather<'a>(plan: &'a Plan, workload: &Workload, rng: &mut ChaCha12R
     }
 }
 
-/// Returns the latest log time among the replicas of a group, in nanoseconds.
+/// Returns the latest log time among the replicas of a Raft group, in nanoseconds.
 fn log_time(fleet: &Fleet, group: GroupId) -> u64 {
     let of = |running: &RunningNode| Some(running.handles.replicas.partition(group)?.machine.lock().ledger.now_ns());
     fleet.running_nodes().iter().filter_map(|(_, running)| of(running)).max().unwrap_or(0)
 }
 
-/// Returns the nodes whose audit log for `group` is incomplete. A node that installs a snapshot
-/// skips leaves and has to fetch them afterwards.
+/// Returns the nodes whose audit log for `group` is incomplete. A node that catches up from a Raft
+/// snapshot skips audit leaves and has to fetch them afterwards.
 pub fn lacking(fleet: &Fleet, group: GroupId) -> Vec<NodeId> {
     let mut found = Vec::new();
     for (node, running) in fleet.running_nodes() {
@@ -136,7 +136,7 @@ pub fn lacking(fleet: &Fleet, group: GroupId) -> Vec<NodeId> {
     found
 }
 
-/// Returns the term and index of the last entry that each replica of a group has applied.
+/// Returns the term and index of the last entry that each replica of a Raft group has applied.
 pub fn replicas_of(fleet: &Fleet, group: GroupId) -> Vec<(NodeId, (u64, u64))> {
     let position = |handles: &NodeHandles| Some(*handles.replicas.partition(group)?.machine.lock().position().borrow());
     let running = fleet.running_nodes();
@@ -181,9 +181,9 @@ pub async fn read_log(handles: &NodeHandles, group: GroupId) -> Result<Option<Lo
             let leaf = LeafV1::decode(bytes)
                 .map_err(|error| format!("cannot decode leaf {} of {size}: {error}", leaves.len()))?;
             if let LeafEvent::Control { from_rev, to_rev } = leaf.event {
-                // A partition that was added later starts from a copy of the control state. After a
-                // restore, the topology lists all partitions as bootstrapped, so any partition may
-                // have started that way.
+                // A partition that was added after bootstrap starts from a copy of the control
+                // state. After a restore, the topology no longer shows which partitions were added
+                // later, so any partition may have started from such a copy.
                 if facts.is_empty() && (handles.topology.was_added(group) || handles.topology.now().era() > 1) {
                     copied_rev = from_rev;
                 }
@@ -216,7 +216,7 @@ async fn read_cluster_logs(fleet: &Fleet) -> BTreeMap<NodeId, Vec<Vec<u8>>> {
     found
 }
 
-/// Reads all audit records of a group through one node's API.
+/// Reads all audit records of a Raft group through one node's API.
 pub async fn read_entries(service: &dyn Service, group: GroupId) -> Vec<Entry> {
     let mut entries = Vec::new();
     let mut cursor = None;
@@ -244,8 +244,8 @@ fn entry_of(view: EntryView) -> Entry {
 
 /// Fills in the request ids of decisions whose bodies are unreadable.
 ///
-/// A leaf contains only the keyed id of its request. This function therefore computes the keyed id
-/// of every client request and matches it against the leaves.
+/// An audit leaf contains only the keyed id (an HMAC) of its request id. This function therefore
+/// computes the keyed id of every client request and matches it against the leaves.
 fn name_erased(
     fleet: &Fleet,
     entries: &mut [Entry],
@@ -266,7 +266,7 @@ fn name_erased(
     }
 }
 
-/// Returns the keyed request id of a decision.
+/// Returns the keyed id (the HMAC) of a decision's request id.
 fn keyed_request(logs: &BTreeMap<(GroupId, NodeId), Log>, id: &DecisionId) -> Option<KeyedId> {
     let group = id.log.group;
     let mut replicas = logs.range((group, NodeId(0))..=(group, NodeId(u64::MAX)));

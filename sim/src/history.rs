@@ -62,7 +62,8 @@ pub struct Operation {
     pub content: String,
     /// Credits requested.
     pub credits: u64,
-    /// Whether the request is critical, which allows it to use the reserve of a limit.
+    /// Whether the request is critical, which allows it to use the part of a limit that is reserved
+    /// for critical requests.
     pub is_critical: bool,
     /// Cost requested, in millionths of a dollar.
     pub coins: u64,
@@ -89,7 +90,7 @@ pub struct SettleAttempt {
     pub settled: bool,
 }
 
-/// A hold as observed by the administrator who placed it.
+/// A hold (a kill switch) as observed by the administrator who placed it.
 #[derive(Debug, Clone)]
 pub struct Quarantine {
     /// The scope of the hold: an agent name, an empty string for the whole tenant, `session <name>`
@@ -99,7 +100,7 @@ pub struct Quarantine {
     pub lapses: Option<Duration>,
     /// Time at which the hold was acknowledged, or `None` if it never was.
     pub placed: Option<Duration>,
-    /// Time at which the first release request was sent.
+    /// Time at which the first request to lift the hold was sent.
     pub release_called: Option<Duration>,
 }
 
@@ -244,8 +245,9 @@ impl History {
 
     /// Records that a request was refused with an error that is not retryable.
     pub fn refused(&self, request_id: &str, code: Code) {
-        // Only the refusal of a first attempt is conclusive. An earlier attempt may have succeeded
-        // without a response, and this attempt may have been refused as its duplicate.
+        // A refusal proves that the request had no effect only if this is the first attempt.
+        // Otherwise, an earlier attempt may have succeeded without a response, and this attempt may
+        // have been refused as its duplicate.
         if let Some(operation) = self.inner.lock().operations.get_mut(request_id).filter(|one| one.attempts == 1) {
             operation.refused = Some(code);
         }
@@ -261,7 +263,7 @@ impl History {
         inner.quarantines.len() - 1
     }
 
-    /// Records the time of the first request to release a hold.
+    /// Records the time of the first request to lift a hold.
     pub fn release_called(&self, number: usize, now: Duration) {
         if let Some(quarantine) = self.inner.lock().quarantines.get_mut(number) {
             quarantine.release_called = Some(now);
@@ -313,7 +315,8 @@ impl History {
         self.inner.lock().receipts.clone()
     }
 
-    /// Returns the number of responses that repeated a recorded decision for a duplicate request.
+    /// Returns the number of responses in which the cluster answered a duplicate request with the
+    /// decision that it had already recorded.
     pub fn replays(&self) -> u64 {
         self.inner.lock().replays
     }

@@ -36,7 +36,7 @@ pub struct Page<'a> {
     pub title: &'a str,
     /// Command that replays the run.
     pub replay: &'a str,
-    /// Commit of the code.
+    /// The Git commit of the code that was run.
     pub commit: &'a str,
     /// Summary of the run, as pairs of label and value.
     pub summary: &'a [(String, String)],
@@ -89,8 +89,9 @@ fn rank(event: &Value) -> usize {
     }
 }
 
-/// Groups the events that may appear on the page into units. Also returns the number of network
-/// messages that were dropped for being too far from a violation.
+/// Groups the events that may appear on the page into units, each of which is kept or dropped as a
+/// whole. Also returns the number of network messages that were dropped because they are too far in
+/// time from any violation.
 fn units(events: &[Value]) -> (Vec<Unit>, usize) {
     let at = |event: &Value| event["at"].as_f64().unwrap_or(0.0);
     let mut wrong: Vec<f64> = events.iter().filter(|event| event["kind"] == "violation").map(at).collect();

@@ -1,11 +1,11 @@
-//! Periodically samples the running nodes to record the leader of each group and the size and root
-//! of each audit log.
+//! Periodically samples the running nodes to record the leader of each Raft group and the size and
+//! Merkle root of each audit log.
 //!
 //! The monitor checks three invariants:
 //!
-//! - A group has at most one leader per term.
+//! - A Raft group has at most one leader per term.
 //! - Replicas of a log that have the same size have the same root, even across power losses.
-//! - No group loses its quorum to drained nodes.
+//! - Every Raft group still has a quorum without the nodes that an administrator has drained.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -43,7 +43,7 @@ struct Inner {
     sizes: BTreeMap<(NodeId, GroupId), u64>,
     roots: BTreeMap<(GroupId, u64), ([u8; 32], NodeId)>,
     leader_changes: u64,
-    /// Epoch of the newest topology that any node knows.
+    /// Epoch (version number) of the newest topology that any node has received.
     epoch: u64,
 }
 
@@ -82,7 +82,7 @@ impl Monitor {
         }
     }
 
-    /// Returns the number of times that any node became the leader of a group.
+    /// Returns the number of times that any node became the leader of a Raft group.
     pub fn leader_changes(&self) -> u64 {
         self.inner.lock().leader_changes
     }
@@ -115,8 +115,8 @@ impl Inner {
         }
     }
 
-    /// Checks that each group still has a quorum without its drained nodes, because a drained node
-    /// may be restarted at any time.
+    /// Checks that each Raft group still has a quorum without its drained nodes, because a drained
+    /// node may be restarted at any time.
     fn note_topology(&mut self, fleet: &Fleet, topology: &Topology) {
         if topology.epoch <= self.epoch {
             return;
@@ -153,7 +153,8 @@ impl Inner {
     }
 }
 
-/// Returns one node's view of the leadership of each group that it has a replica of.
+/// Returns the leadership state of each Raft group as one node sees it. Only groups with a replica
+/// on that node are included.
 pub fn leaderships(running: &RunningNode) -> Vec<(GroupId, Leadership)> {
     let handles = &running.handles;
     let meta = handles.replicas.meta.read().as_ref().map(|plain| (GroupId::META, *plain.group.leadership().borrow()));

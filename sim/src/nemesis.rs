@@ -22,11 +22,11 @@ use crate::world::{CrashKind, Fleet};
 /// First id assigned to power losses that are triggered at fault injection points. It is higher
 /// than the ids of the faults in a plan.
 const STOPS_FROM: u32 = 1 << 30;
-/// Period after a machine restarts during which a corrupt file may still make its node exit without
-/// causing a violation.
+/// A corrupt file may make a node exit. For this long after the machine restarts, such an exit is
+/// not reported as a violation.
 const CORRUPTION_GRACE: Duration = Duration::from_secs(10);
 
-/// Injects faults into a fleet. Clones share the same state.
+/// Injects faults into a fleet of simulated machines. Clones share the same state.
 #[derive(Clone)]
 pub struct Nemesis {
     fleet: Fleet,
@@ -53,7 +53,7 @@ impl Nemesis {
         for (position, entry) in faults.iter().enumerate() {
             moments.extend([(entry.at_ms, true, position), (entry.at_ms + entry.for_ms, false, position)]);
         }
-        // If several moments coincide, this order ends faults before it starts new ones.
+        // If one fault ends at the same time as another starts, this sort order puts the end first.
         moments.sort_unstable();
         for (at_ms, begins, position) in moments {
             self.fleet.clock().reach(Duration::from_millis(at_ms)).await;
@@ -185,8 +185,8 @@ impl Nemesis {
                 fleet.recover(NodeId(*node), id);
             }
             Fault::LyingDisk { nodes } => nodes.iter().for_each(|node| {
-                // Cut the power to expose the ignored syncs. Only data that was really synced
-                // survives.
+                // The disk has been ignoring syncs. Cut the power, so that only the data that was
+                // really synced survives.
                 fleet.power_off(NodeId(*node), id, CrashKind::Clean);
                 fleet.disk(NodeId(*node)).ignore_syncs(false);
                 fleet.power_on(NodeId(*node), id);
@@ -194,7 +194,8 @@ impl Nemesis {
             Fault::AwayStore { .. } | Fault::SlowStore { .. } | Fault::DoubtfulStore { .. } => {
                 fleet.backup().recover(id);
             }
-            // These faults have no end. The cluster must repair the object itself.
+            // These faults need no cleanup when they end. The cluster itself must repair the lost
+            // or corrupt object.
             Fault::LostObject { .. } | Fault::ChangedObject { .. } => {}
             Fault::StopAt { .. } | Fault::WaitAt { .. } | Fault::Buggify { .. } => self.sim_probes.end(id),
         }
@@ -260,7 +261,7 @@ impl Nemesis {
 type FileDamage = fn(&MemoryDisk, &str, &mut ChaCha12Rng) -> bool;
 
 /// Returns the paths of all durable files of the given kind. The kind `segment` selects closed
-/// audit segments, which are recognised by a later segment in the same directory.
+/// audit segments. A segment counts as closed if its directory contains a later segment.
 fn files_of(disk: &MemoryDisk, kind: &str) -> Vec<String> {
     let all: Vec<String> = disk.durable_files().into_iter().map(|(path, _)| path).collect();
     if kind == crate::plan::fault::WARM {

@@ -1,5 +1,6 @@
-//! A plan describes a run as data: its machines, its workload, and every fault with its timing.
-//! Plans are generated from a seed and can be stored as JSON, shrunk and replayed.
+//! A plan describes a run as data: its machines (the *fleet*), its workload, and every fault with
+//! its timing. Plans are generated from a seed and can be stored as JSON and replayed. A failing
+//! plan can be *shrunk* to the fewest faults that still make it fail.
 //!
 //! Each fault has its own start, duration and random number generator. Any fault can therefore be
 //! removed without affecting the others.
@@ -80,7 +81,8 @@ pub struct Plan {
     /// Whether the nodes share one runtime.
     #[serde(default, skip_serializing_if = "Runtime::is_one")]
     pub runtime: Runtime,
-    /// Length of the run in milliseconds, excluding the time to converge afterwards.
+    /// Length of the run in milliseconds, excluding the time that the cluster needs to converge
+    /// afterwards.
     pub length_ms: u64,
     /// The requested length in seconds, if the plan generator had to make the run longer than
     /// requested.
@@ -90,7 +92,7 @@ pub struct Plan {
     pub fleet: FleetSpec,
     /// The workload of clients and administrators.
     pub work: WorkSpec,
-    /// Overrides for constants in production code, keyed by knob name.
+    /// Overrides for tunable constants in production code (knobs), keyed by the knob's name.
     #[serde(default)]
     pub knobs: BTreeMap<String, u64>,
     /// Name of the injected bug to enable, if any.
@@ -114,7 +116,8 @@ pub enum Disaster {
     Survivors,
     /// All disks are rolled back to an earlier copy.
     Rollback,
-    /// All machines lose power and start again with their old data after the restore.
+    /// All machines lose power. After the cluster has been restored, they start again with their
+    /// old data.
     DeadReturn,
 }
 
@@ -127,8 +130,9 @@ pub struct FleetSpec {
     /// Availability zone of each node. Empty if zones are unknown.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub zones: Vec<String>,
-    /// One home per region, named after the region. If the list is empty, the cluster has a single
-    /// home without a region, whose leaders are spread over all nodes.
+    /// The homes (sets of partitions that are led from one region). There is one per region, named
+    /// after the region. If the list is empty, the cluster has a single home without a region, and
+    /// its partitions' leaders are spread over all nodes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub homes: Vec<HomeSpec>,
     /// Seconds for which a member must be unreachable before its replicas move to other nodes. If
@@ -149,7 +153,7 @@ pub struct FleetSpec {
     pub election_ms: (u64, u64),
     /// One-way latency from a node (row) to a node (column), in milliseconds.
     pub latency_ms: Vec<Vec<u64>>,
-    /// Minimum and maximum duration of a sync, in milliseconds.
+    /// Minimum and maximum duration of a disk sync, in milliseconds.
     pub sync_ms: (u64, u64),
     /// Initial error of each node's wall clock, in milliseconds.
     pub wall_off_ms: Vec<i64>,
@@ -183,7 +187,8 @@ pub struct WorkSpec {
     /// Additional limits of the single-partition tenant.
     #[serde(default, skip_serializing_if = "HouseSpec::is_nothing")]
     pub house: HouseSpec,
-    /// Fraction of requests that are sent again after their response, in thousandths.
+    /// Fraction of requests that a client sends again after it has received the response, in
+    /// thousandths.
     pub again_permille: u32,
     /// Fraction of requests with content that triggers the detectors, in thousandths.
     pub suspicious_permille: u32,
@@ -354,24 +359,25 @@ pub enum AdminOpKind {
         /// Id of the node that receives the replicas.
         with: u64,
     },
-    /// Move a replica of a group to a node.
+    /// Move a replica of a Raft group to a node.
     Move {
         /// Id of the Raft group.
         group: u32,
         /// Id of the destination node.
         to: u64,
     },
-    /// Create a home. If a tenant has agents in the home, the home is already created during setup,
-    /// before the tenant.
+    /// Create a home (a set of partitions that is led from one region). If a tenant has agents in
+    /// the home, the run's setup already creates the home, before it creates that tenant.
     CreateHome(HomeSpec),
-    /// Add a region to the residency of a home.
+    /// Add a region to a home's residency, which lists the regions that may store the home's data.
     Widen {
         /// Name of the home.
         home: String,
         /// The region to add.
         region: String,
     },
-    /// Erase an agent of the multi-partition tenant, and wait until all of its keys are destroyed.
+    /// Erase the records of an agent of the multi-partition tenant, and wait until all encryption
+    /// keys of those records are destroyed.
     Erase {
         /// Number of the agent.
         agent: u32,
@@ -381,9 +387,10 @@ pub enum AdminOpKind {
         /// Duration, in milliseconds.
         for_ms: u64,
     },
-    /// Change how long the multi-partition tenant's bodies are retained.
+    /// Change how long the bodies of the multi-partition tenant's audit records are retained.
     Keep {
-        /// Retention time of routine actions, in seconds.
+        /// Retention time of routine actions, in seconds. These are allowed actions with low or
+        /// normal risk that were within all limits.
         routine_s: u64,
         /// Retention time of all other actions, in seconds.
         notable_s: u64,
@@ -399,17 +406,18 @@ pub enum AdminOpKind {
     RotateKeys {
         /// Period during which both the old and the new cluster key sign, in seconds.
         overlap_s: u64,
-        /// Id of the node whose cosigning key is rotated, or 0 to rotate the cluster's key.
+        /// Id of the node whose key for cosigning checkpoints is rotated, or 0 to rotate the
+        /// cluster's signing key.
         node: u64,
     },
 }
 
 impl AdminOpKind {
-    /// Returns an operation that either changes the policy for all agents or starts or ends a
-    /// canary.
+    /// Returns an operation that either changes the policy for all agents, or starts or ends a
+    /// canary rollout.
     ///
-    /// The choice depends on the parity of `at_ms` instead of on a new random number, so that each
-    /// seed draws the same random numbers as it did before canaries were added.
+    /// The choice depends on whether `at_ms` is even or odd. Drawing a random number instead would
+    /// change the plans that existing seeds generate.
     pub fn of_policy(strict: bool, at_ms: u64) -> Self {
         match at_ms % 2 {
             0 => Self::Policy { strict },
@@ -424,7 +432,8 @@ impl Plan {
         (1..=self.fleet.regions.len() as u64).map(NodeId).collect()
     }
 
-    /// Returns the length of the run, excluding the time to converge afterwards.
+    /// Returns the length of the run, excluding the time that the cluster needs to converge
+    /// afterwards.
     pub fn length(&self) -> Duration {
         Duration::from_millis(self.length_ms)
     }

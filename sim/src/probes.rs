@@ -1,9 +1,10 @@
-//! Implements the probes in production code for the duration of a run. The probes enable injected
-//! bugs, override constants, delay or crash machines at fault injection points, and pass
-//! observations to the invariant checks.
+//! Implements the probes, which are hooks in production code, for the duration of a run. The probes
+//! enable injected bugs, override constants, delay or crash machines at fault injection points, and
+//! pass observations to the invariant checks.
 //!
-//! The implementation is installed only on the run's thread. A build without the `probes` feature
-//! has no probes, so its runs are equally safe but cannot use these features.
+//! The implementation is installed only on the run's thread. An optimised build without the
+//! `probes` feature has no probes. It can still run plans safely, but it cannot do any of the
+//! above.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -55,7 +56,8 @@ struct Active {
 }
 
 impl SimProbes {
-    /// Creates the probes with the plan's injected bug and knobs. No fault is active initially.
+    /// Creates the probes with the plan's injected bug and overridden constants (knobs). No fault
+    /// is active initially.
     pub fn new(plan: &Plan, clock: SimClock, trace: Trace, watch: Invariants) -> Self {
         let planted = plan.planted.clone();
         let knobs = plan.knobs.clone();

@@ -1,9 +1,9 @@
 //! Executes a plan and returns a report.
 //!
 //! The first phase tests safety by injecting faults while clients send requests. The second phase
-//! tests liveness after all faults have ended: every group must have a leader, every node must
-//! return decisions, all replicas must converge, and a restart must recover the same state. Some
-//! plans then end with a disaster and a restore from backup.
+//! tests liveness after all faults have ended. Every Raft group must have a leader, every node must
+//! return decisions, all replicas must converge, and the cluster must recover its state after a
+//! restart. Some plans then end with a disaster and a restore from backup.
 //!
 //! Everything runs on one thread with a paused clock, and no result may depend on the process that
 //! executes the run.
@@ -47,14 +47,14 @@ const WORK_ENDS_BEFORE: Duration = Duration::from_secs(2);
 /// Maximum time to wait for the last client after the end of the run. It exceeds every client's own
 /// timeout.
 const CLIENTS_MAX: Duration = Duration::from_secs(360);
-/// Maximum time to wait for the cluster to converge, for example for all groups to elect leaders or
-/// for all replicas to catch up.
+/// Maximum time to wait for the cluster to converge, for example for all Raft groups to elect
+/// leaders or for all replicas to catch up.
 const CONVERGENCE_MAX: Duration = Duration::from_secs(30);
 /// Maximum number of `CONVERGENCE_MAX` periods to wait while the cluster's topology is still
 /// changing.
 const GROWTH_ROUNDS_MAX: usize = 12;
-/// Maximum time to wait for the last notification after the cluster has converged. Deliveries of
-/// old events are retried with a long backoff.
+/// Maximum time to wait for the last notification after the cluster has converged. The wait is long
+/// because deliveries of old events are retried with a long backoff.
 const DELIVERY_MAX: Duration = Duration::from_secs(60);
 /// Polling interval used while waiting for a condition.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -69,7 +69,8 @@ const RESTART: u32 = u32::MAX;
 pub struct Report {
     /// The seed of the run.
     pub seed: u64,
-    /// Length of the run in simulated seconds, including the time to converge.
+    /// Length of the run in simulated seconds, including the time that the cluster needed to
+    /// converge.
     pub seconds: f64,
     /// SHA-256 over the trace.
     pub digest: String,
@@ -87,15 +88,16 @@ pub struct Report {
     pub allowed: u64,
     /// Number of requests that had no response when the client timed out.
     pub unanswered: u64,
-    /// Number of responses that repeated a recorded decision for a duplicate request.
+    /// Number of responses in which the cluster answered a duplicate request with the decision that
+    /// it had already recorded.
     pub replays: u64,
     /// Numbers of successful and failed administrative operations.
     pub orders: (u64, u64),
-    /// Number of times that a node became the leader of a group.
+    /// Number of times that a node became the leader of a Raft group.
     pub leader_changes: u64,
     /// Total number of leaves in all audit logs.
     pub leaves: u64,
-    /// Time from the end of the last fault until every group had a leader that could make
+    /// Time from the end of the last fault until every Raft group had a leader that could make
     /// decisions, in milliseconds. `None` if the cluster did not recover in time.
     pub healed_after_ms: Option<u64>,
     /// Whether the run made too few decisions for the checks to be meaningful.
@@ -231,8 +233,8 @@ impl Run {
         self.workload.fleet.watch().violated(check, what);
     }
 
-    /// Spawns all clients, approvers, administrators and outage watchers. Returns each task with a
-    /// name for error messages.
+    /// Spawns all clients, approvers and administrators, and the tasks that check requests during
+    /// outages. Returns each task with a name for error messages.
     fn start_clients(&self, plan: &Plan) -> Vec<(String, JoinHandle<()>)> {
         let until = plan.length() - WORK_ENDS_BEFORE;
         let work = &plan.work;
@@ -257,7 +259,7 @@ impl Run {
     }
 
     /// Runs the workload while faults are injected. Returns the time from the end of the last fault
-    /// until all groups had leaders, or `None` if that took too long.
+    /// until all Raft groups had leaders, or `None` if that took too long.
     async fn work(&mut self, plan: &Plan) -> Option<Duration> {
         let tasks = self.start_clients(plan);
         self.nemesis.clone().run(&plan.faults).await;
@@ -358,8 +360,9 @@ impl Run {
         }
     }
 
-    /// Checks that, after recovery, all replicas reach the same log position and fetch any leaves
-    /// that they skipped. Other checks compare the contents of the replicas.
+    /// Checks that, after recovery, all replicas reach the same log position. A replica that
+    /// skipped audit leaves by installing a snapshot must also have fetched them. Other checks
+    /// compare the contents of the replicas.
     async fn check_convergence(&self) {
         let fleet = self.workload.fleet.clone();
         let is_equal = |_: &Self| {
@@ -370,7 +373,7 @@ impl Run {
             }) && unsettled(&fleet).is_empty()
         };
         // A growing cluster makes many topology changes one after another. Keep waiting as long as
-        // the topology epoch advances.
+        // the topology's epoch (its version number) increases.
         let epoch = || fleet.running_nodes().iter().map(|(_, running)| running.handles.topology.now().epoch).max();
         for _ in 0..GROWTH_ROUNDS_MAX {
             let before = epoch();
@@ -398,8 +401,9 @@ impl Run {
         }
     }
 
-    /// Checks that voters end up spread over as many regions and zones as possible, and that each
-    /// leader returns to its home's region.
+    /// Checks that each Raft group's voters end up spread over as many regions and zones as
+    /// possible. Also checks that leadership returns to the region from which the group's home is
+    /// meant to be led.
     async fn check_placement(&self) {
         if !self.until(|run| placement::flaws(&run.workload.fleet).is_empty()).await {
             placement::flaws(&self.workload.fleet).into_iter().for_each(|what| self.violated("placement", what));
@@ -459,8 +463,8 @@ impl Run {
         }
     }
 
-    /// Powers off all machines simultaneously, restarts them, and checks that they recover the same
-    /// state from their durable data.
+    /// Powers off all machines simultaneously, restarts them, and checks that they recover their
+    /// previous state from their durable data.
     async fn check_restart(&mut self, findings: &Findings<'_>) {
         let fleet = self.workload.fleet.clone();
         fleet.nodes().into_iter().for_each(|node| fleet.power_off(node, RESTART, CrashKind::Clean));
@@ -525,15 +529,15 @@ impl Run {
     }
 }
 
-/// Returns the number of nodes that should have a replica of the group. A home's residency may
-/// allow fewer replicas than the plan specifies.
+/// Returns the number of nodes that should have a replica of the Raft group. This may be less than
+/// the plan specifies, because data residency may restrict the group to regions with too few nodes.
 fn voters(fleet: &Fleet, group: GroupId) -> usize {
     let wanted = fleet.newest_topology().and_then(|topology| Some(topology.placement(group)?.wanted.len()));
     wanted.unwrap_or(fleet.spec().replicas)
 }
 
-/// Describes all unfinished moves and handoffs, and any topology change that is still needed to
-/// balance the nodes.
+/// Describes all unfinished replica moves and handoffs of agents between partitions. Also describes
+/// any topology change that is still needed to balance the nodes.
 fn unsettled(fleet: &Fleet) -> Vec<String> {
     let mut found = Vec::new();
     for (node, running) in fleet.running_nodes() {

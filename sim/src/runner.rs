@@ -117,8 +117,8 @@ fn on_this_thread(plan: &Plan, trace: &Trace) -> anyhow::Result<Done> {
     };
     drop(runtime);
     for panic in PANICS.with(Cell::take) {
-        // A node restarts an openraft core that panics, so such a panic is only counted. A panic in
-        // our own code is a violation.
+        // If the core task of the openraft library panics, the node restarts that task, so such a
+        // panic is only counted. A panic in our own code is a violation.
         match panic.contains("/openraft-") {
             true => *report.seen.entry("a core of openraft panicked".to_owned()).or_default() += 1,
             false => report.violations.push(Violation { check: "no-panic", at_ms: 0, what: panic }),

@@ -1,11 +1,10 @@
-//! Named scenarios with expected results. They cover the failures that operators of such a cluster
-//! typically ask about.
+//! Named scenarios with expected results. They cover the failures that operators of a distributed
+//! system typically ask about.
 //!
-//! A scenario consists of an otherwise fault-free plan with specific faults added, an expected
-//! result, and a list of events that must occur. The list is needed because a scenario proves
-//! nothing if its crash never happens. The seed shifts the timing of the faults slightly and
-//! determines all other random choices. Scenarios only evaluate the report of a run, and no check
-//! is weakened for them.
+//! A scenario consists of a plan with specific faults, an expected result, and a list of events
+//! that must occur. The list is needed because, for example, a crash scenario proves nothing if the
+//! crash never happens. The seed shifts the timing of the faults slightly and determines all other
+//! random choices. Scenarios only evaluate the report of a run, and no check is weakened for them.
 
 use std::sync::LazyLock;
 
@@ -63,30 +62,30 @@ pub enum Expected {
     /// The faults destroy more data than a cluster can survive, and the named check must report a
     /// violation.
     Violation(&'static str),
-    /// The faults destroy more state than a group can recover. The group must stop and report the
-    /// problem, and it must not make any incorrect decision.
+    /// The faults destroy more state than a Raft group can recover. The group must stop and report
+    /// the problem, and it must not make any incorrect decision.
     Stopped,
 }
 
 /// Bounds on the figures in a run's report.
 #[derive(Debug, Clone, Copy)]
 pub struct Bounds {
-    /// Maximum time from the end of the last fault until every group has a leader that can make
-    /// decisions, in milliseconds.
+    /// Maximum time from the end of the last fault until every Raft group has a leader that can
+    /// make decisions, in milliseconds.
     pub healed_ms_max: u64,
-    /// Minimum and maximum number of times that a node becomes the leader of a group.
+    /// Minimum and maximum number of times that a node becomes the leader of a Raft group.
     pub leader_changes: (u64, u64),
     /// Maximum number of requests that have no response when the client times out.
     pub unanswered_max: u64,
     /// Maximum number of requests that need more than one attempt.
     pub called_again_max: u64,
-    /// Maximum number of times that an action waits for a lease on a shared limit. Each wait is
-    /// counted once per replica.
+    /// Maximum number of times that an action waits for its partition to be granted a part of a
+    /// shared limit (a lease). Each wait is counted once per replica.
     pub lease_waits_max: u64,
 }
 
-/// The default bounds. Every request must get a response, because clients retry for 20 s, which is
-/// longer than any fault, and recovery takes only seconds.
+/// The default bounds. Every request must get a response, because clients retry for 20 s. That is
+/// longer than any fault lasts, and recovery takes only seconds.
 pub const USUAL: Bounds = Bounds {
     healed_ms_max: 8_000,
     leader_changes: (0, u64::MAX),
@@ -94,15 +93,15 @@ pub const USUAL: Bounds = Bounds {
     called_again_max: u64::MAX,
     lease_waits_max: u64::MAX,
 };
-/// Relaxed bounds for scenarios in which entire groups are unavailable for a long time.
+/// Relaxed bounds for scenarios in which entire Raft groups are unavailable for a long time.
 pub const LONG: Bounds = Bounds { healed_ms_max: 12_000, unanswered_max: u64::MAX, ..USUAL };
 
-/// The checks that are expected to fail when a group has stopped. A violation of any other check
-/// indicates an incorrect decision.
+/// The checks that are expected to fail when a Raft group has stopped. A violation of any other
+/// check indicates an incorrect decision.
 const LIVENESS_CHECKS: [&str; 3] = ["liveness", "convergence", "restart"];
 /// Violations that are expected from a replica that has lost its state, as pairs of check name and
-/// message fragment. Such a replica cannot serve proofs, and bodies are unreadable because only a
-/// leader decrypts them.
+/// message fragment. Such a replica cannot serve inclusion proofs. Audit record bodies are also
+/// unreadable, because only a leader decrypts them and the stopped Raft group has no leader.
 const HAS_NOTHING: [(&str, &str); 3] =
     [("proofs", "there is no decision"), ("erasure", "is unavailable"), ("erasure", "report from the leader")];
 

@@ -83,8 +83,8 @@ impl MemoryDisk {
         let length = inode.durable.len();
         let mut byte = [0];
         (0..TRIES).filter(|_| length > 0).find_map(|_| {
-            // Files are filled from the start, so half of the attempts sample only the first
-            // sixteenth.
+            // Files are filled from the start, so written data is most likely to be there. Half of
+            // the attempts therefore sample only the first sixteenth of the file.
             let reach = if rng.random_bool(0.5) { length } else { length.div_ceil(16) };
             let at = rng.random_range(0..reach);
             inode.durable.read(at, &mut byte);

@@ -5,8 +5,8 @@ use bytes::Bytes;
 
 use super::store::{Change, Store, Unit};
 
-/// Maximum number of unsynced changes for which all subsets are enumerated. Ten changes produce
-/// 2^10 disk images.
+/// Maximum number of unsynced changes for which every subset of surviving changes is tried. Ten
+/// changes produce 2^10 disk images.
 const EXHAUSTIVE_UNITS_MAX: usize = 10;
 
 /// A point-in-time copy of a disk, including its page cache.
@@ -19,9 +19,9 @@ impl DiskImage {
     /// Returns the disk images that a crash at this point could leave behind.
     ///
     /// The result has one image for each subset of the unsynced sector writes and directory
-    /// changes, and one for each written sector in which that sector contains garbage. With more
-    /// than ten unsynced changes, the subsets are limited to every prefix, every suffix, each
-    /// change on its own, and all changes except one.
+    /// changes. For each written sector, it also has an image in which that sector contains
+    /// garbage. With more than ten unsynced changes, only some subsets are used: every prefix and
+    /// every suffix of the list of changes, each change on its own, and all changes except one.
     pub fn crashes(&self) -> Vec<DiskImage> {
         let units = self.store.units();
         let mut kept: Vec<Vec<Unit>> = if units.len() <= EXHAUSTIVE_UNITS_MAX {
@@ -43,8 +43,8 @@ fn select(units: &[Unit], keep: impl Fn(usize) -> bool) -> Vec<Unit> {
     units.iter().enumerate().filter(|(number, _)| keep(*number)).map(|(_, unit)| unit.clone()).collect()
 }
 
-/// Returns a copy of `units` in which the bytes of unit `number` are inverted, or `None` if that
-/// unit is not a write.
+/// Returns a copy of the unsynced changes `units` in which the bytes of the change at index
+/// `number` are inverted. Returns `None` if that change is not a write.
 fn with_garbage(units: &[Unit], number: usize) -> Option<Vec<Unit>> {
     let mut units = units.to_vec();
     match &mut units[number] {

@@ -44,8 +44,8 @@ type Watcher = Arc<dyn Fn(DiskImage) + Send + Sync>;
 #[derive(Default)]
 struct Inner {
     store: Store,
-    /// Identifies the current simulated process. Operations on handles from any other incarnation
-    /// fail.
+    /// Identifies the current simulated process. Operations fail on handles that belong to any
+    /// other simulated process.
     incarnation: u64,
     failing_syncs: bool,
     lying_syncs: bool,

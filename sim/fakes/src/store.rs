@@ -18,7 +18,7 @@ use super::pages::Pages;
 /// Sector size in bytes. A sector is the largest unit that a disk writes atomically.
 pub(super) const SECTOR: u64 = 512;
 
-/// A change to a file that exists only in the page cache.
+/// A file change that exists only in the page cache, because it has not been synced yet.
 #[derive(Clone)]
 pub(super) enum Change {
     /// A write of `data` at offset `at`.
@@ -27,9 +27,9 @@ pub(super) enum Change {
     SetLen(u64),
 }
 
-/// An unsynced change, and whether a failed sync has dropped it. A dropped change remains visible
-/// until the next successful sync or crash, and never becomes durable through a sync. This models
-/// how Linux treats dirty pages after an fsync error.
+/// An unsynced change, and whether a failed sync has dropped it. Reads still see a dropped change
+/// until the next successful sync or crash, but no sync ever makes it durable. This models how
+/// Linux treats dirty pages after an fsync error.
 #[derive(Clone)]
 pub(super) struct Pending {
     pub(super) change: Change,
@@ -95,8 +95,8 @@ impl Inode {
         }
     }
 
-    /// Simulates a crash by randomly losing, keeping or tearing each pending change, sometimes in a
-    /// different order.
+    /// Simulates a crash. Each pending change is randomly lost, kept or torn (partly written).
+    /// Sometimes the changes are also reordered.
     fn crash(&mut self, rng: &mut impl Rng) {
         let mut pending = std::mem::take(&mut self.pending);
         if rng.random_ratio(1, 4) {

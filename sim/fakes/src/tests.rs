@@ -1,4 +1,4 @@
-//! Tests of the crash model's guarantees.
+//! Tests of the simulated disk's guarantees about which data survives a crash.
 
 use nethical_env::{RealClock, read_all, replace};
 

@@ -1,10 +1,11 @@
 //! Checks that an escalated action is allowed only with human approval (see guarantee G3 in
 //! ARCHITECTURE.md).
 //!
-//! An allowed action that the policy escalated must reference an approval for the same action under
-//! the same policy. That approval must have been created and granted earlier in the same log, and
-//! it must be unused and unexpired. An approval can be answered only once, and every acknowledged
-//! answer must be in the log.
+//! If the policy escalated an action and the action was allowed, its decision must reference an
+//! approval for the same action under the same policy. That approval must have been created and
+//! granted earlier in the same log, and it must be unused and unexpired. An approval can be
+//! approved or denied only once. Every such answer that the cluster acknowledged must be in the
+//! log.
 
 use std::collections::BTreeMap;
 
@@ -30,8 +31,8 @@ struct ApprovalRecord<'a> {
 
 type Approvals<'a> = BTreeMap<u64, ApprovalRecord<'a>>;
 
-/// Finds approvals that were accepted although they were invalid, and acknowledged answers that the
-/// log does not contain.
+/// Finds approvals that were accepted although they were invalid. Also finds approvers' answers
+/// that the cluster acknowledged but that are missing from the log.
 pub fn check(findings: &Findings<'_>) -> Vec<String> {
     let mut found = Vec::new();
     let mut resolutions = BTreeMap::new();
@@ -79,8 +80,8 @@ fn in_log(
     found
 }
 
-/// Applies an approver's answer or an expiry to the model. Returns a message if the transition is
-/// invalid.
+/// Updates the approvals in `all` with an approver's answer or with an approval's expiry. Returns a
+/// message if that state change is invalid.
 fn apply_resolution(all: &mut Approvals<'_>, word: &ApprovalLeaf, now_ns: u64) -> Option<String> {
     let decision = word.decision;
     let Some(known) = all.get_mut(&decision) else {
@@ -98,8 +99,8 @@ fn apply_resolution(all: &mut Approvals<'_>, word: &ApprovalLeaf, now_ns: u64) -
     (!fits).then(|| format!("approval {decision} makes an invalid transition to state {}", word.state))
 }
 
-/// Applies a decision to the model by recording the approval that it creates or uses. Returns a
-/// message if the decision is a violation.
+/// Records in `all` the approval that a decision creates or uses. Returns a message if the decision
+/// is a violation.
 fn judge<'a>(all: &mut Approvals<'a>, recorded: Recorded<'a>) -> Option<String> {
     let decision = recorded.decision;
     let number = |kind: u8| decision.reasons.iter().find(|(found, _)| *found == kind).map(|(_, number)| *number);

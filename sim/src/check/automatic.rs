@@ -1,8 +1,9 @@
 //! Checks that an automatic quarantine takes effect exactly once and persists.
 //!
-//! If a leaf records that a quarantine rule was triggered, the agent must be quarantined once, with
-//! a new epoch. No action of the agent may then be allowed until a later leaf releases the agent or
-//! the quarantine expires. The check replays entire logs, so it covers every leader change.
+//! If an audit leaf records that a quarantine rule was triggered, the agent must be quarantined
+//! once and get a new epoch. The epoch is a counter that increases whenever the agent's status or
+//! hold changes. No action of the agent may then be allowed until a later leaf lifts the quarantine
+//! or the quarantine expires. The check replays entire logs, so it covers every leader change.
 
 use std::collections::BTreeMap;
 
@@ -50,8 +51,8 @@ fn in_logs(findings: &Findings<'_>, shortest_ns: u64) -> Vec<String> {
     found
 }
 
-/// Applies a decision to the model. Returns the agent's hold after the decision, and a message if
-/// the decision is a violation.
+/// Checks a decision against the hold that its agent had before the decision. Returns the agent's
+/// hold after the decision, and a message if the decision is a violation.
 fn judge(
     leaf: &LeafV1,
     decision: &DecisionLeaf,
@@ -65,7 +66,7 @@ fn judge(
             let wrong = (decision.verdict < 2).then(|| "allows an action during an automatic quarantine".to_owned());
             (Some(held), wrong)
         }
-        // The epoch has changed, so either the agent was terminated or the hold has ended.
+        // The agent's epoch has changed, so either the agent was terminated or the hold has ended.
         Some(_) if status == AgentStatus::Terminated => (None, None),
         Some(held) if leaf.now_ns < held.since_ns.saturating_add(shortest_ns) => (
             None,

@@ -1,6 +1,6 @@
-//! Checks that erased bodies are unreadable and that all other bodies are readable. After the
-//! cluster has recovered, a record must have no body if a client received its decision before the
-//! agent was erased.
+//! Checks that the bodies of erased audit records are unreadable and that all other bodies are
+//! readable. After the cluster has recovered, a record must have no body if a client received its
+//! decision before the agent was erased.
 
 use super::Findings;
 

@@ -1,11 +1,13 @@
-//! Checks that every decision uses the control state that was active at its position in the log.
+//! Checks that every decision uses the control state, such as the policies, that was active at the
+//! decision's position in the audit log. Each change to the control state has a sequence number,
+//! the control revision.
 //!
 //! - Control revisions never decrease within a log.
-//! - A decision records the revision of the last control leaf before it, and uses the latest policy
-//!   as of that revision. The check infers which revisions activated a policy from the decisions in
-//!   all logs.
-//! - A canary covers the same subset of agents in all logs, and its rule applies to no other
-//!   agents.
+//! - A decision records the revision of the last `Control` leaf before it, and uses the latest
+//!   policy as of that revision. The check infers which revisions activated a policy from the
+//!   decisions in all logs.
+//! - A canary policy covers the same subset of agents in all logs, and the rule that it adds
+//!   applies to no other agents.
 //! - Whether a tenant-specific rule applies depends only on the control revision.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -58,7 +60,8 @@ fn tenant_rules(logs: &BTreeMap<GroupId, &Log>) -> Vec<String> {
     found
 }
 
-/// Finds decisions that used the canary bundle instead of the active bundle, or the reverse.
+/// Finds decisions that used the canary policy when they should have used the active policy, or the
+/// reverse.
 fn shares(findings: &Findings<'_>, logs: &BTreeMap<GroupId, &Log>) -> Vec<String> {
     let orders = || findings.plan.work.orders.iter().map(|order| &order.order);
     let mut percents: BTreeSet<u8> = BTreeSet::from([0]);
@@ -91,8 +94,9 @@ fn shares(findings: &Findings<'_>, logs: &BTreeMap<GroupId, &Log>) -> Vec<String
     found
 }
 
-/// Checks that the stricter policy's extra rule matches exactly the decisions that it should. A
-/// rule with a more severe verdict may take precedence over it.
+/// A run may activate a stricter policy, which has one extra rule. Checks that this rule matches
+/// exactly the decisions that it should. A rule with a more severe verdict may take precedence over
+/// the extra rule.
 fn wrong_rules(decision: &DecisionLeaf, by_canary: bool, is_strict_for_all: bool) -> Option<&'static str> {
     let applies = decision.action_kind == ActionKind::Message as u8 && decision.policy_verdict <= Verdict::Block as u8;
     let speaks = decision.rules.contains(&rule_hash(STRICTER_RULE));

@@ -1,5 +1,6 @@
-//! Checks that an agent keeps its state when it is handed off to another partition. Its log time
-//! must increase across the handoff, and neither its epoch nor its control revision may decrease.
+//! Checks that an agent keeps its state when it is handed off to another partition. The log time of
+//! the agent's decisions must increase across the handoff. Neither their control revision nor the
+//! agent's epoch (a counter of changes to its status or hold) may decrease.
 
 use std::collections::BTreeMap;
 

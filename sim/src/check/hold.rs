@@ -1,8 +1,9 @@
-//! Checks that a hold is enforced once it is acknowledged (guarantee G6 in ARCHITECTURE.md).
+//! Checks that a hold (the kill switch) is enforced once the cluster has acknowledged it (guarantee
+//! G6 in ARCHITECTURE.md).
 //!
-//! An action must not be allowed if a client first sends it after the acknowledgement and before
-//! the release is requested. In the audit log, no action in the hold's scope may be allowed between
-//! the leaf that places the hold and the leaf that lifts it.
+//! An action must not be allowed if a client first sends it after that acknowledgement and before
+//! an administrator asks to lift the hold. In the audit log, no action in the hold's scope may be
+//! allowed between the leaf that places the hold and the leaf that lifts it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -25,13 +26,13 @@ pub fn check(findings: &Findings<'_>) -> Vec<String> {
 
 fn in_real_time(findings: &Findings<'_>, quarantine: &Quarantine, all: &[Quarantine]) -> Vec<String> {
     let Some(placed) = quarantine.placed else { return Vec::new() };
-    // The first release of an agent lifts all of its holds. A hold with an expiry time ends at that
-    // time at the latest.
+    // The first request to release an agent lifts all holds on that agent. A hold with an expiry
+    // time ends at that time at the latest.
     let releases = all.iter().filter(|other| other.agent == quarantine.agent).filter_map(|other| other.release_called);
     let until = releases.filter(|released| *released >= placed).min().unwrap_or(Duration::MAX);
     let until = until.min(quarantine.lapses.unwrap_or(Duration::MAX));
-    // A release that was in flight when the hold was placed may lift the new hold, so such holds
-    // cannot be checked.
+    // A request to lift an earlier hold may still have been in flight when this hold was placed.
+    // That request could lift this hold too, so this hold cannot be checked.
     let is_disputed = all.iter().any(|other| {
         other.agent == quarantine.agent
             && other.release_called.is_some_and(|called| called < placed)
@@ -82,7 +83,7 @@ fn in_logs(findings: &Findings<'_>) -> Vec<String> {
     for leaf in findings.timeline() {
         match &leaf.event {
             LeafEvent::HoldPlaced(hold) => drop(held.insert((hold.tenant, hold.agent))),
-            // The hold stays active while its release still needs more approvers.
+            // The hold stays active while more approvers are needed to lift it.
             LeafEvent::HoldLifted(hold) if hold.missing > 0 => {}
             LeafEvent::HoldLifted(hold) => drop(held.remove(&(hold.tenant, hold.agent))),
             LeafEvent::Decision(decision)

@@ -1,9 +1,9 @@
 //! Checks linearizability (Herlihy and Wing 1990) using log positions. If one request received its
 //! response before another request was sent, the first request must come earlier in the log.
 //!
-//! The log provides the order, so the check takes linear time. Together with the `quota` and `hold`
-//! checks, which replay each log in that order, it shows that the ledger is linearizable for each
-//! key.
+//! The log provides the order of the requests, so this check takes linear time. The `quota` and
+//! `hold` checks replay each log in that order. Together, the three checks show that a partition's
+//! state machine (the ledger) is linearizable for each key.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,8 +14,8 @@ use super::{Findings, Recorded};
 pub fn check(findings: &Findings<'_>) -> Vec<String> {
     let mut found = Vec::new();
     let logs = findings.longest().into_values().map(|log| findings.decisions(log).collect::<Vec<_>>());
-    // An agent's decisions must also be ordered across all logs between which the agent was handed
-    // off.
+    // If an agent was handed off between partitions, its decisions must also be in order across the
+    // logs of those partitions.
     let mut agents: BTreeMap<_, Vec<Recorded<'_>>> = BTreeMap::new();
     for recorded in findings.all_decisions() {
         agents.entry((recorded.decision.tenant, recorded.decision.agent)).or_default().push(recorded);

@@ -1,8 +1,8 @@
-//! Checks that every event is delivered to the notification channel at least once and always with
-//! the same id, and that each threshold of a shared budget produces only one notice
-//! (docs/how-to/notifications.md).
+//! Checks that every event is delivered to the notification channel at least once, and always with
+//! the same id (docs/how-to/notifications.md). Also checks that reaching a threshold of a shared
+//! budget produces only one notice, which is the audit record of that event.
 //!
-//! The channel is cluster-wide and is active before the first action.
+//! The simulated channel covers the whole cluster and is active before the first action is sent.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,7 +25,7 @@ const WINDOW_S_MIN: u64 = 3_600;
 /// revision.
 pub type EventKey = (String, String);
 
-/// Returns the events that must be delivered. They come from all audit logs and from the control
+/// Returns the events that must be delivered. They come from all audit logs and from the history of
 /// changes that the control state still retains.
 pub fn expected(findings: &Findings<'_>, view: &ControlView) -> BTreeSet<EventKey> {
     let of_leaves = findings.timeline().into_iter().filter_map(|leaf| {

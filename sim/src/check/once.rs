@@ -1,6 +1,6 @@
-//! Checks that each request is decided only once (guarantee G2 in ARCHITECTURE.md). Across retries,
-//! failovers, restarts and snapshots, a request id has at most one leaf, and all responses to it
-//! are identical.
+//! Checks that each request is decided only once (guarantee G2 in ARCHITECTURE.md). Despite
+//! retries, failovers, restarts and snapshots, each request id must have at most one audit leaf,
+//! and all responses for that id must be identical.
 
 use super::Findings;
 

@@ -1,11 +1,12 @@
-//! A second linearizability check that does not use the log. It searches for an order of requests
-//! that explains the responses that the clients of one budget received. A request without a
-//! response may have taken effect at any time after it was sent.
+//! A second linearizability check which, unlike the `linearizable` check, does not use the audit
+//! log. It takes the requests that are charged to one budget, and searches for an order of these
+//! requests that explains their responses. A request without a response may have taken effect at
+//! any time after it was sent.
 //!
 //! The search processes the history in time order and tracks every possible state. It applies a
-//! request only when a response depends on it (just-in-time linearization, Lowe 2017). Its cost is
-//! exponential in the number of concurrent requests, so it only checks histories with little
-//! concurrency.
+//! request only when a response depends on that request (just-in-time linearization, Lowe 2017).
+//! The cost of the search is exponential in the number of concurrent requests, so only histories
+//! with little concurrency are checked.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -31,8 +32,8 @@ struct BudgetOperation {
     /// Time of the response, or `None` if the client received no decision.
     answered: Option<Duration>,
     credits: u64,
-    /// The part of the budget that this request may use. It excludes the reserve unless the request
-    /// is critical.
+    /// The part of the budget that this request may use. Only a critical request may use the
+    /// credits that are reserved for critical requests.
     cap: u64,
     outcome: Outcome,
 }
@@ -67,7 +68,7 @@ type State = (u16, u64);
 /// Reports a violation if no order of the budget's requests explains their responses.
 pub fn check(findings: &Findings<'_>) -> Vec<String> {
     let work = &findings.plan.work;
-    // The model does not support a budget whose cap changes during the run.
+    // This check does not support a budget whose cap changes during the run.
     if work.orders.iter().any(|order| matches!(order.order, AdminOpKind::Purse { .. })) {
         return Vec::new();
     }
@@ -133,9 +134,10 @@ fn is_explained(history: &[BudgetOperation]) -> Option<bool> {
     Some(true)
 }
 
-/// Returns all states in which the request at `position` has taken effect, with its bit cleared for
-/// reuse. Other in-flight requests may be applied before it, in any order. Returns `None` if there
-/// are too many states.
+/// Returns all states in which the request at `position` has taken effect. That request's bit is
+/// cleared in each returned state, so that a later request can reuse the bit. Other in-flight
+/// requests may be applied before the request, in any order. Returns `None` if there are too many
+/// states.
 fn happened(position: usize, open: &[Option<&BudgetOperation>], from: BTreeSet<State>) -> Option<BTreeSet<State>> {
     let mut todo: Vec<State> = from.iter().copied().collect();
     let mut seen = from;
@@ -174,8 +176,9 @@ mod tests {
         assert_eq!(is_explained(&refused_too_early), Some(false));
         let overspent = [asked(0, Some(9), 6, Allowed), asked(1, Some(8), 6, Allowed)];
         assert_eq!(is_explained(&overspent), Some(false));
-        // The request without a response must have spent four credits before the refusal. A later
-        // request for seven credits therefore cannot be allowed.
+        // The budget is ten credits. Seven credits were denied, so the request without a response
+        // must already have spent its four credits. A later request for seven credits therefore
+        // cannot be allowed.
         let taken = [asked(0, None, 4, Nothing), asked(1, Some(2), 7, OverBudget)];
         assert_eq!(is_explained(&taken), Some(true));
         let taken_too_late = [taken[0], taken[1], asked(3, Some(4), 7, Allowed)];

@@ -1,10 +1,11 @@
-//! Checks that the quota state in each leaf follows from the preceding leaves. Limits are checked
-//! when an entry is applied, all at one log position (guarantee G3 in ARCHITECTURE.md).
+//! Checks that the quota state in each audit leaf follows from the preceding leaves. A partition
+//! checks all of an action's limits at one log position, when it applies the action's Raft entry
+//! (guarantee G3 in ARCHITECTURE.md).
 //!
 //! A budget decreases by exactly the cost of the allowed actions, denies only actions that would
 //! overspend it, and is never refilled within its day. Every exceeded limit that is enforced must
-//! be listed as a reason. A limit in shadow or soft mode must never be listed, even if it is a
-//! shared limit.
+//! be listed among the decision's reasons. A limit in shadow or soft mode is not enforced and must
+//! never be listed, even if several partitions share it.
 //!
 //! The `admission` check covers rates, and the `retry` check covers retry times.
 
@@ -83,7 +84,8 @@ fn judge(recorded: &Recorded<'_>, credits: u64, is_critical: bool, spent: u64, k
     let budget = recorded.decision.quota.first()?;
     let allowed = recorded.decision.verdict < 2;
     let is_violated = budget.flags & VIOLATED != 0;
-    // An administrator may have lowered the cap below the configured reserve.
+    // An administrator may have lowered the cap below the amount that is reserved for critical
+    // requests.
     let kept = if is_critical { 0 } else { keep.min(budget.cap.saturating_sub(1)) };
     let would_fit = spent + credits <= budget.cap - kept;
     let after = if allowed { spent + credits } else { spent };

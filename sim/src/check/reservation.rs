@@ -1,5 +1,6 @@
-//! Checks that every reservation ends exactly once: either it is settled as its client requested,
-//! or it expires, but not before its time to live has passed.
+//! Checks that every reservation ends exactly once. A reservation sets aside the cost of an action
+//! in advance. It ends when its client settles it by reporting the actual usage, or when it
+//! expires. It must not expire before its time to live has passed.
 //!
 //! The log must contain every settlement that was acknowledged to a client, and no reservation may
 //! stay open indefinitely. Concurrency limits and lifetime caps must be respected across all
@@ -14,12 +15,13 @@ use nethical_protocol::limits::CLOCK_ERROR_MS_MAX;
 
 use super::{Findings, Log};
 
-/// Tolerance for the clock difference between two groups. Capacity that is released in one group
-/// can be reused in another group, and their timestamps may make the two reservations appear to
-/// overlap.
+/// Tolerance for the clock difference between two Raft groups. When a reservation ends in one
+/// group, a reservation in another group can reuse its capacity. If the groups' clocks differ, the
+/// two reservations may appear to overlap.
 const APART_NS: u64 = 2 * CLOCK_ERROR_MS_MAX * 1_000_000;
-/// Maximum delay before an overdue reservation is recorded as expired. The expiry is recorded with
-/// the leader's next entry, and all groups have leaders at the end of a run.
+/// Maximum delay before an overdue reservation is recorded as expired. The delay is bounded because
+/// a leader records the expiry with its next Raft entry, and every Raft group has a leader at the
+/// end of a run.
 const LATE_NS: u64 = 10_000_000_000;
 const COMMITTED: u8 = 0;
 const RELEASED: u8 = 1;
@@ -144,7 +146,7 @@ fn check_acknowledged(findings: &Findings<'_>, all: &BTreeMap<(GroupId, u64), Lo
 }
 
 /// Checks that no more than `cap` reservations were ever active at the same time, allowing for
-/// clock differences between groups.
+/// clock differences between Raft groups.
 fn too_many(all: &BTreeMap<(GroupId, u64), LoggedReservation>, cap: u64) -> Option<String> {
     let mut steps: Vec<(u64, i64)> = Vec::new();
     for held in all.values() {

@@ -1,8 +1,8 @@
-//! Checks that bodies expire at the end of their retention period and stay expired, unless a legal
-//! hold covers them (docs/how-to/erasure.md, "Set retention periods").
+//! Checks that the bodies of audit records expire at the end of their retention period and stay
+//! expired, unless a legal hold covers them (docs/how-to/erasure.md, "Set retention periods").
 //!
-//! The check uses an independent model. It computes the expiry of each body from the log times at
-//! which its partition applied retention settings and legal holds.
+//! The check computes each body's expiry independently of the cluster. It uses the log times at
+//! which the body's partition applied retention settings and legal holds.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,7 @@ use super::{Findings, Log};
 /// The log times at which the audit records were read for the checks.
 #[derive(Debug, Clone, Default)]
 pub struct ReadTimes {
-    /// Log time of each group before and after its records were read, in nanoseconds.
+    /// Log time of each Raft group before and after its records were read, in nanoseconds.
     pub read_at: BTreeMap<GroupId, (u64, u64)>,
 }
 
@@ -26,7 +26,8 @@ pub struct ReadTimes {
 pub fn check(findings: &Findings<'_>) -> Vec<String> {
     let longest = findings.longest();
     let mut times: BTreeMap<GroupId, Times> = BTreeMap::new();
-    // The first partition has applied every revision.
+    // The first partition has applied every control revision, so its log contains the complete
+    // history of control state updates.
     let history = longest.values().next().map_or(&[][..], |log| &log.facts);
     for (group, log) in &longest {
         times.insert(*group, Times::of(log, history));
@@ -73,8 +74,9 @@ struct Times {
 }
 
 impl Times {
-    /// Extracts the times from a log. Revisions that the partition copied when it was created are
-    /// taken from `history` and apply from the beginning of the log.
+    /// Extracts the times from a log. A partition that was added later started from a copy of the
+    /// control state, so its log lacks the earlier revisions. Those revisions are taken from
+    /// `history` and apply from the beginning of the log.
     fn of(log: &Log, history: &[RevisedFact]) -> Self {
         let mut ages = Vec::new();
         let mut holds = BTreeMap::new();
@@ -100,7 +102,7 @@ impl Times {
     }
 
     /// Returns the log time at which a body expires, or `u64::MAX` if it never does. A legal hold
-    /// that was set up to `late_ns` after the expiry is treated as timely.
+    /// that was set up to `late_ns` after the expiry is still assumed to preserve the body.
     fn ends_ns(&self, leaf: &LeafV1, class: RetentionClass, late_ns: u64) -> u64 {
         let Some((_, tenant, agent)) = leaf.event.agent() else { return u64::MAX };
         let mut ends_ns = self.aged_ns(leaf, tenant, class);

@@ -1,9 +1,11 @@
-//! Checks that the risk score in a leaf can be recomputed from the leaf alone
+//! Checks that the risk score in an audit leaf can be recomputed from the leaf alone
 //! (docs/concepts/risk-scores.md).
 //!
-//! The score must equal the rule-based score of the leaf's risk terms. In the gray zone, it may
-//! instead be a blend with the model score that is recorded in one of the leaf's reasons. An action
-//! with a blended score of 700 or more must never be allowed without restriction.
+//! The score must equal the rule-based score, which is computed from the leaf's `risk_terms`. If
+//! the rule-based score is inconclusive (from 400 to 600, the gray zone), the score may instead be
+//! a blend of the rule-based score and a model's score. The model's score is then recorded in one
+//! of the leaf's reasons. An action with a blended score of 700 or more must never be allowed
+//! without restriction.
 
 use nethical_audit::leaf::{DecisionLeaf, LeafEvent, reason};
 use nethical_ledger::agent::risk::score_of;

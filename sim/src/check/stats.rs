@@ -17,8 +17,8 @@ pub fn check(findings: &Findings<'_>, stats: &StatsView) -> Option<String> {
     }
     let total = &stats.total;
     let counted = (verdicts[0] + verdicts[1], verdicts[2], approvals);
-    // `blocked` may exceed the count in the logs, because it includes denials that were repeated
-    // from the cache, which are recorded later.
+    // `blocked` may exceed the count in the logs. It includes denials that a node repeated from its
+    // cache, and those denials are only written to the logs later.
     let fits =
         (total.allowed, total.escalated, total.approvals) == counted && total.blocked >= verdicts[3] + verdicts[4];
     let is_complete = stats.missing_partitions.is_empty() && stats.remote_homes.is_empty();

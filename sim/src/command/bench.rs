@@ -20,10 +20,11 @@ use nethical_sim::runner;
 use super::fuzz::{Campaign, commit, progress};
 use crate::Output;
 
-/// Length of each run in simulated seconds, excluding the final convergence and restart.
+/// Length of each run in simulated seconds. It excludes the final phase, in which the cluster
+/// converges and is restarted.
 const SECONDS: u64 = 60;
-/// The fixed configuration of every run: five nodes, and six partitions in addition to the meta and
-/// control groups.
+/// The fixed configuration of every run: five nodes, and six partitions in addition to the two
+/// system Raft groups (meta and control).
 const SHAPE: Shape = Shape {
     nodes: Some(5),
     partitions: Some(6),
@@ -72,8 +73,9 @@ struct Conditions {
     heartbeat_ms: u64,
 }
 
-/// The benchmark results. Rates are per simulated second, including convergence, unless their name
-/// says that they are per CPU second.
+/// The benchmark results. Rates are per simulated second, unless their name says that they are per
+/// CPU second. The simulated time includes the wait for the cluster to converge at the end of each
+/// run.
 #[derive(Serialize)]
 struct Figures {
     conditions: Conditions,
@@ -112,8 +114,8 @@ pub fn bench(arguments: &BenchArguments) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::from(u8::from(!figures.failures.is_empty())))
 }
 
-/// Runs a plan `repeat` times and returns its report with the lowest CPU time, in nanoseconds.
-/// Returns an error if the runs have different digests.
+/// Runs a plan `repeat` times. Returns the report and the lowest CPU time of these runs, in
+/// nanoseconds. Returns an error if the runs have different trace digests.
 fn fastest(plan: &Plan, repeat: u32) -> anyhow::Result<(Report, u64)> {
     let first = runner::execute(plan)?;
     let mut least_ns = first.cpu_ns;

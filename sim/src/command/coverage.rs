@@ -1,5 +1,5 @@
-//! The `coverage` command counts the runs that reach each coverage goal. If no seed reaches a goal,
-//! the simulator does not test that situation.
+//! The `coverage` command counts the runs that reach each coverage goal. A coverage goal is a
+//! situation that the simulator should test. If no seed reaches a goal, that situation is untested.
 
 use std::process::ExitCode;
 

@@ -21,11 +21,11 @@ use crate::{FuzzArguments, Output};
 /// The combined results of a campaign, which runs a range of seeds.
 #[derive(Default, Serialize)]
 pub struct Campaign {
-    /// Commit of the code.
+    /// The Git commit of the code that was run.
     pub commit: String,
     /// Number of runs.
     pub runs: u64,
-    /// Number of void runs, which made too few decisions to be meaningful.
+    /// Number of runs that made too few decisions to be meaningful (void runs).
     pub void: u64,
     /// Total simulated time, in seconds.
     pub simulated_s: f64,

@@ -1,8 +1,9 @@
 //! The `mutants` command performs mutation testing. It verifies that the checks detect every
-//! injected bug within a given number of seeds, and that the detecting seed passes without the bug.
+//! injected bug within a given number of seeds. It also verifies that the seed that revealed a bug
+//! passes all checks without that bug.
 //!
-//! A bug counts as detected only if it violates an invariant or a check of the client history. A
-//! node that exits, panics or fails to recover does not count.
+//! A bug counts as detected only if it violates an invariant or a check of the client history. It
+//! does not count as detected if it merely makes a node exit, panic or fail to recover.
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;

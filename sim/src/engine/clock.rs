@@ -1,8 +1,9 @@
 //! Simulated time, based on Tokio's paused clock, which advances to the next timer whenever all
 //! tasks are idle.
 //!
-//! Each run has one true time. A machine's clock may have an offset, jump, or drift, and the
-//! machine's timers follow its clock.
+//! Each run has one reference clock, whose time is called *true time*. A machine's clock may be
+//! offset from true time, and it may jump or drift. The machine's timers follow the machine's
+//! clock.
 
 #![allow(clippy::disallowed_methods, reason = "this file is the seam to the simulated clock")]
 
@@ -24,8 +25,8 @@ pub const EPOCH_NS: u64 = 1_767_225_600_000_000_000;
 const MILLION: i128 = 1_000_000;
 
 thread_local! {
-    /// Maps the clock of the current node runtime to the clock of the run's main runtime. It is
-    /// `None` outside node runtimes.
+    /// Maps the clock of the current node's Tokio runtime to the clock of the run's main runtime.
+    /// It is `None` while the thread is not inside a node's own runtime.
     static ALIGNED: Cell<Option<Aligned>> = const { Cell::new(None) };
 }
 
@@ -48,8 +49,8 @@ impl Aligned {
         done
     }
 
-    /// Converts an instant of the main runtime to the clock of the node's runtime. An instant from
-    /// before the alignment is clamped to the moment of the alignment.
+    /// Converts an instant of the main runtime to the clock of the node's runtime. An instant
+    /// before the moment that `self` stores is clamped to that moment.
     pub fn of(self, there: Instant) -> Instant {
         self.here + there.saturating_duration_since(self.there)
     }
@@ -80,8 +81,9 @@ struct Skew {
 }
 
 impl Skew {
-    /// Returns the time that has elapsed on the machine's clock since the last change. The
-    /// subtraction saturates because a per-node runtime may be one tick behind that change.
+    /// Returns the time that has elapsed on the machine's clock since its last jump or rate change.
+    /// The subtraction saturates because a node's own runtime may be one tick behind the time of
+    /// that change.
     fn counted(&self, real: Duration) -> Duration {
         scaled(real.saturating_sub(self.since), MILLION + i128::from(self.ppm), MILLION)
     }

@@ -1,5 +1,5 @@
-//! Random number generators for a run. Each purpose gets an independent generator, derived from the
-//! run's seed.
+//! Random number generators for a run. Each purpose, such as choosing the disaster of a plan, gets
+//! an independent generator that is derived from the run's seed.
 //!
 //! Purposes are identified by name instead of by number, so adding a purpose never changes the
 //! random numbers of the others.

@@ -1,10 +1,11 @@
-//! Runs each incarnation of a node in its own Tokio runtime, with all runtimes advancing in
-//! lockstep. This mode cross-checks the default mode, in which all nodes share one runtime.
+//! Runs each incarnation of a node (one lifetime of its process) in its own Tokio runtime, with all
+//! runtimes advancing in lockstep. This mode cross-checks the default mode, in which all nodes
+//! share one runtime.
 //!
 //! When a node crashes, its runtime is dropped with all of its tasks, so no task can outlive the
-//! node and influence the result. Such runs are slower, and time advances in ticks of one
-//! millisecond, so a node sees the actions of other nodes one tick later. The history of a plan
-//! therefore differs between the two modes, but it is deterministic within each mode.
+//! node and influence the result. Runs in this mode are slower. Time advances in ticks of one
+//! millisecond, so a node sees the actions of other nodes one tick later. A plan therefore produces
+//! a different history in each of the two modes, but both modes are deterministic.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -29,7 +30,8 @@ const TICK: Duration = Duration::from_millis(1);
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub enum Runtime {
-    /// All nodes share one runtime. This mode is fast, and its timing is exact.
+    /// All nodes share one runtime. This mode is fast, and it adds no artificial delay between
+    /// nodes.
     #[default]
     One,
     /// Each node has its own runtime, which is dropped when the node crashes. All runtimes advance
@@ -88,7 +90,7 @@ impl Incarnations {
         Ok(done)
     }
 
-    /// Ends a node's incarnation. Its runtime is never driven again.
+    /// Ends the current lifetime of a node's process. The tasks in its runtime never run again.
     pub fn end(&self, node: NodeId) {
         let mut inner = self.inner.lock();
         if let Some(incarnation) = inner.running.remove(&node) {

@@ -18,8 +18,8 @@ use crate::world::{CLUSTER, Fleet};
 /// Time allowed for key rotations to complete after the cluster has recovered, in seconds.
 const TIMEOUT_S: usize = 60;
 
-/// Waits for key rotations in progress, and then reads the signing seeds from all disks. Returns an
-/// empty result if a node is down.
+/// Waits for key rotations in progress, and then reads the seeds of the private signing keys from
+/// all disks. Returns an empty result if a node is down.
 pub async fn gather(fleet: &Fleet) -> Keys {
     let running = fleet.running_nodes();
     let Some((_, reader)) = running.first().filter(|_| running.len() == fleet.nodes().len()) else {
@@ -55,17 +55,18 @@ fn left(keys: &VerifierKeys) -> Vec<String> {
     .collect()
 }
 
-/// Requests the verifier keys of a group's audit log from a node. All key generations are included.
+/// Requests from a node the public keys that verify a Raft group's audit log. Keys from before and
+/// after every key rotation are included.
 pub async fn of_log(service: &dyn Service, group: GroupId) -> Vec<String> {
     let origin = LogId { group, era: 1 }.origin(CLUSTER);
     let keys = service.execute(GetVerifierKeys {}).await.unwrap_or_default();
     generations_of(&keys).keys(&origin).iter().map(ToString::to_string).collect()
 }
 
-/// Returns the current and former cosigning keys of all nodes.
+/// Returns the current and former keys with which the nodes cosign checkpoints.
 ///
-/// The cluster does not list the keys of nodes that have left. This function derives them from
-/// those nodes' keyrings, like an auditor who had kept a copy.
+/// The cluster does not list the keys of nodes that have left. This function derives those keys
+/// from the nodes' keyrings, to imitate an auditor who had saved the keys earlier.
 pub fn cosigners(fleet: &Fleet) -> Vec<String> {
     let gone = (1..=fleet.spec().regions.len() as u64).map(NodeId).filter(|node| !fleet.nodes().contains(node));
     let first = |node| {

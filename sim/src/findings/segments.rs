@@ -1,5 +1,6 @@
-//! Collects the closed audit segments of all nodes. It hashes the contents of the segments in every
-//! tier, and also the files that must be identical on all replicas.
+//! Collects the closed audit segments of all nodes. It hashes the records of each segment,
+//! whichever storage tier the segment is in. It also hashes the segment files that must be
+//! identical on all replicas.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -19,7 +20,8 @@ use nethical_protocol::settings::retention::Age;
 use crate::check::{Copy, Segments};
 use crate::world::Fleet;
 
-/// Time allowed for deleting bodies once the warm-tier task has started its next round, in seconds.
+/// Time allowed for deleting audit record bodies, in seconds. It is counted from the next round of
+/// the background task that moves and rewrites segments (the warm-tier task).
 const MOVER_TIMEOUT_S: u64 = 30;
 
 /// Reads every closed segment on every node.
@@ -72,13 +74,14 @@ async fn copy_of(
     Ok(Copy { records: records.finalize().into(), file })
 }
 
-/// Finds bodies that were deleted although they must be retained. Also finds bodies in warm and
-/// cold segments that should have been deleted but still exist after the warm-tier task has had
-/// time to run.
+/// Finds audit record bodies that were deleted although they must be retained. Also finds bodies in
+/// the warm and cold tiers that should have been deleted, but still exist after the background task
+/// that deletes them has had time to run.
 pub async fn misplaced(fleet: &Fleet) -> Vec<String> {
     let mut left: Option<BTreeSet<String>> = None;
-    // Wait for a full interval of the warm-tier task. Short retention periods make segments move
-    // even in plans that leave the task at its default interval.
+    // Wait for the longest interval between two rounds of the background task that moves segments
+    // to the warm tier. Even plans that do not shorten this interval need the wait, because short
+    // retention periods also make segments move.
     for _ in 0..warm_tier::pause_max().as_secs() + MOVER_TIMEOUT_S {
         let (wrong, late) = check_placement(fleet).await;
         // More bodies expire during the wait, so report only bodies that were overdue in every
@@ -123,8 +126,8 @@ async fn check_store(handles: &NodeHandles, store: &AuditStore) -> (Vec<String>,
         let Some((name, next)) = store.closed_segment(first).filter(|(name, _)| !name.ends_with(".seg")) else {
             continue;
         };
-        // An erased body may remain in an offloaded segment, because it is ciphertext whose key has
-        // been destroyed.
+        // An erased body may remain in a segment that was moved to the object store, because the
+        // body is ciphertext whose key has been destroyed.
         let must_go = |reason: Reason| reason == Reason::Expired || name.ends_with(".warm");
         let mut at = first;
         while at < next {
@@ -134,8 +137,8 @@ async fn check_store(handles: &NodeHandles, store: &AuditStore) -> (Vec<String>,
                 let gone = dropped(stored);
                 let is_wrong =
                     |rule: &Rule| gone.is_some_and(|gone| !rule.permits(&leaf, gone.sealed_for(), gone.reason));
-                // Check again with the current rule. Entries that the node applied during the read
-                // may have permitted the deletion.
+                // Check again with the latest rule for which bodies may be deleted. Raft entries
+                // that the node applied during the read may have permitted the deletion.
                 if is_wrong(&rule) && is_wrong(&handles.replicas.drop_rule(store)) {
                     wrong.push(format!(
                         "the body of leaf {index} in {name} of partition {group} was deleted but must be retained"

@@ -1,4 +1,4 @@
-//! The part of the client history that records legal holds and expired bodies.
+//! The part of the client history that records legal holds and the expiry of audit record bodies.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use nethical_protocol::ids::DecisionId;
 
 use super::History;
 
-/// A legal hold on an agent of the multi-partition tenant.
+/// A legal hold on an agent of the simulated tenant that spans all partitions.
 #[derive(Debug, Clone)]
 pub struct LegalHoldRecord {
     /// The agent that the legal hold covers.

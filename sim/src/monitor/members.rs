@@ -1,5 +1,5 @@
-//! Checks voter promotions and log purges as they happen, by comparing them with the actual state
-//! of all replicas at that moment.
+//! Checks each promotion of a replica to Raft voter, and each purge of old Raft log entries, at the
+//! moment when it happens. The checks use the actual state of all replicas at that moment.
 
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_raft::group::Group;
@@ -8,8 +8,8 @@ use crate::world::Fleet;
 
 /// Maximum number of log entries by which a replica may lag when it is promoted to voter.
 const BEHIND_MAX: u64 = 256;
-/// Once a group pins this many WAL segments, its leader may purge entries without waiting for new
-/// replicas.
+/// Once a Raft group's entries prevent this many write-ahead log (WAL) segments from being
+/// recycled, its leader may purge entries without waiting for new replicas to copy them.
 const HELD_SEGMENTS_MAX: u64 = 64;
 
 /// Processes an observation from production code on `node`, and records any violation.

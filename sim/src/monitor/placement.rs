@@ -1,6 +1,7 @@
-//! Checks that a converged cluster has the best placement that its nodes allow. Each group must
-//! have its full number of voters, spread over as many regions and zones as possible, and its
-//! leader must be in its home's region.
+//! Checks that a converged cluster has the best placement of replicas that its nodes allow. Each
+//! Raft group must have its full number of voters, spread over as many regions and zones as
+//! possible. A partition's leader must be in the region of the partition's home. (A home is a set
+//! of partitions that is led from one region.)
 //!
 //! The check counts regions and zones itself, so that it is independent of the placement planner
 //! that it verifies.
@@ -13,8 +14,8 @@ use nethical_protocol::topology::{Member, MemberState, Placement, Topology};
 use super::leaderships;
 use crate::world::Fleet;
 
-/// Returns one message for each group that could be placed better or whose leader is outside its
-/// home's region.
+/// Returns one message for each Raft group that could be placed better or whose leader is outside
+/// the region of the group's home.
 pub fn flaws(fleet: &Fleet) -> Vec<String> {
     let topology = fleet.newest_topology().unwrap_or_default();
     let mut found = Vec::new();
@@ -38,8 +39,8 @@ pub fn flaws(fleet: &Fleet) -> Vec<String> {
     found
 }
 
-/// Describes how a group's placement could be improved with the available members. Returns `None`
-/// if there is no improvement.
+/// Describes how a Raft group's placement could be improved with the available nodes. Returns
+/// `None` if there is no improvement.
 fn flaw(topology: &Topology, placement: &Placement) -> Option<String> {
     let home = topology.home(&placement.home).map_or_else(HomeSpec::default, |home| home.spec.clone());
     let allowed: Vec<&Member> = topology.members.iter().filter(|one| is_up(one) && home.allows(&one.region)).collect();
@@ -90,8 +91,8 @@ mod tests {
 
     use super::*;
 
-    /// Returns the placement flaw, if any, of the voters `wanted` for a home in region `eu`. Nodes
-    /// 1 to 4 are in that region, in the zones a, a, b and c.
+    /// Checks a placement whose voters are the nodes `wanted`, for a home in region `eu`, and
+    /// describes its flaw, if any. Nodes 1 to 4 are in that region, in the zones a, a, b and c.
     fn judged(survive: Option<SurvivalGoal>, wanted: &[u64]) -> String {
         let places = [("eu", "a"), ("eu", "a"), ("eu", "b"), ("eu", "c"), ("us", "a"), ("ap", "a"), ("sa", "a")];
         let nodes: Vec<RingNode> = (1..)

@@ -1,5 +1,7 @@
-//! Checks data residency (guarantee G8 in ARCHITECTURE.md). No message, client response, file or
-//! object that belongs to a home may ever be on a node outside the home's residency at that time.
+//! Checks data residency (guarantee G8 in ARCHITECTURE.md). A home is a set of partitions, and its
+//! residency lists the regions in which its data must stay. No message, client response, file or
+//! object that belongs to a home may ever be on a node outside the regions that the residency
+//! allows at that time.
 //!
 //! The residencies are taken from the plan. The check relies on the cluster only to map partitions
 //! to homes.

@@ -138,7 +138,8 @@ pub enum Fault {
         node: u64,
     },
     /// Makes disks acknowledge syncs without persisting the data, and powers off the machines when
-    /// the fault ends. The cluster is only guaranteed to survive this on a minority of machines.
+    /// the fault ends. The cluster is guaranteed to survive this fault only if it affects a
+    /// minority of the machines.
     LyingDisk {
         /// The affected machines.
         nodes: Vec<u64>,
@@ -182,7 +183,8 @@ pub enum Fault {
         /// Additional duration of each call, in milliseconds.
         delay_ms: u64,
     },
-    /// Makes the object store apply some changes without acknowledging them.
+    /// Makes the object store apply some changes without confirming them to the node that requested
+    /// them.
     DoubtfulStore {
         /// Fraction of changes that are not acknowledged, in thousandths.
         permille: u32,
@@ -211,8 +213,8 @@ pub enum Fault {
         /// Drift in parts per million. A negative value slows the clock down.
         ppm: i64,
     },
-    /// Powers off a machine the `nth` time that it reaches a fault injection point while the fault
-    /// is active.
+    /// Powers off a machine the `nth` time that it reaches a fault injection point (a named place
+    /// in production code) while the fault is active.
     StopAt {
         /// The affected machine, or 0 for the first machine that reaches the point.
         node: u64,
@@ -245,11 +247,11 @@ pub enum Fault {
 
 /// The kinds of files that faults can corrupt.
 pub const FILES: [&str; 4] = ["wal", "audit", "segment", "snapshot"];
-/// The kinds of files that faults may delete or truncate, because a node detects the missing data
-/// at startup.
+/// The kinds of files that faults may delete or truncate. For these kinds, a node detects the
+/// missing data at startup.
 pub const COPIES: [&str; 3] = ["audit", "segment", "snapshot"];
-/// File kind for audit segments in the warm tier. These files exist only if a plan lowers the age
-/// at which segments become warm, so randomly generated plans do not target them.
+/// File kind for audit segments in the warm storage tier. These files exist only if a plan lowers
+/// the age at which segments move to that tier, so randomly generated plans do not target them.
 pub const WARM: &str = "warm";
 /// File kind for text indexes. These files exist only if a plan enables text search.
 pub const TEXT: &str = "text";

@@ -43,15 +43,16 @@ impl FleetSpec {
         own.unwrap_or_else(|| HomeSpec { name: "all".to_owned(), ..HomeSpec::default() })
     }
 
-    /// Returns the homes that are created at bootstrap, ordered by the first node of each.
+    /// Returns the homes that are created at bootstrap, in the order of each home's first node.
     pub fn initial_homes(&self) -> Vec<HomeSpec> {
         let mut named = BTreeSet::new();
         let homes = self.initial_members().into_iter().map(|member| self.home(&member.region));
         homes.filter(|home| named.insert(home.name.clone())).collect()
     }
 
-    /// Returns the expected topology at bootstrap. The cluster's round-trip measurements include
-    /// jitter, so it may actually place a home's followers in other regions with similar latency.
+    /// Returns the expected topology at bootstrap. The actual topology may differ, because the
+    /// cluster's round-trip measurements include jitter. The cluster may therefore place a home's
+    /// follower replicas in other regions with similar latency.
     pub fn bootstrapped(&self) -> Topology {
         self.first_topology().expect("plans are checked to have valid homes")
     }
@@ -71,12 +72,13 @@ impl FleetSpec {
         self.pairs().map(|(from, to)| self.round_trip_ms(from, to)).max().unwrap_or(0)
     }
 
-    /// Returns the longest time, in milliseconds, that an outage may stall an agent whose home is
-    /// meant to survive the outage.
+    /// Returns the longest time, in milliseconds, for which a zone or region outage may stall an
+    /// agent whose home is configured to survive that outage.
     ///
-    /// An action may have to wait for two failovers: one in its own partition and one in the parent
-    /// partition of its lease. Each failover consists of a call to the dead leader that times out,
-    /// an election, and several round trips.
+    /// An action may have to wait for two failovers. One is in the agent's own partition. The other
+    /// is in the parent partition, which leases parts of a shared limit to the agent's partition.
+    /// Each failover consists of a call to the dead leader that times out, an election, and several
+    /// round trips.
     pub fn stall_ms_max(&self) -> u64 {
         2 * (DEAD_CALL_MS + self.election_ms.1 + 4 * self.round_trip_ms_max())
     }

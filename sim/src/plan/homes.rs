@@ -1,10 +1,11 @@
-//! Derives the homes of a run from its plan: which home each agent belongs to, and which nodes each
-//! residency allows at a given time. Clients and the `residency` check use this model, so that they
-//! do not have to trust the cluster.
+//! Derives the homes of a run from its plan. A home is a set of partitions, and its residency lists
+//! the regions that may store its data. This module determines which home each agent belongs to,
+//! and which nodes each residency allows at a given time. Clients and the `residency` check use
+//! these results, so that they do not have to trust the cluster.
 //!
-//! Each request id contains a marker for the agent's home. An action, its response and its audit
-//! entry in a query result all contain the id as text, so the marker reveals which home's data a
-//! message carries.
+//! Each request id contains a marker for the agent's home. The id appears as text in the action, in
+//! the response, and in the audit record that a query returns. The marker therefore reveals which
+//! home's data a message carries.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,8 +20,8 @@ use nethical_protocol::topology::home::HomeSpec;
 use super::tenants::{SINGLE, SPREAD};
 use super::{AdminOpKind, Plan, WorkSpec};
 
-/// Prefix of the last group of hex digits in a marked request id. The home's index follows as two
-/// hex digits.
+/// Start of the marker that identifies a home in a request id. It begins the last group of hex
+/// digits of the UUID, and is followed by the home's index as two hex digits.
 const MARK: &str = "ca5a1d";
 /// Byte offset of the last group of hex digits in a UUID string.
 const MARK_AT: usize = 24;
@@ -66,7 +67,7 @@ impl WorkSpec {
     }
 }
 
-/// All homes of a plan. It contains no homes if the fleet has only the default home, which has no
+/// All homes of a plan. The set is empty if the cluster has only the default home, which has no
 /// region.
 pub struct Homes {
     /// Region of each node.
@@ -74,7 +75,8 @@ pub struct Homes {
     /// Initial settings of each home. A home's index in this list is the number in its request id
     /// marker.
     specs: Vec<HomeSpec>,
-    /// Time, home and added region of each operation that widens a residency.
+    /// For each operation that adds a region to a home's residency: its time, the home and the
+    /// added region.
     widenings: Vec<(Duration, String, String)>,
     tenants: BTreeMap<&'static str, TenantSpec>,
 }
@@ -96,7 +98,7 @@ impl Homes {
         }
     }
 
-    /// Returns `true` if any home has a residency.
+    /// Returns `true` if any home has a residency, which restricts its data to certain regions.
     pub fn have_residency(&self) -> bool {
         self.specs.iter().any(|spec| !spec.residency.is_empty())
     }
@@ -106,8 +108,9 @@ impl Homes {
         self.tenants.get(tenant).map_or("", |spec| spec.home_of(agent))
     }
 
-    /// Returns `true` if `node` may store the records of `home` at time `at`. A widened residency
-    /// applies from the time at which the operation is scheduled.
+    /// Returns `true` if `node` may store the records of `home` at time `at`. If an operation adds
+    /// a region to the home's residency, that region is allowed from the operation's scheduled
+    /// time.
     pub fn is_inside(&self, home: &str, node: NodeId, at: Duration) -> bool {
         let region = &self.regions[node.0 as usize - 1];
         self.specs.iter().find(|spec| spec.name == home).is_none_or(|spec| spec.allows(region))

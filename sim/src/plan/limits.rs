@@ -1,5 +1,5 @@
 //! Optional limits of a plan's workload. They apply in addition to the per-agent rate limit, the
-//! budget of the single-partition tenant and the shared budget.
+//! budget of the single-partition tenant and the shared budget of the multi-partition tenant.
 
 use serde::{Deserialize, Serialize};
 
@@ -20,11 +20,12 @@ pub struct SharedSpec {
     /// A lifetime cap, as the total number of tokens.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pot: Option<u64>,
-    /// A rate limit in shadow mode, as requests per second and burst size.
+    /// A rate limit in shadow mode (evaluated but not enforced), as requests per second and burst
+    /// size.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ghost: Option<(u64, u64)>,
-    /// A budget in soft mode, as the number of requests per calendar window and the window length
-    /// in seconds.
+    /// A budget in soft mode, which charges actions beyond its cap instead of denying them. It is
+    /// given as the number of requests per calendar window and the window length in seconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tally: Option<(u64, u64)>,
     /// Fraction of requests that reserve tokens, in thousandths.
@@ -49,7 +50,8 @@ pub struct HouseSpec {
     /// A per-agent rate limit, as requests per second and burst size.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stride: Option<(u64, u64)>,
-    /// Whether to add a limit in shadow mode that is always exhausted.
+    /// Whether to add a limit that is always exhausted but is not enforced, because it is in shadow
+    /// mode.
     #[serde(default)]
     pub shade: bool,
     /// Credits of the tenant's budget that are reserved for critical requests. If this is not zero,

@@ -1,8 +1,8 @@
 //! Generates a random plan from a seed. Each seed enables only some kinds of faults, so that one
 //! kind cannot always mask the effects of another (swarm testing, Groce et al. 2012).
 //!
-//! Plans contain only faults that the cluster is guaranteed to survive. All faults that destroy
-//! durable data therefore target the same machine.
+//! Plans contain only faults that the cluster is guaranteed to survive. The cluster can survive the
+//! loss of one machine's data, so all faults that destroy durable data target a single machine.
 
 use std::time::Duration;
 
@@ -42,7 +42,7 @@ const FAULTS_PER_10_S: (u64, u64) = (18, 32);
 /// Region names for generated plans and scenarios.
 pub const REGIONS: [&str; 5] = ["us-east-1", "eu-west-1", "ap-south-1", "sa-east-1", "af-south-1"];
 
-/// Plan properties that the caller fixes. All other properties are derived from the seed.
+/// Plan properties that the caller specifies. All other properties are derived from the seed.
 #[derive(Debug, Clone, Default)]
 pub struct Shape {
     /// Number of nodes.
@@ -125,13 +125,13 @@ const KINDS: [(Kind, u32); 23] = [
 
 /// Generates the plan for a seed. `seconds` must be at least [`SECONDS_MIN`].
 ///
-/// A plan with homes may be longer than `seconds`, because a fleet with high latencies needs more
-/// time for setup, and because a final outage may be appended.
+/// A plan with one home per region may be longer than `seconds`. A fleet with high latencies needs
+/// more time for setup, and a zone or region outage may be appended to the run.
 pub fn draw(seed: u64, seconds: u64) -> Plan {
     draw_within(seed, seconds, &Shape::default())
 }
 
-/// Like [`draw`], but keeps the properties that `shape` fixes.
+/// Like [`draw`], but uses the properties that `shape` specifies.
 pub fn draw_within(seed: u64, seconds: u64, shape: &Shape) -> Plan {
     let mut rng = rng::fork(seed, "plan");
     let length_ms = seconds.max(SECONDS_MIN) * 1_000;
@@ -267,8 +267,8 @@ struct FaultGenerator {
     rng: ChaCha12Rng,
     /// The only machine that may lose durable data.
     victim: u64,
-    /// The only machine whose clock may be wrong. Log time is correct only while a majority of the
-    /// clocks are correct.
+    /// The only machine whose clock may be wrong. Clock faults are limited to one machine, because
+    /// the timestamps in the Raft logs are correct only while a majority of the clocks are correct.
     late: u64,
     length_ms: u64,
     regions: Vec<String>,
@@ -413,7 +413,8 @@ impl FaultGenerator {
         }
     }
 
-    /// Powers off a node while it saves a vote, and restarts it before the election ends.
+    /// Powers off a node while it saves its vote in a Raft election, and restarts it before the
+    /// election ends.
     fn vote_stop(&mut self, at_ms: u64, span: u64) {
         let place = if self.rng.random_bool(0.7) { "vote.after" } else { "vote.before" };
         let node = self.node_or_any();
@@ -444,8 +445,9 @@ impl FaultGenerator {
         if self.rng.random_bool(0.5) { by_ms } else { -by_ms }
     }
 
-    /// Finalizes the faults and assigns their ids. Crashes of other machines close to a data-loss
-    /// fault are removed, and all faults are made to end at least two seconds before the run does.
+    /// Finalizes the faults and assigns their ids. Shortly before and after a fault that destroys
+    /// one machine's data, crashes of other machines are removed. All faults are made to end at
+    /// least two seconds before the run does.
     fn finish(mut self) -> Vec<Entry> {
         let last_ms = self.length_ms - Duration::from_millis(2_000).as_millis() as u64;
         let costly: Vec<u64> =

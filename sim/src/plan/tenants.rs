@@ -22,8 +22,8 @@ forbid (principal, action == Action::\"message\", resource);\n";
 const ASKS: &str = "\n@id(\"ask-a-person\")\n@reason(\"somebody must agree to a wire\")\n@verdict(\"escalate\")\n\
 forbid (principal, action, resource == Tool::\"wire\");\n";
 
-/// Returns the policy bundle of a run. With `strict`, returns the stricter version that canaries
-/// and some policy changes activate.
+/// Returns the policy bundle (the set of Cedar rules) of a run. With `strict`, returns the stricter
+/// version that canary rollouts and some policy changes activate.
 pub fn bundle_of(work: &WorkSpec, strict: bool) -> String {
     let asks = if work.approvals > 0 { ASKS } else { "" };
     format!("{}{asks}{}", default_bundle_text(), if strict { STRICTER } else { "" })

@@ -4,14 +4,16 @@
 //! The check compares the restored cluster with the responses that clients received. It verifies
 //! the following:
 //!
-//! - No data that was confirmed as backed up is lost, and the gaps in the restore report cover
-//!   every lost record.
+//! - No data that was confirmed as backed up is lost. Every lost record is within a *gap*, which is
+//!   the range at the end of a log that the restore report lists as possibly lost.
 //! - No id refers to two different records, no request is executed twice, and no approval can be
 //!   reused.
-//! - All replicas start from the same state, and a hold blocks every agent until it is lifted.
-//! - Records in the cold and archive tiers can still be queried and proven.
-//! - Nodes with rolled-back disks and nodes of the former cluster make no decisions and do not
-//!   overwrite the backup.
+//! - All replicas start from the same state. The restore places a hold (a kill switch) that blocks
+//!   every agent until it is lifted.
+//! - Records in the cold and archive storage tiers can still be queried, and their inclusion proofs
+//!   are valid.
+//! - Nodes with rolled-back disks and nodes of the cluster from before the restore make no
+//!   decisions and do not overwrite the backup.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -51,13 +53,14 @@ use crate::plan::{AdminOp, AdminOpKind, Disaster};
 use crate::workload::{Workload, agent_name};
 use crate::world::RunningNode;
 
-/// How long nodes that must not make decisions are left running before they are tested.
+/// How long nodes with outdated disks are left running before the check verifies that they make no
+/// decisions.
 const WATCHED: Duration = Duration::from_secs(8);
 /// Tolerance between a leader's wall clock and true time.
 const CLOCK_ERROR: Duration = Duration::from_millis(500);
 /// Maximum number of attempts for a request, with one second between attempts.
 const ATTEMPTS: usize = 20;
-/// Name of an agent that is quarantined before the disaster and never released.
+/// Name of an agent that is quarantined before the disaster and stays quarantined.
 const HELD: &str = "held";
 /// Offset added to the seed in this phase, so that its clients generate new request ids.
 const SECOND_SEED: u64 = 1 << 40;
@@ -130,8 +133,9 @@ impl Run {
         let logs = self.restored_logs(&restored.report).await?;
         let mut report = restored.report.clone();
         if disaster == Disaster::Rollback {
-            // Ignore the gaps' start times. If a partition's backup was no newer than its
-            // rolled-back disk, the partition has since marked the backup as complete.
+            // Ignore the times from which the report says that records may be lost. If a
+            // partition's backup was no newer than its rolled-back disk, the partition did not
+            // notice the rollback and has since marked the backup as complete.
             report.partitions.iter_mut().for_each(|gap| gap.until_ns = None);
         }
         check_gaps(
@@ -180,8 +184,8 @@ impl Run {
             scope.spawn(self.workload.clone().approval_client(number, Duration::MAX));
             scope.spawn(self.workload.clone().approver(number, Duration::MAX));
         }
-        // Start some administrative operations, so that the disaster can interrupt a move or a
-        // handoff to a new node at any step.
+        // Start some administrative operations, so that the disaster can interrupt a replica move
+        // or a handoff of agents to a new node at any step.
         let moves = AdminOpKind::Move { group: GroupId::FIRST_PARTITION, to: self.workload.any_node(&mut self.rng).0 };
         let orders = [
             AdminOpKind::Purse { cap: work.purse + 1 },
@@ -259,8 +263,8 @@ impl Run {
         let decided = self.ask_all(vec![action]).await;
         fleet.power_off_all();
         ensure!(decided.is_empty(), "{who} made decision {}", decided[0].1.decision_id);
-        // After a rollback, the backup may change, because a partition that lost no data may write
-        // a new head.
+        // After a rollback, the backup may change. A partition that lost no data may write a new
+        // head, which is the root object of the partition's backup.
         let is_rollback = stored.keys().all(|name| !name.ends_with("eras/0000000002"));
         ensure!(is_rollback || fleet.backup().all() == stored, "{who} modified the backup");
         Ok(())
@@ -274,8 +278,9 @@ impl Run {
         let mut saved = Vec::new();
         let count = *[1, 2, usize::MAX].choose(&mut self.rng).expect("not empty");
         let survivors = fleet.nodes().into_iter().sample(&mut self.rng, count.min(fleet.nodes().len()));
-        // Save each disk twice, as the command advises, because a partition may be ahead of the
-        // control state on the disks that are saved first.
+        // Save each disk twice, as `nethical backup save` advises. On the disks that are saved
+        // first, a partition may have applied a newer revision of the control state than those
+        // disks contain.
         for node in survivors.iter().chain(&survivors) {
             let command = Scope::new(rng::seed_of(self.rng.random(), "save"));
             let offline =
@@ -312,8 +317,9 @@ impl Run {
     /// Restores the cluster. A first attempt is cancelled at a random time before its final step,
     /// and a second attempt runs to completion.
     ///
-    /// The new cluster uses all machines, unless including the spare machines would violate a
-    /// home's survival goal.
+    /// The new cluster uses all machines, with one exception. The spare machines are left out if
+    /// including them would violate a home's survival goal (the zone or region failure that its
+    /// partitions must tolerate).
     async fn restore(&mut self, offline: &Offline) -> BackupResult<(Restored, Vec<RingNode>)> {
         let fleet = &self.workload.fleet;
         let write = async || -> BackupResult<(Restored, Vec<RingNode>)> {
@@ -333,12 +339,13 @@ impl Run {
         offline.commit(&restored).await.map(|()| (restored, nodes))
     }
 
-    /// Checks that all agents are blocked until an operator lifts the hold placed by the restore,
-    /// that a hold from before the disaster is still active, and that old requests and approvals
-    /// cannot be executed again.
+    /// Checks that all agents are blocked until an operator lifts the hold that the restore placed.
+    /// Also checks that a hold from before the disaster is still active, and that old requests and
+    /// approvals cannot be executed again.
     async fn check_holds(&mut self, before: &PreDisasterState) -> Checked {
         let workload = self.workload.clone();
-        // Set the client history aside, because it would record these responses as contradictions.
+        // Set the client history aside. Otherwise, it would record the responses below as
+        // contradicting the responses from before the disaster.
         let history = std::mem::take(&mut self.workload.history);
         let actions = (0..3).map(|agent| workload.action(SPREAD, &agent_name(agent), &mut self.rng)).collect();
         let allowed = self.ask_all(actions).await.into_iter().find(|(_, decision)| decision.allowed);
@@ -389,8 +396,8 @@ impl Run {
         Ok(())
     }
 
-    /// Reads the audit log of each partition, and checks that its replicas agree and that they
-    /// start the new era.
+    /// Reads the audit log of each partition. Checks that its replicas agree and that they start a
+    /// new era, which is the period between two restores.
     async fn restored_logs(&self, report: &RestoreReport) -> Checked<BTreeMap<GroupId, Log>> {
         let mut logs = BTreeMap::<GroupId, Log>::new();
         for gap in &report.partitions {
@@ -419,8 +426,8 @@ impl Run {
         Ok(logs)
     }
 
-    /// Checks that the oldest decision of each partition can be queried and proven, if it has been
-    /// offloaded to the object store.
+    /// Checks that the oldest decision of each partition can be queried and has a valid inclusion
+    /// proof, if the decision has been moved to the object store.
     async fn check_old_records(&self, findings: &Findings<'_>) -> Checked {
         let fleet = &self.workload.fleet;
         for ((group, node), log) in &findings.logs {
@@ -490,9 +497,9 @@ async fn query_and_prove(running: &RunningNode, id: DecisionId, leaf_hash: &Hash
     Ok(())
 }
 
-/// Checks that every decision that a client received is either in its audit log or in a gap listed
-/// in the restore report. A decision must not be lost if it was returned before `confirmed_at` or
-/// belongs to a partition in `saved`.
+/// Checks that every decision that a client received is either in its audit log, or in a range that
+/// the restore report lists as possibly lost (a gap). A decision must not be lost if it was
+/// returned before `confirmed_at` or belongs to a partition in `saved`.
 fn check_gaps(
     topology: &Topology,
     report: &RestoreReport,

@@ -1,5 +1,5 @@
-//! The `archive` check, which applies to plans in which replicas offload old audit segments to the
-//! backup.
+//! The `archive` check. It applies to plans in which replicas offload old audit segments, which
+//! means moving them from the local disk to the backup.
 
 use nethical_cluster::audit::storage::segment_ages::ObjectStoreAges;
 use nethical_protocol::ids::GroupId;
@@ -9,10 +9,11 @@ use super::Run;
 use crate::world::objects::ObjectDamage;
 
 impl Run {
-    /// Checks that no replica retains a warm segment that is old enough to be offloaded. Otherwise,
-    /// disk usage would grow without limit.
+    /// Checks that no replica retains a segment in the warm storage tier once the segment is old
+    /// enough to be offloaded. Otherwise, disk usage would grow without limit.
     pub(super) async fn check_offloaded(&mut self) {
-        // Skip plans that set neither age. They may have no backup, and their clocks may jump past
+        // Skip plans that set neither the age for the cold tier nor the age for the archive tier.
+        // Such plans may have no backup, and their clock jumps may make segments appear older than
         // the default ages.
         if probe::knob("cold.after-ms", 0) == 0 && probe::knob("archive.after-ms", 0) == 0 {
             return;
@@ -32,9 +33,9 @@ impl Run {
         }
     }
 
-    /// Deletes the head objects of the first partition's backup while all nodes are down. The
-    /// partition's next leader then has no manifest, but it must still find the files of offloaded
-    /// segments and must not delete them.
+    /// Deletes the root objects (heads) of the first partition's backup while all nodes are down.
+    /// The partition's next leader then has no manifest, which is the list of the segments in the
+    /// backup. It must still find the files of offloaded segments and must not delete them.
     pub(super) async fn lose_heads(&mut self) {
         let fleet = self.workload.fleet.clone();
         let heads = format!("/{:05}/heads/", GroupId::FIRST_PARTITION);

@@ -1,6 +1,6 @@
 //! Scenarios that test approvals while leaders crash, messages are duplicated and approvals expire.
-//! They also cover holds on sessions and regions, including holds whose release needs two
-//! approvers.
+//! They also cover holds (kill switches) on sessions and regions, including holds that need two
+//! approvers to be lifted.
 
 use super::draft::{PlanBuilder, stop};
 use super::{Bounds, Expected, LONG, Scenario, USUAL};

@@ -1,5 +1,6 @@
-//! Scenarios in which wall clocks jump or drift. Log time must keep increasing, and budgets and
-//! holds must follow log time.
+//! Scenarios in which wall clocks jump or drift. Log time, the timestamp that a leader writes into
+//! each Raft entry, must keep increasing. Budgets and holds must follow log time instead of the
+//! wall clocks.
 
 use super::draft::{PlanBuilder, quarantine};
 use super::{Bounds, Expected, LONG, Scenario, USUAL};

@@ -1,6 +1,6 @@
-//! Cold tier scenarios. Audit segments move to the object store, and their data subjects are
-//! erased. Meanwhile, machines lose power at each step, and the store is unreachable, slow or
-//! unreliable, or loses objects.
+//! Scenarios for the cold storage tier. Audit segments move to the object store, and the records of
+//! some agents in them are erased. Meanwhile, machines lose power at each step of the move. The
+//! store may also be unreachable, slow or unreliable, or lose objects.
 
 use super::draft::{PlanBuilder, stop};
 use super::{Expected, LONG, Scenario};
@@ -12,11 +12,12 @@ const READ: &str = "an offloaded audit segment was read";
 const STAYED: &str = "a segment stayed because a tenant wants it to";
 const COMPLETE: &str = "an erasure was complete";
 
-/// Substring that identifies the names of segment files and their seals in the object store.
+/// Substring that occurs in the object store names of segment files and of their seals (the records
+/// of their hashes).
 const SEGMENT_OBJECTS: &str = "/segments/";
 
-/// Fault injection points in a move to the object store: after writing the local stub, and after
-/// removing the local file.
+/// Fault injection points in the move of a segment to the object store. The first is after a local
+/// placeholder file is written, and the second is after the local segment file is removed.
 pub const PLACES: [&str; 2] = ["archive.noted", "archive.removed"];
 
 /// The cold tier scenarios, in the order in which they are listed.

@@ -1,11 +1,11 @@
 //! Scenarios for the most frequent complaints about quota systems in public issue trackers:
 //!
-//! - Limit checks race with charges.
+//! - Checking a limit and charging it are not atomic, so concurrent requests exceed the limit.
 //! - The effective limit is multiplied by the number of replicas.
 //! - Caches fail open.
 //! - Reservations are never released.
 //! - Fixed windows allow a burst at their boundary.
-//! - Limits in shadow mode deny requests.
+//! - Limits in shadow mode, which should only be evaluated, deny requests.
 //! - Limits with different units cannot be combined.
 //! - A parent limit is charged for a request that a child limit denied.
 //! - Requests race with the end of a window.

@@ -17,8 +17,8 @@ fn flips(draft: PlanBuilder, change: fn(bool) -> AdminOpKind) -> Plan {
     let draft = (0..4).fold(draft, |draft, turn| {
         draft.order(8_500 + turn * 4_000, change(true)).order(10_500 + turn * 4_000, change(false))
     });
-    // Delay proposals, so that actions are evaluated while a policy change has not reached the log
-    // yet.
+    // Delay Raft proposals, so that some actions are evaluated before a policy change has reached
+    // the partition's log.
     let draft = draft.at(8_000, 15_000, wait("propose.before", 150));
     (0..3).fold(draft, |draft, turn| draft.alone(8_000 + turn * 5_000, 3_000, &[turn + 1])).done()
 }
@@ -182,8 +182,8 @@ pub const SCENARIOS: &[Scenario] = &[
             let canary = |percent| AdminOpKind::Canary { percent };
             let draft = PlanBuilder::three(seed).order(8_500, canary(33)).order(12_500, canary(66));
             let draft = draft.order(16_500, canary(0)).order(19_500, canary(50));
-            // Delay proposals, so that actions are evaluated while a policy change has not reached
-            // the log yet.
+            // Delay Raft proposals, so that some actions are evaluated before a policy change has
+            // reached the partition's log.
             let draft = draft.at(8_000, 15_000, wait("propose.before", 150));
             (0..3).fold(draft, |draft, turn| draft.alone(8_000 + turn * 5_000, 3_000, &[turn + 1])).done()
         },
@@ -199,8 +199,9 @@ pub const SCENARIOS: &[Scenario] = &[
             let draft = PlanBuilder::lopsided(seed).seconds(40);
             let mut nodes = draft.placed(GroupId::CONTROL);
             nodes.retain(|node| *node != 3);
-            // Partitions that keep a quorum without these two nodes continue to decide until the
-            // revocation bound expires.
+            // Partitions that keep a quorum without these two nodes continue to decide. They stop
+            // once they have had no contact with the control group for ten seconds (the revocation
+            // bound).
             draft.order(9_000, quarantine(1, 12_000)).at(8_000, 16_000, Fault::Power { nodes }).done()
         },
     },

@@ -22,8 +22,8 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &[RESTORED, LOST, FETCHED],
         bounds: USUAL,
         build: |seed| {
-            // Make base backups frequent, because closed segments are stored only with a new base
-            // backup.
+            // Make full (base) backups frequent, because closed audit segments are uploaded only as
+            // part of a new full backup.
             let draft = PlanBuilder::three(seed).knob("backup.batches", 2);
             draft.work(|work| work.approvals = 3).disaster(Disaster::DisksLost).done()
         },

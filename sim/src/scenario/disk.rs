@@ -27,7 +27,7 @@ const FOUND_AT_START: &str = "a start found a damaged audit segment";
 const REPLICA_REPAIRED: &str = "a damaged replica was repaired";
 const REPAIRED: &str = "a damaged audit segment was repaired";
 
-/// The disk scenarios, in the order in which they are listed.
+/// The disk scenarios.
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "rot-in-the-log",

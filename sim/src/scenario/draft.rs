@@ -1,9 +1,12 @@
 //! Builds the plans of scenarios. A scenario starts from a fault-free base plan and adds faults,
-//! administrative operations and knobs.
+//! administrative operations and *knobs*, which override constants in production code.
 //!
 //! The base plan has fixed latencies. Its size and time thresholds are small, so that a 30-second
-//! run writes snapshots, closes audit segments and recycles WAL segments. The only random part of
-//! the plan is a small offset that is added to the start of all faults.
+//! run writes snapshots, closes audit segments and recycles write-ahead log segments. The only
+//! random part of the plan is a small offset that is added to the start of all faults.
+//!
+//! The workload has two tenants. The agents of the *multi-partition tenant* are spread over several
+//! partitions, and all agents of the *single-partition tenant* are in one partition.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -47,9 +50,9 @@ impl PlanBuilder {
         Self::of(seed, &[0, 1, 2, 0, 1], 4)
     }
 
-    /// Like [`Self::five`], but nodes 1, 4 and 5 share a region. A control group with five voters
-    /// would lose its quorum with that region, so it has three voters: nodes 2 and 3, and one node
-    /// from the shared region.
+    /// Like [`Self::five`], but nodes 1, 4 and 5 share a region. If all five nodes voted in the
+    /// control group, a failure of that region would leave the group without a quorum. The control
+    /// group therefore has three voters: nodes 2 and 3, and one node from the shared region.
     pub fn lopsided(seed: u64) -> Self {
         Self::of(seed, &[0, 1, 2, 0, 0], 4)
     }
@@ -98,7 +101,8 @@ impl PlanBuilder {
         Self { plan, shift_ms: rng::fork(seed, "scenario").random_range(0..SHIFT_MS) }
     }
 
-    /// Sets the length of the run in seconds, excluding the final convergence phase.
+    /// Sets the length of the run in seconds, excluding the final phase in which the cluster
+    /// converges.
     pub fn seconds(mut self, seconds: u64) -> Self {
         self.plan.length_ms = seconds * 1_000;
         self
@@ -126,9 +130,9 @@ impl PlanBuilder {
         })
     }
 
-    /// Gives each region its default home. The multi-partition tenant is assigned to the first
-    /// home, except that its agents whose names end in 1 are assigned to the last home. The
-    /// single-partition tenant is assigned to the middle home.
+    /// Creates one home (a named set of partitions) per region. The multi-partition tenant is
+    /// assigned to the first home, but any of its agents whose name ends in 1 is assigned to the
+    /// last home. The single-partition tenant is assigned to the middle home.
     pub fn homes(mut self) -> Self {
         let Plan { fleet, work, .. } = &mut self.plan;
         let regions = REGIONS.into_iter().filter(|region| fleet.regions.iter().any(|of| of == region));
@@ -152,8 +156,8 @@ impl PlanBuilder {
         self
     }
 
-    /// Adds a prompt injection attack on each of six agents, and raises the rate limit so that it
-    /// does not block them.
+    /// Adds a prompt injection attack on each of six agents, and raises the rate limit so that the
+    /// limit does not block these agents.
     pub fn hijacks(self, at_ms: u64, for_ms: u64) -> Self {
         let draft = self.work(|work| {
             work.pace = (20, 40);
@@ -197,8 +201,8 @@ impl PlanBuilder {
         self.plan.nodes().into_iter().map(|node| node.0).filter(|node| !nodes.contains(node)).collect()
     }
 
-    /// Returns the nodes that have a replica of `group` once the rebalancing after bootstrap has
-    /// finished. The first node is the leader as long as nothing fails.
+    /// Returns the nodes that have a replica of the Raft group `group` once the rebalancing after
+    /// bootstrap has finished. The first node is the leader as long as nothing fails.
     pub fn placed(&self, group: GroupId) -> Vec<u64> {
         let first = self.plan.fleet.bootstrapped();
         let present = first.active().map(|member| member.node).collect();
@@ -208,7 +212,7 @@ impl PlanBuilder {
     }
 
     /// Returns the node that leads a partition as long as nothing fails. `partition` is a
-    /// zero-based index, not a group id.
+    /// zero-based index, not a Raft group id.
     pub fn leader(&self, partition: u32) -> u64 {
         self.placed(GroupId(GroupId::FIRST_PARTITION + partition))[0]
     }

@@ -1,4 +1,5 @@
-//! Erasure scenarios. Leaders lose power at each step, replicas are down, and disks are lost.
+//! Scenarios in which an agent's audit records are erased. Leaders lose power at each step of an
+//! erasure, replicas are down, and disks are lost.
 
 use super::draft::{PlanBuilder, stop};
 use super::{Expected, LONG, Scenario};
@@ -9,7 +10,7 @@ const ERASED: &str = "a subject's key was erased";
 const COMPLETE: &str = "an erasure was complete";
 const DESTROYED: &str = "a key-encryption key was destroyed";
 
-/// The erasure scenarios, in the order in which they are listed.
+/// The erasure scenarios.
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "erasure-survives-every-step",

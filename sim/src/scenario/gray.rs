@@ -15,7 +15,7 @@ fn narrow(bytes_per_s: u64) -> Fault {
     Fault::Bandwidth { from: ALL.to_vec(), to: ALL.to_vec(), bytes_per_s }
 }
 
-/// The gray failure scenarios, in the order in which they are listed.
+/// The gray failure scenarios.
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "wan-twenty-times-slower",

@@ -1,5 +1,8 @@
-//! Scenarios with homes. Zones and regions fail, unreachable nodes are replaced, and records must
-//! stay within their residency.
+//! Scenarios with homes. A *home* is a named set of partitions, and its *residency* is the set of
+//! regions in which its data must stay.
+//!
+//! In these scenarios, zones and regions fail, and unreachable nodes are replaced. Audit records
+//! must never leave the residency of their home.
 
 use nethical_protocol::ids::GroupId;
 use nethical_protocol::topology::home::{HomeSpec, SurvivalGoal};
@@ -20,8 +23,9 @@ fn names(names: &[&str]) -> Vec<String> {
     names.iter().map(|name| (*name).to_owned()).collect()
 }
 
-/// Builds a plan in which zone `a` fails. Zone `c` has only one of the five nodes, so partitions
-/// span all zones only if placement ranks zone diversity above even load.
+/// Builds a plan in which zone `a` fails. Zone `c` has only one of the five nodes. Every partition
+/// therefore gets a replica in each zone only if replica placement prefers distinct zones to an
+/// even load.
 fn zone_dies(seed: u64) -> Plan {
     let draft = PlanBuilder::of(seed, &[0; 5], 4).homes().fleet(|fleet| {
         fleet.zones = names(&["a", "a", "b", "b", "c"]);
@@ -35,8 +39,11 @@ fn region_dies(seed: u64) -> Plan {
     draft.at(24_000, 16_000, Fault::RegionLost { region: US.to_owned() }).done()
 }
 
-/// Builds a plan that powers off two voters of the control group that share no partition. The
-/// outage lasts longer than the revocation bound plus the permitted stall.
+/// Builds a plan that powers off two voters of the control group that share no partition.
+///
+/// A partition leader stops deciding if it has no contact with the control group for a time called
+/// the revocation bound. The outage lasts longer than that bound plus the longest time that a
+/// request is allowed to wait.
 fn two_of_ten_die(seed: u64) -> Plan {
     const HOMES: u32 = 5;
     let draft = PlanBuilder::of(seed, &[0, 1, 2, 3, 4, 0, 1, 2, 3, 4], HOMES).homes().seconds(46);
@@ -49,8 +56,8 @@ fn two_of_ten_die(seed: u64) -> Plan {
 }
 
 /// Builds a plan in which node 3 is unreachable for long enough to be replaced. It is the only node
-/// in its region, so it has a replica of the only partition. Even after the replacement, erasures
-/// must wait until node 3 has destroyed its keys.
+/// in its region, so it has a replica of the only partition. Even after the replacement, an erasure
+/// cannot complete until node 3 has destroyed its copy of the erased agent's encryption key.
 fn silent_node(seed: u64) -> Plan {
     let draft = PlanBuilder::five(seed).seconds(42).fleet(|fleet| {
         fleet.partitions = 1;
@@ -71,8 +78,9 @@ fn home_is_added(seed: u64) -> Plan {
     draft.at(21_000, 1_500, Fault::Power { nodes: vec![1] }).done()
 }
 
-/// Builds a plan with two residencies. One home is restricted to two regions. The other is
-/// restricted to one region, and so has a single voter until its residency is widened.
+/// Builds a plan in which two homes have a residency. One home is restricted to two regions. The
+/// other home is restricted to one region, so its partitions have a single voter until another
+/// region is added to its residency.
 fn records_stay(seed: u64) -> Plan {
     let draft = PlanBuilder::five(seed).homes().fleet(|fleet| {
         fleet.homes[0].residency = names(&[US, EU]);
@@ -85,9 +93,9 @@ fn records_stay(seed: u64) -> Plan {
     draft.at(10_000, 3_000, Fault::Power { nodes: vec![1] }).done()
 }
 
-/// Builds a plan in which a home has one voter at bootstrap, and three after its residency is
-/// widened. The original voter then loses its disk, so the only topology that it knows is the one
-/// from bootstrap.
+/// Builds a plan in which a home has one voter at bootstrap, and three voters after a region is
+/// added to its residency. The original voter then loses its disk, so it knows only the outdated
+/// replica placement from bootstrap.
 fn first_voter_is_wiped(seed: u64) -> Plan {
     let draft = PlanBuilder::five(seed).homes().seconds(40).fleet(|fleet| fleet.homes[1].residency = names(&[EU]));
     let partitions = (0..u32::MAX).map(|at| draft.placed(GroupId(GroupId::FIRST_PARTITION + at)));
@@ -96,7 +104,7 @@ fn first_voter_is_wiped(seed: u64) -> Plan {
     draft.order(8_000, widen).at(22_000, 1_000, Fault::Wipe { node }).done()
 }
 
-/// The scenarios with homes, in the order in which they are listed.
+/// The scenarios with homes.
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "a-zone-dies",

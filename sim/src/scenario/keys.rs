@@ -1,5 +1,5 @@
-//! Signing key rotation scenarios. Leaders lose power at each step, nodes are down or isolated, and
-//! disks are lost.
+//! Signing key rotation scenarios. Leaders lose power at each step of a rotation, nodes are down or
+//! isolated, and disks are lost.
 
 use nethical_protocol::ids::GroupId;
 
@@ -13,13 +13,16 @@ const BOTH: &str = "a checkpoint was signed by two generations of the cluster's 
 const RETIRED: &str = "a signing key was retired";
 const DESTROYED: &str = "a signing seed was destroyed";
 
-/// Fault injection points in a key rotation. The first four follow the steps for the cluster's key:
-/// a new seed is created, it is stored on the required nodes, the old seed is destroyed locally,
-/// and it is destroyed on all nodes. The last point follows the creation of a node's cosigning
-/// seed.
+/// Fault injection points in a key rotation. A *seed* is the secret from which a key pair is
+/// derived.
+///
+/// The first four points each follow one step in rotating the cluster's signing key: creating a new
+/// seed, storing it on the required nodes, destroying the old seed locally, and destroying the old
+/// seed on all nodes. The last point follows the creation of the seed for a node's own cosigning
+/// key.
 pub const PLACES: [&str; 5] = ["seeds.made", "seeds.held", "seeds.destroyed", "seeds.settled", "seeds.own"];
 
-/// The key rotation scenarios, in the order in which they are listed.
+/// The key rotation scenarios.
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "keys-turn-while-a-node-is-down",
@@ -65,8 +68,9 @@ pub const SCENARIOS: &[Scenario] = &[
     },
 ];
 
-/// Rotates the cluster's signing key twice, the second time without an overlap period. In between,
-/// rotates the cosigning key of node 2.
+/// Rotates the cluster's signing key twice. The second rotation has no overlap period, in which
+/// both the old and the new key would sign. Between the two rotations, the cosigning key of node 2
+/// is rotated.
 fn with_key_rotations(draft: PlanBuilder) -> PlanBuilder {
     let turn = |overlap_s, node| AdminOpKind::RotateKeys { overlap_s, node };
     draft.order(8_000, turn(3, 0)).order(12_000, turn(0, 2)).order(18_000, turn(0, 0))

@@ -1,6 +1,9 @@
-//! Scenarios with limits that all partitions share through leases. Parent partitions are isolated,
-//! lease holders crash, and messages are lost and duplicated. The `admission` and `reservation`
-//! checks verify that the cluster never allows more than the limit.
+//! Scenarios with limits that all partitions share. A *lease* is the part of such a limit that one
+//! partition may spend without coordination. The limit's *parent partition* grants the leases.
+//!
+//! In these scenarios, parent partitions are isolated, lease holders crash, and messages are lost
+//! and duplicated. The `admission` and `reservation` checks verify that the cluster never allows
+//! more than the limit.
 
 use super::draft::{PlanBuilder, stop};
 use super::{Bounds, Expected, LONG, Scenario, USUAL};
@@ -18,11 +21,11 @@ const AHEAD: &str = "an action was counted ahead of a grant";
 const FULL: &str = "a shared limit that refuses nobody was found full";
 const VOID: &str = "a share of a flow was void unspent";
 const RENEWED: &str = "a share was renewed in advance";
-/// Name of the event that each replica counts when it applies an action that must wait for a lease
-/// from the parent partition.
+/// Name of the event that occurs when an action must wait for a lease from the parent partition.
+/// Every replica that applies the action counts the event.
 pub const TOO_SMALL: &str = "a share of a limit was too small";
 
-/// The lease scenarios, in the order in which they are listed.
+/// The lease scenarios.
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "shared-budget-in-calm",
@@ -174,9 +177,10 @@ pub const SCENARIOS: &[Scenario] = &[
                the first actions may wait for a lease.",
         expected: Expected::Good,
         seen: &[GRANTED, FLOWED, RENEWED],
-        // Each of the six clients starts with a batch of up to four actions. Each action may wait
-        // three times, and all three replicas count each wait. Without lease renewal, actions would
-        // wait again in every window of the budget.
+        // Only the first actions may have to wait for a lease. Each of the six clients starts with
+        // a batch of up to four actions. Each action may wait three times, and all three replicas
+        // count each wait. If leases were not renewed, actions would wait again in every window of
+        // the budget and exceed this bound.
         bounds: Bounds { healed_ms_max: 3_000, lease_waits_max: 6 * 4 * 3 * 3, ..USUAL },
         build: |seed| {
             let draft = flows(PlanBuilder::three(seed).region_latency(55), Some((1_000, 3_000)), Some((10_000, 4)));

@@ -4,7 +4,7 @@ use super::draft::{PlanBuilder, buggify, quarantine, wait};
 use super::{Bounds, Expected, LONG, Scenario, USUAL};
 use crate::plan::fault::Fault;
 
-/// The workload scenarios, in the order in which they are listed.
+/// The workload scenarios.
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "hot-agent",

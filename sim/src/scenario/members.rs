@@ -8,7 +8,8 @@ use super::{Bounds, Expected, LONG, Scenario, USUAL};
 use crate::plan::fault::Fault;
 use crate::plan::{AdminOpKind, Plan};
 
-/// These scenarios need the longer bounds, because several groups move one after another.
+/// These scenarios are allowed more time to recover, because the replicas of several Raft groups
+/// move one after another.
 const MOVES: Bounds = LONG;
 
 fn joins(seed: u64, spares: usize) -> PlanBuilder {
@@ -27,8 +28,8 @@ fn stops_in_moves(seed: u64, place: &str) -> Plan {
         .done()
 }
 
-/// Builds a plan in which a leaving node loses power before it has deleted any data. Erasures must
-/// wait until that node has destroyed its keys.
+/// Builds a plan in which a leaving node loses power before it has deleted any data. An erasure
+/// cannot complete until that node has destroyed its copy of the erased agent's encryption key.
 fn leaves_late(seed: u64) -> Plan {
     let draft =
         PlanBuilder::five(seed).fleet(|fleet| fleet.partitions = 1).order(8_000, AdminOpKind::Leave { node: 2 });
@@ -66,8 +67,8 @@ fn moves_by_hand(seed: u64) -> Plan {
 /// Builds a plan in which a node joins over high-latency links, so that Raft's joint consensus
 /// phases last long. `fault` is injected on each node in turn.
 fn in_joint(seed: u64, fault: impl Fn(u64) -> Fault) -> Plan {
-    // With fewer partitions, the new node might get a partition through a split, and then no voters
-    // would change.
+    // Use eight partitions. With fewer, the cluster might split a partition for the new node
+    // instead of moving replicas to it, and then no voters would change.
     joins(seed, 1)
         .fleet(|fleet| fleet.partitions = 8)
         .region_latency(60)
@@ -95,7 +96,7 @@ fn rolls(seed: u64) -> Plan {
     (1..=3).fold(PlanBuilder::three(seed), restart).done()
 }
 
-/// The membership scenarios, in the order in which they are listed.
+/// The membership scenarios.
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "a-node-joins",

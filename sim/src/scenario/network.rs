@@ -5,7 +5,7 @@ use super::draft::{PlanBuilder, buggify, cut};
 use super::{Bounds, Expected, LONG, Scenario, USUAL};
 use crate::plan::fault::Fault;
 
-/// The network partition scenarios, in the order in which they are listed.
+/// The network partition scenarios.
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "calm",
@@ -80,7 +80,8 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &["a request needed more than one attempt"],
         bounds: Bounds { healed_ms_max: 4_000, ..USUAL },
         build: |seed| {
-            // The neighbours of node n are n - 1 and n + 1. Node n cannot reach the other two.
+            // The five nodes form a ring in which node n can reach only its neighbours, n - 1 and
+            // n + 1. This closure returns the two nodes that it cannot reach.
             let beyond = |node: u64| [(node + 1) % 5 + 1, (node + 2) % 5 + 1];
             PlanBuilder::five(seed).each(5, 9_000, 0, 10_000, |turn| cut(&[turn + 1], &beyond(turn + 1))).done()
         },

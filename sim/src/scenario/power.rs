@@ -9,7 +9,7 @@ fn power(nodes: &[u64]) -> Fault {
     Fault::Power { nodes: nodes.to_vec() }
 }
 
-/// The power loss scenarios, in the order in which they are listed.
+/// The power loss scenarios.
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "rolling-restart",
@@ -34,8 +34,8 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &["a start cut the log's torn tail"],
         bounds: LONG,
         build: |seed| {
-            // The power losses are far enough apart that new decisions are being written at each of
-            // them.
+            // Leave enough time between power losses for the cluster to recover, so that each power
+            // loss interrupts the writing of new decisions.
             PlanBuilder::three(seed)
                 .fleet(|fleet| fleet.sync_ms = (40, 120))
                 .seconds(50)

@@ -9,7 +9,7 @@ use crate::plan::fault::Fault;
 const EXPIRED: &str = "a body had expired";
 const HOUR_MS: i64 = 3_600_000;
 
-/// The retention scenarios, in the order in which they are listed.
+/// The retention scenarios.
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "expiry-under-jumping-clocks",
@@ -74,8 +74,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
 ];
 
-/// Starts a plan that retains the bodies of routine actions for four seconds, and extends the
-/// retention greatly in the second half of the run.
+/// Starts a plan in which the audit record bodies of routine actions expire after four seconds. In
+/// the second half of the run, the retention period becomes much longer.
 fn expiring(seed: u64) -> PlanBuilder {
     let keep = |routine_s, notable_s| AdminOpKind::Keep { routine_s, notable_s };
     PlanBuilder::three(seed)

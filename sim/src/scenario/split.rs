@@ -29,22 +29,22 @@ fn stops(seed: u64, place: &str) -> Plan {
     grows(seed).each(4, 8_000, 7_000, 6_000, |_| stop(0, place, 1, 700)).done()
 }
 
-/// Builds a plan with slow handoffs. Some responses are delayed for so long that the client retries
-/// after the agent's slot has moved.
+/// Builds a plan in which moving agents to the new partitions is slow. Some responses are delayed
+/// for so long that the client retries after its agent has moved to another partition.
 fn crawls(seed: u64) -> Plan {
     let late = Fault::WaitAt { node: 0, place: "reply.before".to_owned(), permille: 30, wait_ms: 4_000 };
     grows(seed).at(8_000, 34_000, wait("handoff.staged", 1_000)).at(8_000, 34_000, late).done()
 }
 
-/// Builds a plan in which the first new partition is abandoned. Its leader stays down for a long
-/// time, and the next leader is too slow to open the partition before the failed node is presumed
-/// dead.
+/// Builds a plan in which the cluster abandons the first partition that a split creates. The leader
+/// of that partition stays down for a long time. The next leader is so slow that the failed node is
+/// presumed dead before the partition starts to serve agents.
 fn is_given_up(seed: u64) -> Plan {
     let draft = grows(seed).fleet(|fleet| fleet.replace_after_s = Some(1));
     draft.at(7_000, 16_000, stop(0, "split.staged", 1, 22_000)).at(7_000, 16_000, wait("split.loaded", 18_000)).done()
 }
 
-/// The partition split scenarios, in the order in which they are listed.
+/// The partition split scenarios.
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "a-partition-splits",

@@ -1,5 +1,6 @@
-//! Text search scenarios. Words are indexed, and are removed from the indexes when their data
-//! subjects are erased. Meanwhile, machines lose power at each step and index files are corrupted.
+//! Text search scenarios. The words in audit records are indexed, and are removed from the indexes
+//! when the agent or person that they belong to is erased. Meanwhile, machines lose power at each
+//! step of rewriting an index, and index files are corrupted.
 
 use super::cold::{cooling, erasing};
 use super::draft::{PlanBuilder, stop};
@@ -13,10 +14,10 @@ const TAKEN_OUT: &str = "erased words left a text index";
 const COMPLETE: &str = "an erasure was complete";
 
 /// Fault injection points in an index rewrite: after writing the new file, after overwriting the
-/// old file's key, and after renaming the new file.
+/// old file's encryption key, and after renaming the new file.
 pub const PLACES: [&str; 3] = ["text.written", "text.overwritten", "text.placed"];
 
-/// The text search scenarios, in the order in which they are listed.
+/// The text search scenarios.
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "words-are-found-in-every-tier",
@@ -79,7 +80,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
 ];
 
-/// Enables text search. A segment is indexed within a second after it is closed.
+/// Enables text search. An audit segment is indexed within a second after it is closed.
 fn with_text_index(draft: PlanBuilder) -> PlanBuilder {
     draft.seconds(36).knob("text.every-ms", 700)
 }

@@ -1,6 +1,6 @@
-//! Warm tier scenarios. Old audit segments move to the warm tier, and are rewritten without their
-//! erased bodies. Meanwhile, machines lose power at each step, disks fill up, and warm files are
-//! corrupted.
+//! Scenarios in which old audit segments move to the warm storage tier. The move rewrites a segment
+//! and leaves out the bodies of erased records. Meanwhile, machines lose power at each step of the
+//! move, disks fill up, and files in the warm tier are corrupted.
 
 use super::draft::{PlanBuilder, stop};
 use super::{Expected, LONG, Scenario};
@@ -11,11 +11,11 @@ const MOVED: &str = "an audit segment was moved to the warm tier";
 const DROPPED: &str = "a dropped body left its segment";
 const REMADE: &str = "a warm audit segment was rebuilt";
 
-/// Fault injection points in a move to the warm tier. They follow these steps: write the copy,
-/// verify it, rename it, record it in the manifest, and remove the source file.
+/// Fault injection points in a move to the warm tier. There is one point after each of these steps:
+/// write the copy, verify it, rename it, record it in the manifest, and remove the source file.
 pub const PLACES: [&str; 5] = ["warm.written", "warm.verified", "warm.renamed", "warm.noted", "warm.finished"];
 
-/// The warm tier scenarios, in the order in which they are listed.
+/// The warm tier scenarios.
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "moves-survive-every-step",

@@ -1,6 +1,9 @@
-//! Scenarios with an external witness that is slow, loses requests and responses, and is
-//! unavailable for seconds at a time while leaders change. The witness must never see two
-//! conflicting histories, and it must never delay the cluster.
+//! Scenarios with a witness, an external service that checks and cosigns checkpoints of the audit
+//! trail.
+//!
+//! The witness is slow, loses requests and responses, and is unavailable for seconds at a time
+//! while leaders change. It must never see two conflicting histories, and it must never delay the
+//! cluster.
 
 use nethical_protocol::ids::GroupId;
 
@@ -11,7 +14,7 @@ use crate::plan::fault::Fault;
 const GATHERED: &str = "checkpoints were added to the cluster log";
 const SIGNED: &str = "a witness signed the cluster log's checkpoint";
 
-/// The witness scenarios, in the order in which they are listed.
+/// The witness scenarios.
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "witness-comes-and-goes",

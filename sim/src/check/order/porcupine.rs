@@ -1,8 +1,9 @@
-//! Checks the same budget histories with porcupine-rs, an independent linearizability checker (Wing
-//! and Gong 1993, with the cache of Lowe 2017).
+//! Checks the parent module's histories of budget requests a second time with porcupine-rs, an
+//! independent linearizability checker (Wing and Gong 1993, with the cache of Lowe 2017).
 //!
-//! Its search has a real-time timeout, so whether it finishes depends on the speed of the host. It
-//! is therefore only compiled with the `porcupine` feature, which the scheduled campaigns enable.
+//! Porcupine's search has a real-time timeout, so whether it finishes depends on the speed of the
+//! host. This module is therefore only compiled with the `porcupine` feature, which the scheduled
+//! simulation campaigns enable.
 
 use std::time::Duration;
 

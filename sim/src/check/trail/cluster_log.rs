@@ -1,6 +1,9 @@
-//! Checks that the cluster log is consistent (C2SP tlog-checkpoint; RFC 6962, section 3). All
-//! replicas must be equal, each leaf must be a checkpoint whose root matches its partition's log at
-//! that size, and the external witness must not have signed a different tree.
+//! Checks the consistency of the cluster log, which records the checkpoints of all partitions (C2SP
+//! tlog-checkpoint; RFC 6962, section 3).
+//!
+//! All replicas of the cluster log must be equal. Each leaf must be a checkpoint whose root matches
+//! the partition's audit log at the checkpoint's size. The external witness must not have signed a
+//! Merkle tree that differs from the cluster log.
 
 use std::collections::BTreeMap;
 

@@ -1,11 +1,13 @@
-//! Checks that log time never decreases within a log, regardless of clock faults. Log time must
-//! also never be ahead of true time by more than twice the allowed clock error plus the slew.
+//! Checks that log time, the timestamp that a leader writes into each Raft entry, never decreases
+//! within a log, regardless of clock faults. Log time may be ahead of true time by at most twice
+//! the allowed clock error, plus a margin because log time is corrected only gradually (slewed).
 
 use crate::check::{Findings, Log};
 use crate::engine::clock::EPOCH_NS;
 
 /// Maximum amount by which log time may be ahead of true time. A leader's clock may differ from the
-/// cluster's median by 250 ms, and the median may differ from true time by the same amount.
+/// median of the nodes' clocks by 250 ms, and that median may differ from true time by another 250
+/// ms.
 const AHEAD_NS_MAX: u64 = 600_000_000;
 
 /// Finds leaves with impossible timestamps or terms.

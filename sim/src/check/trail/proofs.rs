@@ -1,6 +1,7 @@
 //! Checks that a third party can verify the audit trail (RFC 6962, C2SP tlog-proof and
-//! tlog-cosignature). A receipt must link the leaf hash that the client received to a checkpoint
-//! that the cluster signed and a quorum of replicas cosigned.
+//! tlog-cosignature). A receipt is an inclusion proof together with a checkpoint. It must link the
+//! leaf hash that the client received to that checkpoint. The cluster must have signed the
+//! checkpoint, and a quorum of replicas must have cosigned it.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;

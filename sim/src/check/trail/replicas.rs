@@ -1,6 +1,6 @@
 //! Checks that replicas are equal (state machine safety in Ongaro's dissertation; guarantee G7 in
-//! ARCHITECTURE.md). They must have the same leaves, a root that matches those leaves, and the same
-//! ledger after applying the same entry.
+//! ARCHITECTURE.md). They must have the same audit leaves and a Merkle root that matches those
+//! leaves. Their state machines (ledgers) must be identical after applying the same Raft entry.
 
 use std::collections::BTreeMap;
 

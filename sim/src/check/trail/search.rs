@@ -9,9 +9,9 @@ use crate::check::{Findings, Log};
 
 /// The result of a search on one replica.
 pub struct SearchResult {
-    /// Group of the log.
+    /// The Raft group whose audit log was searched.
     pub group: GroupId,
-    /// Node of the replica.
+    /// The node that stores the replica.
     pub node: NodeId,
     /// The filter.
     pub filter: Filter,
@@ -28,7 +28,8 @@ pub fn check(findings: &Findings<'_>) -> Vec<String> {
         let why = match &searched.found {
             Ok(found) => differs(log, searched, found)?,
             // A replica with a corrupt segment returns an explicit error, so that another replica
-            // can respond. After recovery, such an error is a violation.
+            // can respond. Once the cluster has recovered, no segment should be corrupt, so such an
+            // error is a violation.
             Err(why) => why.clone(),
         };
         let SearchResult { group, node, filter, .. } = searched;

@@ -1,6 +1,6 @@
 //! Checks that closed audit segments contain the same data on all replicas, regardless of disk
-//! faults. Segments that were never rewritten must be byte-identical files. A deleted body is
-//! treated as equal to the original body.
+//! faults. Segments that were never rewritten must be byte-identical files. A record whose body was
+//! deleted on one replica still counts as equal to the original record.
 
 use crate::check::Findings;
 

@@ -1,6 +1,7 @@
 //! Checks that retired signing keys are destroyed and no longer used. Long after the cluster has
-//! recovered, every rotation must be complete, and no machine may store the seed of an inactive
-//! key. Every leaf of the cluster log must be signed by a key that was active at its position.
+//! recovered, every key rotation must be complete, and no machine may store the seed (the private
+//! key material) of an inactive key. Every leaf of the cluster log must be signed by a key that was
+//! active at that leaf's position.
 
 use nethical_audit::cluster::ClusterLeaf;
 use nethical_audit::signing_keys::Generations;
@@ -14,7 +15,7 @@ use crate::world::CLUSTER;
 pub struct Keys {
     /// Descriptions of incomplete rotations.
     pub unfinished: Vec<String>,
-    /// All generations of the cluster's key.
+    /// All generations of the cluster's signing key. Each key rotation adds a generation.
     pub generations: Generations,
     /// For each signing seed that a machine stores in any location, the node and the seed's public
     /// key.
@@ -28,8 +29,9 @@ pub fn check(findings: &Findings<'_>) -> Vec<String> {
     let mut found = unfinished.clone();
     let in_force =
         |public: &[u8; 32]| generations.0.iter().any(|known| known.is_currently_active() && known.public == *public);
-    // Skip this part if a node is down, because no generations were collected. Also skip it during
-    // a rotation, when any node may store the seed being rotated.
+    // Skip the search for retired seeds if a node is down, because no key generations were
+    // collected then. Also skip it during a key rotation, when any node may store the seed being
+    // rotated.
     if !generations.0.is_empty() && unfinished.is_empty() {
         let kept = remembered.iter().filter(|(_, public)| !in_force(public));
         found.extend(kept.map(|(node, public)| {

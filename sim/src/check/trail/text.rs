@@ -1,5 +1,6 @@
-//! Checks that a text search returns every record whose body contains the search terms exactly
-//! once, and no other records. This must be true whether or not the records have been indexed.
+//! Checks that a text search returns exactly the audit records whose bodies contain the search
+//! terms, and returns each of them only once. This must be true whether or not the records have
+//! been indexed.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,6 @@
-//! Checks that the warm tier deletes exactly the bodies that it should. Bodies that must be
-//! retained are never deleted, and no warm segment contains a body of an erased data subject.
+//! Checks that the warm storage tier deletes exactly the audit record bodies that it should. Bodies
+//! that must be retained are never deleted. No segment in the warm tier may contain a body that
+//! belongs to an erased agent or person.
 
 use crate::check::Findings;
 

@@ -13,8 +13,10 @@ use crate::plan::{AdminOp, AdminOpKind, CALM, WorkSpec};
 
 /// Adds API keys to two thirds of all runs.
 ///
-/// Independently of that, half of all runs make a returning node fetch the control state in small
-/// chunks, and half of all runs compact the history of the control state after every change.
+/// This function also makes two independent choices about the control state (tenants, policies,
+/// credentials and other configuration). In half of all runs, a node that comes back fetches the
+/// control state in small chunks. In half of all runs, the history of control state changes is
+/// compacted after every change.
 pub(super) fn draw(work: &mut WorkSpec, knobs: &mut BTreeMap<String, u64>, seed: u64, length_ms: u64) {
     let mut rng = rng::fork(seed, "callers");
     let last_ms = length_ms - CALM.as_millis() as u64;

@@ -14,7 +14,8 @@ use crate::plan::{CALM, Disaster, Plan};
 /// Maximum duration of an object store fault, in milliseconds.
 const FAULT_MS_MAX: u64 = 6_000;
 
-/// Adds a disaster if the seed is a multiple of five and at least 1,000, or if it is at least 2⁶³.
+/// Adds a disaster if the seed is a multiple of five and at least 1,000. Every seed from 2⁶³ on
+/// also gets a disaster.
 pub(super) fn draw(plan: &mut Plan) {
     if plan.seed < 1 << 63 && (plan.seed < 1_000 || !plan.seed.is_multiple_of(5)) {
         return;
@@ -26,8 +27,8 @@ pub(super) fn draw(plan: &mut Plan) {
     if plan.knobs.contains_key("warm.after-ms") {
         plan.knobs.extend([("archive.after-ms".to_owned(), 9_000), ("archive.every-ms".to_owned(), 500)]);
     }
-    // A plan with homes may end with an outage during which the `survival` check measures stalls.
-    // No other fault may overlap that outage.
+    // A plan with homes may end with a zone or region outage, during which the `survival` check
+    // measures how long requests stall. No other fault may overlap that outage.
     let last_ms = plan.drawn_for_s.map_or(plan.length_ms, |seconds| seconds * 1_000) - CALM.as_millis() as u64;
     for _ in 0..if plan.fleet.homes.is_empty() { rng.random_range(0..4) } else { 0 } {
         let fault = match rng.random_range(0..3) {

@@ -1,8 +1,9 @@
 //! Adds availability zones, one home per region, and zone and region outages to half of all plans.
-//! Some of these plans have a large fleet, and some have high latencies between regions.
+//! A home is a set of partitions that is led from one region. Some of these plans have a large
+//! fleet of machines, and some have high latencies between regions.
 //!
-//! This module uses a separate random number generator, so it does not change the plans of the
-//! other seeds.
+//! This module uses a separate random number generator, so it does not change the plans that have
+//! no homes.
 
 use std::time::Duration;
 
@@ -28,10 +29,12 @@ const LARGE_EVERY: u32 = 12;
 const FAR_MS: std::ops::RangeInclusive<u64> = 35..=165;
 /// Number of round trips allowed for bootstrapping a fleet and creating its tenants and limits.
 const SET_UP_ROUND_TRIPS: u64 = 50;
-/// Minimum revocation bound for a fleet with distant regions, in milliseconds. A leader that is far
-/// from the control group needs this much time to renew its contact.
+/// Minimum revocation bound for a fleet with distant regions, in milliseconds. The revocation bound
+/// is how long a leader may keep deciding without contact to the control group, the Raft group that
+/// stores the cluster's configuration. A distant leader needs this much time to renew its contact.
 const FAR_REVOCATION_MS: u64 = 5_000;
-/// Time by which the final outage exceeds the longest permitted stall, in milliseconds.
+/// How much longer the outage at the end of a run lasts than the longest time for which a request
+/// may stall, in milliseconds.
 const OUTLASTS_MS: u64 = 2_000;
 const ZONES: [&str; 3] = ["a", "b", "c"];
 
@@ -43,7 +46,7 @@ pub(super) struct HomeGenerator {
 
 impl HomeGenerator {
     /// Decides whether the plan for `seed` has homes, and if so adjusts `shape` for them. Returns
-    /// `None` for a plan without homes, which is always the case if `shape` fixes the number of
+    /// `None` for a plan without homes. A plan never has homes if `shape` specifies the number of
     /// nodes, replicas or partitions.
     pub(super) fn of(seed: u64, shape: &mut Shape) -> Option<Self> {
         let mut rng = rng::fork(seed, "homes");
@@ -116,8 +119,9 @@ impl HomeGenerator {
         self.draw_homes(&mut plan.fleet);
         self.draw_work(plan);
         protect_single_voters(plan);
-        // Skip the final outage if a replica may lose its data. Such a replica cannot vote for a
-        // while, and the topology does not show this.
+        // Do not append an outage if a replica may lose its data. Such a replica cannot vote for a
+        // while, but the topology does not show this. The `survival` check relies on the topology
+        // to tell which homes must survive the outage.
         if self.rng.random_bool(0.5) && !plan.faults.iter().any(|entry| entry.fault.is_costly()) {
             self.append_outage(plan);
         }
@@ -146,8 +150,8 @@ impl HomeGenerator {
         fleet.partitions = fleet.partitions.max(fleet.initial_homes().len() as u32);
     }
 
-    /// Assigns tenants and agents to homes, and adds administrative operations that create, widen
-    /// or read from homes.
+    /// Assigns tenants and agents to homes. Also adds administrative operations that create homes,
+    /// add regions to their residencies, or read their audit records.
     fn draw_work(&mut self, plan: &mut Plan) {
         let homes = plan.fleet.initial_homes();
         let rng = &mut self.rng;
@@ -187,14 +191,15 @@ impl HomeGenerator {
     }
 }
 
-/// Removes the faults that could destroy the data of a partition's only voter. A home's partitions
-/// have a single voter if its residency allows fewer nodes than the replication factor.
+/// Removes the faults that could destroy the data of a partition's only Raft voter. A home's
+/// partitions have a single voter if the regions that may store its data contain fewer nodes than
+/// the replication factor.
 fn protect_single_voters(plan: &mut Plan) {
     let fleet = &plan.fleet;
     let initial = plan.fleet.initial_members();
     let homes = Homes::of(plan);
     let is_single = |home: &&HomeSpec| initial.iter().filter(|one| home.allows(&one.region)).count() < fleet.replicas;
-    // The voter may move to any node that the residency allows at any time during the run.
+    // During the run, the voter may move to any node that is ever allowed to store the home's data.
     let may_be_single = |node: &u64| {
         fleet.homes.iter().filter(is_single).any(|home| homes.is_inside(&home.name, NodeId(*node), Duration::MAX))
     };
@@ -202,8 +207,8 @@ fn protect_single_voters(plan: &mut Plan) {
 }
 
 /// Adapts a plan to high latencies. Postpones all faults and administrative operations until setup
-/// has finished, and raises the revocation bound so that leaders have time to reach the control
-/// group.
+/// has finished. Also raises the revocation bound, which is how long a leader may keep deciding
+/// without contact to the control group.
 fn allow_for_distance(plan: &mut Plan) {
     let delay_ms = SET_UP_ROUND_TRIPS * plan.fleet.round_trip_ms_max();
     plan.length_ms += delay_ms;

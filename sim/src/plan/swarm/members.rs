@@ -1,5 +1,6 @@
-//! Adds membership changes to every plan. Spare nodes join, and initial nodes leave, are replaced,
-//! are drained, or receive manually moved replicas. Agents are erased at the same time.
+//! Adds membership changes to every plan. Spare nodes join the cluster. Initial nodes leave, are
+//! replaced, are drained, or receive manually moved replicas. The records of some agents are erased
+//! during these changes.
 //!
 //! This module uses a separate random number generator, so it does not change the rest of a seed's
 //! plan.
@@ -19,15 +20,16 @@ use crate::plan::{AdminOp, AdminOpKind, CALM, FleetSpec, WorkSpec};
 const ORDERED: usize = 2;
 /// Length of the window in which the membership operations start, in milliseconds.
 const TOGETHER_MS: u64 = 3_000;
-/// Maximum size of a fleet that has spare nodes. When a node joins, every node gets a partition,
-/// which would make larger fleets too slow to simulate.
+/// Maximum size of a fleet that has spare nodes. When a node joins, the cluster grows to one
+/// partition per node, which would make larger fleets too slow to simulate.
 const GROWING_NODES_MAX: usize = 9;
-/// Fault injection points in a replica move: where the new node copies the audit trail, and where
-/// the old node deletes its keys.
+/// Fault injection points in the move of a replica to another node. At the first, the new node
+/// copies the audit trail. At the second, the old node deletes the replica's keys.
 const STEPS: [&str; 2] = ["copy.leaves", "leave.lost"];
 
-/// Adds membership operations on some initial members. Half of the fleets that have more nodes than
-/// replicas also get spare nodes that join later, up to a size of [`GROWING_NODES_MAX`].
+/// Adds membership operations on some initial members. If a fleet has more nodes than replicas per
+/// partition, and at most [`GROWING_NODES_MAX`] nodes, there is a 50% chance that some of its nodes
+/// become spares that join later.
 pub(super) fn draw(fleet: &mut FleetSpec, work: &mut WorkSpec, seed: u64, length_ms: u64) {
     let mut rng = rng::fork(seed, "members");
     let nodes = fleet.regions.len();
@@ -53,8 +55,8 @@ pub(super) fn draw(fleet: &mut FleetSpec, work: &mut WorkSpec, seed: u64, length
     work.orders.sort_by_key(|order| order.at_ms);
 }
 
-/// Picks a random membership operation for `node`. If every node has a replica of every group,
-/// replicas cannot move, so the only choice is a drain.
+/// Picks a random membership operation for `node`. If every node has a replica of every Raft group,
+/// replicas cannot move, so the only choice is to drain the node.
 fn any_order(rng: &mut ChaCha12Rng, node: u64, fleet: &FleetSpec, may_move: bool) -> AdminOpKind {
     match rng.random_range(0..6) {
         0 | 1 if may_move => AdminOpKind::Leave { node },

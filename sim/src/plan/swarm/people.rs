@@ -1,5 +1,5 @@
-//! Adds human actions to a plan: approvals, holds on sessions and regions, and releases that need
-//! two approvers.
+//! Adds human actions to a plan: approvals, holds (kill switches) on sessions and regions, and
+//! holds that need two approvers to be lifted.
 //!
 //! This module uses a separate random number generator, so it does not change the rest of a seed's
 //! plan.
@@ -17,7 +17,7 @@ use crate::plan::{AdminOp, AdminOpKind, CALM, WorkSpec};
 const CHANNELS_FROM_SEED: u64 = 1_000;
 
 /// Adds agents that need approvals to half of all runs. Some of these runs also get holds on an
-/// agent, a session or a region, whose release may need two approvers.
+/// agent, a session or a region. Lifting such a hold may need two approvers.
 pub(super) fn draw(work: &mut WorkSpec, knobs: &mut BTreeMap<String, u64>, seed: u64, length_ms: u64) {
     super::retention::draw(work, knobs, seed, length_ms);
     super::tiers::draw(work, knobs, seed);

@@ -1,5 +1,5 @@
-//! Configures storage tiers and text search. This module uses no random numbers, which keeps the
-//! rest of each seed's plan as it was before tiers were added.
+//! Configures the storage tiers of audit segments, and text search. This module draws no random
+//! numbers, so it does not change the rest of a seed's plan.
 
 use std::collections::BTreeMap;
 
