@@ -1,10 +1,15 @@
-//! Invariants that are checked at every step, using the observations that production code reports
-//! through its probes.
+//! Invariants that are checked at every step of a simulation. The checks use observations that
+//! production code reports through its probes, which are hooks for the simulator.
 //!
 //! The invariants include the Raft properties from figure 3.2 of Ongaro's dissertation (election
-//! safety, log matching and state machine safety). They also cover the durability of votes and
-//! entries, term fencing, request forwarding and log time. The checks do not know which bug, if
-//! any, was injected.
+//! safety, log matching and state machine safety). They also cover:
+//!
+//! - The durability of votes and entries.
+//! - Term fencing: an entry has no effect if it was proposed in a term other than its own.
+//! - Request forwarding.
+//! - Log time, which is the timestamp that a leader writes into each entry.
+//!
+//! The checks do not know which bug, if any, was injected.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,9 +24,10 @@ use crate::engine::clock::{EPOCH_NS, SimClock};
 /// Maximum number of violations that are recorded. Later violations are usually consequences of the
 /// earlier ones.
 const VIOLATIONS_MAX: usize = 200;
-/// Maximum amount by which log time may be ahead of true time. A leader's clock may differ from the
-/// cluster's median by 250 ms, the median may differ from true time by the same amount, and
-/// timestamps are slewed.
+/// Maximum amount by which an entry's timestamp may be ahead of true time. A leader's clock may
+/// differ from the cluster's median by 250 ms, and the median may differ from true time by another
+/// 250 ms. The remaining margin is needed because timestamps follow the leader's clock only
+/// gradually.
 const LOG_TIME_AHEAD_NS_MAX: u64 = 600_000_000;
 
 /// A violated invariant.
@@ -61,16 +67,16 @@ pub struct Invariants {
 struct Inner {
     violations: Vec<Violation>,
     replicas: BTreeMap<(NodeId, u64), Replica>,
-    /// Node, group and incarnation of each replica that voted and whose data was later lost or
-    /// corrupted.
+    /// The replicas that voted and whose data was later lost or corrupted. Each is identified by
+    /// its node, its Raft group and its incarnation (the id of one lifetime of the replica).
     gone: BTreeSet<(NodeId, u64, u64)>,
-    /// Epoch of the last topology that each node has saved.
+    /// Epoch (version number) of the last cluster topology that each node has saved.
     topologies: BTreeMap<NodeId, u64>,
-    /// Checksum and outcome of each applied entry, by group and index.
+    /// Checksum and outcome of each applied entry, keyed by Raft group and index.
     entries: BTreeMap<(u64, u64), Entry>,
     applied: u64,
-    /// Checksum of each log entry and the first node that reported the entry, keyed by group, term
-    /// and index.
+    /// Checksum of each log entry and the first node that reported the entry, keyed by Raft group,
+    /// term and index.
     log: BTreeMap<(u64, u64, u64), (u64, NodeId)>,
     leaders: BTreeMap<(u64, u64), NodeId>,
     /// The requests that clients have sent, as pairs of receiving node and checksum of the request
@@ -217,8 +223,8 @@ impl Inner {
     }
 
     /// Checks that a durable vote still exists after a restart (Ongaro's dissertation, section
-    /// 3.8). A new incarnation has not voted yet, and it must not reuse the number of an
-    /// incarnation that has voted.
+    /// 3.8). A replica that lost its data starts as a new incarnation, which has not voted yet. It
+    /// must not reuse the id of an incarnation that has voted.
     fn vote_loaded(&mut self, node: NodeId, group: u64, incarnation: u64, loaded: (u64, u64)) -> MaybeViolation {
         if loaded.0 == 0 && self.gone.contains(&(node, group, incarnation)) {
             let what = format!(
@@ -233,8 +239,8 @@ impl Inner {
         }
         replica.applied = 0;
         let saved = replica.vote;
-        // Compare only the terms. Within a term, a replica's vote for itself is replaced by a vote
-        // for the elected leader.
+        // Compare only the terms, because the stored vote can change within a term: a replica's
+        // vote for itself is replaced by a vote for the elected leader.
         let is_kept = loaded.0 >= saved.0;
         (!is_kept).then(|| {
             let what = format!(
@@ -319,7 +325,8 @@ impl Inner {
                 format!("{place}: log time is {} ms ahead of the true time", (now_ns - true_ns) / 1_000_000),
             ));
         }
-        // An entry that was proposed in a different term is fenced off and has no effect.
+        // An entry has no effect if it was proposed in a term other than the term under which the
+        // log stores it.
         if proposer != term {
             return None;
         }

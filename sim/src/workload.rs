@@ -50,14 +50,16 @@ pub mod shared;
 const RECEIPT_EVERY: u32 = 4;
 /// Minimum deadline of a call. It is extended if [`DEADLINE_ROUND_TRIPS`] round trips take longer.
 const DEADLINE: Duration = Duration::from_secs(3);
-/// A call's deadline is at least this multiple of the longest round-trip time in the fleet. An
-/// action may be forwarded, and it may then wait for a lease that first has to be recalled.
+/// A call's deadline is at least this multiple of the longest round-trip time between two nodes.
+/// One action can need many round trips. It may be forwarded to the leader, and then wait for a
+/// lease on a shared limit, which must first be recalled from another partition.
 const DEADLINE_ROUND_TRIPS: u64 = 16;
 /// Time after which a client stops retrying.
 const TIMEOUT: Duration = Duration::from_secs(20);
 /// Time after which an administrator stops retrying.
 const ADMIN_TIMEOUT: Duration = Duration::from_secs(40);
-/// Tolerance when comparing expiry times. The log times of two groups may each be off by 250 ms.
+/// Tolerance when comparing expiry times. The entry timestamps of two Raft groups may each differ
+/// from true time by 250 ms.
 const CLOCK_ERROR: Duration = Duration::from_millis(500);
 
 /// The state shared by all simulated clients and administrators.
@@ -408,8 +410,8 @@ fn in_force(ack: ControlAck) -> Result<(), Problem> {
     }
 }
 
-/// Changes the action's arguments but keeps its request id. The cluster must refuse the result as a
-/// conflict.
+/// Changes the action's arguments but keeps its request id. The cluster must refuse the changed
+/// action, because it conflicts with the original request.
 fn change(action: &mut Action) {
     action.args_json = "{\"page\":-1}".to_owned();
 }

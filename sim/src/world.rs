@@ -1,6 +1,10 @@
 //! The simulated world, in which nodes run the real cluster code on simulated clocks, networks and
 //! disks.
 //!
+//! A *machine* is a simulated host that runs one node, and the *fleet* is the set of all machines.
+//! An *incarnation* is one lifetime of a node's process. Its tasks belong to a *scope*, so that
+//! they can be cancelled together.
+//!
 //! A power loss cancels a node's tasks and invalidates its handles. The disk keeps all synced data
 //! and a random subset of the unsynced writes. When the machine is powered on again, it starts a
 //! new incarnation of the node on that disk. If a node exits on its own, its machine restarts it,
@@ -54,7 +58,8 @@ pub mod transport;
 pub mod udp;
 pub mod witness;
 
-/// Name of the cluster. It is the first part of every audit log's origin.
+/// Name of the cluster. It is the first part of every audit log's origin (the log's name in
+/// checkpoints).
 pub const CLUSTER: &str = "simulated";
 /// Delay before a node that exited on its own is restarted.
 const RESTART_AFTER: Duration = Duration::from_millis(700);
@@ -129,10 +134,11 @@ struct Inner {
     watch: Invariants,
     /// The per-node runtimes, or `None` if all nodes share one runtime.
     incarnations: Option<Incarnations>,
-    /// Shared by all nodes of one run. It is not shared between runs, because a run must not depend
-    /// on earlier runs.
+    /// Cache of compiled detectors and parsed policy bundles, which all nodes of one run share. It
+    /// is not shared between runs, because a run must not depend on earlier runs.
     prepared: Arc<Prepared>,
-    /// The witness, which is not part of the fleet.
+    /// The external witness that cosigns checkpoints. It does not run on one of the fleet's
+    /// machines.
     witness: SimWitness,
     /// The receiver of notifications.
     receiver: Receiver,
@@ -298,8 +304,8 @@ impl Fleet {
         self.power_on(node, GONE);
     }
 
-    /// Returns the partitions created at bootstrap, plus every partition that is open according to
-    /// some running node.
+    /// Returns the partitions created at bootstrap, plus every partition that is serving agents
+    /// according to some running node.
     pub fn partitions(&self) -> impl Iterator<Item = GroupId> + use<> {
         let first = GroupId::FIRST_PARTITION..GroupId::FIRST_PARTITION + self.inner.spec.partitions;
         let mut all: Vec<GroupId> = first.map(GroupId).collect();
@@ -459,8 +465,8 @@ impl Fleet {
         if crash_kind == CrashKind::Wipe {
             self.inner.watch.forget(node);
         }
-        // Agent actors run as ractor tasks, which do not belong to the node's scope. Stop them
-        // explicitly, as a real power loss would.
+        // The actors that handle agents are spawned by the `ractor` crate, so they do not belong to
+        // the node's scope. Stop them explicitly, as a real power loss would.
         let partitions = running.map(|running| running.handles.replicas.partitions()).unwrap_or_default();
         let leads: Vec<_> = partitions.iter().filter_map(|replica| replica.leader_state()).collect();
         if let Some(scope) = scope {
@@ -547,7 +553,8 @@ impl Fleet {
         self.with(node, |machine| machine.keyring.read())
     }
 
-    /// Returns all cosigning seeds that a node's keyring has ever contained.
+    /// Returns the seeds (private keys) of all cosigning keys that a node's keyring has ever
+    /// contained.
     pub fn cosigning_seeds(&self, node: NodeId) -> Vec<[u8; 32]> {
         self.with(node, |machine| machine.keyring.cosigning_seeds())
     }

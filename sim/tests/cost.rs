@@ -1,12 +1,12 @@
 //! Detects performance regressions by counting the resources that a decision and an idle cluster
 //! use. Unlike timings, these counts are stable on a busy machine.
 //!
-//! Three nodes run on simulated time with the real QUIC transport. The test covers the path from
-//! routing to the reply, and excludes the listeners. It estimates system calls by counting
-//! datagrams, syncs and wake-ups in the simulator. The allocation counts include the simulated
-//! network and disks.
+//! Three nodes run on simulated time with the real QUIC transport. The test covers a request from
+//! its routing to its reply, and excludes the servers that accept client connections. It estimates
+//! system calls by counting datagrams, disk syncs and wake-ups in the simulator. The allocation
+//! counts include the simulated network and disks.
 //!
-//! The allocator counts for the whole process, so this binary contains only one test. To see the
+//! Allocations are counted for the whole process, so this binary contains only one test. To see the
 //! counts, run `cargo test --workspace --test cost -- --nocapture`.
 
 use std::alloc::System;
@@ -48,8 +48,8 @@ const CEILINGS: [(Case, [f64; 6]); 3] = [
 const AGENTS: usize = 64;
 /// Pause before each case, in which leadership stabilizes and background tasks finish earlier work.
 const SETTLING: Duration = Duration::from_secs(15);
-/// Additional pause before the idle case, in which leaders add earlier decisions to the hourly
-/// aggregates. That work must not count as idle cost.
+/// Additional pause before the idle case. During the pause, leaders add the earlier decisions to
+/// their hourly statistics. That work must not count as idle cost.
 const SUMMING: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Clone, Copy)]

@@ -1,5 +1,6 @@
-//! Runs simulations inside the test process, without seeded runtimes or probes. The safety
-//! guarantees must not depend on either.
+//! Runs simulations inside the test process. Unlike the simulator binary, these runs do not seed
+//! Tokio's randomness or use probes (the simulator's hooks in production code). The safety
+//! guarantees must be met without either.
 
 use std::time::Duration;
 

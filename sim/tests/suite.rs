@@ -57,8 +57,9 @@ fn slow_ten_random_seeds_find_no_violation() {
 #[ignore = "slow: simulates sixteen runs"]
 fn slow_runs_with_a_runtime_per_node_find_no_violation_and_are_deterministic() {
     succeeds(&["fuzz", "--runtime", "per-node", "--from", "1", "--seeds", "10", "--seconds", "40"]);
-    // Running seed 1 advances Tokio's task id counter. This must not change the order in which a
-    // node's tasks are cancelled in the following run of seed 2.
+    // Tokio's task ids keep increasing across the runs in one process, so the run of seed 1 changes
+    // the task ids in the run of seed 2. This must not change the order in which a node's tasks are
+    // cancelled.
     let said =
         succeeds(&["verify-determinism", "--runtime", "per-node", "--from", "1", "--seeds", "3", "--seconds", "40"]);
     assert!(said.contains("3 of 3 seeds"), "{said}");
@@ -141,7 +142,8 @@ fn slow_scenarios_detect_injected_bugs_that_random_plans_rarely_trigger() {
     }
 }
 
-/// The end-to-end tests verify that the production binary does not contain this marker string.
+/// The end-to-end tests verify that the production binary does not contain this marker string. This
+/// test shows that their search would find the marker if simulator code were included.
 #[test]
 fn the_simulator_binary_contains_its_marker_string() {
     let bytes = std::fs::read(env!("CARGO_BIN_EXE_nethical-sim")).expect("the binary reads");

@@ -1,10 +1,12 @@
 //! Simulates agents whose actions need human approval, and the approvers who approve or deny them.
 //! Approvers sometimes answer late, answer twice or contradict each other.
 //!
-//! An agent submits an action that is escalated, waits, and then resubmits it to claim the
-//! approval. It may claim once or twice, before or after expiry, and for the same action or a
-//! different one. This module records contradictory responses. The checks verify everything else
-//! from the audit logs.
+//! An agent submits an action that needs approval, and waits. It then *claims* the approval by
+//! resubmitting the action with the approval's id. The agent may claim once or twice, before or
+//! after the approval expires, and for the approved action or a different one.
+//!
+//! This module only records responses that contradict an approver's answer. The simulator's checks
+//! verify everything else from the audit logs.
 
 use std::time::Duration;
 
@@ -64,8 +66,9 @@ impl Workload {
         action
     }
 
-    /// Claims an approval, usually for the approved action. Retries while the claim is not allowed,
-    /// up to three rounds, and sometimes claims the approval again after it was used.
+    /// Claims an approval, usually for the approved action. Makes up to three rounds of claims
+    /// until one claim is allowed. Sometimes it continues after that, to claim an approval that was
+    /// already used.
     async fn claim(&self, number: u32, asked: &Action, id: DecisionId, rng: &mut ChaCha12Rng) {
         for _ in 0..3 {
             self.fleet.clock().sleep(Duration::from_millis(rng.random_range(300..4_000))).await;

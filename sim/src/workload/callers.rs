@@ -1,8 +1,8 @@
 //! Creates and revokes API keys, and continuously checks how every node authenticates them.
 //!
 //! Once the creation of a key is acknowledged, no node may reject the key as unknown. Once its
-//! revocation is acknowledged, no node may accept the key again. A node may always respond that its
-//! control state is not up to date.
+//! revocation is acknowledged, no node may accept the key again. A node may always respond that it
+//! cannot check the key because its copy of the cluster's configuration is out of date.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,8 +25,9 @@ use crate::plan::tenants::SPREAD;
 use crate::trace::Field;
 use crate::world::Fleet;
 
-/// Interval between two polls of all nodes. It is shorter than most latencies between nodes,
-/// because a returning node may have stale control state only until it receives its next response.
+/// Interval between two polls of all nodes. A node that returns after an outage may have an
+/// outdated list of API keys, but only until it receives its next response from another node. To
+/// catch that short period, the interval is shorter than most latencies between nodes.
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 /// The API keys of a run by id, each with its acknowledged state. Clones share the same map.

@@ -1,5 +1,6 @@
-//! Requests erasures and verifies them. The earlier records of an erased data subject must be
-//! unreadable, and once the erasure is complete, no disk may store a key that decrypts them.
+//! Requests the erasure of agents and verifies the result. The earlier audit records of an erased
+//! agent must be unreadable. Once the erasure is complete, no disk may store a key that decrypts
+//! those records.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -56,15 +57,16 @@ impl Workload {
             }
             self.fleet.clock().sleep(POLL_INTERVAL).await;
         }
-        // A partition without new records since the previous erasure had no key to destroy.
+        // Check only the partitions in which the agent has new records since its previous erasure.
+        // The other partitions had no encryption key to destroy.
         let groups: BTreeSet<GroupId> = fresh.iter().map(|id| id.log.group).collect();
         self.check_keys_erased(&groups, &before).await;
         self.check_index_erased(&agent, rng).await;
     }
 
-    /// Checks the response to an erasure request against the legal holds. The request must not be
-    /// accepted while a legal hold is certainly active, and may be refused for a legal hold only if
-    /// one might be active.
+    /// Checks the response to an erasure request against the legal holds, which forbid erasure. The
+    /// cluster must not accept the request while a legal hold is certainly active. It may give a
+    /// legal hold as the reason for a refusal only if one might be active.
     fn check_legal_holds(&self, agent: &str, begun: Duration, asked: Result<&ErasureView, &Problem>) {
         let what = match asked {
             Ok(view) if self.history.is_legally_held(agent, begun) => {
@@ -133,9 +135,9 @@ impl Workload {
         }
     }
 
-    /// Checks that no text index still contains the agent's words under an erased key. The disks of
+    /// Checks that no text index still contains words from the agent's erased records. The disks of
     /// stopped machines are included. If another erasure of the same agent is in progress, the
-    /// check is left to that erasure.
+    /// check is skipped, and runs when that erasure completes.
     async fn check_index_erased(&self, agent: &str, rng: &mut ChaCha12Rng) {
         let Some((_, running)) = self.fleet.running_nodes().into_iter().next() else { return };
         let view = running.handles.rules.view();
@@ -157,8 +159,9 @@ impl Workload {
         }
     }
 
-    /// Returns the node, log and key generation of each text index that contains the agent's words
-    /// under an erased key.
+    /// Finds the text indexes that still contain words from the agent's erased records. Returns the
+    /// node and audit log of each, and the generation of the agent's encryption key that the words
+    /// belong to.
     async fn leftover_index_words(&self, agent: KeyedId) -> BTreeSet<(NodeId, LogId, u32)> {
         let mut kept = BTreeSet::new();
         for node in self.fleet.nodes() {
@@ -176,8 +179,8 @@ impl Workload {
         kept
     }
 
-    /// Returns how often a data subject has been erased, according to the most up-to-date running
-    /// replica of `group`.
+    /// Returns how many times an agent or person has been erased, according to the most up-to-date
+    /// running replica of `group`.
     fn generation_of(&self, group: GroupId, id: &SubjectId) -> u32 {
         let of = |running: &RunningNode| {
             let replica = running.handles.replicas.partition(group)?;

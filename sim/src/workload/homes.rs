@@ -1,5 +1,8 @@
-//! Executes administrative operations on homes, and picks nodes for clients within their agents'
-//! residency.
+//! Executes administrative operations on homes, and picks the nodes to which clients send their
+//! requests.
+//!
+//! A *home* is a named set of partitions, and its *residency* is the set of regions in which its
+//! data must stay. Clients usually use a node within the residency of their agent's home.
 
 use rand::RngExt;
 use rand::seq::IndexedRandom;
@@ -15,8 +18,8 @@ use nethical_protocol::topology::home::HomeSpec;
 
 use super::Workload;
 
-/// Of the calls that pick a node outside the residency, one in this many is actually sent to that
-/// node.
+/// When a client picks a node outside the residency, only one in this many requests is actually
+/// sent to that node.
 const OUTSIDE_EVERY: u32 = 8;
 
 impl Workload {
@@ -35,8 +38,8 @@ impl Workload {
     }
 
     /// Returns `true` if `node` must serve the agent's requests instead of redirecting them. This
-    /// uses the cluster's topology instead of the plan, because an operation that widens a
-    /// residency may have failed.
+    /// reads the residency from the cluster instead of the plan, because a planned operation that
+    /// adds a region to the residency may have failed.
     pub fn must_serve(&self, node: NodeId, tenant: &str, agent: &str) -> bool {
         let topology = self.fleet.newest_topology();
         let home = self.fleet.homes().of_agent(tenant, agent);

@@ -1,8 +1,9 @@
-//! Rotates signing keys, and checks the checkpoints that nodes publish during the rotation.
+//! Rotates signing keys, and checks the audit log checkpoints that nodes publish during the
+//! rotation.
 //!
-//! A checkpoint must never be signed by a key that was never active. Once every node must have
-//! learned that a key is retired, a checkpoint must also have a signature from a key that is not
-//! retired.
+//! A checkpoint must never be signed by a key that was never active. After a key is retired, the
+//! nodes have a limited time to learn of this. From then on, every checkpoint needs at least one
+//! signature from a key that is not retired.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -31,8 +32,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(700);
 /// Maximum number of polls in total, and the number of polls after a rotation has completed.
 const POLLS_MAX: usize = 60;
 const POLLS_AFTER_ROTATION: usize = 12;
-/// Grace period after the revocation bound, in which a checkpoint that was signed earlier may still
-/// be in flight.
+/// Additional time for which a retired key's signature is tolerated after all nodes must have
+/// learned of the retirement. A checkpoint that was signed earlier may still be in flight.
 const IN_FLIGHT_GRACE: Duration = Duration::from_secs(4);
 
 /// The cluster's public signing keys, each with the time at which it was first seen as retired.
@@ -115,8 +116,8 @@ impl Workload {
         })
     }
 
-    /// Records the signing keys from each running node's cached control state and from its control
-    /// group replica.
+    /// Adds the signing keys that the running nodes know to `seen`. They are read from each node's
+    /// cached configuration and from its replica of the control group.
     fn record_keys(&self, seen: &mut KnownKeys) {
         let now = self.now();
         for (_, running) in self.fleet.running_nodes() {
@@ -156,8 +157,8 @@ impl Workload {
     }
 }
 
-/// Treats a refused rotation as a success, because the cluster refuses a rotation while another
-/// rotation or its overlap period is in progress.
+/// Treats a refused rotation as a success. The cluster is right to refuse while an earlier rotation
+/// is in progress, including the overlap period in which both keys sign.
 fn accept_in_progress(problem: Problem) -> Result<VerifierKeys, Problem> {
     if problem.code == Code::InvalidChange { Ok(VerifierKeys::default()) } else { Err(problem) }
 }

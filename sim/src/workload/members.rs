@@ -54,8 +54,9 @@ impl Workload {
         });
         let invitation = invited.await?;
         sometimes!(true, "a node was invited");
-        // An earlier invitation whose response was lost may have used the intended node id. Start
-        // the node only if the assigned id belongs to a machine in the same region and zone.
+        // The node may have received an unexpected id, because an earlier invitation whose response
+        // was lost may have taken the intended id. Start the node only if the assigned id belongs
+        // to a machine in the invitation's region and zone.
         if nodes.get(invitation.node.0 as usize - 1).is_some_and(|node| node.region == *region && node.zone == *zone) {
             self.fleet.admit(invitation.node);
         }
@@ -89,9 +90,12 @@ impl Workload {
     /// machine.
     async fn leave(&self, node: u64, order: MemberOperation, rng: &mut ChaCha12Rng) -> Result<(), Problem> {
         if let Err(problem) = self.order_member(node, order, rng).await {
-            // If the removal was already in effect, refusing it is a bug, and other checks report
-            // the leftover node. However, an attempt with an unknown outcome may legitimately take
-            // effect after its retry was refused, so wait and look again.
+            // The removal request failed. An earlier attempt with an unknown outcome may still take
+            // effect, so wait and check again whether the node is leaving.
+            //
+            // If the node was already leaving, the cluster should not have refused the request. In
+            // that case, return the error and let other checks report that the node was never
+            // removed.
             let was_leaving = self.is_leaving(node);
             self.fleet.clock().sleep(LATE_ADMIN_OP_MAX).await;
             if was_leaving || !self.is_leaving(node) {
@@ -127,8 +131,8 @@ impl Workload {
         Err(Problem::new(Code::OutcomeUnknown, "the node has not left the cluster"))
     }
 
-    /// Declares a node lost although it may still be running. The node must learn of this as soon
-    /// as it reaches the other nodes.
+    /// Declares a node permanently lost, although it may still be running. The node must learn of
+    /// its removal as soon as it reaches the other nodes.
     async fn forget(&self, node: NodeId, rng: &mut ChaCha12Rng) -> Result<(), Problem> {
         self.order_member(node.0, MemberOperation::Forget, rng).await?;
         sometimes!(self.fleet.node(node).is_some(), "a node was declared lost while it ran");
@@ -136,7 +140,8 @@ impl Workload {
         Ok(())
     }
 
-    /// Checks that a removed node no longer stores a log, snapshot or segment of any group.
+    /// Checks that a removed node no longer stores a log, snapshot or audit segment of any Raft
+    /// group.
     async fn check_empty(&self, node: NodeId) {
         let disk = self.fleet.disk(node);
         let groups = std::iter::once(GroupId::CONTROL).chain(self.fleet.partitions());

@@ -1,5 +1,5 @@
-//! Executes the administrative operations of a plan at their scheduled times. These include holds,
-//! releases, and changes to limits, quarantine rules and policies.
+//! Executes the administrative operations of a plan at their scheduled times. The operations place
+//! and lift holds (kill switches), and change limits, quarantine rules and policies.
 
 use std::time::Duration;
 
@@ -191,9 +191,9 @@ impl Workload {
     }
 }
 
-/// Starts a canary of the stricter policy for `percent` percent of agents, or ends the canary if
-/// `percent` is 0. Rolls back only if a canary is active, because a second rollback would also
-/// revert the active policy.
+/// Activates the stricter policy as a canary for `percent` percent of agents. If `percent` is 0,
+/// ends the canary with a rollback. The rollback is skipped if no canary is active, because it
+/// would then revert the active policy.
 async fn set_canary(
     service: nethical_cluster::service::ClusterService,
     stricter: String,

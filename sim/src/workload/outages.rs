@@ -1,8 +1,9 @@
-//! Checks that agents keep receiving decisions during the loss of a zone, a region or some nodes,
-//! provided that their homes survive that loss according to the topology.
+//! Checks that agents keep receiving decisions during the loss of a zone, a region or some nodes.
+//! An agent is checked only if the cluster's topology says that the agent's home (its set of
+//! partitions) survives that loss.
 //!
-//! The guarantee covers only an outage that hits a converged cluster while no other fault is
-//! active, so other outages are not checked.
+//! The guarantee covers only an outage that starts while the cluster is stable and no other fault
+//! is active, so other outages are not checked.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -26,8 +27,9 @@ const PAUSE: Duration = Duration::from_millis(400);
 /// Client number under which the requests during an outage appear in traces.
 const CLIENT: u32 = 2_000;
 
-/// Returns the outages that the `survival` check evaluates. An outage qualifies if the fleet has
-/// homes, no other fault overlaps it, and it lasts longer than the longest permitted stall.
+/// Returns the outages that the `survival` check evaluates. An outage qualifies if the plan defines
+/// homes, no other fault overlaps the outage, and the outage lasts longer than a request is allowed
+/// to wait.
 pub fn judged(plan: &Plan) -> impl Iterator<Item = &Entry> {
     plan.faults.iter().filter(|entry| {
         let is_outage = matches!(entry.fault, Fault::Power { .. } | Fault::ZoneLost { .. } | Fault::RegionLost { .. });
@@ -40,16 +42,16 @@ pub fn judged(plan: &Plan) -> impl Iterator<Item = &Entry> {
 }
 
 impl Workload {
-    /// Sends requests throughout an outage, for one agent of each tenant in each home that should
-    /// survive it. Reports a violation if a request stalls for too long.
+    /// Sends requests throughout an outage, and reports a violation if a request waits too long. It
+    /// uses one agent per tenant in each home that should survive the outage.
     pub async fn watch_outage(self, entry: Entry) {
         self.fleet.clock().reach(Duration::from_millis(entry.at_ms.saturating_sub(1))).await;
         let Some(topology) = self.fleet.newest_topology().filter(|topology| self.is_at_rest(topology)) else { return };
         let lost: Vec<NodeId> = entry.fault.nodes(self.fleet.spec()).into_iter().map(NodeId).collect();
         let mut agents = BTreeMap::new();
         for (tenant, count) in self.agents() {
-            // The tenant's default home must survive too, because it contains the parent partitions
-            // of the tenant's shared limits.
+            // The tenant's default home must survive too, because partitions in that home grant the
+            // leases for the tenant's shared limits.
             if survives(&topology, self.work.homes.tenant(tenant).default_home_name(), &lost) {
                 let named = (0..count).map(agent_name);
                 agents.extend(named.map(|agent| ((tenant, self.fleet.homes().of_agent(tenant, &agent)), agent)));

@@ -49,8 +49,9 @@ impl Workload {
         }
     }
 
-    /// Checks that each entry contains its own body. The client that sent the request in the body
-    /// must have received this entry's decision id.
+    /// Checks that no audit entry was returned with the body of another entry. The body contains a
+    /// request id, and the client that sent that request must have received this entry's decision
+    /// id.
     fn check_against_history(&self, entries: &[EntryView]) {
         let operations = self.history.operations();
         for entry in entries {

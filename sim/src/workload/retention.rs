@@ -1,5 +1,5 @@
-//! Sets retention periods and legal holds, and verifies them. Expired bodies must stay expired, and
-//! records under a legal hold must not be erased.
+//! Sets retention periods and legal holds, and verifies them. An audit record's body must stay
+//! unreadable once it has expired, and records under a legal hold must not be erased.
 
 use std::time::Duration;
 
@@ -55,7 +55,8 @@ impl Workload {
         let spec = LegalHoldRequest {
             tenant: SPREAD.to_owned(),
             agent: Some(agent.clone()),
-            // A unique reason makes this a separate hold instead of a repetition of an earlier one.
+            // Use a unique reason, so that the cluster creates a new legal hold instead of treating
+            // the request as a repeat of an earlier one.
             reason: format!("file {number}"),
             ..LegalHoldRequest::default()
         };

@@ -1,5 +1,6 @@
-//! Simulates a prompt injection attack on an agent. Checks that taint tracking remembers the origin
-//! of an email address, even if the leader changes or the agent moves to another partition.
+//! Simulates a prompt injection attack on an agent. Checks that the cluster remembers that an email
+//! address came from untrusted content (taint tracking), even if the leader changes or the agent
+//! moves to another partition.
 
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
-//! Simulates clients that settle reservations. A client may report its usage, release the
-//! reservation, repeat or contradict its report, or never report at all. `check/reservation.rs`
-//! verifies the results.
+//! Simulates clients that reserve tokens before an action and settle the reservation afterwards. A
+//! client may report its usage, release the reservation, repeat or contradict its report, or never
+//! report at all. `check/reservation.rs` verifies the results.
 
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
 //! Builds the limits that agents in all partitions share, and the optional limits of the
-//! single-partition tenant. Each kind of shared limit is leased to the partitions in a different
-//! way.
+//! single-partition tenant. A shared limit is divided among the partitions as leases, and each kind
+//! of limit is divided in a different way.
 
 use nethical_protocol::control::{KeyPart, LimitKind, LimitSpec, Overrun};
 use nethical_protocol::decision::LimitMode;
@@ -38,7 +38,8 @@ pub fn limits(work: &WorkSpec) -> Vec<LimitSpec> {
     all.into_iter().flatten().collect()
 }
 
-/// Returns the optional limits of the single-partition tenant, which excludes its main budget.
+/// Returns the optional limits of the single-partition tenant. The tenant's main budget is not one
+/// of them.
 pub fn house(house: &HouseSpec) -> Vec<LimitSpec> {
     let day = |cap| LimitKind::Budget { cap, window_s: 86_400 };
     let coins = |cap| limit("coins", SINGLE, COINS, day(cap), KeyPart::Tenant);

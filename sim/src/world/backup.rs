@@ -37,8 +37,8 @@ pub(super) struct SimBackup {
 }
 
 impl SimBackup {
-    /// Creates an empty object store. It is also configured as the dedicated store of every home,
-    /// regardless of the home's residency.
+    /// Creates an empty object store. If the plan has a backup, this store is also configured as
+    /// every home's own backup store, even for homes whose data must stay in other regions.
     pub fn new(plan: &Plan, clock: SimClock, trace: Trace) -> Self {
         let homes = plan.fleet.initial_homes().into_iter().map(|home| home.name);
         let homes = homes.chain(plan.work.created_homes().map(|home| home.name.clone()));
@@ -60,7 +60,7 @@ impl SimBackup {
         self.restored.get().cloned()
     }
 
-    /// Returns the backup store handles for one incarnation of a node, or `None` if the plan has no
+    /// Returns the backup store handles for a node that is starting, or `None` if the plan has no
     /// backup.
     pub fn attach(&self, node: NodeId, scope: &Scope) -> Option<BackupStores> {
         let location = self.location.as_ref()?;

@@ -1,5 +1,6 @@
-//! Simulates an operator who mistakenly attaches the disk of the corresponding node from a test
-//! cluster. That cluster has the same name and keys, but a different cluster id.
+//! Simulates an operator who mistakenly gives a node the disk of the corresponding node in a test
+//! cluster. The test cluster has the same name and keys as the real cluster, but a different
+//! cluster id.
 
 use std::sync::Arc;
 

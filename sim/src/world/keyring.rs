@@ -23,7 +23,7 @@ const REPLACED_IN: Duration = Duration::from_millis(8);
 #[derive(Clone)]
 pub struct SimKeyring {
     held: Arc<Mutex<Keyring>>,
-    /// All cosigning seeds that were ever written to the file.
+    /// The seeds (private keys) of all cosigning keys that were ever written to the file.
     cosigning_seeds: Arc<Mutex<Vec<[u8; 32]>>>,
     clock: SimClock,
 }
@@ -47,7 +47,7 @@ impl SimKeyring {
         self.held.lock().clone()
     }
 
-    /// Returns all cosigning seeds that were ever written to the file.
+    /// Returns the seeds (private keys) of all cosigning keys that were ever written to the file.
     pub fn cosigning_seeds(&self) -> Vec<[u8; 32]> {
         self.cosigning_seeds.lock().clone()
     }

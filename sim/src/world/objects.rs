@@ -1,6 +1,6 @@
 //! A simulated object store that all nodes share and that machine failures do not affect. Faults
 //! can make it unreachable, slow or unreliable, and can delete or corrupt objects. If a node
-//! crashes during a put, a random choice decides whether the put takes effect.
+//! crashes while it uploads an object, a random choice decides whether the upload takes effect.
 //!
 //! Random numbers come from the store's own generator, or from the generator of the fault that
 //! damages an object. The store does not verify the objects that it returns, so the cluster must
@@ -86,7 +86,7 @@ impl SimStore {
         Self { inner: Arc::new(Inner { clock, trace, state: Mutex::new(state) }) }
     }
 
-    /// Returns a handle to the store for one incarnation of a node.
+    /// Returns a handle to the store for a node that is starting.
     pub fn attach(&self, node: NodeId, scope: Scope) -> Arc<dyn ObjectStorage> {
         Arc::new(Attached { store: self.clone(), node, scope })
     }
@@ -180,8 +180,8 @@ enum Change {
     Remove(String),
 }
 
-/// A change that has not reached the store yet. If it is dropped early, for example because the
-/// node crashed, `arrives` determines whether it is still applied.
+/// A write or deletion that has not reached the store yet. If this value is dropped before then,
+/// for example because the node crashed, `arrives` determines whether the change is still applied.
 struct InFlightChange {
     store: SimStore,
     node: NodeId,
@@ -205,7 +205,7 @@ impl Drop for InFlightChange {
     }
 }
 
-/// The handle through which one incarnation of a node accesses the store.
+/// The handle through which a node accesses the store until the node stops.
 struct Attached {
     store: SimStore,
     node: NodeId,
@@ -342,7 +342,8 @@ mod tests {
         let outcomes = |seed| {
             let (store, objects) = store(seed);
             for number in 0..40 {
-                // Poll the put once so that it is in flight, and then drop it.
+                // Poll the `put` future once so that the upload is in flight, and then drop the
+                // future.
                 assert!(objects.put(&format!("{number}"), Bytes::new()).now_or_never().is_none());
             }
             store.all().into_keys().collect::<Vec<_>>()

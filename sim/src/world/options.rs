@@ -35,13 +35,14 @@ impl Fleet {
             proxies: Vec::new(),
             public_url: String::new(),
             has_http_tls: false,
-            // Plans that test tiering override these ages with knobs.
+            // The ages at which audit segments move to the next storage tier. Plans that test these
+            // moves override the ages.
             warm_after_s: 7 * 24 * 60 * 60,
             cold_after_s: 30 * 24 * 60 * 60,
             archive_after_s: 400 * 24 * 60 * 60,
             copy_bytes_per_s: 1024 * 1024,
-            // A restored cluster has no witness, because the witness is configured only for the log
-            // of the first era.
+            // A restored cluster has no witness. A restore starts a new log, and the witness is
+            // configured only for the log from before the restore.
             witnesses: restored.is_none().then(|| self.inner.witness.config()).into_iter().collect(),
             clock_jump_max_s: 2 * 24 * 60 * 60,
             backup: self.inner.backup.location(),

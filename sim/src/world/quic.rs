@@ -140,8 +140,8 @@ fn authority() -> CertificateParams {
     params
 }
 
-/// Returns the parameters of a node's certificate. The transport requires the node's name, and key
-/// usages for both server and client authentication.
+/// Returns the parameters of a node's certificate. The transport requires that the certificate
+/// contains the node's name and allows both server and client authentication.
 fn leaf(node: NodeId) -> Result<CertificateParams, rcgen::Error> {
     let mut params = CertificateParams::new(vec![format!("node-{node}.nethical")])?;
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];

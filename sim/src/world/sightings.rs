@@ -1,9 +1,11 @@
-//! Records on which nodes the data of each home and partition was observed, for the `residency`
-//! check.
+//! Records on which nodes the data of each home (a named set of partitions) and each partition was
+//! observed. The `residency` check uses this to verify that a home's data stays in the permitted
+//! regions.
 //!
 //! The observer wraps each node's transport, so it does not depend on anything that the cluster
-//! reports. It identifies a message's home by the marker in a request id, and the partition of a
-//! Raft message by its group id. Transports are not wrapped in runs without a residency.
+//! reports. Simulated clients put a marker for their agent's home into each request id, and the
+//! observer searches messages for these markers. It identifies the partition of a Raft message by
+//! the Raft group id. Transports are not wrapped if no home is restricted to certain regions.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,8 +32,8 @@ pub enum Owner {
     Group(GroupId),
 }
 
-/// The first observation of an owner's data on a node. Residencies only widen, so if the first
-/// observation is allowed, all later ones are allowed too.
+/// The first observation of an [`Owner`]'s data on a node. Regions are never removed from a home's
+/// residency, so if the first observation is allowed, all later ones are allowed too.
 #[derive(Debug, Clone)]
 pub struct ResidencyObservation {
     /// Time of the observation, on the simulator's clock without skew.
@@ -96,7 +98,7 @@ impl ResidencyObservations {
     }
 }
 
-/// Returns the group that owns a snapshot file (`snap/7.snap`) or an audit segment
+/// Returns the Raft group that owns a snapshot file (`snap/7.snap`) or an audit segment
 /// (`audit/00007-1/…`).
 fn group_of_file(path: &str) -> Option<GroupId> {
     let number = match path.split('/').collect::<Vec<_>>()[..] {

@@ -1,10 +1,11 @@
 //! A simulated network that delivers complete messages instead of datagrams. It provides an
 //! in-memory [`Transport`] for each node.
 //!
-//! Each lane from one node to another is an ordered queue. The current state of the [`Link`]
-//! determines whether a message is delayed, dropped or duplicated. Cutting a link also drops the
-//! messages that are in flight. A transport belongs to one incarnation of a node and stops working
-//! when that incarnation ends.
+//! A *lane* is a class of traffic, such as heartbeats or log replication. Each lane from one node
+//! to another is an ordered queue. The current state of the [`Link`] determines whether a message
+//! is delayed, dropped or duplicated. Cutting a link also drops the messages that are in flight. A
+//! transport belongs to one *incarnation* of a node (one lifetime of its process), and stops
+//! working when that incarnation ends.
 //!
 //! A caller gets `NotSent` only if there is no connection and none can be established. If a
 //! connection broke so recently that it has not timed out yet, the call is sent and may fail with
@@ -134,8 +135,8 @@ impl Network {
         *self.inner.state.lock() = State::of(crate::engine::rng::fork(0, "ended"));
     }
 
-    /// Sends a message and returns a receiver for the response. The error explains why the message
-    /// could not be sent.
+    /// Sends a message and returns a channel on which the response arrives. The error explains why the
+    /// message could not be sent.
     fn post(
         &self,
         transport: &SimTransport,

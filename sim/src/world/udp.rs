@@ -1,11 +1,11 @@
-//! A simulated UDP network that provides sockets for quinn.
+//! A simulated UDP network that provides sockets for quinn, the QUIC library.
 //!
 //! Without faults, datagrams arrive in order, after the link's latency plus a small random delay.
 //! Faults drop, duplicate and reorder datagrams, and limit bandwidth. Cutting a link also drops the
 //! datagrams that are in flight.
 //!
-//! A node keeps its address across restarts, so in-flight datagrams reach its next incarnation if
-//! that is already listening. The socket of a dead incarnation can neither send nor receive.
+//! A node keeps its address across restarts, so in-flight datagrams reach the restarted node if it
+//! is already listening. A socket from before the restart can neither send nor receive.
 //!
 //! The trace records the times and sizes of datagrams, but not their contents.
 
@@ -239,7 +239,7 @@ enum Received {
     Until(Duration),
     /// No datagram has arrived, and none is in flight.
     Nothing,
-    /// The socket belongs to a dead incarnation and will never receive anything.
+    /// The node that created the socket has stopped, so the socket will never receive anything.
     Never,
 }
 
@@ -298,7 +298,7 @@ impl State {
     }
 }
 
-/// The UDP socket of one incarnation of a node.
+/// The UDP socket of a node. It works until the node stops.
 pub struct SimSocket {
     network: UdpNetwork,
     node: NodeId,

@@ -1,6 +1,6 @@
-//! Simulates an external witness. It never loses the checkpoints that it has cosigned, but it is
-//! slow, loses requests and responses, and is unavailable for seconds at a time. It has its own
-//! random number generator.
+//! Simulates a witness, an external service that checks and cosigns checkpoints of the audit trail.
+//! It never loses the checkpoints that it has cosigned, but it is slow, loses requests and
+//! responses, and is unavailable for seconds at a time. It has its own random number generator.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -23,8 +23,8 @@ pub(super) fn seeded() -> Arc<CryptoProvider> {
     Arc::new(CryptoProvider { kx_groups: vec![&ScopedX25519], secure_random: &ScopedRng, ..ring })
 }
 
-/// Returns random bytes from the generator of the current task's scope. Fails outside a scope,
-/// because every handshake must run inside one.
+/// Returns random bytes from the seeded generator of the current task's `Scope` (the set of tasks
+/// of one node). Fails if the task has no scope, because every handshake must run inside one.
 fn drawn<const LENGTH: usize>() -> Result<[u8; LENGTH], GetRandomFailed> {
     let mut bytes = [0; LENGTH];
     ScopedRng.fill(&mut bytes)?;
