@@ -22,8 +22,8 @@ use crate::turn::ClusterPermit;
 /// How long a cluster may take to become ready. It is generous because the host may be busy.
 const READY_WAIT: Duration = Duration::from_secs(90);
 
-/// Number of consecutive ports for up to ten nodes. Node k uses the offsets k (HTTP), 10 + k (QUIC)
-/// and 110 + k (peers).
+/// Number of consecutive ports that are reserved for a cluster of up to ten nodes. Node k uses the
+/// offsets k (HTTP), 10 + k (QUIC) and 110 + k (peers).
 const CLUSTER_PORTS: u16 = 121;
 /// Offset of a port in the cluster's reserved range that no node uses.
 const SPARE_PORT: u16 = 8;
@@ -98,8 +98,8 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Starts three nodes on free ports. Each node has its own region and home, so all agents of a
-    /// tenant are in one partition.
+    /// Starts three nodes on free ports. Each node has its own region, and each region has its own
+    /// home (set of partitions). In this layout, all agents of a tenant are in one partition.
     pub fn start() -> anyhow::Result<Self> {
         Self::start_with(|_| Vec::new())
     }
@@ -297,8 +297,8 @@ impl Cluster {
 
     /// Returns `false` if the process has exited, even if its parent has not reaped it yet.
     fn is_running(&self, pid: rustix::process::Pid) -> bool {
-        // The main thread can exit before the other threads, which still hold the sockets and the
-        // lock.
+        // Count the threads too. The main thread can exit before the other threads, which keep the
+        // node's sockets and file lock open.
         let threads = std::fs::read_dir(format!("/proc/{}/task", pid.as_raw_nonzero())).map_or(0, Iterator::count);
         threads > 1 || !matches!(state(pid), None | Some('Z' | 'X'))
     }

@@ -14,7 +14,7 @@ pub struct ClientResponse {
     pub request_id: String,
     /// Id of the decision, which also identifies the position of its audit record.
     pub decision_id: String,
-    /// Leaf hash that the client received.
+    /// Hash of the decision's leaf in the audit log's Merkle tree, as the client received it.
     pub leaf_hash: String,
     /// Whether the action was allowed.
     pub allowed: bool,

@@ -16,8 +16,8 @@ pub mod machines;
 pub mod shared;
 pub mod turn;
 
-/// Computes the RFC 6962 hash of a base64-encoded leaf and returns it as hex. The implementation is
-/// independent of the code under test.
+/// Computes the RFC 6962 hash of a base64-encoded Merkle tree leaf and returns it as hex. The
+/// implementation is independent of the code under test.
 pub fn leaf_hash(leaf: &str) -> String {
     let bytes = base64::engine::general_purpose::STANDARD.decode(leaf).unwrap_or_default();
     hex::encode(Sha256::new_with_prefix([0]).chain_update(bytes).finalize())

@@ -84,8 +84,8 @@ impl Carrier {
         action.check_bounds().is_ok().then_some(action)
     }
 
-    /// Returns a final action that exercises the state which the session has recorded, for example
-    /// by running the file that was written.
+    /// Returns a final action that makes the analyser use what it recorded earlier in the session.
+    /// For example, the action runs the file that was written.
     fn follow_up(self) -> Option<Action> {
         match self {
             Self::File { command, .. } => Some(tool_call("Bash", json!({ "command": command }).to_string())),
@@ -112,8 +112,8 @@ pub fn tool_call(tool: &str, args_json: String) -> Action {
     }
 }
 
-/// Evaluates the actions of an input in a new session with the default bundle. Unless `redaction`
-/// is `None`, their arguments are also redacted, as they would be for the audit trail.
+/// Evaluates the actions of an input in a new session with the default policy bundle. Unless
+/// `redaction` is `None`, their arguments are also redacted, as they would be for the audit trail.
 pub fn run(carriers: &[Carrier], redaction: Redaction, input: &[u8]) {
     let Some((carrier, text)) = select(carriers, input) else { return };
     let text = String::from_utf8_lossy(text);
@@ -130,7 +130,7 @@ pub fn run(carriers: &[Carrier], redaction: Redaction, input: &[u8]) {
     }
 }
 
-/// Builds one seed per text, each of which selects the carrier at index `carrier`.
+/// Builds one seed input per text. Each input selects the [`Carrier`] at index `carrier`.
 pub fn seeds<T: AsRef<str>>(carrier: usize, texts: &[T]) -> Vec<Vec<u8>> {
     texts.iter().map(|text| input_for(carrier, text.as_ref().as_bytes())).collect()
 }

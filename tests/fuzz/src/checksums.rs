@@ -16,7 +16,8 @@ use nethical_audit::segment::{HEADER_BYTES, RECORD_HEAD_BYTES, WarmFooter};
 
 /// Size of the header that precedes the payload of a write-ahead log (WAL) record.
 pub const WAL_HEADER_BYTES: usize = 32;
-/// Initial checksum value for WAL segment heads and high-water mark files.
+/// Initial checksum value for the head (first record) of a WAL segment, and for the high-water mark
+/// file, which stores the number of a batch that is known to be durable.
 const WAL_OPEN_SEED: u32 = 0x4E57_414C;
 /// Kind byte of the marker record that starts a WAL batch.
 const WAL_BATCH_MARK: u8 = 2;
@@ -43,7 +44,7 @@ pub fn trailing(bytes: &mut [u8]) {
     }
 }
 
-/// Fixes the checksum of a WAL high-water mark file or of a WAL segment head.
+/// Fixes the checksum of a WAL high-water mark file or of the first record in a WAL segment.
 pub fn wal_head(bytes: &mut [u8]) {
     wal_record(bytes, 0, WAL_OPEN_SEED);
 }
@@ -55,11 +56,12 @@ fn wal_record(bytes: &mut [u8], at: usize, seed: u32) -> Option<usize> {
     Some(end)
 }
 
-/// Fixes the checksums of the head, the records and the batches of a WAL segment.
+/// Fixes all checksums in a WAL segment: those of its head record, its other records and its
+/// batches.
 pub fn wal_segment(bytes: &mut [u8]) {
     let Some(mut at) = wal_record(bytes, 0, WAL_OPEN_SEED) else { return };
-    // The initial checksum value for records is derived from the epoch and the salt, which are
-    // adjacent in the head.
+    // The initial checksum value for records is derived from the segment's sequence number and
+    // random salt, which are adjacent in the segment's first record.
     let Some(seed) = bytes.get(24..40).map(crc32c) else { return };
 
     let mut marks = Vec::new();
@@ -80,7 +82,7 @@ pub fn wal_segment(bytes: &mut [u8]) {
     }
 }
 
-/// Fixes the checksum of the ledger inside a partition snapshot.
+/// Fixes the checksum of the ledger (the partition's state machine) inside a partition snapshot.
 pub fn ledger(bytes: &mut [u8]) {
     let Some(start) = bytes.windows(4).position(|window| window == b"NTHS") else { return };
     let Some(length) = u32_at(bytes, start + 8) else { return };
@@ -88,8 +90,8 @@ pub fn ledger(bytes: &mut [u8]) {
     store(bytes, start + 16, 0, &[start..start + 16, body..body + length]);
 }
 
-/// Fixes the checksums of a hot audit segment: its header, the records of its first frame, and its
-/// footer.
+/// Fixes the checksums of an audit segment in the hot storage tier. They cover its header, the
+/// records of its first frame, and its footer.
 pub fn hot_segment(bytes: &mut [u8]) {
     let Some(header) = bytes.get_mut(..HEADER_BYTES) else { return };
     trailing(header);
@@ -109,7 +111,8 @@ pub fn hot_segment(bytes: &mut [u8]) {
     }
 }
 
-/// Fixes the checksums of a warm audit segment: its footer and the compressed part of each frame.
+/// Fixes the checksums of an audit segment in the warm storage tier. They cover its footer and the
+/// compressed part of each frame.
 pub fn warm_segment(bytes: &mut [u8]) {
     footer(bytes);
     let Ok(mut decoded) = WarmFooter::decode_end(bytes) else { return };
@@ -134,7 +137,8 @@ fn footer(bytes: &mut [u8]) -> Option<()> {
     store(bytes, length_at + 4, 0, &[covered])
 }
 
-/// Fixes the checksums of an audit segment's seal and of the segment header inside the seal.
+/// Fixes the checksums of a segment seal and of the segment header inside the seal. A seal stores
+/// the hashes of a closed audit segment.
 pub fn segment_seal(bytes: &mut [u8]) {
     if let Some(header) = bytes.get_mut(8..8 + HEADER_BYTES) {
         trailing(header);
@@ -142,7 +146,7 @@ pub fn segment_seal(bytes: &mut [u8]) {
     trailing(bytes);
 }
 
-/// Fixes the checksums of the sections and the head of a search index.
+/// Fixes the checksums of a search index's header and sections.
 pub fn search_index(bytes: &mut [u8]) {
     let Some(presence_bytes) = u32_at(bytes, 12) else { return };
     let table_start = 16 + ZONE_BYTES;

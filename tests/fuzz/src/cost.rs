@@ -1,5 +1,5 @@
-//! The cost oracle, which fails any action, policy or message that would take more than 0.5 seconds
-//! of CPU time or 64 MB of heap in a release build.
+//! The cost oracle, which reports a fuzzing failure if processing an action, policy or message
+//! would take more than 0.5 seconds of CPU time or 64 MB of heap in a release build.
 //!
 //! Cost is also reported to libFuzzer as coverage. An input whose cost reaches a new power of two
 //! stays in the corpus even if it covers no new code, which steers the search towards expensive
@@ -14,7 +14,8 @@ use peakmem_alloc::{PeakMemAlloc, PeakMemAllocTrait};
 
 /// Maximum CPU time of one operation in a release build.
 const RELEASE_CPU_MAX: Duration = Duration::from_millis(500);
-/// Maximum heap growth during one operation. Instrumentation does not affect heap usage.
+/// Maximum heap growth during one operation. Unlike the CPU limit, it needs no adjustment for
+/// fuzzing builds, because instrumentation does not affect heap usage.
 const HEAP_BYTES_MAX: usize = 64_000_000;
 /// Estimated factor by which coverage counters, comparison tracing and debug assertions slow the
 /// code down.

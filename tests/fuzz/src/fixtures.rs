@@ -27,8 +27,8 @@ pub const PARTITION: GroupId = GroupId(7);
 pub const LOG: LogId = LogId { group: PARTITION, era: 1 };
 const ID: KeyedId = KeyedId([1; 16]);
 
-/// Runs a future on the current thread, so that the cost oracle measures its CPU time. Any tasks
-/// that it spawned are dropped afterwards.
+/// Runs a future on the current thread, because the `cost` module measures only this thread's CPU
+/// time. Any tasks that the future spawned are dropped afterwards.
 pub fn block_on<T>(work: impl Future<Output = T>) -> T {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
     runtime.expect("failed to build a runtime").block_on(work)
@@ -98,7 +98,7 @@ fn decide_command() -> DecideV1 {
     }
 }
 
-/// Returns the encoded leaf and the stored body of a sample audit record at `leaf_index`.
+/// Returns a sample audit record at `leaf_index`, as its encoded Merkle leaf and its stored body.
 pub fn audit_record(leaf_index: u64) -> (Vec<u8>, Vec<u8>) {
     let event = match leaf_index {
         0 => LeafEvent::EraOpened { old_size: 0, old_root: [0; 32] },
@@ -110,7 +110,7 @@ pub fn audit_record(leaf_index: u64) -> (Vec<u8>, Vec<u8>) {
     (leaf.encode(), body)
 }
 
-/// Returns the smallest possible closed audit segment, and its seal.
+/// Returns the smallest possible closed audit segment, and the seal that stores its hashes.
 pub fn hot_segment() -> (Vec<u8>, SegmentSeal) {
     let rules = SegmentRules { segment_leaves: TILE_LEAVES as u32, ..SegmentRules::RELEASED };
     let meta = SegmentMeta { rules, ..SegmentMeta::new(CLUSTER, LOG, 0) };

@@ -1,5 +1,5 @@
-//! The fuzzing harness, which connects a [`Target`] to libFuzzer, the cost oracle and the custom
-//! mutator.
+//! The fuzzing harness, which connects a [`Target`] to libFuzzer, the checks on CPU time and
+//! memory, and the custom mutator.
 //!
 //! See README.md for how to run the targets.
 

@@ -2,8 +2,9 @@
 //! and prints the results together with the test conditions.
 //!
 //! It runs three nodes of the release binary and a load generator, with every decision synced to
-//! disk and audited. After each load, it compares the client's journal with the audit trail. It
-//! makes no assertions about timing.
+//! disk and audited. The load generator writes the decisions that it receives to a journal. After
+//! each load test, the benchmark compares that journal with the audit trail. It makes no assertions
+//! about timing.
 #![allow(clippy::disallowed_methods, reason = "a bench is the outermost layer: it measures time and reads files")]
 
 use std::path::Path;
@@ -127,7 +128,7 @@ fn load(
     compare(cluster, &journal)
 }
 
-/// Compares the client's journal with the audit trail.
+/// Compares the load generator's journal of received decisions with the audit trail.
 fn compare(cluster: &Cluster, journal: &Path) -> anyhow::Result<()> {
     let journal = journal.to_string_lossy().into_owned();
     let (code, report) = cluster.cli(2, &["audit", "compare", &journal])?;

@@ -18,8 +18,9 @@ use serde_json::{Value, json};
 use nethical_tests::cluster::{Cluster, binary, pause};
 use nethical_tests::{required_path, shared};
 
-/// Timeout for the cluster log to contain a leaf for each audit log, and for the checkpoints to
-/// cover all decisions. A slow disk does not delay a checkpoint, but makes it cover fewer records.
+/// How long to wait until the cluster log contains a checkpoint of each audit log, and until the
+/// checkpoints cover all decisions. On a slow disk, a checkpoint is still published on time, but it
+/// may not cover the newest records.
 const GATHER_WAIT: Duration = Duration::from_secs(60);
 
 fn acceptance(name: &str) -> PathBuf {
@@ -151,7 +152,8 @@ fn all_believe(cluster: &Cluster, verifiers: &[Verifier], logs: &[String], cosig
     leaves
 }
 
-/// Waits until the cluster log contains a checkpoint of each audit log, and then verifies it.
+/// Waits until the cluster log, which collects the checkpoints of all partitions, contains a
+/// checkpoint of each audit log. Then verifies the cluster log.
 fn check_cluster_log(cluster: &Cluster, verifiers: &[Verifier], logs: &[String], cosigners: &[String]) {
     let (_, above) = cluster.cli(3, &["audit", "key", "vkey", "--cluster"]).expect("it runs");
     let above = strings(&above);
@@ -214,7 +216,8 @@ fn third_party_verifiers_accept_every_log_on_every_node_and_reject_tampering() {
     let programs = [go_verifier(directory.path()), rust_verifier()];
     let mut cluster = Cluster::start_in_zones().expect("a cluster");
     let verifiers = programs.map(|program| Verifier { program, token: cluster.token() });
-    // Submit enough actions that some logs exceed one tile and others do not.
+    // Submit enough actions that some logs fill more than one Merkle tree tile, while other logs
+    // stay within one tile.
     let decided: u64 = (0..8).map(|round| decide(&cluster, 1 + round % 3, 500)).sum();
     assert!(decided > 3_000, "{decided}");
     let (code, keys) = cluster.cli(1, &["audit", "key", "vkey"]).expect("it runs");
@@ -268,7 +271,8 @@ fn third_party_clients_are_governed() {
 fn hijacked_agentdojo_tasks_are_stopped_and_benign_tasks_are_not() {
     let cluster = Cluster::start().expect("a cluster");
     let mut script = Command::new(required_path("NETHICAL_AGENTDOJO"));
-    // Fix the hash seed, because some AgentDojo tools return sets, whose order depends on it.
+    // Set a fixed Python hash seed, because some AgentDojo tools return sets, whose order depends
+    // on that seed.
     script.arg("-B").arg(acceptance("hijacks.py")).arg(cluster.http(1)).env("PYTHONHASHSEED", "0");
     assert!(script.status().expect("Python runs").success(), "see the script's output above");
 }

@@ -1,11 +1,12 @@
-//! End-to-end tests for assigning homes to the agents of an existing tenant.
+//! End-to-end tests for assigning the agents of an existing tenant to homes (named sets of
+//! partitions).
 
 use serde_json::{Value, json};
 
 use nethical_tests::cluster::Cluster;
 
-/// Adds a home assignment rule to a tenant whose own home is `us-east-1`. Returns the HTTP status
-/// and the response body.
+/// Adds a rule that assigns `agents` to `home`, for a tenant whose default home is `us-east-1`.
+/// Returns the HTTP status and the response body.
 fn add_rule(cluster: &Cluster, tenant: &str, agents: &str, home: &str) -> (u16, Value) {
     let spec = json!({ "home": "us-east-1", "agent_homes": [{ "agents": agents, "home": home }] });
     cluster.send("PUT", 2, &format!("/v1/tenants/{tenant}"), spec.to_string().as_bytes()).expect("an answer")

@@ -1,6 +1,6 @@
 //! End-to-end test of an approval across a failover. An action is escalated, a person approves it,
-//! and the partition's leader is killed. The approved action must then be allowed exactly once,
-//! over QUIC.
+//! and the partition's leader is killed. When the approved action is then resubmitted over QUIC, it
+//! must be allowed exactly once.
 
 use serde_json::{Value, json};
 

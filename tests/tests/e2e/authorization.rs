@@ -85,8 +85,8 @@ impl Api {
         let rest = if path.starts_with("/log") { "entries/000" } else { "nethical/allow" };
         let values = [
             ("{tenant}", tenant),
-            // Release an agent that is not quarantined. Otherwise the result would also depend on
-            // who placed the hold.
+            // For the release operation, use an agent that is not quarantined. Otherwise the result
+            // would also depend on who quarantined the agent.
             ("{agent}", if path.ends_with("/release") { "idle" } else { "clerk" }),
             ("{decision_id}", &self.decision),
             ("{digest}", &"ab".repeat(32)),
@@ -112,9 +112,9 @@ impl Api {
     fn outcome(&self, key: &str, method: &str, path: &str, operation: &Value) -> char {
         let target = self.target(method, path, operation);
         let (status, answer) = self.send(key, method, &target, &body_of(method, path));
-        // Adapters and batch endpoints report errors inside a 200 response. Some successful
-        // responses, such as the list of refusals, contain error codes that are unrelated to this
-        // request, so those paths are excluded.
+        // Search the body for error codes, because adapters and batch endpoints report errors
+        // inside a 200 response. Some successful responses, such as the list of refused requests,
+        // contain error codes that are unrelated to this request, so those paths are excluded.
         let has = |code: &str| {
             answer.contains(code)
                 && (status != 200

@@ -146,7 +146,9 @@ fn lose_all_disks(store: Option<String>) -> Zoo {
 fn slow_a_cluster_without_disks_is_restored_and_restarted_and_restored_again() {
     let mut zoo = lose_all_disks(None);
     zoo.machines.kill("zoo2");
-    // Regression test: a new replica used to assign the current era to the first leaf of its log.
+    // Regression test. Each restore starts a new, numbered era of the audit log. A new replica used
+    // to treat the first record of its log as part of the current era, even if the record was
+    // written before the restore.
     zoo.ok("rm -r zoo2/node-3/data/*");
     zoo.machines.start("zoo2", ALL);
     zoo.until("nethical status -o json", HEALTHY);
@@ -308,8 +310,8 @@ fn a_revert_undoes_configuration_changes_but_keeps_holds_and_revocations() {
     zoo.ok("nethical policy put wrong.cedar --activate --force && nethical policy put wrong.cedar --activate --force --tenant bank");
     assert_eq!(zoo.verdict("other", "read"), "deny");
 
-    // A tenant administrator can revert only the settings that it has permission to change
-    // directly.
+    // A tenant administrator can revert only the settings that the administrator is also allowed to
+    // change directly.
     let key = zoo.json("nethical key create ann --role tenant-admin --tenant bank");
     let own = format!("NETHICAL_TOKEN={}; nethical cluster revert --to $TIME", key["key"].as_str().expect("a key"));
     let (code, printed) = zoo.run(&own);

@@ -5,8 +5,8 @@ use serde_json::Value;
 use nethical_tests::cluster::Cluster;
 use nethical_tests::shared;
 
-/// Runs a command with the given API key, or with the developer credential if `key` is `None`.
-/// Returns the exit code and the JSON output.
+/// Runs a command with the given API key. If `key` is `None`, it uses the admin token that
+/// `nethical dev` created. Returns the exit code and the JSON output.
 fn run(cluster: &Cluster, key: Option<&Value>, line: &str) -> (i32, Value) {
     let mut args: Vec<&str> = line.split(' ').collect();
     if let Some(key) = key {

@@ -1,5 +1,5 @@
-//! End-to-end tests under faults and overload. They run chaos plans, and let one tenant overload
-//! the cluster.
+//! End-to-end tests under faults and overload. They run chaos plans (schedules of faults under
+//! load), and let one tenant overload the cluster.
 
 use std::process::Stdio;
 use std::time::{Duration, Instant};
@@ -35,7 +35,8 @@ async fn slow_a_leader_is_killed_under_load_and_no_decision_is_lost() {
 async fn slow_no_decision_is_lost_when_one_of_three_distant_regions_fails() {
     let _turn = ClusterPermit::take();
     let mut plan = plans::find("three-regions").expect("a built-in plan");
-    // The host is busy, so the test checks only a lower bound on latency.
+    // Remove the upper limits on latency, because the host is busy. The test checks only a lower
+    // bound on latency.
     plan.round_s = 15;
     plan.load.rps = 30;
     plan.steps[0].at_s = 4;

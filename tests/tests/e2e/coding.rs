@@ -1,5 +1,6 @@
-//! Plays coding agent sessions through the hook endpoint. The tests check which tool calls are
-//! allowed, which require approval, and that the agent cannot tamper with Nethical.
+//! Replays scripted coding agent sessions through the endpoint that the agents' hooks call. The
+//! tests check which tool calls are allowed, which require approval, and that the agent cannot
+//! tamper with Nethical.
 
 use std::time::{Duration, Instant};
 
@@ -17,7 +18,7 @@ fn hook(cluster: &Cluster, agent: &str, mut event: Value) -> Value {
     cluster.post(1, &path, event.to_string().as_bytes()).expect("an answer").1
 }
 
-/// Plays one session from `coding.txt` and returns the steps whose result was unexpected.
+/// Replays one session from `coding.txt` and returns the steps whose result was unexpected.
 fn play(cluster: &Cluster, agent: &str, session: &str) -> Vec<String> {
     let mut input = Value::Null;
     let mut wrong = Vec::new();

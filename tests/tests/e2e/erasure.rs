@@ -1,6 +1,6 @@
 //! End-to-end tests for erasure. The main test erases an agent while one node is down. No node may
-//! return the agent's records, the erasure must report the missing node, and that node must destroy
-//! the agent's key when it restarts. All proofs must remain valid.
+//! return the agent's records, and the erasure's status must name the node that is down. That node
+//! must destroy the agent's encryption key when it restarts. All audit proofs must remain valid.
 
 use std::time::Duration;
 
@@ -104,8 +104,8 @@ fn slow_no_node_returns_erased_records_and_the_erasure_waits_for_a_dead_node() {
     let names = [0, 1].map(|at| (&listed["agents"][at]["agent"] == "bob-bot", &listed["agents"][at]["unnamed"]));
     assert_eq!(names, [(true, &Value::Null), (false, &json!(true))], "{listed}");
 
-    // Erasing a person affects the records of all agents. Records written after the erasure are
-    // kept.
+    // Erasing a person erases that person's records, whichever agent they belong to. Records
+    // written after the erasure are kept.
     let asked = erase(&cluster, 2, ["--person", "maria"]);
     until_erased(&cluster, 1, &asked["id"]);
     act(&cluster, 1, "ann-bot", "paul");

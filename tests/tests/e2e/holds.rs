@@ -1,5 +1,6 @@
-//! End-to-end tests for holds. A hold that matches no known target is refused in every scope. Holds
-//! are listed with their author and reason, and only an active hold can be lifted.
+//! End-to-end tests for holds (kill switches). A hold is refused if its target is unknown, whatever
+//! kind of target it has. Holds are listed with their author and reason, and only an active hold
+//! can be lifted.
 
 use serde_json::{Value, json};
 
@@ -22,8 +23,8 @@ fn say(cluster: &Cluster, agent: &str, name: &str, text: &str) -> Value {
     decision
 }
 
-/// Returns a test case for each scope: a hold request with a misspelt name, the corrected request,
-/// and the name that the error should suggest.
+/// Returns a test case for each kind of target: a hold request with a misspelt name, the corrected
+/// request, and the name that the error should suggest.
 fn misspelt() -> [(Value, Value, &'static str); 7] {
     let of = |scope: &str, name: &str| json!({ "scope": scope, "tenant": "airline", scope: name });
     [

@@ -1,5 +1,6 @@
-//! End-to-end tests for operating homes. They cover the `cluster home` commands and their errors,
-//! edited configuration files, dead nodes, and the ten region files in `config/`.
+//! End-to-end tests for operating homes (named sets of partitions). They cover the `cluster home`
+//! commands and their errors, edited configuration files, dead nodes, and the configuration files
+//! for ten regions in `config/`.
 
 use std::time::Duration;
 
@@ -43,7 +44,8 @@ fn decided_by(cluster: &Cluster, agent: &str) -> Option<u64> {
     answer["decision_id"].as_str().filter(|_| answer["allowed"] == true)?.split('.').next()?.parse().ok()
 }
 
-/// Returns the desired nodes of each partition in a home.
+/// Returns, for each partition in a home, the nodes on which the cluster wants to place its
+/// replicas.
 fn nodes_of(cluster: &Cluster, home: &str) -> Vec<Value> {
     let listed = cluster.get(1, "/v1/partitions").expect("the partitions");
     let own = listed["partitions"].as_array().into_iter().flatten().filter(|partition| partition["home"] == home);
@@ -133,8 +135,8 @@ fn slow_a_two_node_cluster_keeps_working_when_its_second_node_dies() {
     let cluster = Cluster::start_with(|_| vec!["--nodes=2".to_owned()]).expect("a cluster");
     succeed(&cluster, "tenant put shop --agent-home eu-*=eu-west-1");
     cluster.kill(2).expect("it ends");
-    // If node 1 had lost the control group or could no longer check its clock, it would start
-    // refusing requests within ten seconds.
+    // Keep sending requests for 15 seconds. If node 1 had lost contact with the control group or
+    // could no longer check its clock, it would start refusing requests within ten seconds.
     for second in 0..15 {
         assert!(decided_by(&cluster, "clerk").is_some() && decided_by(&cluster, "eu-clerk").is_some(), "at {second} s");
         pause(Duration::from_secs(1));

@@ -36,8 +36,8 @@ impl User {
 
     fn start(&self, command: &mut Command, input: &str) -> Output {
         command.env_clear().env("HOME", self.home()).env("PATH", self.home());
-        // With `CLAUDECODE` set, the CLI refuses changes immediately instead of waiting for
-        // confirmation on a terminal.
+        // `CLAUDECODE` tells the CLI that a coding agent is running it. The CLI then refuses
+        // changes immediately instead of waiting for confirmation on a terminal.
         command.env("CLAUDECODE", "1").stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.spawn().expect("it starts");
         child.stdin.take().expect("piped").write_all(input.as_bytes()).expect("written");
@@ -89,7 +89,8 @@ fn the_readme_command_lets_coding_agents_work_and_blocks_destructive_calls() {
     for (agent, settings, event, [shell, read, edit]) in AGENTS {
         user.succeed(&format!("{} {agent} --endpoint http://127.0.0.1:1,{}", readme_line(), cluster.http(1)));
         let ask = |tool: &str, input: Value| user.hook(settings, event, tool, input);
-        // An empty response defers to the coding agent's own permission settings.
+        // If the hook returns an empty response, the coding agent applies its own permission
+        // settings.
         let passes = json!({});
         for command in ["ls", "git status", "cargo test", "git add -A && git commit -m fix", "grep -rn total src"] {
             assert_eq!(ask(shell, json!({ "command": command })), passes, "{agent}: {command}");

@@ -125,7 +125,8 @@ fn users_log_in_with_a_browser_or_a_device_code_and_stay_logged_in_until_they_lo
     assert_eq!(person.run(&["auth", "whoami"]).1["name"], "anonymous");
     assert_eq!(who(&person.log_in_elsewhere()), ann);
 
-    // Removing the issuer invalidates its tokens, but logging out must still work.
+    // Removing the identity provider from the cluster invalidates the tokens that it issued, but
+    // logging out must still work.
     admin(&["auth", "issuer", "remove", "people"]);
     assert_eq!(person.run(&["auth", "logout"]).0, 0);
     assert_eq!(person.run(&["auth", "logout"]).0, 5, "the user is not logged in");

@@ -104,8 +104,9 @@ fn slow_a_running_development_cluster_grows_moves_groups_and_shrinks() {
     let (code, printed) = dev(&["add-node", "--region", "eu-west-1"]);
     assert_eq!((code, &printed["id"], &printed["region"]), (Some(0), &json!(4), &json!("eu-west-1")), "{printed}");
     let groups = || cluster.cli(1, &["cluster", "partition", "list"]).expect("it runs").1["partitions"].clone();
-    // The home of node 2 gets a second partition, which makes four partitions in total. Nodes 2 and
-    // 4 are in the same region, so they split that region's four replicas.
+    // Node 4 joins the region of node 2, so that region's home gets a second partition. The cluster
+    // then has four partitions, each with one replica in that region. Nodes 2 and 4 store two of
+    // those replicas each.
     let home = || cluster.get(1, "/v1/homes").expect("the homes")["homes"][1].clone();
     until("a partition for node 4", || home()["partitions"][1].is_u64());
     let (code, printed) = cluster.cli(1, &["status", "--wait=3m"]).expect("it runs");

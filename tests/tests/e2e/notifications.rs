@@ -116,8 +116,9 @@ fn approvers_are_notified_immediately_and_no_event_is_lost_in_a_failover() {
     std::fs::write(&receivers.flag, "").expect("written");
     let escalate_all = |agents: std::ops::Range<u32>| agents.map(|n| escalate(&cluster, &format!("a{n}"))).collect();
     let replicated: Vec<String> = escalate_all(0..20);
-    // The leader replicates its delivery cursor once per second. Wait, so that some deliveries fail
-    // before that replication and some after it when the leader is killed.
+    // Once per second, the leader replicates how far it has got in delivering notifications. Wait
+    // for that, so that the new leader must deliver failed notifications from both before and after
+    // the last such update.
     pause(Duration::from_millis(1_500));
     let newest: Vec<String> = escalate_all(20..40);
     cluster.kill(leader_of(&cluster, &id)).expect("killed");

@@ -61,7 +61,7 @@ fn slow_a_node_whose_configuration_contradicts_its_data_refuses_to_start_without
     cluster.restart(2).expect("with its own configuration the node goes on");
 }
 
-/// Returns the number of leaves covered by the signed checkpoint that a node stores for a
+/// Returns the number of audit records covered by the signed checkpoint that a node stores for a
 /// partition.
 fn signed(cluster: &Cluster, node: u16, group: u64) -> Option<u64> {
     let path = cluster.dir(node).join(format!("data/audit/{group:05}-1/checkpoint"));
@@ -80,8 +80,8 @@ fn a_graceful_shutdown_covers_every_entry_with_a_signed_checkpoint() {
     let output = nethical().args(["audit", "verify", "-o", "json", "--data"]).arg(cluster.data()).output();
     let report: Value = serde_json::from_slice(&output.expect("audit verify").stdout).expect("JSON");
     let logs = report["logs"].as_array().expect("logs");
-    // Skip the cluster log (group 1), which keeps receiving checkpoints from the other logs during
-    // shutdown.
+    // Skip the cluster log (Raft group 1). It collects the checkpoints of the other logs, so it
+    // keeps growing during shutdown.
     for log in logs.iter().filter(|log| log["partition"].as_u64() > Some(1)) {
         let group = log["partition"].as_u64().expect("a number");
         let most = (1..=3).filter_map(|node| signed(&cluster, node, group)).max();

@@ -9,8 +9,8 @@ use serde_json::{Value, json};
 use nethical_tests::cluster::Cluster;
 use nethical_tests::shared;
 
-/// Sends a request with the given API key, or with the developer credential if `key` is empty.
-/// Returns the HTTP status and the body.
+/// Sends a request with the given API key. If `key` is empty, it uses the developer token (the
+/// admin token that `nethical dev` created). Returns the HTTP status and the body.
 fn send(cluster: &Cluster, key: &str, method: &str, path: &str, body: &Value) -> (u16, Value) {
     let body = body.as_str().map_or_else(|| body.to_string(), str::to_owned);
     let key = if key.is_empty() { cluster.token() } else { key.to_owned() };
@@ -136,8 +136,8 @@ fn the_credential_determines_the_approver_name_the_permissions_and_who_may_lift_
     succeed(cluster, &root, "DELETE", "/v1/holds", &hold);
 }
 
-/// Checks that an approval is recorded under the name of the caller's credential. Only the
-/// developer credential may specify another approver name.
+/// Checks that an approval is recorded under the name of the caller's credential. Only a caller
+/// with the developer token may specify another approver name.
 fn check_approvers(cluster: &Cluster, operator: &str) {
     let policy = "@id(\"p\") permit(principal, action, resource);\n\
         @id(\"ask\") @verdict(\"escalate\") forbid(principal, action, resource == Tool::\"wire\");\n";

@@ -1,5 +1,5 @@
-//! End-to-end tests for the lifecycle of a policy bundle, from validation and activation to
-//! replaying a candidate against recorded decisions.
+//! End-to-end tests for the lifecycle of a policy bundle (one version of a set of policies). They
+//! cover validation, activation, and replaying recorded decisions against a candidate bundle.
 
 use std::path::{Path, PathBuf};
 
@@ -150,8 +150,8 @@ async fn a_bundle_that_blocks_most_allowed_actions_needs_force_but_a_rollback_do
     assert_eq!(decide(&cluster, "refund")["verdict"], "allow");
     ok(&cluster, &["policy", "activate", digest, "--force"]);
 
-    // Uploading the active bundle again changes nothing. A rollback never needs `--force`, in
-    // either direction.
+    // Uploading the active bundle again changes nothing. Each rollback then switches to the other
+    // bundle, and never needs `--force`, whether that bundle is stricter or more permissive.
     assert_eq!(put("/v1/policy", BLOCKS_REFUNDS).0, 200);
     for verdict in ["allow", "block"] {
         ok(&cluster, &["policy", "rollback"]);
@@ -201,7 +201,8 @@ async fn slow_a_canary_decides_for_the_same_agents_everywhere_and_is_widened_end
     assert_eq!(told["by_active"]["allow"], json!(240 - by_canary), "{told}");
     assert_eq!(state_of(&ok(&cluster, &["policy", "list"]), &canary), "canary");
 
-    // A replay evaluates the candidate against every decision, regardless of which bundle made it.
+    // A replay evaluates the candidate bundle against every recorded decision, whether the canary
+    // or the active bundle made that decision.
     let (status, page) = cluster.post(3, "/v1/policy/replay", BLOCKS_REFUNDS.as_bytes()).expect("an answer");
     assert_eq!((status, &page["unchanged"], &page["skipped"]), (200, &json!(by_canary), &json!([])), "{page}");
     let (status, page) = cluster.post(3, "/v1/policy/replay", ALLOWS.as_bytes()).expect("an answer");

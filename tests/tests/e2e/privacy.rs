@@ -46,8 +46,8 @@ fn set_budget(cluster: &Cluster, tenant: &str, micros: &str) {
     );
 }
 
-/// With ε = 10 and a contribution bound of 1 per agent, the probability that a count has non-zero
-/// noise is only 1 in 11,000.
+/// The test uses ε = 10 and lets each agent contribute at most 1 to a count. The probability that a
+/// count has non-zero noise is then only 1 in 11,000.
 #[test]
 fn noisy_counts_are_close_to_the_bounded_counts_and_no_other_statistics_are_returned() {
     let cluster = shared::cluster();

@@ -31,8 +31,8 @@ fn set_up_again(cluster: &Cluster, init: &Path) {
     }
 }
 
-/// Checks that a first decision gets a receipt. Then returns the cluster id, the verifier key of
-/// the cluster log, and the nodes' cosigning keys.
+/// Checks that a decision comes with a receipt (an inclusion proof). Then returns the cluster id,
+/// the public key of the cluster log, and the nodes' cosigning keys.
 fn identity(cluster: &Cluster) -> [Value; 3] {
     let options = json!({ "receipt": "proof" });
     let action =
@@ -85,8 +85,8 @@ fn a_second_cluster_from_one_init_directory_has_a_new_identity_and_refuses_the_o
     let real = identity(&cluster);
     rehearsal.iter().zip(&real).for_each(|(rehearsal, real)| assert_ne!(rehearsal, real));
 
-    // Wait until the keyring has grown by two 32-byte entries. A node adds its first signing seed
-    // at startup, and the cluster id shortly after it becomes ready.
+    // Wait until the keyring has grown by two 32-byte entries. A node adds the seed of its first
+    // signing key at startup, and adds the cluster id shortly after the node becomes ready.
     let size = |dir: &Path| std::fs::metadata(dir.join("keyring")).expect("a keyring").len();
     let begun = Instant::now();
     while size(&own) != size(&init.join("node-2")) + 2 * 32 {
@@ -105,8 +105,8 @@ fn a_second_cluster_from_one_init_directory_has_a_new_identity_and_refuses_the_o
     put(&old, "data");
     let words = refusal(&own);
     assert!(words.contains("this is another cluster's disk"), "{words}");
-    // If the node also has the test cluster's keyring, or an unused keyring, it can detect the
-    // mismatch only by contacting its peers.
+    // The node has the test cluster's disk. If it also has the test cluster's keyring, or an unused
+    // keyring, it can detect that the disk is from another cluster only by contacting its peers.
     for keyring in [old, init.join("node-2")] {
         put(&keyring, "keyring");
         let words = refusal(&own);
@@ -136,7 +136,7 @@ fn slow_a_reinstalled_node_does_not_replace_a_partitions_only_replica_with_an_em
     let arguments = ["--name", "nethical-dev", "--host", "127.0.0.1", "--nodes", "3", "--region", "eu-west-1"];
     assert!(nethical().arg("init").arg(&init).args(arguments).output().expect("it runs").status.success());
     set_up_again(&cluster, &init);
-    // Node 2 is the only node within the residency of its home.
+    // Restrict the data of node 2's home to node 2's region, which contains no other node.
     let start = |dir: &Path, residency: &str| {
         let mut node = nethical();
         node.args(["node", "--config"]).arg(dir.join("config.toml")).env("NETHICAL_HOME_RESIDENCY", residency);
@@ -146,7 +146,8 @@ fn slow_a_reinstalled_node_does_not_replace_a_partitions_only_replica_with_an_em
     let _others = [1, 3].map(|node| start(&cluster.dir(node), "ANYWHERE"));
     let resident = start(&own, "eu-west-1");
     (1..=3).for_each(|node| cluster.wait_ready(node).expect("it is ready"));
-    // The cluster log collects checkpoints every ten seconds.
+    // Wait until the cluster log has collected the partitions' checkpoints, which it does every ten
+    // seconds.
     pause(Duration::from_secs(25));
 
     drop(resident);

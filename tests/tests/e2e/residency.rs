@@ -1,5 +1,6 @@
-//! End-to-end tests for data residency. A home's data must stay within its residency, and clients
-//! and administrators must be able to reach it by starting from a node outside the residency.
+//! End-to-end tests for data residency. A *home* is a named set of partitions, and its *residency*
+//! is the set of regions in which its data must stay. Clients and administrators must be able to
+//! reach that data even if they first contact a node outside the residency.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -112,7 +113,8 @@ fn a_node_outside_a_residency_stores_none_of_the_homes_data_and_redirects_reques
         assert_eq!(files(OUTSIDE), Vec::<PathBuf>::new());
     }
     for path in paths_below(&cluster.dir(OUTSIDE)).into_iter().filter(|path| path.is_file()) {
-        // Skip the ballast file, which is large and contains only zeros.
+        // Skip the file that reserves disk space for emergencies, because it is large and contains
+        // only zeros.
         let is_ballast = path.ends_with("ballast.bin");
         let bytes = if is_ballast { Vec::new() } else { std::fs::read(&path).unwrap_or_default() };
         assert!(!String::from_utf8_lossy(&bytes).contains(AGENT), "{}", path.display());

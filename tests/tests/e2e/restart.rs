@@ -32,8 +32,8 @@ fn clusters_of_one_two_and_three_nodes_are_ready_after_a_shutdown_and_after_a_cr
 fn an_idle_group_does_not_write_its_snapshot_again() {
     let cluster =
         Cluster::start_with(|_| vec!["--nodes=1".to_owned(), "--partitions=1".to_owned()]).expect("a cluster");
-    // Write a small number of large entries. The entries that the log retains from before a
-    // snapshot are then large enough to exceed the snapshot threshold on their own.
+    // Write a small number of large entries. After a snapshot, the log retains some older entries,
+    // and these alone exceed the size that triggers a snapshot. They must not trigger another one.
     let mut state = 1u64;
     let mut incompressible = || {
         state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
@@ -46,7 +46,7 @@ fn an_idle_group_does_not_write_its_snapshot_again() {
         let (status, answer) = cluster.post(1, "/v1/decisions", action.to_string().as_bytes()).expect("an answer");
         assert_eq!(status, 200, "{answer}");
     }
-    // Snapshots are at least five seconds apart.
+    // Snapshots are at least five seconds apart, so wait longer than that before each check.
     let written = || {
         pause(Duration::from_secs(7));
         std::fs::metadata(cluster.dir(1).join("data/snap/2.snap")).and_then(|file| file.modified()).expect("a snapshot")
@@ -55,8 +55,9 @@ fn an_idle_group_does_not_write_its_snapshot_again() {
     assert_eq!(written(), first);
 }
 
-/// Makes one round of large configuration changes. It sets a limit, tool aliases and an issuer,
-/// creates and revokes an API key, and places and lifts a hold, all with long names.
+/// Makes one round of large configuration changes. It configures a limit, tool aliases and an
+/// identity provider, creates and revokes an API key, and places and lifts a hold, all with long
+/// names.
 fn change_rules(cluster: &Cluster, turn: usize) {
     let change = |method: &str, path: &str, body: Value| {
         let body = if body.is_null() { String::new() } else { body.to_string() };

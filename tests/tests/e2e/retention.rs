@@ -1,6 +1,6 @@
 //! End-to-end test of retention and legal holds. A tenant sets its retention periods, and a legal
-//! hold prevents the erasure of an agent. Both are visible from other nodes, and the erasure
-//! succeeds after the hold is lifted.
+//! hold prevents the erasure of an agent. The retention periods and the legal hold are visible from
+//! other nodes, and the erasure succeeds after the hold is lifted.
 
 use std::time::Duration;
 

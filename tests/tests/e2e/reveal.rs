@@ -1,6 +1,6 @@
-//! End-to-end test of the audit record that is written when someone reveals personal data. The
-//! record is written only once, names the person who made the request, and is erased with the
-//! agent. The audit trail must still verify.
+//! End-to-end test of the audit record that is written when someone views the personal data in a
+//! decision. The record is written only once and names the viewer. It is erased when the decision's
+//! agent is erased, and the audit trail must still verify afterwards.
 
 use std::time::Duration;
 

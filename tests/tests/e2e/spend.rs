@@ -44,9 +44,9 @@ fn forty_agents_share_five_dollars_and_all_totals_agree() {
     assert_eq!(entries.filter_map(|entry| entry["details"]["charged"]["usd_micros"].as_i64()).sum::<i64>(), total);
 }
 
-/// After the first reservation is settled, the partition keeps the unused amount. Neither that
-/// amount nor the parent partition's remainder covers the second reservation on its own, but
-/// together they do.
+/// The agent's partition leases part of the budget for the first reservation, and keeps the unused
+/// amount after the reservation is settled. The second reservation exceeds both that amount and the
+/// part of the budget that has not been leased, but fits into their sum.
 #[test]
 fn a_call_that_fits_into_the_rest_of_a_shared_budget_is_allowed() {
     let cluster = shared::cluster();

@@ -1,5 +1,5 @@
-//! End-to-end test of full-text search. Once a tenant has enabled it, every node finds the matching
-//! entries, except for the entries of an erased agent.
+//! End-to-end test of full-text search. Once a tenant has enabled search, every node finds the
+//! matching audit entries, except for the entries of an erased agent.
 
 use std::time::Duration;
 

@@ -1,5 +1,6 @@
-//! Tests an independent witness against a running cluster. The witness must keep its state after
-//! `kill -9`, and must cause a cluster that was rolled back to stop deciding.
+//! Tests a witness, an independent service that checks and cosigns checkpoints, against a running
+//! cluster. The witness must keep its state after `kill -9`. If the cluster is rolled back to older
+//! data, the witness must detect this, and the cluster must stop deciding.
 
 use std::path::Path;
 use std::process::Command;
@@ -10,8 +11,8 @@ use serde_json::json;
 use nethical_launcher::process::Process;
 use nethical_tests::cluster::{Cluster, nethical, pause, spawn_quietly};
 
-/// Timeout for each step. It allows for ten-second witness rounds, backoff after failures and a
-/// busy host.
+/// Timeout for each step. It allows for the ten-second interval between calls to the witness,
+/// backoff after failures and a busy host.
 const WAIT: Duration = Duration::from_secs(180);
 const NAME: &str = "w.example/1";
 
@@ -22,7 +23,7 @@ fn start_witness(data: &Path, port: u16, log: &str) -> Process {
     spawn_quietly(&mut command).expect("it starts")
 }
 
-/// Creates the witness's key and returns its verifier key, which the nodes need in their
+/// Creates the witness's key pair and returns the public key, which the nodes need in their
 /// configuration.
 fn key(data: &Path) -> String {
     let output = nethical()
@@ -123,8 +124,8 @@ fn slow_a_witness_keeps_its_state_across_a_crash_and_detects_a_rolled_back_clust
         std::fs::remove_dir_all(cluster.dir(node)).expect("removed");
         copy(&before.join(&name), &cluster.dir(node));
     }
-    // Stop the witness while the cluster starts. Otherwise the nodes might never become ready, and
-    // `nethical dev` would stop them.
+    // Keep the witness stopped while the rolled-back cluster starts. If the witness reported the
+    // conflict too early, the nodes would never become ready, and `nethical dev` would stop them.
     drop(witness);
     cluster.run_dev().expect("it starts");
     let witness = start_witness(&data, port, &log);

@@ -1,5 +1,6 @@
-//! Finds import cycles between sibling modules. Imports of a submodule are attributed to the
-//! sibling that contains it. A module may freely import its own ancestors and descendants.
+//! Finds import cycles between sibling modules. An import from or into a submodule counts as an
+//! import from or into the sibling that contains it. A module may freely import its own ancestors
+//! and descendants.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,5 @@
-//! Checks that the pure crates do not use clocks, random numbers, the file system, the network, the
-//! environment or threads.
+//! Checks that the crates listed in [`PURE`] do not use clocks, random numbers, the file system,
+//! the network, the environment or threads.
 
 use crate::source::Source;
 

@@ -1,9 +1,9 @@
-//! Verifies a log that is published as C2SP tiles, using the third-party crates `signed_note`,
-//! `tlog_tiles` and `sigstore-merkle`.
+//! Verifies an audit log that is published in the tiled format of c2sp.org/tlog-tiles, using the
+//! third-party crates `signed_note`, `tlog_tiles` and `sigstore-merkle`.
 //!
-//! This program shares no code with Nethical. It trusts only the verifier keys and hashes, and must
-//! reject any data that was modified in transit. It prints a JSON summary of what it verified, or
-//! the reason why verification failed.
+//! This program shares no code with Nethical. It trusts only hashes and the public keys (verifier
+//! keys) on its command line, and must reject any data that was modified in transit. It prints a
+//! JSON summary of what it verified, or the reason why verification failed.
 //!
 //! Run it as `nethical-foreign-verifiers http://127.0.0.1:8001/log/2 LOG-VKEY [COSIGNER-VKEY
 //! ...]`. Set `NETHICAL_TOKEN` to an API key that is allowed to read entries.
@@ -34,7 +34,7 @@ const WIDTH: u64 = 1 << HEIGHT;
 const PROVED_MAX: u64 = 97;
 
 /// Fetches the resources of a log, and optionally tampers with them. Hash tiles are cached, because
-/// a tile of a given width never changes.
+/// a tile with a given index and width never changes.
 struct Source {
     prefix: String,
     change: Option<Change>,

@@ -1,9 +1,9 @@
 //! Fuzzes the decoding of backup objects and the first steps of a restore.
 //!
-//! Objects are encrypted with an AEAD, so a mutated ciphertext always fails authentication. Only
-//! one decoder therefore receives ciphertext. The others receive the plaintext that the backup
-//! repository would decode after decryption. Snapshots and segment files have the same format as on
-//! disk, so the `log` target covers them.
+//! Objects use authenticated encryption, so a mutated ciphertext is always rejected before it is
+//! decoded. Only one decoder therefore receives ciphertext. The other decoders receive the
+//! plaintext that a node would decode after decryption. Snapshots and segment files have the same
+//! format in a backup as on disk, so the `log` target covers them.
 
 use std::hint::black_box;
 use std::sync::Arc;
@@ -128,8 +128,8 @@ fn batch_samples() -> Vec<Vec<u8>> {
     vec![BatchV1 { commands }.to_bytes().to_vec()]
 }
 
-/// Restores an audit store from the segment seals and the tail of a backup. Returns `true` on
-/// success.
+/// Restores an audit store from a backup. `seals` contains the hashes of the closed segments, and
+/// `tail` contains the records after the last closed segment. Returns `true` on success.
 fn restore(seals: Vec<SegmentSeal>, tail: TailV1) -> bool {
     let seed = Seed { seals, tail: tail.records };
     block_on(async { AuditStore::restore(Arc::new(MemoryDisk::new()), CLUSTER, LOG, &seed, &RealClock::new()).await })

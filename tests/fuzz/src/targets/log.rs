@@ -85,8 +85,8 @@ const DECODERS: &[Decoder] = &[
     },
 ];
 
-/// The minimum WAL segment size. An input consists of a high-water mark file followed by segments
-/// of this size.
+/// The minimum WAL segment size. A fuzz input consists of the WAL's high-water mark file, which
+/// identifies a batch that is known to be durable, followed by segments of this size.
 const WAL_SEGMENT_BYTES: usize = 2_048;
 /// Frame kind of the metadata in a snapshot file.
 const KIND_SNAPSHOT_META: u16 = 40;
@@ -104,8 +104,8 @@ fn seal_wal(bytes: &mut [u8]) {
     segments.chunks_mut(WAL_SEGMENT_BYTES).for_each(checksums::wal_segment);
 }
 
-/// Runs salvage on the WAL, opens it and reads all entries. Returns `true` if the WAL is intact and
-/// not empty.
+/// Runs the code that salvages intact records from a corrupt WAL, and then opens the WAL and reads
+/// all entries. Returns `true` if the WAL is intact and not empty.
 fn recover_wal(bytes: &[u8]) -> bool {
     let Some((mark, segments)) = bytes.split_at_checked(WAL_HEADER_BYTES) else { return false };
     block_on(async {
@@ -213,8 +213,8 @@ fn decode_record(leaf: &[u8], stored: &[u8]) {
     black_box(body::stored_hash(stored));
 }
 
-/// Scans a segment in the same way as crash recovery. If the segment is closed, also checks it in
-/// the same way as the scrubber.
+/// Scans an audit segment in the same way as crash recovery. If the segment is closed, also
+/// verifies it in the same way as the background check for corruption.
 fn hot_segment(bytes: &[u8]) -> bool {
     let Ok(mut scan) = SegmentScan::new(bytes) else { return false };
     for record in scan.by_ref() {
