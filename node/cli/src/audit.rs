@@ -37,6 +37,7 @@ pub mod prove;
 pub mod query;
 pub mod recorded;
 pub mod refusals;
+mod report;
 pub mod storage;
 pub mod tail;
 pub mod verify;
@@ -111,7 +112,7 @@ pub enum AuditCommand {
     #[command(after_help = export::EXAMPLES)]
     Export(export::ExportArgs),
     /// Create or verify a signed report for auditors.
-    Report(crate::report::ReportArgs),
+    Report(report::ReportArgs),
     /// Compare the journal of `nethical load` with the audit trail.
     #[command(after_help = "Exits with 1 if a decision that the client received is missing from the audit trail or \
         differs from its record, or if a request was executed twice.\n\n\
@@ -270,7 +271,7 @@ pub async fn run(command: AuditCommand, format: Format) -> anyhow::Result<()> {
         AuditCommand::Refusals(args) => refusals::run(args, format).await,
         AuditCommand::Tail(args) => tail::run(args, format).await,
         AuditCommand::Export(args) => export::run(args, format).await,
-        AuditCommand::Report(args) => crate::report::run(args, format).await,
+        AuditCommand::Report(args) => report::run(args, format).await,
         AuditCommand::Compare { journal, endpoint } => compare::run(&journal, &endpoint, format).await,
     }
 }

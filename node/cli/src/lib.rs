@@ -34,7 +34,6 @@ pub mod member;
 
 pub mod policy;
 pub mod price;
-pub mod report;
 pub mod revert;
 pub mod rules;
 mod serve;

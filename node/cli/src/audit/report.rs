@@ -11,7 +11,7 @@ use nethical_audit::report::{self, REPORT_BYTES_MAX};
 use nethical_protocol::api::{CreateReport, ReportRequest, ReportView};
 use nethical_protocol::time::rfc3339;
 
-use crate::audit::trusted_keys;
+use super::trusted_keys;
 use crate::connect::endpoint::EndpointArgs;
 use crate::files::read_within;
 use crate::output::Format;
