@@ -181,7 +181,7 @@ fn tokens_with_a_bad_signature_audience_or_validity_period_are_refused() {
         (json!({ "exp": NOW_S }), "expired"),
         (json!({ "nbf": NOW_S + 300 }), "not valid yet"),
         (json!({ "sub": null }), "sub"),
-        (json!({ "sub": "mallory" }), "refuses"),
+        (json!({ "sub": "mallory" }), "denies access"),
         (json!({ "groups": "guests" }), "grants nothing"),
     ] {
         let reason_told = refusal_of(&maker.token(&other));

@@ -82,7 +82,7 @@ mod tests {
             [
                 "Rule refunds returned escalate, because refunds above 500 require approval.",
                 "  context.args.amount was 600",
-                "  context.args.note was missing or had a different type",
+                "  context.args.note was missing or had a different type than the rule expects",
             ]
         );
     }
