@@ -17,7 +17,7 @@ use nethical_chaos::run::{Options, run};
 use nethical_chaos::verdict::Verdict;
 use nethical_chaos::{page, plans};
 
-/// Run chaos tests against real nodes on this host.
+/// Test real Nethical nodes on this host by injecting faults.
 #[derive(Debug, Parser)]
 #[command(name = "nethical-chaos", version, arg_required_else_help = true)]
 struct Cli {
@@ -29,13 +29,13 @@ struct Cli {
 enum Command {
     /// Inject faults into a test cluster and check that nothing is lost.
     #[command(
-        after_help = "Exits with 0 if all checks passed, with 1 if a guarantee was violated or a goal was missed, \
-        and with 10 if the run tested less than planned.\n\n\
+        after_help = "Exits with 0 if all checks passed, with 1 if the cluster violated one of its guarantees or \
+        missed a goal that the test plan sets, and with 10 if the run did not test everything in the plan.\n\n\
         Examples:\n  nethical-chaos run --plan kill-leaders --minutes 5\n  \
         nethical-chaos run --plan my-plan.toml --binary target/release/nethical --report out/today"
     )]
     Run(Box<RunArgs>),
-    /// List the built-in plans, or print one to use as a template.
+    /// List the built-in test plans, or print one to use as a template.
     Plans(PlansArgs),
     /// Relay local UDP traffic with delay, loss and one-way outages.
     #[command(after_help = "Example:\n  nethical-chaos relay --listen 127.0.0.1:9702 --target 127.0.0.1:9102 \
@@ -45,11 +45,12 @@ enum Command {
 
 #[derive(Debug, Args)]
 struct RunArgs {
-    /// Name of a built-in plan, or path to a TOML or JSON plan file.
+    /// Test plan to run, which describes the cluster, the load and the faults. Give a name listed
+    /// by `nethical-chaos plans`, or the path of a TOML or JSON file.
     #[arg(long, value_name = "PLAN", value_parser = plans::find)]
     plan: Plan,
-    /// Duration of the load in minutes, such as 5 or 0.5. Defaults to the time for one pass through
-    /// the plan's steps. Longer runs repeat the steps.
+    /// How many minutes to send requests to the cluster, such as 5 or 0.5. Defaults to the time
+    /// needed to run each step of the test plan once. Longer runs repeat the steps.
     #[arg(long, value_name = "M", value_parser = minutes)]
     minutes: Option<Duration>,
     /// Path to the nethical binary. Defaults to the binary in the same directory as this program.
@@ -58,24 +59,25 @@ struct RunArgs {
     /// Path of the report files, without an extension. Both a .json and an .html file are written.
     #[arg(long, default_value = "nethical-chaos-report", value_name = "PATH")]
     report: PathBuf,
-    /// Keep the nodes' data and logs and the clients' journals after the run.
+    /// After the run, keep the nodes' data and logs, and the files in which the test clients
+    /// recorded the decisions that they received.
     #[arg(long)]
     keep: bool,
 }
 
 #[derive(Debug, Args)]
 struct PlansArgs {
-    /// Name of the plan to print.
+    /// Name of the built-in test plan to print. If omitted, all plans are listed.
     #[arg(value_name = "NAME")]
     name: Option<String>,
 }
 
 #[derive(Debug, Args)]
 struct RelayArgs {
-    /// Loopback address to listen on.
+    /// Loopback address and port on which to receive UDP datagrams.
     #[arg(long, value_name = "ADDRESS")]
     listen: SocketAddr,
-    /// Loopback address to forward to.
+    /// Loopback address and port to forward the datagrams to.
     #[arg(long, value_name = "ADDRESS")]
     target: SocketAddr,
     /// Delay in each direction, in milliseconds.
@@ -87,14 +89,14 @@ struct RelayArgs {
     /// Percentage of datagrams to drop.
     #[arg(long, default_value_t = 0, value_name = "P", value_parser = clap::value_parser!(u8).range(0..=100))]
     loss_percent: u8,
-    /// Drop all datagrams in one direction for a period, given in seconds since the start, such as
-    /// to-target@10..20. Can be repeated.
+    /// Drop all datagrams in one direction for a period. For example, to-target@10..20 drops those
+    /// sent to --target from 10 to 20 seconds after the relay starts. Can be repeated.
     #[arg(long, value_name = "CUT")]
     cut: Vec<Cut>,
     /// Random seed for packet loss. The same seed drops the same datagrams.
     #[arg(long, default_value_t = 1, value_name = "S")]
     seed: u64,
-    /// How long to run, in seconds.
+    /// How long to relay traffic before exiting, in seconds.
     #[arg(long, default_value_t = 60, value_name = "T", value_parser = clap::value_parser!(u64).range(1..=86_400))]
     seconds: u64,
 }
