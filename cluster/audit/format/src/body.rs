@@ -71,16 +71,16 @@ const FIXED_NONCE: NonceBytes = [0; NONCE_LEN];
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum BodyError {
     /// The body was erased or never existed.
-    #[error("the audit record has no body")]
+    #[error("the audit record has no stored content")]
     Absent,
     /// The bytes are not in the format of a stored body.
-    #[error("the stored body is malformed")]
+    #[error("the stored content of the audit record is malformed")]
     Malformed,
     /// Decryption failed, because the agent's or person's key is wrong or the bytes were modified.
-    #[error("cannot decrypt the body: the subject keys are wrong or the data was modified")]
+    #[error("cannot decrypt the audit record's content: the encryption keys are wrong or the data was modified")]
     Sealed,
     /// This release does not support the compression codec.
-    #[error("the body uses compression codec {0}, which this release does not support")]
+    #[error("the audit record's content uses compression codec {0}, which this release does not support")]
     Codec(u8),
 }
 

@@ -35,7 +35,7 @@ pub enum CheckpointError {
     #[error("not a checkpoint: {0}")]
     Malformed(&'static str),
     /// The checkpoint belongs to a different log.
-    #[error("the checkpoint belongs to log {found:?}, expected {wanted:?}")]
+    #[error("the checkpoint belongs to audit log {found:?}, expected {wanted:?}")]
     Origin {
         /// The expected origin.
         wanted: String,
@@ -72,7 +72,7 @@ impl Checkpoint {
             return Err(refuse("expected three lines: origin, size and root"));
         };
         if origin.is_empty() {
-            return Err(refuse("the origin is empty"));
+            return Err(refuse("the origin (the log's name on the first line) is empty"));
         }
         let size = parse_decimal(size).ok_or(refuse("the size is not a decimal number"))?;
         let root = parse_hash(root).ok_or(refuse("the root is not a base64 SHA-256 value"))?;

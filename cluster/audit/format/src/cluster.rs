@@ -27,19 +27,22 @@ pub struct ClusterLeaf {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ClusterLeafError {
     /// The leaf is too long or is not valid UTF-8.
-    #[error("the leaf is not valid UTF-8 or is longer than {LEAF_BYTES_MAX} bytes")]
+    #[error(
+        "the record in the cluster's log of checkpoints is not valid UTF-8 or is longer than {LEAF_BYTES_MAX} \
+         bytes"
+    )]
     Text,
     /// The leaf is not a checkpoint, or is not signed by a known key.
     #[error(transparent)]
     Checkpoint(#[from] CheckpointError),
     /// The checkpoint's origin is not the log of a partition in this cluster.
-    #[error("{0:?} is not the log of a partition in this cluster")]
+    #[error("{0:?} is not the audit log of a partition in this cluster")]
     Origin(String),
     /// The checkpoint covers no leaves.
-    #[error("the checkpoint covers no leaves")]
+    #[error("the checkpoint covers no audit records")]
     Empty,
     /// The checkpoint has signature lines other than the one from its log's key.
-    #[error("the checkpoint must have exactly one signature line, from its own log")]
+    #[error("the checkpoint must have exactly one signature line, signed with the key of the log that it describes")]
     Lines,
 }
 

@@ -55,7 +55,7 @@ pub struct TenantKeys {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum WrapError {
     /// The wrapped key has the wrong length.
-    #[error("the wrapped key is {0} bytes long, expected {WRAPPED_BYTES}")]
+    #[error("the stored encrypted key is {0} bytes long, expected {WRAPPED_BYTES}")]
     Length(usize),
     /// Decryption failed, because the key-encryption key is wrong or the bytes were modified.
     #[error("cannot decrypt the wrapped key: the key-encryption key is wrong or the data was modified")]

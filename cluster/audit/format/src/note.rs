@@ -27,7 +27,7 @@ const SIGNATURE_START: &str = "\u{2014} ";
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NoteError {
     /// The input is not in the format of a signed note.
-    #[error("not a signed note: {0}")]
+    #[error("the text is not in the signed note format that checkpoints use: {0}")]
     Malformed(&'static str),
     /// The input is not in the format of a verifier key.
     #[error("not a verifier key (name+id+key): {0}")]
@@ -36,7 +36,7 @@ pub enum NoteError {
     #[error("invalid key name {0:?}: it must be non-empty, without whitespace, control characters or `+`")]
     Name(String),
     /// The note has no signature from a known key.
-    #[error("there is no signature from a known key")]
+    #[error("there is no signature from a known key; check that you are verifying with the signer's public key")]
     NoKnownKey,
     /// A signature from a known key is invalid. Contains the key's name.
     #[error("the signature from {0} does not match the signed text")]
@@ -150,11 +150,15 @@ impl VerifierKey {
         let (kind, public) = match key.split_first() {
             Some((1, public)) => (KeyKind::Log, public),
             Some((4, public)) => (KeyKind::Cosigner, public),
-            _ => return Err(refuse("not an Ed25519 key of a log or a cosigner")),
+            _ => return Err(refuse("not an Ed25519 key for signing or cosigning audit checkpoints")),
         };
         let public = public.try_into().map_err(|_| refuse("the key must be 32 bytes long"))?;
         let key = Self::new(name, kind, public)?;
-        if key.id == u32::from_be_bytes(id) { Ok(key) } else { Err(refuse("the id does not match name and key")) }
+        if key.id == u32::from_be_bytes(id) {
+            Ok(key)
+        } else {
+            Err(refuse("the id does not match the name and key that accompany it"))
+        }
     }
 
     /// Returns the key's name, which is the name of a log (its origin) or of a cosigner.

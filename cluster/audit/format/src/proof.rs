@@ -37,14 +37,17 @@ pub struct Proof {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProofError {
     /// The input is not in the format of a proof.
-    #[error("not a tlog-proof: {0}")]
+    #[error("the audit proof is not in the tlog-proof format: {0}")]
     Malformed(&'static str),
     /// The proof's checkpoint is invalid.
     #[error(transparent)]
     Checkpoint(#[from] CheckpointError),
     /// The root that is computed from the leaf and the audit path differs from the checkpoint's
     /// root.
-    #[error("the root computed from this leaf and the proof does not match the checkpoint's root")]
+    #[error(
+        "the proof is invalid: the root hash computed from the record and the proof does not match the \
+         checkpoint's root hash"
+    )]
     NotIncluded,
 }
 

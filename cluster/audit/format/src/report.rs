@@ -47,7 +47,7 @@ pub enum ReportError {
     #[error("the section \"signature\" is invalid: {0}")]
     Signature(#[from] NoteError),
     /// A section does not match its signed digest. Contains the name of the first such section.
-    #[error("the section {0:?} was changed, added, moved or removed")]
+    #[error("the section {0:?} was changed, added, moved or removed after the report was signed")]
     Section(String),
 }
 

@@ -162,22 +162,22 @@ impl<'a> NewRecord<'a> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum SegmentError {
     /// The header is too short, lacks the magic bytes, or has invalid fields.
-    #[error("the file does not start with a valid segment header")]
+    #[error("the file does not start with a valid audit segment header")]
     Header,
     /// This release does not support the format version.
-    #[error("unsupported segment version {0}; this release reads version {VERSION}")]
+    #[error("unsupported audit segment version {0}; this release reads version {VERSION}")]
     Version(u16),
     /// The header's checksum does not match.
-    #[error("the segment header is corrupt: checksum mismatch")]
+    #[error("the audit segment header is corrupt: checksum mismatch")]
     HeaderChecksum,
     /// The segment does not end in a footer.
-    #[error("the segment does not end in a footer")]
+    #[error("the audit segment does not end in a footer, so the file is incomplete")]
     NoFooter,
     /// The footer's checksum does not match.
-    #[error("the segment footer is corrupt: checksum mismatch")]
+    #[error("the audit segment footer is corrupt: checksum mismatch")]
     FooterChecksum,
     /// The counts in the footer are inconsistent.
-    #[error("the segment footer is inconsistent")]
+    #[error("the audit segment footer is corrupt: its fields are inconsistent")]
     Footer,
 }
 
@@ -185,22 +185,22 @@ pub enum SegmentError {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Damage {
     /// The data ends in the middle of a record, an end marker, the search index or the footer.
-    #[error("the segment is truncated")]
+    #[error("the audit segment is truncated")]
     Truncated,
     /// A record's leaf length or body length is out of range.
-    #[error("the record's leaf length or body length is out of range")]
+    #[error("the audit record is corrupt: the length of its metadata or content is out of range")]
     Length,
     /// A record's checksum does not match.
     #[error("the record is corrupt: checksum mismatch")]
     Checksum,
     /// A frame's end marker does not match its records.
-    #[error("the frame's end marker does not match its records")]
+    #[error("a block of audit records is corrupt: its end marker does not match its records")]
     Mark,
     /// The search index does not match the records. The records themselves are intact.
-    #[error("the search index does not match the records")]
+    #[error("the audit segment's search index does not match the records in the file")]
     Index,
     /// The footer does not match the records.
-    #[error("the footer does not match the records")]
+    #[error("the audit segment's footer does not match the records in the file")]
     Footer,
 }
 

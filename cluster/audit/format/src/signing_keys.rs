@@ -82,9 +82,9 @@ impl Generations {
         }
         match self.of_key(origin, key_id) {
             Some(generation) if generation.covers(leaf) => Ok(()),
-            Some(Generation { number, .. }) => {
-                Err(format!("signed by generation {number} of the cluster's key, which was not active at the time"))
-            }
+            Some(Generation { number, .. }) => Err(format!(
+                "signed by generation {number} of the cluster's signing key, which was not active at the time"
+            )),
             None => Err(format!("signed by key {key_id:08x}, which never belonged to the cluster")),
         }
     }

@@ -218,7 +218,10 @@ impl Verifier<'_> {
                 let size = checkpoint.size;
                 return Err(bad(
                     size.saturating_sub(1),
-                    format!("two checkpoints have the same size ({size} leaves) but different root hashes"),
+                    format!(
+                        "two checkpoints have the same size ({size} records) but different root hashes, so they \
+                         describe conflicting histories"
+                    ),
                 ));
             }
         }

@@ -43,7 +43,7 @@ impl Submission {
     pub fn parse(body: &[u8]) -> Result<Self, Refusal> {
         let refuse = Refusal::Malformed;
         let text = std::str::from_utf8(body).ok().filter(|text| text.len() <= SUBMISSION_BYTES_MAX);
-        let text = text.ok_or(refuse("the body is not valid UTF-8 or is larger than 64 KiB"))?;
+        let text = text.ok_or(refuse("the request body is not valid UTF-8 or is larger than 64 KiB"))?;
         let (head, checkpoint) = text.split_once("\n\n").ok_or(refuse("there is no empty line"))?;
         let mut lines = head.split('\n');
         let old = lines.next().and_then(|line| line.strip_prefix("old ")).and_then(parse_decimal);
@@ -73,7 +73,7 @@ impl CosignedTree {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     /// The submission is malformed, or its old size is greater than its new size.
-    #[error("malformed submission: {0}")]
+    #[error("malformed submission to the witness: {0}")]
     Malformed(&'static str),
     /// The witness has no key for the log.
     #[error("this witness has no key for the log {0:?}")]
@@ -84,13 +84,19 @@ pub enum Refusal {
     /// The submission conflicts with the tree that the witness last signed. Either its old size
     /// differs from that tree's size, or its checkpoint has the same size as that tree but a
     /// different root.
-    #[error("the submission conflicts with the last cosigned checkpoint, which has {size} leaves")]
+    #[error(
+        "the submitted checkpoint conflicts with the last one that this witness cosigned, which covers {size} \
+         records"
+    )]
     Conflict {
         /// Size of the tree that the witness last signed.
         size: u64,
     },
     /// The proof does not show that the new tree extends the tree that the witness last signed.
-    #[error("the consistency proof does not show that this tree extends the last cosigned tree")]
+    #[error(
+        "the consistency proof does not show that the submitted log extends the log that this witness last \
+         cosigned"
+    )]
     Inconsistent,
 }
 
@@ -136,7 +142,7 @@ pub fn trusted(submission: &Submission, keys: &[VerifierKey]) -> Result<Checkpoi
 /// Returns [`Refusal::Malformed`], [`Refusal::Conflict`] or [`Refusal::Inconsistent`].
 pub fn judge(submission: &Submission, checkpoint: &Checkpoint, seen: CosignedTree) -> Result<CosignedTree, Refusal> {
     if submission.old > checkpoint.size {
-        return Err(Refusal::Malformed("the old size is greater than the checkpoint's size"));
+        return Err(Refusal::Malformed("the size on the `old` line is greater than the checkpoint's size"));
     }
     let is_another = checkpoint.size == seen.size && checkpoint.root != seen.root;
     if submission.old != seen.size || is_another {

@@ -87,7 +87,7 @@ impl LogAppender {
                 let group = self.store.log().group;
                 Err(Fault(format!(
                     "the stored audit segments of partition {group} do not match the root hash that this replica \
-                     computed for the first {size} leaves"
+                     computed for the first {size} records"
                 )))
             }
             _ => Ok(()),

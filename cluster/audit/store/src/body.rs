@@ -199,7 +199,7 @@ impl BodyV1 {
         let (header, body, _) = frame::decode(bytes).map_err(|error| error.to_string())?;
         match header.kind {
             KIND_BODY => rkyv::from_bytes::<Self, Error>(body).map_err(|error| error.to_string()),
-            other => Err(format!("frame kind {other} is not a body")),
+            other => Err(format!("cannot decode the audit record's content: unexpected frame kind {other}")),
         }
     }
 

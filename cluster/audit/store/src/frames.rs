@@ -109,8 +109,9 @@ impl FrameLocation {
 
     /// Decompresses the leaves, which are stored at the start of a warm frame.
     fn unpack(&self, frame: &[u8]) -> io::Result<WarmLeaves> {
-        let (span, dictionary) =
-            self.warm.ok_or_else(|| io::Error::other("the segment is not in the warm storage tier"))?;
+        let (span, dictionary) = self
+            .warm
+            .ok_or_else(|| io::Error::other("the audit segment is not in the warm (compressed) storage tier"))?;
         let packed = frame.get(..span.packed_bytes as usize).unwrap_or(frame);
         let read = WarmLeaves::unpack(packed, &span, &dictionary);
         read.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))

@@ -378,7 +378,11 @@ impl AuditStore {
     /// already be deleted, and a new file would never be cleaned up.
     async fn begin_rewrite(&self) -> io::Result<tokio::sync::MutexGuard<'_, ()>> {
         let turn = self.rewriting.lock().await;
-        if self.retired.load(Ordering::SeqCst) { Err(io::Error::other("the replica was stopped")) } else { Ok(turn) }
+        if self.retired.load(Ordering::SeqCst) {
+            Err(io::Error::other("this node's replica of the partition was stopped"))
+        } else {
+            Ok(turn)
+        }
     }
 
     /// Returns the id of the log.
@@ -408,7 +412,7 @@ impl AuditStore {
         self.demand.notify_one();
         let mut sealed = self.sealed.subscribe();
         let reached = sealed.wait_for(|sealed| sealed.durable >= leaves).await;
-        reached.map(|_| ()).map_err(|_| io::Error::other("the segment writer has stopped"))
+        reached.map(|_| ()).map_err(|_| io::Error::other("the task that writes audit records to disk has stopped"))
     }
 
     /// Reads up to `count` leaves with their bodies, starting at index `from`. The read covers the
@@ -505,7 +509,7 @@ impl AuditStore {
 }
 
 fn damaged(name: &str, index: u64) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, format!("leaf {index} in {name} is damaged"))
+    io::Error::new(io::ErrorKind::InvalidData, format!("audit record {index} in {name} is damaged"))
 }
 
 /// Returns the directory that contains a log's segments. A restore from a backup changes the era

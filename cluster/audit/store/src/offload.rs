@@ -203,8 +203,13 @@ impl AuditStore {
     /// that `rule` does not allow to be dropped. The error kind is `WouldBlock` if a retry may
     /// succeed.
     pub async fn offload(&self, first: u64, bytes: Bytes, rule: &Rule, clock: &dyn Clock) -> io::Result<bool> {
-        let not_now =
-            || io::Error::new(io::ErrorKind::WouldBlock, "the segment is being moved, or this replica is lagging");
+        let not_now = || {
+            io::Error::new(
+                io::ErrorKind::WouldBlock,
+                "cannot offload the audit segment yet: it is being moved to another storage tier, or this \
+                 replica is lagging",
+            )
+        };
         let is_ready = rule.is_current() && !self.moves.lock().unfinished.contains(&first);
         let target = self.target(first).filter(|target| is_ready && target.seal.warm.is_some()).ok_or_else(not_now)?;
         let fetched = self.check_fetched(first, bytes, rule, clock).await?;
@@ -244,7 +249,10 @@ impl AuditStore {
         }
         let explained = |error: io::Error| {
             let last = segment.next - 1;
-            io::Error::new(error.kind(), format!("entries {first} to {last} are only in the backup: {error}"))
+            io::Error::new(
+                error.kind(),
+                format!("audit records {first} to {last} are only in the backup, which cannot be read: {error}"),
+            )
         };
         let source = self.fetches.source.get().and_then(|(store, source)| Some((store.upgrade()?, source)));
         let (store, source) = source.ok_or_else(|| explained(io::Error::other("backup.url is not set")))?;
@@ -267,13 +275,18 @@ impl AuditStore {
             });
             task.await.map_err(io::Error::other)?
         };
-        let late = || Err(io::Error::new(AWAY, "timed out fetching the entries from the object store"));
+        let late = || Err(io::Error::new(AWAY, "timed out fetching the audit records from the object store"));
         timeout(source.clock(), FETCH_TIMEOUT, fetch).await.unwrap_or_else(late).map_err(explained)
     }
 
     /// Verifies a file from the backup against the segment's seal.
     async fn check_fetched(&self, first: u64, bytes: Bytes, rule: &Rule, clock: &dyn Clock) -> io::Result<Fetched> {
-        let wrong = || io::Error::new(io::ErrorKind::InvalidData, "the backup file does not match the recorded hashes");
+        let wrong = || {
+            io::Error::new(
+                io::ErrorKind::InvalidData,
+                "the audit segment in the backup is corrupt: it does not match the recorded hashes",
+            )
+        };
         let seal = seal_for(&bytes, self.seal_at(first).ok_or_else(wrong)?);
         let number = self.fetches.count.fetch_add(1, Ordering::SeqCst);
         // Startup recovery removes leftover files with this suffix.
@@ -281,7 +294,7 @@ impl AuditStore {
         let file = {
             let _held = self.files.read().await;
             if self.retired.load(Ordering::SeqCst) {
-                return Err(io::Error::other("the replica was stopped"));
+                return Err(io::Error::other("this node's replica of the partition was stopped"));
             }
             self.disk.open(&path, true).await?
         };

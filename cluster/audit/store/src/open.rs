@@ -29,12 +29,17 @@ fn report_cut(name: &str, scan: &SegmentScan<'_>, cut: u64) {
     match scan.end() {
         Some(ScanEnd::Damaged { offset, leaf_index, damage }) if scan.is_damaged_inside() => {
             let advice = "check this disk, and run `nethical audit fsck`";
-            tracing::error!(name, offset, leaf_index, cut, %damage, advice, "truncating a corrupt segment");
+            tracing::error!(name, offset, leaf_index, cut, %damage, advice, "truncating a corrupt audit segment");
         }
         Some(ScanEnd::Damaged { damage: damage @ (BanReason::Index | BanReason::Footer), .. }) => {
-            tracing::warn!(name, cut, %damage, "truncating a segment's invalid index or footer; records are intact");
+            tracing::warn!(
+                name,
+                cut,
+                %damage,
+                "truncating an audit segment's invalid index or footer; records are intact"
+            );
         }
-        _ => tracing::warn!(name, cut, "truncating an incomplete write at the end of a segment"),
+        _ => tracing::warn!(name, cut, "truncating an incomplete write at the end of an audit segment"),
     }
 }
 
@@ -242,7 +247,11 @@ impl Start<'_> {
         if let Some((seal, layout)) = self.read_warm(first, &path, successor).await? {
             if is_beside {
                 sometimes!(true, "a start finished a move to the warm tier");
-                tracing::info!(path, partition = %self.log.group, "completing an interrupted move to the warm tier");
+                tracing::info!(
+                    path,
+                    partition = %self.log.group,
+                    "completing an interrupted move of an audit segment to the warm (compressed) storage tier"
+                );
                 self.remove(&self.path(first)).await?;
                 self.files.remove(&first);
             }
@@ -251,7 +260,11 @@ impl Start<'_> {
             return Ok(true);
         }
         if is_beside {
-            tracing::warn!(path, partition = %self.log.group, "rolling back an interrupted move to the warm tier");
+            tracing::warn!(
+                path,
+                partition = %self.log.group,
+                "rolling back an interrupted move of an audit segment to the warm (compressed) storage tier"
+            );
             self.remove(&path).await?;
             self.warm.remove(&first);
             return Ok(false);
@@ -333,7 +346,7 @@ impl Start<'_> {
             if self.files.is_empty() {
                 // Power was lost while the file was being created. None of its content was ever
                 // reported as durable, so the file can be deleted.
-                tracing::warn!(name, "deleting a segment file that has no valid header");
+                tracing::warn!(name, "deleting an audit segment file that has no valid header");
                 self.remove(&path).await?;
             } else {
                 self.quarantine_file(name).await?;

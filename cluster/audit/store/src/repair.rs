@@ -103,7 +103,9 @@ impl AuditStore {
                 break;
             }
         }
-        Err(io::Error::other("no replica has record bodies that match the segment's digest"))
+        Err(io::Error::other(
+            "cannot repair the audit segment: no replica has record contents that match the segment's digest",
+        ))
     }
 
     /// Returns a frame index of the records that can be salvaged from a corrupt hot file.
@@ -129,7 +131,7 @@ impl AuditStore {
         own: Option<&SegmentIndex>,
         rate_limit: &RateLimit<'_>,
     ) -> io::Result<(Closed, u64)> {
-        let unfilled = || io::Error::other("the rebuilt segment does not have the original record count");
+        let unfilled = || io::Error::other("the rebuilt audit segment does not have the original record count");
         let (mut writer, header) = SegmentWriter::create(target.seal.meta);
         let file = self.disk.open(&format!("{}.tmp", target.path), true).await?;
         file.set_len(0).await?;
@@ -163,7 +165,7 @@ impl AuditStore {
         {
             let _alone = self.files.write().await;
             if !self.inner.lock().is_current(&target.segment) {
-                return Err(io::Error::other("the segment file was replaced during the repair"));
+                return Err(io::Error::other("the audit segment file was replaced while it was being repaired"));
             }
             self.disk.rename(&format!("{}.tmp", target.path), &target.path).await?;
         }
@@ -188,7 +190,7 @@ impl AuditStore {
         let seal = &target.seal;
         let from = seal.meta.first_index + tile as u64 * TILE_LEAVES;
         let (Some(root), Some(bodies)) = (seal.tile_hashes.get(tile), seal.body_hashes.get(tile)) else {
-            return Err(io::Error::other("the requested tile (a block of 256 records) is not in this segment"));
+            return Err(io::Error::other("the requested block of 256 records is not in this audit segment"));
         };
         let here = match &target.segment.layout {
             Some(layout) => self.own_records(target, layout, from).await,
@@ -203,7 +205,7 @@ impl AuditStore {
             return Ok((here, 0));
         }
         let last = from + TILE_LEAVES - 1;
-        let nowhere = || io::Error::other(format!("found no intact copy of records {from} to {last}"));
+        let nowhere = || io::Error::other(format!("found no intact copy of audit records {from} to {last}"));
         let others = others.filter(|_| rule.is_current()).ok_or_else(nowhere)?;
         self.complete(others, &here, from, fits).await.ok_or_else(nowhere)
     }
@@ -232,7 +234,10 @@ impl AuditStore {
         };
         let found = self.complete(others, &here, from, fits).await;
         found.ok_or_else(|| {
-            io::Error::other(format!("no replica has an intact copy of records {from} to {}", from + TILE_LEAVES - 1))
+            io::Error::other(format!(
+                "no replica has an intact copy of audit records {from} to {}",
+                from + TILE_LEAVES - 1
+            ))
         })
     }
 

@@ -365,7 +365,12 @@ impl AuditStore {
             }
             Ok(None) => {}
             Err(error) => {
-                tracing::warn!(partition = %self.log.group, first = segment.first(), %error, "ignoring bad text index");
+                tracing::warn!(
+                    partition = %self.log.group,
+                    first = segment.first(),
+                    %error,
+                    "ignoring an unusable full-text index of audit records"
+                );
             }
         }
         positions
@@ -405,7 +410,11 @@ impl AuditStore {
         file: &dyn File,
     ) -> io::Result<Vec<Loaded>> {
         let name = &segment.file_name();
-        tracing::error!(name, partition = %self.log.group, "search index is corrupt; rebuilding it in memory");
+        tracing::error!(
+            name,
+            partition = %self.log.group,
+            "an audit segment's search index is corrupt; rebuilding it in memory"
+        );
         metrics::counter!(INDEXES_REBUILT).increment(1);
         let bytes = file.read_at(0, file.len().await? as usize).await?;
         let index = if segment.warm.is_some() { rebuild::warm_index(&bytes) } else { rebuild::hot_index(&bytes) };

@@ -120,7 +120,7 @@ impl AuditStore {
     pub(super) async fn write_pairs(&self, pairs: &[(&[u8], &[u8])], clock: &dyn Clock) -> io::Result<()> {
         if let Some((leaf, body)) = pairs.iter().find(|(leaf, body)| !record_fits(leaf, body)) {
             let message = format!(
-                "an audit record has an invalid size: its leaf has {} bytes and its body has {} bytes",
+                "an audit record has an invalid size: its metadata has {} bytes and its content has {} bytes",
                 leaf.len(),
                 body.len()
             );
@@ -283,7 +283,10 @@ impl AuditStore {
         let mut expected = self.expected.lock();
         let (size, root) = self.stored();
         if expected.take_if(|(wanted, _)| *wanted == size).is_some_and(|(_, wanted)| wanted != root) {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, "fetched leaves do not match the snapshot's root"));
+            return Err(io::Error::new(
+                io::ErrorKind::InvalidData,
+                "the audit records fetched from another replica do not match the root hash in the Raft snapshot",
+            ));
         }
         Ok(())
     }

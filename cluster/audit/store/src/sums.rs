@@ -63,7 +63,7 @@ impl AuditStore {
     async fn lock_sums(&self) -> io::Result<tokio::sync::MappedMutexGuard<'_, Sums>> {
         let mut guard = self.sums.lock().await;
         if self.retired.load(Ordering::SeqCst) {
-            return Err(io::Error::other("the replica was stopped"));
+            return Err(io::Error::other("this node's replica of the partition was stopped"));
         }
         if guard.is_none() {
             *guard = Some(self.load_sums().await?);
@@ -139,7 +139,8 @@ impl AuditStore {
     pub async fn query_sums(&self, pool: &dyn BlockingPool, query: SumsQuery) -> io::Result<Grouped> {
         let (blocks, open) = {
             let guard = self.sums.lock().await;
-            let sums = guard.as_ref().ok_or_else(|| io::Error::other("the hourly aggregates are not loaded yet"))?;
+            let sums =
+                guard.as_ref().ok_or_else(|| io::Error::other("the hourly audit statistics are not loaded yet"))?;
             let is_within = |block: &&Block| query.hours.0 <= block.hours.start && block.hours.end <= query.hours.1;
             let days: Vec<&Block> = sums.days.iter().filter(|day| is_within(day) && query.step_hours != 1).collect();
             let is_alone = |hour: &&Block| days.iter().all(|day| !day.leaves.contains(&hour.leaves.start));
@@ -213,7 +214,11 @@ impl AuditStore {
         if let Ok(bytes) = files::read(self, pool, block).await {
             return Ok(bytes);
         }
-        tracing::warn!(partition = self.log.group.0, leaves = ?block.leaves, "rebuilding unreadable aggregates file");
+        tracing::warn!(
+            partition = self.log.group.0,
+            leaves = ?block.leaves,
+            "rebuilding an unreadable file of hourly audit statistics"
+        );
         let mut table = Table::default();
         let mut next = block.leaves.start;
         while next < block.leaves.end {
@@ -251,7 +256,7 @@ impl AuditStore {
         let count = range.end.saturating_sub(range.start).min(READ_AT_ONCE);
         let records = self.read_within(range.start, count, READ_BYTES_MAX).await?;
         if records.is_empty() && count > 0 {
-            return Err(io::Error::other(format!("leaf {} is not on this replica yet", range.start)));
+            return Err(io::Error::other(format!("audit record {} is not on this replica yet", range.start)));
         }
         records.iter().map(|(leaf, _)| LeafV1::decode(leaf).map_err(io::Error::other)).collect()
     }
@@ -261,7 +266,9 @@ async fn compute<T: Send + 'static>(
     pool: &dyn BlockingPool,
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
-    run_blocking(pool, work).await.unwrap_or_else(|| Err(io::Error::other("the aggregation task did not complete")))
+    run_blocking(pool, work)
+        .await
+        .unwrap_or_else(|| Err(io::Error::other("the task that computes hourly audit statistics did not complete")))
 }
 
 #[cfg(test)]

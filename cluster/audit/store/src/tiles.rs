@@ -51,8 +51,9 @@ impl AuditStore {
     pub async fn durable(&self) -> io::Result<(u64, Hash)> {
         let size = self.sealed.borrow().durable;
         let root = self.root_at(size).await?;
-        root.map(|root| (size, root))
-            .ok_or_else(|| io::Error::other("the Merkle tree is missing leaves that were already written to disk"))
+        root.map(|root| (size, root)).ok_or_else(|| {
+            io::Error::other("the audit log's Merkle tree is missing records that were already written to disk")
+        })
     }
 
     /// Returns the Merkle root of the first `size` leaves, or `None` if the log has fewer leaves.
@@ -136,7 +137,7 @@ impl AuditStore {
             Some(_) => computed_hashes(&*file, &layout, first..first + TILE_LEAVES).await.unwrap_or_default(),
         };
         if hashes.len() as u64 != TILE_LEAVES || root_of(&hashes) != root {
-            self.record_unreadable(first, "the footer is unreadable");
+            self.record_unreadable(first, "the audit segment's footer is unreadable");
             return Err(damaged(&name, first));
         }
         hashes.truncate(width);

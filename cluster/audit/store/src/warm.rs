@@ -160,7 +160,7 @@ impl AuditStore {
         // A body may be dropped because of an earlier log record, such as an erasure. That record
         // must be durable before the body is removed.
         let durable = nethical_env::timeout(rate_limit.clock, BARRIER_TIMEOUT, self.barrier(self.trail.end())).await;
-        durable.ok_or("timed out waiting for the newest records to be synced")?.map_err(to_message)?;
+        durable.ok_or("timed out waiting for the newest audit records to be synced to disk")?.map_err(to_message)?;
         self.moves.lock().under_way = Some(first);
         let moved = self.rewrite(&target, Rewrite { rule, rate_limit, others: None }).await.map_err(to_message);
         let mut moves = self.moves.lock();
@@ -213,7 +213,9 @@ impl AuditStore {
             }
         };
         if target.seal.warm.is_none() && how.others.is_some() && !has_dropped(&closed) {
-            return Err(io::Error::other("no replica has a copy that matches the segment's digest"));
+            return Err(io::Error::other(
+                "no replica has an intact copy of the audit segment: none matches the segment's digest",
+            ));
         }
         self.switch(target, closed, how.rate_limit).await?;
         metrics::counter!(MOVES_TOTAL).increment(1);
@@ -287,8 +289,9 @@ impl AuditStore {
         }
         let rest = file.len().await?.saturating_sub(index.frames_end());
         let behind = file.read_at(index.frames_end(), rest as usize).await?;
-        let wrong =
-            |fault: SegmentDefect| io::Error::other(format!("the new file failed verification: {}", fault.flaw));
+        let wrong = |fault: SegmentDefect| {
+            io::Error::other(format!("the rewritten audit segment failed verification: {}", fault.flaw))
+        };
         check.finish(&behind).map(drop).map_err(wrong)
     }
 
@@ -302,7 +305,9 @@ impl AuditStore {
             // old file.
             let _alone = self.files.write().await;
             if !self.inner.lock().is_current(&target.segment) || self.retired.load(Ordering::SeqCst) {
-                return Err(io::Error::other("the segment file was replaced during the move"));
+                return Err(io::Error::other(
+                    "the audit segment file was replaced while it was being moved to another storage tier",
+                ));
             }
             self.disk.rename(&format!("{path}.tmp"), &path).await?;
             let mut inner = self.inner.lock();
@@ -352,7 +357,7 @@ impl AuditStore {
         let Some(scan) = scan.filter(|scan| scan.body_roots().len() == target.seal.tile_hashes.len()) else {
             return Err(io::Error::new(
                 io::ErrorKind::InvalidData,
-                "the hashes of the segment's record bodies are unknown; the segment needs repair",
+                "the audit segment needs repair: the hashes of its records' contents are unknown",
             ));
         };
         let seal = SegmentSeal { body_hashes: scan.body_roots().to_vec(), ..target.seal.clone() };

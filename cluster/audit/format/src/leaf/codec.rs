@@ -102,26 +102,26 @@ layout!(ErasedLeaf: tenant, subject, below);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum LeafError {
     /// This release does not support the format version.
-    #[error("unsupported leaf version {0}; this release reads version {VERSION}")]
+    #[error("unsupported audit record version {0}; this release reads version {VERSION}")]
     Version(u8),
     /// The kind byte is unknown.
-    #[error("unknown leaf kind {0}")]
+    #[error("unknown audit record kind {0}")]
     Kind(u8),
     /// The input ends before the last field.
-    #[error("the leaf is truncated")]
+    #[error("the audit record is truncated")]
     Truncated,
     /// The input continues after the last field.
-    #[error("the leaf has bytes after its last field")]
+    #[error("the audit record has unexpected bytes after its last field")]
     Trailing,
     /// The input exceeds the maximum length of a leaf.
-    #[error("the leaf is longer than {LEAF_BYTES_MAX} bytes")]
+    #[error("the audit record's metadata is longer than {LEAF_BYTES_MAX} bytes")]
     TooLong,
     /// A list has more items than the format allows.
-    #[error("the leaf's list `{0}` has an invalid number of items")]
+    #[error("the audit record's list `{0}` has an invalid number of items")]
     List(&'static str),
     /// A number is outside its valid range. Such a number is rejected so that no value has two
     /// encodings.
-    #[error("the leaf's field `{0}` has an invalid value")]
+    #[error("the audit record's field `{0}` has an invalid value")]
     Range(&'static str),
 }
 

@@ -20,15 +20,15 @@ pub enum DefectKind {
     #[error("{0}")]
     Bytes(Damage),
     /// All checksums match, but the leaves do not match the log's tree.
-    #[error("the leaves do not match the log's Merkle tree, although their checksums are valid")]
+    #[error("the records do not match the audit log's Merkle tree, although their checksums are valid")]
     Leaves,
     /// All checksums and leaves match, but the file's digest differs from the digest that was
     /// recorded when the segment was closed. This means that a body was modified.
-    #[error("a body has changed since the segment was sealed, although all checksums are valid")]
+    #[error("a record's content has changed since the audit segment was completed, although all checksums are valid")]
     Content,
     /// A body was replaced by a placeholder, although it is not known to have been erased or to
     /// have expired.
-    #[error("a body was dropped, but this replica has no record that it was erased or has expired")]
+    #[error("a record's content was dropped, but this replica knows of no erasure or expiry that explains it")]
     Dropped,
 }
 

@@ -86,7 +86,7 @@ pub struct SearchHead {
 
 /// The error for a corrupt search index. The index can be rebuilt from the segment's leaves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the segment's search index is corrupt")]
+#[error("the audit segment's search index is corrupt")]
 pub struct DamagedIndex;
 
 /// Encodes the index of a segment's leaves. `frames` are the positions of the segment's frames.

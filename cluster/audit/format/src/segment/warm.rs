@@ -51,19 +51,19 @@ const FRAME_LEAF_BYTES: usize = 32 * 1024;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum WarmError {
     /// The header is too short, lacks the magic bytes, or is corrupt.
-    #[error("the file does not start with a valid warm segment header")]
+    #[error("the file does not start with the header of a compressed (warm tier) audit segment")]
     Header,
     /// This release does not support the format version.
-    #[error("unsupported warm segment version {0}; this release reads version {VERSION}")]
+    #[error("the compressed audit segment has unsupported version {0}; this release reads version {VERSION}")]
     Version(u16),
     /// This release does not include the dictionary that the leaves were compressed with.
-    #[error("the leaves are compressed with unknown dictionary {0}; use a newer release to read them")]
+    #[error("the audit records are compressed with unknown dictionary {0}; use a newer release to read them")]
     Dictionary(String),
     /// The footer is missing, corrupt or inconsistent.
-    #[error("the warm segment's footer is missing or corrupt")]
+    #[error("the compressed audit segment's footer is missing or corrupt")]
     Footer,
     /// A frame cannot be decompressed.
-    #[error("a frame of the warm segment is corrupt")]
+    #[error("a block of records in the compressed audit segment is corrupt")]
     Frame,
 }
 

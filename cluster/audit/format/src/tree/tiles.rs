@@ -19,7 +19,7 @@ pub type TileSource<'a> = &'a dyn Fn(u64) -> Option<Vec<Hash>>;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum TreeError {
     /// The index or size is outside the tree.
-    #[error("index or size {asked} is out of range for a tree of {size} leaves")]
+    #[error("index or size {asked} is out of range for an audit log of {size} records")]
     OutOfRange {
         /// The requested index or size.
         asked: u64,
@@ -27,7 +27,7 @@ pub enum TreeError {
         size: u64,
     },
     /// The callback did not return the leaf hashes of the tile with this index.
-    #[error("the leaf hashes of tile {0} are unavailable")]
+    #[error("the hashes of the audit records in block {0} of the Merkle tree are unavailable")]
     TileMissing(u64),
 }
 

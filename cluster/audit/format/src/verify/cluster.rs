@@ -65,8 +65,8 @@ impl Claims {
         if let Some(last) = claims.last().filter(|last| last.size >= checkpoint.size) {
             let origin = checkpoint.origin;
             return Err(format!(
-                "leaf {} of the cluster log already has a checkpoint of {origin} that is at least as large as this \
-                 one",
+                "the cluster's log of checkpoints is out of order: its record {} already has a checkpoint of \
+                 {origin} that is at least as large as this one",
                 last.index
             ));
         }
@@ -121,7 +121,8 @@ impl Claim {
             false => Err(FalseClaim {
                 claim: *self,
                 reason: format!(
-                    "leaf {} of the cluster log records a different root for the first {} leaves",
+                    "record {} of the cluster's log of checkpoints has a different root hash for the first {} \
+                     records of this audit log",
                     self.index, self.size
                 ),
             }),

@@ -36,14 +36,23 @@ impl Eras {
         let LeafEvent::EraOpened { old_size, old_root } = &leaf.event else {
             return match era == current {
                 true => Ok(()),
-                false => Err(format!("the leaf belongs to era {era}, but the log is in era {current}")),
+                false => Err(format!(
+                    "the record belongs to era {era}, but the audit log is in era {current} (each restore from \
+                     backup starts an era)"
+                )),
             };
         };
         if era < current + u32::from(size > 0) {
-            return Err(format!("the leaf starts era {era}, but the log is already in era {current}"));
+            return Err(format!(
+                "the record starts era {era}, but the audit log is already in era {current} (each restore from \
+                 backup starts an era)"
+            ));
         }
         if *old_size != size || (size > 0 && *old_root != tree.root()) {
-            return Err(format!("the first leaf of era {era} does not match the {size} preceding leaves"));
+            return Err(format!(
+                "the record that starts era {era} after a restore from backup does not match the {size} \
+                 preceding records"
+            ));
         }
         self.0.push((era, size));
         Ok(())

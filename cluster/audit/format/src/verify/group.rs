@@ -89,7 +89,12 @@ impl<'a> GroupCheck<'a> {
         self.requests.sort_unstable();
         let again = self.requests.windows(2).filter(|pair| pair[0].0 == pair[1].0).map(|pair| (pair[1].1, pair[0].1));
         let (at, first) = again.min()?;
-        Some(self.bad(at, format!("duplicate decision: leaf {first} already decided this request")))
+        Some(
+            self.bad(
+                at,
+                format!("duplicate decision: audit record {first} already contains a decision for this request"),
+            ),
+        )
     }
 
     fn append(&mut self, hash: Hash) -> Result<(), BadEntry> {
@@ -108,7 +113,8 @@ impl<'a> GroupCheck<'a> {
     pub(super) fn segment(&mut self, name: &str, bytes: &[u8]) -> Result<(), BadEntry> {
         let next = self.entries();
         if !self.last_is_closed {
-            return Err(self.bad(next, "the previous segment has no footer, but is not the last segment"));
+            return Err(self
+                .bad(next, "the previous segment file is incomplete: it has no footer, but is not the last segment"));
         }
         self.segments.push((next, name.to_owned()));
         if WarmHeader::has_magic(bytes) {
@@ -125,7 +131,10 @@ impl<'a> GroupCheck<'a> {
             let hash = tree::leaf_hash(record.leaf);
             let inside = (record.leaf_index - next) as usize;
             if claimed.as_ref().is_some_and(|footer| footer.leaf_hashes.get(inside) != Some(&hash)) {
-                return Err(self.bad(record.leaf_index, "the leaf's hash does not match the segment's footer"));
+                return Err(self.bad(
+                    record.leaf_index,
+                    "the record's hash does not match the hash stored in the segment's footer",
+                ));
             }
             self.record(record, hash)?;
         }
@@ -143,12 +152,15 @@ impl<'a> GroupCheck<'a> {
     pub(super) fn finish(&mut self) -> Result<(), BadEntry> {
         let entries = self.entries();
         if let Some(at) = self.erased.unexplained() {
-            let reason = "the body was dropped as erased, but the log records no erasure of its keys";
+            let reason = "the record's content was dropped as erased, but the audit log records no erasure of its keys";
             return Err(self.bad(at, reason));
         }
         match self.roots.last_key_value() {
             Some((size, _)) => {
-                let reason = format!("a checkpoint covers {size} leaves, but only {entries} are present");
+                let reason = format!(
+                    "audit records are missing: a checkpoint covers {size} records, but only {entries} are \
+                     present"
+                );
                 Err(self.bad(entries, reason))
             }
             None => Ok(()),
@@ -187,7 +199,7 @@ impl<'a> GroupCheck<'a> {
             ));
         }
         if meta.first_index != next {
-            let reason = format!("the segment starts at leaf {}, but leaf {next} is expected", meta.first_index);
+            let reason = format!("the segment starts at record {}, but record {next} is expected", meta.first_index);
             return Err(self.bad(next, reason));
         }
         Ok(())
@@ -210,7 +222,11 @@ impl<'a> GroupCheck<'a> {
     /// covers more leaves than the previous checkpoint of the same partition log.
     fn check_cluster_leaf(&mut self, record: &Record<'_>) -> Result<(), BadEntry> {
         if !record.body.is_empty() {
-            return Err(self.bad(record.leaf_index, "a leaf of the cluster log must not have a body"));
+            return Err(self.bad(
+                record.leaf_index,
+                "a record in the cluster's log of checkpoints has encrypted content, which such records never \
+                 have",
+            ));
         }
         let added =
             self.report.claims.add(self.verifier.cluster, record.leaf, self.verifier.keys, self.verifier.generations);
@@ -219,11 +235,16 @@ impl<'a> GroupCheck<'a> {
 
     fn check_position(&mut self, at: u64, leaf: &LeafV1) -> Result<(), BadEntry> {
         if leaf.leaf_index != at {
-            return Err(self.bad(at, format!("the leaf at this position has the wrong index ({})", leaf.leaf_index)));
+            return Err(self.bad(
+                at,
+                format!("the record at this position in the audit log has the wrong index ({})", leaf.leaf_index),
+            ));
         }
         if leaf.group != self.log.group.0 {
-            return Err(self
-                .bad(at, format!("the leaf belongs to a different log (partition {} era {})", leaf.group, leaf.era)));
+            return Err(self.bad(
+                at,
+                format!("the record belongs to a different log (partition {} era {})", leaf.group, leaf.era),
+            ));
         }
         self.eras.admit(leaf, &self.tree).map_err(|reason| self.bad(at, reason))
     }
@@ -264,7 +285,7 @@ impl<'a> GroupCheck<'a> {
         };
         let (_, commitment) = opened.map_err(|error| self.bad(at, error))?;
         if commitment != leaf.body_commitment {
-            return Err(self.bad(at, "the body does not match the commitment in its leaf"));
+            return Err(self.bad(at, "the record's content does not match the hash that was logged for it"));
         }
         self.report.bodies_opened += 1;
         Ok(())
@@ -276,7 +297,10 @@ impl<'a> GroupCheck<'a> {
         let Some(signed) = self.roots.remove(&size) else { return Ok(()) };
         if signed != self.tree.root() {
             let from = self.believed_size;
-            let reason = format!("the root of {size} leaves is not the signed root: leaf {from} or later was changed");
+            let reason = format!(
+                "the root hash of the first {size} records is not the signed root hash: record {from} or later \
+                 was changed"
+            );
             return Err(self.bad(from, reason));
         }
         self.believed_size = size;

@@ -184,7 +184,7 @@ fn a_truncated_log_is_detected_by_the_checkpoint() {
 fn a_modified_leaf_in_a_rebuilt_segment_is_detected_by_the_signed_root() {
     let bad = sabotage(|stored| edit(&mut stored[300], |leaf| leaf.now_ns += 1));
     assert_eq!(bad.leaf_index, 100, "the last size whose root is as signed");
-    assert!(bad.reason.contains("root of 600 leaves"), "{}", bad.reason);
+    assert!(bad.reason.contains("root hash of the first 600 records"), "{}", bad.reason);
 }
 
 #[test]
@@ -212,7 +212,7 @@ fn a_second_decision_for_one_request_is_reported() {
         });
     });
     assert_eq!(bad.leaf_index, 44);
-    assert!(bad.reason.contains("leaf 7"), "{}", bad.reason);
+    assert!(bad.reason.contains("record 7"), "{}", bad.reason);
 }
 
 #[test]

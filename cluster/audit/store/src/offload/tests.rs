@@ -112,7 +112,10 @@ async fn an_unavailable_or_corrupt_backup_fails_only_reads_that_need_it_and_reco
     let errors = [store.read(0, 700).await.err(), store.prove_at(7, 700).await.err(), leaves_of(&store, 2).await.err()];
     for error in errors.map(|error| error.expect("it fails")) {
         assert_eq!(error.kind(), AWAY);
-        assert_eq!(error.to_string(), "entries 0 to 255 are only in the backup: it is away");
+        assert_eq!(
+            error.to_string(),
+            "audit records 0 to 255 are only in the backup, which cannot be read: it is away"
+        );
     }
     assert!(leaves_of(&store, 77).await.expect("the stub rules it out").is_empty());
     assert!(store.prove_at(300, 700).await.expect("the tree has the rest").is_some());

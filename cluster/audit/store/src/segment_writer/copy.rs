@@ -104,7 +104,12 @@ impl AuditStore {
         for node in host.nodes(self.log) {
             let Some(offer) = host.segment(node, self.log, first, size).await else { continue };
             let Some(seal) = self.judge(&offer, first, size, root) else {
-                tracing::warn!(partition = %self.log.group, %node, first, "rejecting a segment from another log");
+                tracing::warn!(
+                    partition = %self.log.group,
+                    %node,
+                    first,
+                    "rejecting a copied segment file that belongs to a different audit log"
+                );
                 continue;
             };
             let copied = match offer.stub {
@@ -206,7 +211,12 @@ impl AuditStore {
         let rate_limit = RateLimit { clock, bytes_per_s: u64::MAX };
         let (_, checked) = check_file(file, seal, &layout, rule, &rate_limit).await;
         if let Err(defect) = &checked {
-            tracing::warn!(partition = %self.log.group, path, ?defect, "copied segment failed verification");
+            tracing::warn!(
+                partition = %self.log.group,
+                path,
+                ?defect,
+                "an audit segment copied from another replica failed verification"
+            );
         }
         Ok(checked.is_ok().then(|| Closed::new(seal, Some(layout))))
     }

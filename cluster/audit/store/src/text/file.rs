@@ -109,7 +109,11 @@ impl TextIndexes {
         let texts = Self { disk, scope, heavy, at_rest, known, opened, states, files };
         for name in texts.disk.list(DIR).await? {
             if let Err(error) = texts.adopt(&name).await {
-                tracing::warn!(name, %error, "cannot read text index; it will be rebuilt once it can be removed");
+                tracing::warn!(
+                    name,
+                    %error,
+                    "cannot read a full-text index of audit records; it will be rebuilt once its file can be deleted"
+                );
                 texts.note_lost(key_of(name.strip_suffix(".tmp").unwrap_or(&name)));
             }
         }
@@ -196,7 +200,7 @@ impl TextIndexes {
         let opened = run_blocking(&*self.heavy, move || open_all(&bytes, &at_rest)).await.flatten();
         let Some(index) = opened.map(Arc::new) else {
             drop(held);
-            tracing::warn!(path, "removing corrupt text index; it will be rebuilt");
+            tracing::warn!(path, "removing a corrupt full-text index of audit records; it will be rebuilt");
             metrics::counter!(DAMAGED_TOTAL).increment(1);
             self.remove(key).await?;
             return Ok(None);
@@ -248,7 +252,9 @@ impl TextIndexes {
         nonces.iter_mut().for_each(|nonce| self.scope.fill(nonce));
         let head = Head { key: file_key, covers: covers.clone(), length: 0 };
         let sealed = run_blocking(&*self.heavy, move || seal_all(&head, nonces, &at_rest, key.1, &index)).await;
-        let bytes = Bytes::from(sealed.ok_or_else(|| io::Error::other("text index encryption did not complete"))?);
+        let bytes = Bytes::from(
+            sealed.ok_or_else(|| io::Error::other("the task that encrypts the full-text index did not complete"))?,
+        );
         let length = bytes.len() as u64;
         nethical_env::write_temporary(&*self.disk, DIR, &name, bytes).await?;
         nethical_env::pass(clock, "text.written").await;

@@ -60,7 +60,7 @@ pub struct Doc {
 
 /// The reason why a text index could not be built or decoded.
 #[derive(Debug, thiserror::Error)]
-#[error("text index: {0}")]
+#[error("full-text index of audit records: {0}")]
 pub struct IndexError(&'static str);
 
 const DAMAGED: IndexError = IndexError("the encoded data is corrupt");
@@ -92,7 +92,7 @@ impl Builder {
     pub fn add(&mut self, docs: Vec<Doc>) -> Result<(), IndexError> {
         for doc in docs {
             let position = u16::try_from(doc.place).map_err(|_| IndexError("record position is out of range"))?;
-            self.places.try_push(doc.place).map_err(|_| IndexError("bodies are out of order"))?;
+            self.places.try_push(doc.place).map_err(|_| IndexError("the audit records to index are out of order"))?;
             self.term(TENANT, &doc.tenant.0, position)?;
             doc.subjects.iter().try_for_each(|subject| self.term(SUBJECT, subject, position))?;
             doc.words.iter().try_for_each(|word| self.term(WORD, word.as_bytes(), position))?;
@@ -101,8 +101,9 @@ impl Builder {
     }
 
     fn term(&mut self, kind: u8, term: &[u8], position: u16) -> Result<(), IndexError> {
-        let start = u32::try_from(self.bytes.len()).map_err(|_| IndexError("the terms exceed 4 GiB in total"))?;
-        let length = u8::try_from(term.len() + 1).map_err(|_| IndexError("a term is too long"))?;
+        let start =
+            u32::try_from(self.bytes.len()).map_err(|_| IndexError("the indexed words exceed 4 GiB in total"))?;
+        let length = u8::try_from(term.len() + 1).map_err(|_| IndexError("an indexed word is too long"))?;
         self.bytes.push(kind);
         self.bytes.extend_from_slice(term);
         self.terms.push((start, length, position));
