@@ -147,7 +147,7 @@ impl Lane {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TransportError {
     /// The call was never sent, so the other node did not process it.
-    #[error("not sent to node {to}: {why}")]
+    #[error("the request was not sent to node {to}: {why}")]
     NotSent {
         /// The destination node.
         to: NodeId,
