@@ -53,7 +53,7 @@ const LEAVES_MAX: u64 = 1 << 62;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SnapshotError {
     /// The magic bytes are missing.
-    #[error("the data is not a ledger snapshot: the magic bytes are missing")]
+    #[error("the data is not a snapshot of a partition's state: the magic bytes are missing")]
     Magic,
     /// This release does not support the snapshot's format version.
     #[error("unsupported snapshot version {0}: this release reads only version {VERSION}")]
@@ -208,7 +208,7 @@ impl Ledger {
 
     fn from_record(record: SnapshotV2) -> Result<Self, SnapshotError> {
         if !(1..=LEAVES_MAX).contains(&record.next_leaf) {
-            return Err(contents("the audit leaf count is out of range"));
+            return Err(contents("the number of audit records is out of range"));
         }
         let mut ledger = Self::new(record.group);
         let counts = record.counts();
@@ -250,7 +250,7 @@ impl Ledger {
         ledger.retention = retention::read(record.retention)?;
         for (key, held) in record.origins {
             if !held.is_valid() {
-                return Err(contents("the taint state of a session has an invalid size"));
+                return Err(contents("a session's record of values from untrusted content has an invalid size"));
             }
             ledger.origins.restore(key, held);
         }
@@ -258,7 +258,11 @@ impl Ledger {
         ledger.ownership = record.ownership;
         ledger.deliveries = Deliveries::from_record(record.deliveries);
         ledger.rearm_all();
-        if ledger.counts() == counts { Ok(ledger) } else { Err(contents("a table has a duplicate key")) }
+        if ledger.counts() == counts {
+            Ok(ledger)
+        } else {
+            Err(contents("a table in the snapshot has a duplicate key"))
+        }
     }
 
     /// Returns the number of records in each table, in the same order as [`SnapshotV2::counts`].
@@ -315,7 +319,7 @@ fn pairs<'a, K: Copy + 'a, V: Clone + 'a>(entries: impl Iterator<Item = (&'a K, 
 fn check_reservation(reservation: &Reservation) -> Result<(), SnapshotError> {
     let Reservation { until_ns, costs, holds, .. } = reservation;
     if *until_ns == 0 || costs.len() > COSTS_PER_ACTION_MAX + 1 || holds.len() > LIMITS_MATCHING_MAX {
-        return Err(contents("a reservation has no expiry time, or too many costs or counters"));
+        return Err(contents("a cost reservation has no expiry time, or has too many costs or limit counters"));
     }
     Ok(())
 }

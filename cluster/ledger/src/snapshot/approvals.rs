@@ -22,11 +22,11 @@ pub(super) fn check_release(release: &ReleaseApprovals) -> Result<(), SnapshotEr
     let ReleaseApprovals { needed, names, approved_by, .. } = release;
     let needed = usize::from(*needed);
     if needed > HOLD_APPROVERS_MAX || approved_by.len() > needed || names.len() > HOLD_APPROVER_NAMES_MAX {
-        return Err(contents("the conditions for lifting an agent's hold have too many approvers"));
+        return Err(contents("the list of approvers for releasing a quarantined agent is too long"));
     }
     let rises = |ids: &[KeyedId]| ids.is_sorted_by(|left, right| left < right);
     if !rises(names) || !rises(approved_by) {
-        return Err(contents("the approvers in the conditions for lifting an agent's hold are not sorted"));
+        return Err(contents("the list of approvers for releasing a quarantined agent is not sorted"));
     }
     Ok(())
 }

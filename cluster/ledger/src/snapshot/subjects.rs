@@ -27,10 +27,12 @@ pub(super) fn read(record: SubjectsV1) -> Result<Subjects, SnapshotError> {
     let are_valid = keys.iter().all(|(id, ..)| if let KeyId::Seed(seed) = id { seed.is_valid() } else { true });
     let is_bounded = ring.past.len() <= RETIRED_KEKS_MAX;
     if !are_valid || !is_bounded {
-        return Err(contents("a key seed is invalid, or there are too many retired key-encryption keys"));
+        return Err(contents(
+            "a seed for deriving encryption keys is invalid, or there are too many retired key-encryption keys",
+        ));
     }
     if !keys.windows(2).all(|pair| pair[0].0 < pair[1].0) || !erasing.windows(2).all(|pair| pair[0].0 <= pair[1].0) {
-        return Err(contents("the subject keys or pending erasures are not sorted"));
+        return Err(contents("the encryption keys of agents and persons, or the pending erasures, are not sorted"));
     }
     let mut subjects = Subjects { entries: keys.into_iter().collect(), ring, erasing, ..Subjects::default() };
     subjects.seen = UsageBitmap(seen.into_iter().collect());
