@@ -50,10 +50,9 @@ impl AddressPolicy {
 
     fn check(&self, address: IpAddr) -> Result<(), String> {
         match self.is_inner(address) && !self.permitted.iter().any(|network| network.contains(address.to_canonical())) {
-            true => {
-                Err("the receiver has a private address, which `notifications.private_networks` does not permit"
-                    .to_owned())
-            }
+            true => Err("the notification's destination has a private address, which the setting \
+                     `notifications.private_networks` does not permit"
+                .to_owned()),
             false => Ok(()),
         }
     }
@@ -139,7 +138,10 @@ impl RealNotificationSender {
             _ => RetryHint::Transient,
         };
         let redirect = if (300..400).contains(&status) { ", and redirects are not followed" } else { "" };
-        Err(DeliveryError { why: format!("the receiver responded with status {status}{redirect}"), outlook })
+        Err(DeliveryError {
+            why: format!("the notification's destination responded with status {status}{redirect}"),
+            outlook,
+        })
     }
 
     /// Sends an email. TLS is required, with two exceptions: the server has a loopback address, or

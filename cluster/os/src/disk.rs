@@ -59,7 +59,7 @@ fn with_spare_capacity<T>(reserve: &Reserve, work: impl Fn() -> io::Result<T>) -
         && error.kind() == io::ErrorKind::StorageFull
         && shrink_reserve(reserve).unwrap_or(false)
     {
-        tracing::error!(%error, "the disk is full; releasing part of the reserved space");
+        tracing::error!(%error, "the disk is full; releasing part of the space that the node reserved for this case");
         done = work();
     }
     done
@@ -97,7 +97,10 @@ impl RealDisk {
         match file.try_lock() {
             Ok(()) => Ok(DirectoryLock { _file: file }),
             Err(fs::TryLockError::WouldBlock) => {
-                let message = format!("another process is using {}", self.root.display());
+                let message = format!(
+                    "another process is using {}; stop that process or choose a different data directory",
+                    self.root.display()
+                );
                 Err(io::Error::new(io::ErrorKind::ResourceBusy, message))
             }
             Err(fs::TryLockError::Error(error)) => Err(error),

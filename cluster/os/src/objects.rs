@@ -145,7 +145,10 @@ impl Inner {
     /// to be missing and the next `put` would recreate the directory.
     async fn check_exists(&self) -> Result<(), ObjectError> {
         let Some(directory) = self.directory.clone() else { return Ok(()) };
-        let message = format!("{} is no longer a directory", directory.display());
+        let message = format!(
+            "the object store path {} is no longer a directory; check that its volume is mounted",
+            directory.display()
+        );
         let exists = disk::unblock(move || Ok(directory.is_dir())).await;
         if exists.is_ok_and(|exists| exists) { Ok(()) } else { Err(unavailable(message)) }
     }
@@ -178,7 +181,10 @@ impl Inner {
         let length = got.range.end - got.range.start;
         let asked = range.end - range.start;
         if got.range.start != range.start || length > asked {
-            return Err(unavailable(format!("requested bytes {range:?}, but received {:?}", got.range)));
+            return Err(unavailable(format!(
+                "requested bytes {range:?} from the object store, but received {:?}",
+                got.range
+            )));
         }
         if let GetResultPayload::File(..) = &got.payload {
             return got.bytes().await.map_err(fault);
@@ -216,10 +222,15 @@ impl Inner {
         let mut objects = Vec::new();
         while let Some(object) = found.try_next().await.map_err(refusal)? {
             if objects.len() == count_max {
-                return Err(unavailable(format!("more than {count_max} objects in {directory:?}")));
+                return Err(unavailable(format!(
+                    "cannot list the directory: there are more than {count_max} objects in {directory:?}"
+                )));
             }
             let Some(inside) = object.location.prefix_match(&self.prefix) else {
-                return Err(unavailable(format!("listed object {} is outside the requested prefix", object.location)));
+                return Err(unavailable(format!(
+                    "the object store listed {}, which is outside the requested prefix",
+                    object.location
+                )));
             };
             objects.push(ObjectInfo { name: Path::from_iter(inside).into(), bytes: object.size });
         }

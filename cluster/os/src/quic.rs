@@ -107,10 +107,10 @@ pub struct QuicOptions {
 #[derive(Debug, thiserror::Error)]
 pub enum QuicError {
     /// The certificate, private key or CA certificates are invalid.
-    #[error("invalid peer TLS configuration: {0}")]
+    #[error("invalid TLS configuration for connections between nodes: {0}")]
     Certificates(String),
     /// The socket cannot be bound to the address.
-    #[error("cannot listen for peers on {address}: {error}")]
+    #[error("cannot listen for other nodes on {address}: {error}")]
     Listen {
         /// The listen address.
         address: SocketAddr,
@@ -118,7 +118,7 @@ pub enum QuicError {
         error: io::Error,
     },
     /// The socket's local address cannot be determined.
-    #[error("cannot use the peer socket: {0}")]
+    #[error("cannot use the UDP socket for connections between nodes: {0}")]
     Socket(io::Error),
 }
 
@@ -237,7 +237,7 @@ impl QuicPeerTransport {
     fn call_self(&self, lane: Lane, kind: u16, body: Bytes, deadline: Duration) -> ResponseFuture {
         let to = self.local.node;
         let Some(service) = self.service.get() else {
-            return refuse(to, "this node is not serving calls yet");
+            return refuse(to, "this node is not serving requests from other nodes yet");
         };
         let work = service.handle(to, lane, kind, body);
         let sleep = self.local.clock.sleep(deadline);
@@ -269,13 +269,19 @@ fn refuse(to: NodeId, why: impl Into<String>) -> ResponseFuture {
 impl Transport for QuicPeerTransport {
     fn call(&self, to: NodeId, lane: Lane, kind: u16, body: Bytes, deadline: Duration) -> ResponseFuture {
         if body.len() > FRAME_BYTES_MAX {
-            return refuse(to, format!("message of {} bytes exceeds the limit of {FRAME_BYTES_MAX}", body.len()));
+            return refuse(
+                to,
+                format!(
+                    "the message of {} bytes exceeds the limit of {FRAME_BYTES_MAX} bytes for messages between nodes",
+                    body.len()
+                ),
+            );
         }
         if to == self.local.node {
             return self.call_self(lane, kind, body, deadline);
         }
         let Some(peer) = self.peers.read().get(&to).cloned() else {
-            return refuse(to, "no such peer");
+            return refuse(to, "no such peer is known to this node");
         };
         if let Some(why) = peer.refuses(lane) {
             // The circuit breaker is open because connections to the peer keep failing. Fail

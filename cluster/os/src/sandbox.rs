@@ -73,7 +73,7 @@ impl Sandbox for ProcessSandbox {
                 run_child(argument, input).await
             };
             let ended = timeout(&*clock, limits.timeout, run).await.ok_or(SandboxError::Timeout(limits.timeout))?;
-            let ended = ended.map_err(|error| SandboxError::Failed(format!("running a child process: {error}")))?;
+            let ended = ended.map_err(|error| SandboxError::Failed(format!("cannot run a child process: {error}")))?;
             if ended.status.success() {
                 return Ok(Bytes::from(ended.stdout));
             }
@@ -98,7 +98,7 @@ async fn run_child(argument: &'static str, input: Bytes) -> io::Result<std::proc
         .spawn()?;
     let (Some(mut stdin), Some(stdout), Some(stderr)) = (child.stdin.take(), child.stdout.take(), child.stderr.take())
     else {
-        return Err(io::Error::other("the child has no pipes"));
+        return Err(io::Error::other("cannot access the standard input or output of the child process"));
     };
 
     // The write fails if the child has died. The error is ignored, because the exit status gives

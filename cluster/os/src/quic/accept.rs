@@ -87,8 +87,8 @@ impl PeerAcceptor {
         drop(handshake);
         let Some(from) = tls::node_of_connection(&connection).filter(|from| *from != self.local.node) else {
             self.local.counters.refused();
-            tracing::warn!(%address, "rejecting a certificate that is not issued for a peer node");
-            return transport::close(&connection, CLOSE_IDENTITY, "the certificate is not issued for a peer node");
+            tracing::warn!(%address, "rejecting a connection whose certificate is not issued for a cluster node");
+            return transport::close(&connection, CLOSE_IDENTITY, "the certificate is not issued for a cluster node");
         };
         if let Some(first) =
             duplicate::find_alive(&*self.local.clock, &self.local.members.elsewhere(from, address)).await

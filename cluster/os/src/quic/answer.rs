@@ -78,7 +78,11 @@ impl Stream {
             End::Peer => transport::close(connection, CLOSE_STREAM, "a stream ended"),
             End::Superseded => {
                 counters.superseded();
-                transport::close(connection, CLOSE_SUPERSEDED, "a newer connection took over");
+                transport::close(
+                    connection,
+                    CLOSE_SUPERSEDED,
+                    "a newer connection from the same node replaced this one",
+                );
             }
             End::OtherCluster => {
                 // Each of the connection's streams starts with a hello frame and is rejected
@@ -91,7 +95,7 @@ impl Stream {
             }
             End::Malformed => {
                 counters.malformed();
-                tracing::warn!(peer = %from, "closing a connection that sent an invalid frame");
+                tracing::warn!(peer = %from, "closing a connection from another node because it sent an invalid frame");
                 transport::close(connection, CLOSE_MALFORMED, "invalid frame");
             }
         }

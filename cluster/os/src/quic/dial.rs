@@ -196,8 +196,8 @@ async fn wait_until_broken(connection: &Connection, name: &mut watch::Receiver<A
     tokio::select! {
         error = connection.closed() => dial_error(&error, DialErrorKind::Broken),
         _ = name.changed() => {
-            transport::close(connection, transport::CLOSE_MOVED, "the peer moved or was removed");
-            DialError { kind: DialErrorKind::Broken, why: "the peer moved or was removed".into() }
+            transport::close(connection, transport::CLOSE_MOVED, "the peer changed its address or was removed");
+            DialError { kind: DialErrorKind::Broken, why: "the peer changed its address or was removed".into() }
         }
     }
 }

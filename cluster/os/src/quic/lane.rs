@@ -67,7 +67,7 @@ impl LaneTask {
                 Link::Down { .. } => {}
             }
             if self.link.changed().await.is_err() {
-                return self.refuse_queued("the peer was removed");
+                return self.refuse_queued("the peer was removed from the cluster");
             }
         }
     }
@@ -245,7 +245,11 @@ impl AnswerReader {
                     Err(error) => {
                         drop(table);
                         self.local.counters.malformed();
-                        tracing::warn!(peer = %self.to, %error, "closing a connection that sent an invalid frame");
+                        tracing::warn!(
+                            peer = %self.to,
+                            %error,
+                            "closing a connection to another node because it sent an invalid frame"
+                        );
                         return transport::close(&self.connection, CLOSE_MALFORMED, "invalid frame");
                     }
                 }

@@ -47,14 +47,14 @@ impl LaneQueue {
 
     /// Queues a call. Returns an error message if the queue is full or closed.
     pub(super) fn push(&self, kind: u16, body: Bytes) -> Result<Waiting, &'static str> {
-        let permit =
-            BytePermit::take(&self.bytes, body.len(), self.bytes_max).ok_or("the send queue is over its byte limit")?;
+        let permit = BytePermit::take(&self.bytes, body.len(), self.bytes_max)
+            .ok_or("too many bytes are already waiting to be sent to that node")?;
         let (sender, answer) = oneshot::channel();
         let ticket = Arc::new(Ticket::default());
         let queued = Queued { kind, body, ticket: ticket.clone(), answer: sender, _permit: permit };
         self.sender.try_send(queued).map_err(|error| match error {
-            mpsc::error::TrySendError::Full(_) => "the send queue is full",
-            mpsc::error::TrySendError::Closed(_) => "the peer was removed",
+            mpsc::error::TrySendError::Full(_) => "too many messages are already waiting to be sent to that node",
+            mpsc::error::TrySendError::Closed(_) => "the peer was removed from the cluster",
         })?;
         Ok(Waiting { ticket, answer })
     }

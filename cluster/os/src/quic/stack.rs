@@ -47,7 +47,7 @@ fn bound(address: SocketAddr) -> io::Result<UdpSocket> {
     let handle = socket2::SockRef::from(&socket);
     let larger = handle.set_recv_buffer_size(SOCKET_BUFFER_BYTES).and(handle.set_send_buffer_size(SOCKET_BUFFER_BYTES));
     if let Err(error) = larger {
-        tracing::warn!(%error, "failed to increase the buffer sizes of the peer socket");
+        tracing::warn!(%error, "failed to increase the buffer sizes of the UDP socket for connections between nodes");
     }
     Ok(socket)
 }
