@@ -53,7 +53,10 @@ impl CustomKnowledge {
             && let Some(at) = mistyped_mark(text)
         {
             let problem = PolicyError::at(text, at, "missing space after `//@`, so this line would be ignored");
-            return Err(vec![problem.with_help("start a knowledge entry with `//@ `, or a comment with `// @`")]);
+            return Err(vec![problem.with_help(
+                "start a knowledge entry (a description of a program, path, tool or secret) with `//@ `, or a \
+                 comment with `// @`",
+            )]);
         }
 
         let toml = blanked(text);
@@ -64,7 +67,10 @@ impl CustomKnowledge {
         {
             return refuse(
                 first,
-                format!("a bundle may have at most {BYTES_MAX} bytes of knowledge entries and {PATTERNS_MAX} patterns"),
+                format!(
+                    "a policy bundle may have at most {BYTES_MAX} bytes of knowledge entries (`//@` lines) and \
+                     {PATTERNS_MAX} patterns"
+                ),
             );
         }
         let knowledge = match Knowledge::parse(&toml) {
@@ -84,7 +90,10 @@ impl CustomKnowledge {
         }
         let examples: Vec<Example<'_>> = own.examples(&knowledge, "Bash").take(EXAMPLES_MAX + 1).collect();
         if examples.len() > EXAMPLES_MAX {
-            return refuse(first, format!("knowledge entries may have at most {EXAMPLES_MAX} examples in total"));
+            return refuse(
+                first,
+                format!("knowledge entries (`//@` lines) may have at most {EXAMPLES_MAX} examples in total"),
+            );
         }
         let problem = |message: String, at: &str| PolicyError::at(text, toml.find(at).unwrap_or(first), message);
         let failed = examples
@@ -158,7 +167,7 @@ fn check_limits(entries: &Entries) -> Result<(), String> {
     // `CustomKnowledge::of` has already counted the word `regex` in the raw text. That count can
     // miss patterns, because TOML keys can contain escapes.
     if entries.pattern.len() > PATTERNS_MAX {
-        return Err(format!("a bundle may define at most {PATTERNS_MAX} patterns"));
+        return Err(format!("a policy bundle may define at most {PATTERNS_MAX} patterns for detectors"));
     }
 
     let keywords = entries.pattern.iter().map(|entry| entry.keywords.len());
@@ -166,13 +175,16 @@ fn check_limits(entries: &Entries) -> Result<(), String> {
     let names = entries.name.iter().map(|entry| entry.words.len());
     if keywords.chain(prefixes).chain(names).sum::<usize>() > KEYWORDS_BYTES_MAX {
         return Err(format!(
-            "a bundle may define at most {KEYWORDS_BYTES_MAX} bytes of keywords, token prefixes and secret names"
+            "a policy bundle may define at most {KEYWORDS_BYTES_MAX} bytes of keywords, token prefixes and \
+             secret names"
         ));
     }
 
     let forms = entries.pattern.iter().flat_map(|entry| entry.examples.iter().chain(&entry.counterexamples));
     if forms.map(|form| detect::examples::filled_bytes(form)).fold(0, usize::saturating_add) > FILLED_BYTES_MAX {
-        return Err(format!("a bundle's pattern examples may expand to at most {FILLED_BYTES_MAX} bytes"));
+        return Err(format!(
+            "the examples of a policy bundle's detector patterns may expand to at most {FILLED_BYTES_MAX} bytes"
+        ));
     }
     Ok(())
 }

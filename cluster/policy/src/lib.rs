@@ -298,9 +298,12 @@ impl Bundle {
     /// action, so a tenant's entries could weaken the cluster's rules.
     pub fn validate_for_tenant(text: &str) -> Result<Self, Vec<PolicyError>> {
         match knowledge::first_entry(text) {
-            Some(at) => {
-                Err(vec![PolicyError::at(text, at, "knowledge entries (`//@ `) must be in the cluster's bundle")])
-            }
+            Some(at) => Err(vec![PolicyError::at(
+                text,
+                at,
+                "a tenant's policy bundle cannot contain `//@ ` lines (knowledge entries); they must be in \
+                     the cluster's bundle",
+            )]),
             None => Self::validate(text).map(Self::for_tenant),
         }
     }

@@ -131,7 +131,7 @@ pub(super) fn read(text: &str, checks: Checks, mut each: impl FnMut(Statement)) 
 
 fn read_deep(text: &str, checks: Checks, each: &mut dyn FnMut(Statement)) -> Result<Names, Vec<PolicyError>> {
     if text.len() > POLICY_BYTES_MAX {
-        let message = format!("the bundle has {} bytes; at most {POLICY_BYTES_MAX} are accepted", text.len());
+        let message = format!("the policy bundle has {} bytes; at most {POLICY_BYTES_MAX} are accepted", text.len());
         return Err(vec![PolicyError::at(text, 0, message)]);
     }
     let ranges = text::statements(text);
@@ -194,7 +194,11 @@ fn parse(text: &str, ranges: Vec<Range<usize>>) -> (Vec<Parsed>, Vec<PolicyError
             Err(_) if Template::parse(None, source).is_ok() => {
                 let at = range.start + text::slot(source).unwrap_or(0);
                 let error = PolicyError::at(text, at, "templates (?principal, ?resource) are not supported");
-                problems.push(error.with_help("replace it with a tenant, agent or tool").of_rule(text::id(source)));
+                problems.push(
+                    error
+                        .with_help("replace ?principal or ?resource with a specific tenant, agent or tool")
+                        .of_rule(text::id(source)),
+                );
             }
             Err(errors) => problems.extend(errors.iter().take(PROBLEMS_MAX).map(|error| {
                 let error = PolicyError::from_cedar(text, &DetailedError::from(error), range.start, range.start);

@@ -101,7 +101,11 @@ impl RuleText {
         });
         if verdict == Verdict::Allow && !obligations.is_empty() {
             let message = "a permit with @obligation needs @verdict(\"restrict\")";
-            note(Err(AnnotationError::new("obligation", message, "`allow` cannot have obligations")));
+            note(Err(AnnotationError::new(
+                "obligation",
+                message,
+                "without @verdict, a permit has the verdict `allow`, and `allow` cannot have obligations",
+            )));
         }
         let approval_ttl_s = read_approval_ttl(policy.annotation("approval_ttl"), verdict).unwrap_or_else(|fault| {
             note(Err(fault));

@@ -43,7 +43,8 @@ pub fn find(text: &str, parsed: &[Parsed], problems: &mut Vec<PolicyError>) -> (
     let mut uses = Uses::of(parsed.iter().map(|parsed| &parsed.json));
     if let Some(parsed) = uses.overflow.and_then(|policy| parsed.get(policy)) {
         let message = format!(
-            "a bundle may use at most {ATTRIBUTES_MAX} arguments and properties, nested at most {DEPTH_MAX} levels deep"
+            "a policy bundle may use at most {ATTRIBUTES_MAX} arguments and properties, nested at most \
+             {DEPTH_MAX} levels deep"
         );
         problems.push(parsed.problem(text, "context", message));
     }

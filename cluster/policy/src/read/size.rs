@@ -122,11 +122,17 @@ impl PolicySize {
         } else if self.operators > OPERATORS_MAX {
             Some((format!("a policy may have at most {OPERATORS_MAX} operators and brackets"), SPLIT))
         } else if self.group.accesses > ACCESSES_MAX {
-            Some((format!("a policy may chain at most {ACCESSES_MAX} attributes and methods"), ""))
+            Some((format!("a policy may chain at most {ACCESSES_MAX} attributes and methods (as in `a.b.c`)"), ""))
         } else if self.tokens > POLICY_TOKENS_MAX {
-            Some((format!("a policy may have at most {POLICY_TOKENS_MAX} tokens"), TOKENS))
+            Some((
+                format!("a policy may have at most {POLICY_TOKENS_MAX} tokens (names, values and operators)"),
+                TOKENS,
+            ))
         } else if bundle_tokens + self.tokens > BUNDLE_TOKENS_MAX {
-            Some((format!("a bundle may have at most {BUNDLE_TOKENS_MAX} tokens"), TOKENS))
+            Some((
+                format!("a policy bundle may have at most {BUNDLE_TOKENS_MAX} tokens (names, values and operators)"),
+                TOKENS,
+            ))
         } else {
             None
         }
@@ -157,7 +163,7 @@ mod tests {
             (rule(&nested("(", "context", ".a.a.a)", 20)), "at most 32 attributes"),
             (rule(&nested("(", "principal", " is Agent in principal)", 30)), "policy may have at most 16384 tokens"),
             (rule(&format!("context.args.a like \"{}\"", "a".repeat(20_000))), "policy may have at most 16384 tokens"),
-            (set(8_000).repeat(5), "a bundle may have at most 70000 tokens"),
+            (set(8_000).repeat(5), "a policy bundle may have at most 70000 tokens"),
         ] {
             let problem = Bundle::parse(&text).expect_err(limit);
             assert!(problem.message.contains(limit), "{limit}: {problem}");

@@ -87,7 +87,9 @@ impl SessionView<'_> {
         };
         let unknown = analysis.found.files.iter().filter(is_unknown).count();
         if unknown > 0 && unknown > session.capacity_for_files() {
-            analysis.found.incomplete("writes a sensitive file, but the session cannot track any more files");
+            analysis
+                .found
+                .incomplete("writes a sensitive file, but Nethical cannot track any more files for this session");
         }
         let (target, taint) = Targets { session, marker }.steering(action, analysis)?;
         let source =

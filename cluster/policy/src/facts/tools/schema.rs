@@ -156,7 +156,10 @@ impl Reader<'_> {
                 ["number" | "integer"] | ["number" | "integer", "number" | "integer"] => Arg::new(ArgType::Number),
                 // A number can be read as a string, so the string type covers both cases.
                 ["string", "number" | "integer"] | ["number" | "integer", "string"] => Arg::new(ArgType::Text),
-                ref several => return self.untyped(path, &format!("it may be {}", several.join(" or "))),
+                ref several => {
+                    return self
+                        .untyped(path, &format!("its schema allows more than one type: {}", several.join(" or ")));
+                }
             },
         };
         if let Some(default) = resolved.get("default").filter(|default| !default.is_null()) {

@@ -105,7 +105,7 @@ fn a_tenant_specific_declaration_applies_only_to_that_tenant() {
     assert!(!text.contains("old"), "{text}");
     assert_eq!((Tools::of(&text), tools.put_into(&text)), (Ok(tools.clone()), text));
     let problems = Tools::of("//@tool {\"name\": 5}\n").expect_err("no tool");
-    assert!(problems[0].message.contains("invalid tool line"), "{problems:?}");
+    assert!(problems[0].message.contains("invalid tool declaration"), "{problems:?}");
 }
 
 #[test]
