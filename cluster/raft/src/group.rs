@@ -70,7 +70,7 @@ impl Default for Timing {
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum ProposeError {
     /// This replica is not the leader. The proposal was not appended to any replica's log.
-    #[error("this replica is not the leader")]
+    #[error("this replica is not the leader of its Raft group")]
     NotLeader,
     /// The proposal was refused before it was passed to Raft, for example because the queue of
     /// pending writes was full.
@@ -78,7 +78,7 @@ pub enum ProposeError {
     Refused(nethical_protocol::error::Problem),
     /// The proposal was appended to the log, but this replica does not know whether it was
     /// committed.
-    #[error("it is unknown whether the entry was committed")]
+    #[error("it is unknown whether the change was committed to the Raft log")]
     Unknown,
     /// The replica has stopped.
     #[error("the replica has stopped")]

@@ -147,7 +147,10 @@ impl LogStore {
     pub async fn commands(&self, range: Range<u64>) -> io::Result<Vec<Command>> {
         let entries = self.read(range.start, range.end).await?;
         if !entries.iter().map(|entry| entry.log_id.index).eq(range.clone()) {
-            return Err(io::Error::other(format!("partition {} is missing entries in {range:?}", self.group)));
+            return Err(io::Error::other(format!(
+                "the Raft log of partition {} is missing entries in {range:?}",
+                self.group
+            )));
         }
         let command = |Entry { log_id, payload }| match payload {
             EntryPayload::Normal(payload) => Some((term_of(&log_id), log_id.index, payload.0)),
@@ -226,7 +229,7 @@ fn wal_entry(entry: &Entry) -> WalEntry {
 
 pub(crate) fn entry_of(stored: WalEntry) -> io::Result<Entry> {
     let Some(kind) = stored.payload.first().copied() else {
-        return Err(io::Error::new(io::ErrorKind::InvalidData, "the log record is empty"));
+        return Err(io::Error::new(io::ErrorKind::InvalidData, "the stored Raft log entry is empty"));
     };
     let payload = decode_payload(kind, stored.payload.slice(1..))?;
     Ok(Entry { log_id: log_id(stored.term, stored.index), payload })
@@ -297,7 +300,12 @@ impl RaftLogStorage<Types> for LogStore {
         let term = vote.leader_id.term;
         let before = self.inner.lock().vote.replace(*vote);
         let rises = before.is_none_or(|before| before.leader_id.term <= term);
-        always!(rises, "vote-rises", "partition {}: vote {vote} after {before:?}", self.group);
+        always!(
+            rises,
+            "vote-rises",
+            "partition {}: the Raft term decreased: vote {vote} was saved after {before:?}",
+            self.group
+        );
         // Values reported to the simulator: group, term, replica voted for.
         probe::observe("vote.saved", &[u64::from(self.group.0), term, vote.leader_id.voted_for]);
         nethical_env::pass(self.wal.clock(), "vote.after").await;

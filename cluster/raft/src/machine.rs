@@ -92,7 +92,12 @@ impl Adapter {
         let term = term_of(&id);
         let index = id.index;
         let follows = self.applied.is_none_or(|applied| applied.index + 1 == index && term_of(&applied) <= term);
-        always!(follows, "entries-apply-in-order", "{id} after {:?}", self.applied);
+        always!(
+            follows,
+            "entries-apply-in-order",
+            "Raft entry {id} was applied out of order, after {:?}",
+            self.applied
+        );
         let mut machine = self.machine.lock();
         let reply = match payload {
             EntryPayload::Normal(payload) => machine.apply(term, index, &payload.0, wanted)?,

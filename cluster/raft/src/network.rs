@@ -146,7 +146,7 @@ impl NoticeGuard {
 }
 
 fn absent() -> RPCError<Types> {
-    unreachable(std::io::Error::other("the target replica is not running on that node"))
+    unreachable(std::io::Error::other("that node is not running a replica of this partition"))
 }
 
 impl Peer {
@@ -269,7 +269,8 @@ impl RaftNetworkV2<Types> for Peer {
                 let answer = answer.map_err(unreachable)?;
                 if guard.is_stale(sent) {
                     return Err(unreachable(std::io::Error::other(
-                        "the response took longer than the leader lease to arrive",
+                        "the response arrived too late to confirm this node's leadership (it took longer than \
+                         the leader lease)",
                     )));
                 }
                 codec::decode_stream_result(AppendResponseV1::from_bytes(&answer)?).ok_or_else(absent)

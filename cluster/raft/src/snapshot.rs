@@ -99,7 +99,12 @@ impl SnapshotStore {
     /// Waits until the first `leaves` audit records are durable, so that [`Self::save`] will not
     /// have to wait. Returns `TimedOut` after `limit`.
     pub(crate) async fn await_leaves(&self, leaves: u64, limit: Duration) -> io::Result<()> {
-        let late = || io::Error::new(io::ErrorKind::TimedOut, format!("timed out syncing {leaves} audit leaves"));
+        let late = || {
+            io::Error::new(
+                io::ErrorKind::TimedOut,
+                format!("timed out waiting for the first {leaves} audit records to be synced to disk"),
+            )
+        };
         nethical_env::timeout(&*self.clock, limit, (self.barrier)(leaves)).await.ok_or_else(late)?
     }
 

@@ -258,7 +258,11 @@ impl Wal {
     /// nothing is queued and `done` is not called.
     pub async fn append(&self, group: GroupId, entries: Vec<WalEntry>, done: Done) {
         if let Some(index) = self.too_large(&entries) {
-            let message = format!("partition {group}: entry {index} is larger than {} bytes", self.batch_bytes_max);
+            let message = format!(
+                "partition {group}: Raft entry {index} is larger than {} bytes, the maximum for the write-ahead \
+                 log",
+                self.batch_bytes_max
+            );
             return done(Err(io::Error::new(io::ErrorKind::InvalidInput, message)));
         }
         let bytes: usize = entries.iter().map(|entry| record_bytes(entry.payload.len())).sum();
@@ -287,7 +291,7 @@ impl Wal {
     pub fn save_committed(&self, group: GroupId, committed: Bytes) {
         match check_head(group, &committed) {
             Ok(()) => self.shared.set_lazy_commit(group, committed),
-            Err(error) => tracing::error!(%error, "failed to save the committed position"),
+            Err(error) => tracing::error!(%error, "failed to save the index of the last committed Raft entry"),
         }
     }
 
@@ -305,7 +309,7 @@ impl Wal {
     pub fn purge(&self, group: GroupId, up_to: u64, payload: Bytes) {
         match check_head(group, &payload) {
             Ok(()) => self.shared.push(Op { group, change: Change::Purge(up_to, payload), done: None, headroom: None }),
-            Err(error) => tracing::error!(%error, "failed to purge the write-ahead log"),
+            Err(error) => tracing::error!(%error, "failed to delete old entries from the write-ahead log"),
         }
     }
 

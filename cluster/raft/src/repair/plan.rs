@@ -21,7 +21,7 @@ pub struct Plan {
 /// The entry at this index cannot be recovered. Either no replica has an intact copy, or it is
 /// unknown which of several versions belongs to the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("no replica has an intact copy of entry {0}")]
+#[error("no replica has an intact copy of Raft log entry {0}")]
 pub struct Unrepairable(pub u64);
 
 /// Plans the repair of the replica whose inventory is first in `all`. The replica keeps its own

@@ -153,7 +153,10 @@ impl Salvage {
     /// missing, because an empty result would be mistaken for a group without any history.
     pub fn commands(&self, first: u64) -> io::Result<Vec<Command>> {
         if first == 0 && self.entries.first().is_none_or(|entry| entry.id.index > 0) {
-            return Err(io::Error::other("the replica has neither a snapshot nor the beginning of its log"));
+            return Err(io::Error::other(
+                "the replica's state cannot be rebuilt: it has neither a snapshot nor the beginning of its Raft \
+                 log",
+            ));
         }
         let mut commands = Vec::new();
         let mut next = first;
@@ -204,8 +207,12 @@ impl Salvage {
         let file = nethical_env::read_all(disk, &format!("{DIRECTORY}/{group}{EXTENSION}")).await?;
         let whole = file.split_first_chunk::<32>().filter(|(digest, body)| Sha256::digest(body).as_slice() == *digest);
         let salvage = whole.and_then(|(_, body)| rkyv::from_bytes::<Self, Error>(body).ok());
-        let damaged =
-            || io::Error::new(io::ErrorKind::InvalidData, format!("the salvage file of partition {group} is corrupt"));
+        let damaged = || {
+            io::Error::new(
+                io::ErrorKind::InvalidData,
+                format!("the file of Raft entries salvaged from the damaged log of partition {group} is corrupt"),
+            )
+        };
         salvage.map(Some).ok_or_else(damaged)
     }
 

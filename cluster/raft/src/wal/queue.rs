@@ -326,7 +326,11 @@ impl State {
         let mut expected = self.index.next(group);
         for entry in entries {
             if expected.is_some_and(|expected| expected != entry.index) {
-                let message = format!("partition {group}: got entry {}, expected index {expected:?}", entry.index);
+                let message = format!(
+                    "partition {group}: cannot append to the write-ahead log out of order: got entry {}, \
+                     expected index {expected:?}",
+                    entry.index
+                );
                 return Err(Closed::Failed(io::ErrorKind::InvalidInput, message));
             }
             expected = Some(entry.index + 1);

@@ -86,7 +86,8 @@ fn plan(shared: &Shared, group: GroupId, range: Range<u64>) -> io::Result<(Vec<W
                         let segment = state.files.get(&location.epoch).cloned();
                         let segment = segment.ok_or_else(|| {
                             io::Error::other(format!(
-                                "partition {group}: entry {index} is in a segment that is not open"
+                                "partition {group}: cannot read Raft entry {index}, because its write-ahead log \
+                                 file is not open"
                             ))
                         })?;
                         runs.push(Run {
@@ -110,9 +111,12 @@ fn plan(shared: &Shared, group: GroupId, range: Range<u64>) -> io::Result<(Vec<W
 /// record is corrupt. Otherwise the entry was purged, and its segment was recycled during the read.
 fn missing(shared: &Shared, group: GroupId, index: u64) -> io::Error {
     if shared.state.lock().index.contains(group, index) {
-        let message = format!("partition {group}: entry {index} is corrupt on disk");
+        let message = format!("partition {group}: Raft entry {index} is corrupt on disk");
         io::Error::new(io::ErrorKind::InvalidData, message)
     } else {
-        io::Error::new(io::ErrorKind::NotFound, format!("partition {group}: entry {index} was purged"))
+        io::Error::new(
+            io::ErrorKind::NotFound,
+            format!("partition {group}: Raft entry {index} was purged from the write-ahead log"),
+        )
     }
 }

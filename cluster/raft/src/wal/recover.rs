@@ -94,7 +94,10 @@ pub(super) async fn recover(disk: &dyn Disk, segment_bytes: u64) -> Result<Recov
         found.link(last, &scan, segments);
         found.replay_all().await?;
         if found.rot.is_none() && found.end != scan.end {
-            found.rot = Some(format!("replay ended at {:?}, but the last segment ends at {:?}", found.end, scan.end));
+            found.rot = Some(format!(
+                "reading the write-ahead log stopped at {:?}, but its last segment ends at {:?}",
+                found.end, scan.end
+            ));
         }
         found.rot = scan.rot.or(found.rot.take());
         found.torn_bytes = scan.torn_bytes;
@@ -159,7 +162,7 @@ impl RecoveredLog {
         self.chain.push(last);
         while epoch > oldest {
             let Some(segment) = segments.remove(&previous).filter(|segment| segment.head.epoch < epoch) else {
-                self.rot = Some(format!("segment {previous} is missing before segment {epoch}"));
+                self.rot = Some(format!("write-ahead log segment {previous} is missing before segment {epoch}"));
                 break;
             };
             epoch = segment.head.epoch;
@@ -168,7 +171,7 @@ impl RecoveredLog {
         }
         self.chain.reverse();
         if let Some(segment) = self.chain.iter().find(|segment| self.duplicates.contains(&segment.head.epoch)) {
-            self.rot = Some(format!("more than one file contains segment {}", segment.head.epoch));
+            self.rot = Some(format!("more than one file contains write-ahead log segment {}", segment.head.epoch));
         }
         self.free.extend(segments.into_values().map(Segment::into_file));
     }
@@ -182,7 +185,8 @@ impl RecoveredLog {
                 let epoch = segment.head.epoch;
                 let base = segment.head.base_sequence;
                 self.rot.get_or_insert(format!(
-                    "segment {epoch} begins with batch {base}, but the previous segment ends with batch {ended}"
+                    "write-ahead log segment {epoch} begins with batch {base}, but the previous segment ends \
+                     with batch {ended}"
                 ));
                 return Ok(());
             }
@@ -192,7 +196,8 @@ impl RecoveredLog {
             while let Some(batch) = Batch::at(&bytes, &head, at, self.end) {
                 if let Err(why) = self.replay(&batch, head.epoch) {
                     let sequence = batch.mark.sequence;
-                    self.rot.get_or_insert(format!("batch {sequence} in segment {}: {why}", head.epoch));
+                    self.rot
+                        .get_or_insert(format!("batch {sequence} in write-ahead log segment {}: {why}", head.epoch));
                     return Ok(());
                 }
                 at = batch.end;
@@ -223,7 +228,10 @@ impl RecoveredLog {
             Kind::Entry => {
                 let pushed = self.index.restore(group, header.index, header.term, PayloadSource::Written(location));
                 pushed.map_err(|expected| {
-                    format!("partition {group} has entry {} instead of entry {expected}", header.index)
+                    format!(
+                        "the write-ahead log of partition {group} has entry {} instead of entry {expected}",
+                        header.index
+                    )
                 })?;
             }
             Kind::Vote => self.heads.entry(group).or_default().vote = Some(payload()),
@@ -241,7 +249,7 @@ impl RecoveredLog {
                 self.index.forget(group);
             }
             Kind::SegmentHead | Kind::BatchMark | Kind::Mark => {
-                return Err(format!("{:?} inside a batch", header.kind));
+                return Err(format!("unexpected record {:?} inside a batch of writes", header.kind));
             }
         }
         Ok(())
@@ -302,8 +310,10 @@ fn scan(bytes: &Bytes, head: &SegmentHead) -> Scan {
             scan.torn_bytes = BatchMark::BYTES as u64 + u64::from(mark.bytes);
         } else {
             let epoch = head.epoch;
-            let why =
-                format!("segment {epoch}: expected batch {expected} at {at}, found {} at {position}", mark.sequence);
+            let why = format!(
+                "write-ahead log segment {epoch}: expected batch {expected} at {at}, found {} at {position}",
+                mark.sequence
+            );
             scan.rot = Some(why);
             break;
         }

@@ -133,7 +133,10 @@ impl Writer {
     }
 
     async fn write(&mut self, encoded: Encoded) -> io::Result<Vec<Placed>> {
-        let current = self.current.as_mut().ok_or_else(|| io::Error::other("no log segment is open"))?;
+        let current = self
+            .current
+            .as_mut()
+            .ok_or_else(|| io::Error::other("cannot write to the write-ahead log: no segment file is open"))?;
         let bytes = encoded.bytes.len() as u64;
         nethical_env::pass(&*self.options.clock, "wal.sync.before").await;
         match probe::planted("acknowledge-before-sync") {
@@ -176,7 +179,10 @@ impl Writer {
         ops: &[Op],
         lazy_commits: Vec<(GroupId, Bytes)>,
     ) -> io::Result<Encoded> {
-        let current = self.current.as_ref().ok_or_else(|| io::Error::other("no log segment is open"))?;
+        let current = self
+            .current
+            .as_ref()
+            .ok_or_else(|| io::Error::other("cannot write to the write-ahead log: no segment file is open"))?;
         let at = current.end;
         let epoch = current.epoch;
         let seed = current.seed;
@@ -202,7 +208,8 @@ impl Writer {
         let mut out = body.out;
         let placed = body.placed;
         if at + out.len() as u64 > self.options.segment_bytes {
-            let message = "the partitions' votes and positions do not fit into a write-ahead log segment";
+            let message = "the Raft votes and log positions of this node's partitions do not fit into a \
+                 write-ahead log segment";
             return Err(io::Error::new(io::ErrorKind::StorageFull, message));
         }
         let content = &out[mark_at + BatchMark::BYTES..];
