@@ -215,7 +215,17 @@ impl Handlers {
         }
         match self.by_name.get(O::ROUTE.name).and_then(|handler| handler.downcast_ref::<Handler<O>>()) {
             Some(handler) => handler(caller.clone(), operation),
-            None => async { Err(Problem::new(Code::Internal, format!("{} has no handler", O::ROUTE.name))) }.boxed(),
+            None => async {
+                Err(Problem::new(
+                    Code::Internal,
+                    format!(
+                        "internal error: the API operation {} has no \
+                handler",
+                        O::ROUTE.name
+                    ),
+                ))
+            }
+            .boxed(),
         }
     }
 }

@@ -87,7 +87,11 @@ pub fn register(auth: &Arc<Auth>, handlers: &mut Handlers) {
         .on(async |auth, _, ListIssuers {}| Ok(issuers::list(&auth)))
         .on(async |auth, caller, PutIssuer { name, body }| {
             if !body.name.is_empty() && body.name != name {
-                return Err(Problem::new(Code::InvalidChange, "the issuer names in the body and the path differ"));
+                return Err(Problem::new(
+                    Code::InvalidChange,
+                    "the issuer names in the request body and the URL path \
+                    differ; use the same name in both",
+                ));
             }
             let spec = IssuerSpec { name, ..body };
             issuers::check(&spec)?;

@@ -94,8 +94,14 @@ async fn tenant_of(erasure: &Erasure, name: &str) -> Result<Arc<Tenant>, Problem
 /// Returns the status of the erasure that was just committed with this id. Fails with `not-ready`
 /// if this node has not received the erasure yet.
 async fn erasure_of(erasure: Arc<Erasure>, id: Option<u64>) -> Result<ErasureView, Problem> {
-    let late =
-        || Problem::new(Code::NotReady, "this node has not received the erasure request yet").retry_after_ms(200);
+    let late = || {
+        Problem::new(
+            Code::NotReady,
+            "this node has not received the erasure request yet; try \
+            again",
+        )
+        .retry_after_ms(200)
+    };
     erase::views(erasure, Some(id.ok_or_else(late)?)).await.pop().ok_or_else(late)
 }
 

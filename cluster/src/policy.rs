@@ -59,7 +59,12 @@ impl Policies {
     async fn acquire_slot(&self) -> Result<OwnedMutexGuard<()>, Problem> {
         let turn = timeout(&*self.reader.env.clock, QUEUE_WAIT_MAX, self.draft_turn.clone().lock_owned()).await;
         turn.ok_or_else(|| {
-            Problem::new(Code::Overloaded, "this node is busy validating other policy bundles").retry_after_ms(1_000)
+            Problem::new(
+                Code::Overloaded,
+                "this node is busy validating other policy bundles; try again \
+                later",
+            )
+            .retry_after_ms(1_000)
         })
     }
 }
@@ -141,7 +146,11 @@ async fn activate(
     query: ActivateQuery,
 ) -> Result<Activation, Problem> {
     if query.tenant.is_some() && query.canary_percent.is_some() {
-        return Err(Problem::new(Code::InvalidChange, "only a cluster bundle can be activated as a canary"));
+        return Err(Problem::new(
+            Code::InvalidChange,
+            "only a cluster bundle can be activated as a canary (for a \
+            percentage of agents); omit the tenant or the canary percentage",
+        ));
     }
     let tenant = query.tenant.as_deref();
     let percent = query.canary_percent.unwrap_or(100);
@@ -218,7 +227,12 @@ async fn change(
         (None, BundleChangeV1::Activate(digest)) => ChangeRulesV1::Command(ControlCommandV1::ActivateBundle { digest }),
         (None, BundleChangeV1::Rollback) => ChangeRulesV1::Command(ControlCommandV1::RollbackPolicy),
         (None, BundleChangeV1::Remove(digest)) => ChangeRulesV1::Command(ControlCommandV1::RemoveBundle { digest }),
-        (None, BundleChangeV1::Deactivate) => return Err(invalid("the cluster's bundle cannot be deactivated")),
+        (None, BundleChangeV1::Deactivate) => {
+            return Err(invalid(
+                "the cluster's bundle cannot be deactivated; activate \
+            another policy bundle instead",
+            ));
+        }
     };
     commit(policy.control.clone(), by, request).await
 }

@@ -159,7 +159,11 @@ impl LogRepair {
         // id and does not have the lost replica's state.
         let answered: BTreeSet<u64> = inventories.iter().map(|one| one.replica).collect();
         if let Some(voter) = repaired.voters()?.difference(&answered).next() {
-            return Err(io::Error::other(format!("voter {} is not responding", ReplicaId(*voter))));
+            return Err(io::Error::other(format!(
+                "cannot repair the replica: voting replica {} is not \
+                responding",
+                ReplicaId(*voter)
+            )));
         }
         if probe::planted("repair-forgets-the-end") {
             repaired.entries.truncate(repaired.entries.len() / 2);

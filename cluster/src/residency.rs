@@ -196,7 +196,12 @@ impl Residency {
             None => Some(self.topology.homes.iter().collect()),
         };
         let unknown = || {
-            Problem::new(Code::NotReady, "this node has not received the settings of all homes yet").retry_after_ms(200)
+            Problem::new(
+                Code::NotReady,
+                "this node has not received the settings of all homes (data locations) yet; \
+                try again",
+            )
+            .retry_after_ms(200)
         };
         homes.filter(|homes| !homes.is_empty()).ok_or_else(unknown)
     }

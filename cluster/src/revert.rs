@@ -62,7 +62,7 @@ impl Reverts {
         if control.rules.view().revision() < past.revision {
             return Err(Problem::new(
                 Code::NotReady,
-                "this node's copy of the cluster configuration is not up to date",
+                "this node's copy of the cluster configuration is not up to date; try again",
             )
             .retry_after_ms(500));
         }
@@ -82,7 +82,7 @@ impl Reverts {
     }
 
     fn time_of(&self, request: &RevertRequest) -> Result<u64, Problem> {
-        let malformed = || Problem::new(Code::MalformedRequest, format!("to must be {}", time::ABSOLUTE));
+        let malformed = || Problem::new(Code::MalformedRequest, format!("`to` must be {}", time::ABSOLUTE));
         let at_ns = time::absolute(&request.to).ok_or_else(malformed)?;
         if at_ns > self.control.env.clock.wall_ns().saturating_add(AHEAD_NS_MAX) {
             let detail = format!("{} is in the future; a time without a zone is UTC", time::rfc3339(at_ns));

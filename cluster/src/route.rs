@@ -252,9 +252,14 @@ impl Decider {
                 self.forward_page(leader, group, actions.into_iter().map(Arc::unwrap_or_clone).collect(), until)
             }
             None => {
-                let problem =
-                    Problem::new(Code::NoQuorum, format!("this node knows of no leader for partition {group}"))
-                        .retry_after_ms(500);
+                let problem = Problem::new(
+                    Code::NoQuorum,
+                    format!(
+                        "this node knows of no leader for partition {group}; run \
+                        `nethical status`"
+                    ),
+                )
+                .retry_after_ms(500);
                 let answers = here::all(&actions, problem);
                 async move { Attempt { answers, leader: None } }.boxed()
             }
@@ -357,7 +362,11 @@ impl Decider {
                     Ok(answer) if answer.answers.len() == ids.len() => {
                         Attempt { answers: answer.answers, leader: answer.leader.map(NodeId) }
                     }
-                    _ => all(Problem::new(Code::OutcomeUnknown, "cannot decode the leader's response")),
+                    _ => all(Problem::new(
+                        Code::OutcomeUnknown,
+                        "cannot decode the response of the partition's \
+                        leader",
+                    )),
                 },
                 Err(TransportError::NotSent { why, .. }) => {
                     all(Problem::new(Code::NoQuorum, format!("cannot reach the partition's leader: {why}"))
@@ -420,7 +429,7 @@ impl Decider {
 }
 
 fn tenant_pending() -> Problem {
-    Problem::new(Code::NotReady, "the tenant is being created").retry_after_ms(100)
+    Problem::new(Code::NotReady, "the tenant is being created; try again").retry_after_ms(100)
 }
 
 /// Removes the actions that do not fit into one message, and returns a retryable error for each of
@@ -430,7 +439,11 @@ fn defer_excess(actions: &mut Vec<Action>) -> Vec<ItemAnswer> {
     if fitting == actions.len() {
         return Vec::new();
     }
-    let problem = Problem::new(Code::Overloaded, "the batch is too large to forward to the leader in one message");
+    let problem = Problem::new(
+        Code::Overloaded,
+        "the batch is too large to forward to the leader in one message; send \
+        smaller batches",
+    );
     here::all(&actions.split_off(fitting), problem.retry_after_ms(100))
 }
 
@@ -445,7 +458,11 @@ pub(crate) fn encode_answers(attempt: Attempt) -> Bytes {
     }
     let fitting = page_len(&message.answers, MESSAGE_PAGE_BYTES_MAX);
     for answer in &mut message.answers[fitting..] {
-        answer.result = Err(Problem::new(Code::OutcomeUnknown, "the result did not fit into the leader's response"));
+        answer.result = Err(Problem::new(
+            Code::OutcomeUnknown,
+            "this action's result did not fit into the partition \
+            leader's response to the batch",
+        ));
     }
     message.to_bytes()
 }
@@ -495,7 +512,7 @@ fn settle(answer: Option<ItemAnswer>, id: &str, was_unknown: bool) -> ItemAnswer
 }
 
 fn lost(id: &str) -> ItemAnswer {
-    let problem = Problem::new(Code::OutcomeUnknown, "no response was received");
+    let problem = Problem::new(Code::OutcomeUnknown, "no response was received from the partition's leader");
     ItemAnswer { request_id: id.to_owned(), result: Err(problem) }
 }
 
@@ -513,8 +530,10 @@ fn handle_forward(router: &Arc<Router>, from: NodeId, body: &[u8]) -> PendingRes
     let attempt = match replica.as_ref().and_then(|replica| replica.leader_state()) {
         // The error is retryable, because the sender may have a newer topology than this node.
         Some(_) if !is_admitted => {
-            let detail =
-                format!("according to its leader, partition {group} has a data residency that excludes node {from}");
+            let detail = format!(
+                "according to its leader, partition {group} must keep its data in certain regions (data \
+                    residency), and node {from} is outside them"
+            );
             let answers = here::all(&request.actions, Problem::new(Code::NotReady, detail).retry_after_ms(200));
             async move { Attempt { answers, leader: None } }.boxed()
         }

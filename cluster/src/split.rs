@@ -61,7 +61,8 @@ pub async fn run(splits: Arc<Splits>, replica: Arc<PartitionReplica>) {
         let topology = changes.borrow_and_update().clone();
         let result = reconcile(&splits, &replica, &topology).await;
         if let Err(problem) = &result {
-            tracing::debug!(partition = %replica.group.id(), %problem, "split step failed; retrying");
+            tracing::debug!(partition = %replica.group.id(), %problem, "a step in splitting a partition failed; \
+                retrying");
         }
         let wait = if result == Ok(ReconcileResult::Idle) { IDLE_INTERVAL } else { REQUEUE_INTERVAL };
         let _ = timeout(&*splits.env.clock, wait, changes.changed()).await;

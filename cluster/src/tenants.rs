@@ -40,7 +40,11 @@ pub fn register(tenants: &Arc<Tenants>, handlers: &mut Handlers) {
         })
         .on(async |tenants, caller, PutTenant { tenant, body }| {
             if !body.tenant.is_empty() && body.tenant != tenant {
-                return Err(Problem::new(Code::InvalidChange, "the tenant names in the body and the path differ"));
+                return Err(Problem::new(
+                    Code::InvalidChange,
+                    "the tenant names in the request body and the URL path \
+                    differ; use the same name in both",
+                ));
             }
             body.sla.map_or(Ok(()), |targets| targets.check())?;
             body.retention.map_or(Ok(()), |retention| retention.check())?;

@@ -90,7 +90,8 @@ pub async fn run(agents: Arc<Agents>) {
         let view = agents.rules.view();
         for spec in view.tenants().map(|tenant| &tenant.spec).filter(|spec| spec.pending_agent_homes.is_some()) {
             if let Err(problem) = settle(&agents, "", &spec.tenant).await {
-                tracing::info!(tenant = spec.tenant, code = ?problem.code, "failed to activate home assignments");
+                tracing::info!(tenant = spec.tenant, code = ?problem.code, "failed to activate a tenant's pending \
+                    rules that assign agents to homes (data locations)");
             }
         }
     }
@@ -172,7 +173,7 @@ impl CheckHomesRequestV1 {
             names::fill(&agents, &replica).await;
             found = search().await.ok_or_else(again)?;
         }
-        let why = format!("has past actions or a hold in home {home} and cannot change homes");
+        let why = format!("has past actions or a hold (kill switch) in home {home} and cannot change homes");
         Ok(found.map(|obstacle| match obstacle {
             ConflictingAgent::Named(name) if topology.is_resident(group, from) => {
                 format!("agent {name:?} {why}: use a pattern that does not match this agent")

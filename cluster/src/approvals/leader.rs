@@ -60,7 +60,13 @@ async fn resolve_as_leader(
             let (leaf, _) = approvals.reader.leaf(request.approval.log.group, *leaf_index).await?;
             return Err(review_conflict(&leaf));
         }
-        OutcomeV1::Stale(_) => return Err(Problem::new(Code::NotLeader, "the partition's leader has changed")),
+        OutcomeV1::Stale(_) => {
+            return Err(Problem::new(
+                Code::NotLeader,
+                "the partition's leader has changed; try \
+            again",
+            ));
+        }
         _ => return Err(approval_not_found(request.approval)),
     };
     let key = ApprovalKey { slot: Slot(escalated.slot), leaf_index: request.approval.leaf_index };
@@ -89,7 +95,7 @@ async fn reach_of(
     check_rules_complete(escalated)?;
     let (_, body) = recorded(&approvals.reader, request.approval).await?;
     let Some(BodyV1::Decision { action, .. }) = body else {
-        return Err(refuse("the original action is no longer readable"));
+        return Err(refuse("the original action is no longer readable in the audit trail"));
     };
     if *for_session && action.session.is_empty() {
         return Err(refuse("the action has no session"));
@@ -185,7 +191,13 @@ fn review_conflict(leaf: &LeafV1) -> Problem {
             let word = ApprovalState::ALL[usize::from(*state).min(ApprovalState::ALL.len() - 1)].as_str();
             Problem::new(Code::ApprovalConflict, format!("the approval was already {word} (see audit record {at})"))
         }
-        _ => Problem::new(Code::Internal, format!("audit record {at} is not a decision on an approval")),
+        _ => Problem::new(
+            Code::Internal,
+            format!(
+                "internal error: audit record {at} is not a decision on an \
+            approval"
+            ),
+        ),
     }
 }
 

@@ -106,9 +106,12 @@ async fn check_approver(approvals: &Approvals, caller: &Caller, id: DecisionId) 
     };
     let view = approvals.rules.view();
     if view.revision().0 < escalated.control_rev {
-        return Err(
-            Problem::new(Code::NotReady, "this node has not received the approval's policy yet").retry_after_ms(200)
-        );
+        return Err(Problem::new(
+            Code::NotReady,
+            "this node has not received the policy that required this approval yet; try \
+                again",
+        )
+        .retry_after_ms(200));
     }
     // Ignore the approver groups of an API key that the tenant created after the escalation.
     // Otherwise a tenant's administrator could create a key in the required group and approve the
@@ -135,7 +138,7 @@ async fn check_approver(approvals: &Approvals, caller: &Caller, id: DecisionId) 
 pub async fn close(approvals: &Arc<Approvals>, id: DecisionId) -> Result<(), Problem> {
     check_group(approvals, id)?;
     let approver = String::new();
-    let reason = "the hook reported that the agent's user has already handled this request".to_owned();
+    let reason = "the agent's hook reported that the agent's user has already handled this approval request".to_owned();
     let request =
         ResolveApprovalRequestV1 { approval: id, approves: false, approver, reason, scope: ApprovalScope::default() };
     call_leader(&approvals.replicas, id.log.group, &request, TIMEOUT).await?;

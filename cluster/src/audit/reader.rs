@@ -130,7 +130,10 @@ async fn first_at(reader: &AuditReader, group: GroupId, leaves: Range<u64>, from
             Some(leaf) if leaf.now_ns < from_ns => low = middle + 1,
             Some(_) => high = middle,
             None => {
-                let detail = format!("cannot read leaf {middle} of partition {group}; run `nethical audit verify`");
+                let detail = format!(
+                    "cannot read audit record {middle} of partition {group}; run `nethical audit \
+                    verify`"
+                );
                 return Err(Problem::new(Code::Internal, detail));
             }
         }
@@ -166,9 +169,25 @@ pub fn register(reader: &Arc<AuditReader>, handlers: &mut Handlers) {
 impl AuditReader {
     /// Reads one leaf of a group and returns it with its leaf hash.
     pub async fn leaf(&self, group: GroupId, index: u64) -> Result<(LeafV1, [u8; 32]), Problem> {
-        let broken = |why: String| Problem::new(Code::Internal, format!("leaf {index} of partition {group}: {why}"));
+        let broken = |why: String| {
+            Problem::new(
+                Code::Internal,
+                format!(
+                    "cannot read audit record {index} of partition \
+            {group}: {why}"
+                ),
+            )
+        };
         let records = self.record(group, index).await?;
-        let absent = || Problem::new(Code::NotReady, format!("leaf {index} of partition {group} is not available yet"));
+        let absent = || {
+            Problem::new(
+                Code::NotReady,
+                format!(
+                    "audit record {index} of partition {group} is not \
+            available yet; try again"
+                ),
+            )
+        };
         let (bytes, _) = records.records.first().ok_or_else(|| absent().retry_after_ms(200))?;
         let leaf = LeafV1::decode(bytes).map_err(|error| broken(error.to_string()))?;
         Ok((leaf, nethical_audit::tree::leaf_hash(bytes)))
@@ -214,8 +233,8 @@ impl AuditReader {
                 Ok(Some(Some(found))) if from >= found.size && last.is_err() => last = Ok(found),
                 Ok(Some(None)) if !has_replica && last.is_err() => {
                     let why = format!(
-                        "node {node} cannot read leaf {from} of partition {group}; send the request to that node for \
-                         details"
+                        "node {node} cannot read audit record {from} of partition {group}; send the request to that \
+                         node for details"
                     );
                     last = Err(Problem::new(Code::NotReady, why).retry_after_ms(1_000));
                 }

@@ -95,7 +95,7 @@ pub async fn run(rotation: Arc<KeyRotation>) {
     loop {
         let result = reconcile(&rotation).await;
         if let Err(problem) = &result {
-            tracing::debug!(%problem, "failed to reconcile signing keys; will retry");
+            tracing::debug!(%problem, "failed to distribute, activate or retire the audit signing keys; will retry");
         }
         let by = in_force(&rotation.signer);
         if by != signed_by {
@@ -243,7 +243,7 @@ async fn destroy(rotation: &KeyRotation, signing: &Signing) -> Result<(), Proble
     };
     if rotation.signer.seeds.destroy(cluster_goes, own_goes).await.map_err(broken)? {
         sometimes!(true, "a signing seed was destroyed");
-        tracing::info!("a signing seed was destroyed");
+        tracing::info!("a signing seed was destroyed on this node (the private part of an audit signing key)");
         nethical_env::pass(&*rotation.env.clock, "seeds.destroyed").await;
     }
     Ok(())
@@ -312,7 +312,11 @@ async fn rotate_key(
     let is_quorum = holders.len() > signing_nodes / 2;
     let has_holder = |group| rotation.topology.placed(group).iter().any(|node| holders.contains(node));
     if !is_quorum || !audited(rotation).all(has_holder) {
-        return Err(Problem::new(Code::NoQuorum, "too few nodes have stored the new signing seed"));
+        return Err(Problem::new(
+            Code::NoQuorum,
+            "the new audit signing key cannot be used yet: too few nodes have \
+            stored its private key",
+        ));
     }
     nethical_env::pass(&*rotation.env.clock, "seeds.held").await;
     let public = public_of(&made.seed);
@@ -404,7 +408,7 @@ impl SeedsRequestV1 {
     /// Handles a seed request. Returns `None` if the sender's role does not permit the request.
     pub(crate) async fn handle(self, rotation: Arc<KeyRotation>, from: NodeId) -> Option<SeedsResponseV1> {
         if role_of(&rotation, from) < SigningRole::needed(&self) {
-            tracing::warn!(node = %from, "rejected a signing seed request from an unauthorized node");
+            tracing::warn!(node = %from, "rejected an unauthorized node's request about a private audit signing key");
             return None;
         }
         Some(answer(&rotation, self).await.unwrap_or_else(SeedsResponseV1::Problem))
@@ -419,7 +423,7 @@ async fn answer(rotation: &Arc<KeyRotation>, request: SeedsRequestV1) -> Result<
             SeedsResponseV1::Kept
         }
         SeedsRequestV1::Get { public } => {
-            let absent = || Problem::new(Code::NotFound, "this node does not have the requested signing seed");
+            let absent = || Problem::new(Code::NotFound, "this node does not have the requested private signing key");
             SeedsResponseV1::Seed(seeds.cluster(&public).ok_or_else(absent)?)
         }
         SeedsRequestV1::Held { past, least } => {
@@ -479,8 +483,13 @@ async fn rotate_local_key(rotation: &Arc<KeyRotation>, by: &str, reason: String)
     let node = rotation.options.node.0;
     rotation.rules.check_caught_up()?;
     let turned = rotation.rules.view().signing().cosigners().get(&node).map_or(1, Vec::len);
-    let before = cosigner_public_key(&rotation.signer)
-        .ok_or_else(|| Problem::new(Code::NotReady, "this node has no cosigning key"))?;
+    let before = cosigner_public_key(&rotation.signer).ok_or_else(|| {
+        Problem::new(
+            Code::NotReady,
+            "this node has no cosigning key (its own key for signing audit \
+            checkpoints)",
+        )
+    })?;
     let generation = turned as u32 + 1;
     // Reuse the seed if an earlier attempt stored it and then crashed or failed.
     let public = match seeds.cosigner_seed(generation) {
@@ -501,7 +510,7 @@ async fn rotate_local_key(rotation: &Arc<KeyRotation>, by: &str, reason: String)
 }
 
 fn broken(error: std::io::Error) -> Problem {
-    Problem::new(Code::Internal, format!("failed to update the signing seeds: {error}"))
+    Problem::new(Code::Internal, format!("failed to update the private signing keys on this node: {error}"))
 }
 
 /// Registers the API handlers for listing and rotating keys.

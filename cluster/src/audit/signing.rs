@@ -90,7 +90,13 @@ pub fn signers_named(signer: &CheckpointSigner, name: &str) -> Result<Vec<Signer
 
 fn signers_of(signer: &CheckpointSigner, keys: &[Public], name: &str) -> Result<Vec<Signer>, Problem> {
     let signer_of = |public: &Public| {
-        let lacking = || Problem::new(Code::NotReady, "this node has not received an active signing key yet");
+        let lacking = || {
+            Problem::new(
+                Code::NotReady,
+                "cannot sign audit data: this node has not received an active \
+            signing key yet",
+            )
+        };
         let held = signer.seeds.cluster(public).ok_or_else(lacking)?;
         Signer::from_seed(name, &held.seed).map_err(|error| Problem::new(Code::Internal, error.to_string()))
     };
@@ -145,5 +151,5 @@ pub fn sign_with(
 
 /// Returns the error for a node that has not yet received the cluster's first signing key.
 pub(crate) fn no_key() -> Problem {
-    Problem::new(Code::NotReady, "this node has not received the cluster's signing key yet")
+    Problem::new(Code::NotReady, "cannot sign audit data: this node has not received the cluster's signing key yet")
 }

@@ -50,7 +50,7 @@ pub struct AuditStorage {
 /// read at least one record.
 async fn read_batch(store: &AuditStore, at: u64, next: u64) -> Result<Vec<Pair>, Failure> {
     let found = store.read(at, READ_LEAVES.min(next - at)).await?;
-    if found.is_empty() { Err(format!("leaf {at} is missing on this node").into()) } else { Ok(found) }
+    if found.is_empty() { Err(format!("audit record {at} is missing on this node").into()) } else { Ok(found) }
 }
 
 /// Registers the API handlers for storage tiers and fsck.

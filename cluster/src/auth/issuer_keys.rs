@@ -65,7 +65,7 @@ async fn refresh(auth: Arc<Auth>, issuer: Arc<RegisteredIssuer>) {
     let known = IssuerKeys { is_in_flight: false, is_wanted: false, ..auth.tokens.known(&issuer) };
     let learnt = known.with_answer(answer, clock.now());
     if !learnt.why.is_empty() {
-        tracing::warn!(issuer = issuer.spec.name, why = learnt.why, "failed to fetch the issuer's signing keys");
+        tracing::warn!(issuer = issuer.spec.name, why = learnt.why, "failed to fetch the OIDC issuer's signing keys");
     }
     let failure = Some(learnt.why.clone()).filter(|why| !why.is_empty());
     auth.machine.record_service_result(format!("the issuer {}", issuer.spec.name), failure, clock.now());

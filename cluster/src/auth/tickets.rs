@@ -89,11 +89,19 @@ pub fn issue(auth: &Auth, credential: &str, secret: String) -> String {
 /// Returns `unauthenticated` if the ticket is not valid or the node that issued it does not
 /// respond.
 pub async fn redeem(auth: &Auth, ticket: &str) -> Result<String, Problem> {
-    let void = || refused("the link was used or has expired; run `nethical console` to get a new one");
+    let void = || refused("the login link was used or has expired; run `nethical console` to get a new one");
     let node = ticket.split_once('-').and_then(|(node, _)| node.parse().ok()).map(NodeId).ok_or_else(void)?;
     let request = RedeemRequestV1 { digest: Sha256::digest(ticket).into() };
     let answer = auth.control.rpc.call_any(node, &request, REQUEST_TIMEOUT).await;
-    answer.ok_or_else(|| refused(format!("node {node} issued the link but is unreachable")))?.secret.ok_or_else(void)
+    answer
+        .ok_or_else(|| {
+            refused(format!(
+                "node {node} issued the login link but is unreachable; run `nethical console` \
+        to get a new link"
+            ))
+        })?
+        .secret
+        .ok_or_else(void)
 }
 
 impl RedeemRequestV1 {

@@ -145,7 +145,13 @@ impl Tokens {
             return Ok(caller);
         }
         let claimed = jwt::claimed(text).ok_or_else(|| refused("the credential is not a well-formed JWT"))?;
-        let none = || refused(format!("no issuer is registered with the URL {:?}", short(&claimed.issuer)));
+        let none = || {
+            refused(format!(
+                "the token is from an unknown OIDC issuer: no issuer is registered with the URL \
+            {:?}",
+                short(&claimed.issuer)
+            ))
+        };
         let issuer = view.issuers().of_url(&claimed.issuer).ok_or_else(none)?;
         let (key, keys) = self.key_of(issuer, &claimed, clock.now())?;
         let claims = jwt::check(text, &key, &issuer.spec).map_err(refused)?;
@@ -244,7 +250,10 @@ impl Tokens {
     ) -> Result<(Key, Arc<Vec<Key>>), Problem> {
         let name = &issuer.spec.name;
         if !claimed.has_supported_signature() {
-            return Err(refused("a token must be signed with RS256, ES256 or EdDSA"));
+            return Err(refused(
+                "the token's signature algorithm is not supported: a token must be signed with RS256, \
+                ES256 or EdDSA",
+            ));
         }
         let mut known = self.known(issuer);
         if !issuer.spec.jwks.is_empty() && known.keys.is_empty() {
@@ -267,7 +276,7 @@ impl Tokens {
         if is_fresh && !has_looked {
             self.want(issuer, now);
         }
-        let why = if known.why.is_empty() { "they are being fetched" } else { known.why.as_str() };
+        let why = if known.why.is_empty() { "they are being fetched; try again" } else { known.why.as_str() };
         let detail = format!("the signing keys of issuer {name} are not available: {why}");
         Err(Problem::new(Code::NotReady, detail).retry_after_ms(500))
     }

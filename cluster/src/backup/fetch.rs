@@ -19,7 +19,7 @@ fn other(why: &str) -> BackupError {
 }
 
 fn repository(backups: &Backups) -> BackupResult<&Repository> {
-    backups.repository.as_ref().ok_or_else(|| other("backup.url is not set"))
+    backups.repository.as_ref().ok_or_else(|| other("cannot read the backup: backup.url is not set on this node"))
 }
 
 fn backup_of(backups: &Backups, group: GroupId) -> BackupResult<GroupBackup> {
@@ -39,8 +39,8 @@ pub(super) async fn bootstrap_record(backups: &Backups) {
         let catalog = repository(backups)?.catalog().await?.filter(|catalog| catalog.record.cluster_id == cluster_id);
         catalog.ok_or_else(|| {
             other(
-                "the restore that created this node is not the newest restore in the backup; run `nethical init \
-                 --restore` again",
+                "cannot load this node's data: the restore that created this node is not the newest restore in the \
+                 backup; run `nethical init --restore` again",
             )
         })
     };
@@ -84,7 +84,7 @@ pub(super) async fn segments(backups: &Backups, store: &Arc<AuditStore>) -> Back
     for first in lacking {
         let file = match manifest.segments.get(&first) {
             Some(segment) => read_file(&backup, segment).await,
-            None => Err(other("the segment has not been backed up yet")),
+            None => Err(other("the audit log file has not been backed up yet")),
         };
         let why = match file {
             Ok(file) => match store.install_file(first, file.clone(), &*backups.env.clock).await? {
@@ -93,7 +93,7 @@ pub(super) async fn segments(backups: &Backups, store: &Arc<AuditStore>) -> Back
                     offload_if_due(backups, store, first, file).await;
                     continue;
                 }
-                false => other("the file in the backup cannot replace the local segment"),
+                false => other("the audit log file from the backup could not be installed on this node"),
             },
             Err(error @ BackupError::Unavailable(_)) => return Err(error),
             Err(error) => error,

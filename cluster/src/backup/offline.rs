@@ -156,7 +156,9 @@ impl Offline {
         }
         source.with(|machine| machine.passed(head.summary.position.0, head.summary.position.1));
         if source.summary() != head.summary {
-            return Err(differs("replaying the entries does not produce the state that the leader recorded"));
+            return Err(differs(
+                "replaying the backed-up Raft log does not produce the state that the leader recorded",
+            ));
         }
         for number in &head.summary.rings {
             backup.ring(*number).await?;
@@ -171,7 +173,12 @@ impl Offline {
     pub async fn replay_control(&self, reads_files: bool) -> BackupResult<ReplayedControl> {
         let catalog = self.catalog().await?;
         let replayed = self.replay(&self.repository.control(), &catalog, reads_files).await?;
-        let replayed = replayed.ok_or_else(|| refused("the backup does not contain the control group"))?;
+        let replayed = replayed.ok_or_else(|| {
+            refused(
+                "the backup does not contain the control group, which stores the \
+            cluster's configuration",
+            )
+        })?;
         let StateMachine::Control(machine) = replayed.source.machine.clone() else { unreachable!("it is group 1") };
         let changed = rules::topology::of(machine.lock().state.events());
         let topology = changed.unwrap_or_else(|| catalog.record.topology.clone());
@@ -230,11 +237,19 @@ impl Offline {
     /// Fails if the data directory cannot be opened, or if the store contains the backup of a
     /// different cluster.
     pub async fn save(&self, node: NodeId) -> BackupResult<Vec<GroupReport>> {
-        let record = bootstrap::read(&*self.disk).await?.ok_or_else(|| refused("the data directory is empty"))?;
+        let record = bootstrap::read(&*self.disk).await?.ok_or_else(|| {
+            refused(
+                "there is nothing to back up: the data \
+            directory is empty",
+            )
+        })?;
         match self.repository.catalog().await? {
             Some(catalog) if catalog.record.cluster_id != record.cluster_id => {
                 let [found, own] = [&catalog.record, &record].map(|record| identity::short(&record.cluster_id));
-                return Err(refused(format!("the backup belongs to cluster {found}, but this disk to cluster {own}")));
+                return Err(refused(format!(
+                    "the backup belongs to cluster {found}, but this node's data belongs to \
+                    cluster {own}"
+                )));
             }
             Some(_) => {}
             None => drop(self.repository.put_catalog(&record, self.clock.wall_ns()).await?),
@@ -334,7 +349,17 @@ impl StoppedNode<'_> {
         let base = source.write_base(&backup, era.number, &mut manifest, &**clock, &**pool).await?;
         for number in &summary.rings {
             let key = self.ring_keys.find(group, *number);
-            backup.put_kek(*number, key.ok_or_else(|| refused("a key-encryption key is not on this node"))?).await?;
+            backup
+                .put_kek(
+                    *number,
+                    key.ok_or_else(|| {
+                        refused(
+                            "cannot back up the partition: one of its key-encryption \
+                keys is not on this node",
+                        )
+                    })?,
+                )
+                .await?;
         }
         // This replica may have been lagging behind its leader for an unknown time. The backup is
         // therefore only known to be complete up to the timestamp of the replica's last entry, and
@@ -346,7 +371,10 @@ impl StoppedNode<'_> {
         let mut remark = left_out.map(|why| format!(", except for the end of the log: {why}")).unwrap_or_default();
         let lacking = manifest.segments.values().filter(|segment| segment.file.is_none()).count();
         if lacking > 0 {
-            remark += &format!("; {lacking} segments have no intact copy on this disk or in the backup");
+            remark += &format!(
+                "; {lacking} segments of the audit log have no intact copy on this disk or in the \
+                backup"
+            );
         }
         Ok(GroupReport { partition: group, entries, result: format!("saved{remark}"), ok: true })
     }

@@ -60,7 +60,7 @@ async fn newest_manifest(backup: &GroupBackup, era: Era) -> BackupResult<Manifes
 }
 
 async fn file_in(backup: &GroupBackup, manifest: &ManifestV1, first: u64) -> BackupResult<Bytes> {
-    let unnamed = || BackupError::Other("the segment is not in the backup's manifest".to_owned());
+    let unnamed = || BackupError::Other("the audit log file is not listed in the backup's manifest".to_owned());
     read_file(backup, manifest.segments.get(&first).ok_or_else(unnamed)?).await
 }
 
@@ -155,7 +155,8 @@ pub(super) async fn run(backups: &Backups) {
             replica.store.release_fetched();
             if let Err(error) = reconcile(backups, &replica, memories.entry(group).or_default()).await {
                 metrics::counter!(FAILED_TOTAL).increment(1);
-                tracing::warn!(partition = %group, %error, "failed to offload audit segments; will retry");
+                tracing::warn!(partition = %group, %error, "failed to offload audit segments (to move old audit log \
+                    files to the object store); will retry");
             }
         }
     }
@@ -258,7 +259,8 @@ async fn reconcile(backups: &Backups, replica: &PartitionReplica, memory: &mut M
             refused => {
                 if let Err(error) = refused {
                     metrics::counter!(FAILED_TOTAL).increment(1);
-                    tracing::error!(partition = %group, first, %error, "failed to offload an audit segment");
+                    tracing::error!(partition = %group, first, %error, "failed to offload an audit segment (to move an \
+                        old audit log file to the object store)");
                 }
                 memory.refused.insert(first, (blob.name.clone(), clock.now() + interval() * BACKOFF_ROUNDS));
             }

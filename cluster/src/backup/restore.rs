@@ -270,7 +270,10 @@ impl Offline {
     /// era stop making decisions.
     pub async fn commit(&self, restored: &Restored) -> BackupResult<()> {
         if self.catalog().await?.record.topology.era() >= restored.report.era {
-            return Err(refused("a concurrent restore of this backup has already completed"));
+            return Err(refused(
+                "this restore was abandoned, because a concurrent restore of this backup has already \
+                completed",
+            ));
         }
         self.repository.put_catalog(&restored.record, self.clock.wall_ns()).await.map(drop)
     }

@@ -158,7 +158,10 @@ impl Source {
         pool: &dyn BlockingPool,
     ) -> BackupResult<BaseV1> {
         if let Some((stored, wanted)) = self.store.gap() {
-            return Err(BackupError::Other(format!("this node has only {stored} of {wanted} audit entries so far")));
+            return Err(BackupError::Other(format!(
+                "cannot back up the partition yet: this node has only {stored} of \
+                {wanted} audit records so far"
+            )));
         }
         // If the object store has lost a segment, remove the segment from the manifest so that it
         // is uploaded again.
@@ -173,7 +176,7 @@ impl Source {
         // and expiries.
         let at_ns = clock.wall_ns();
         let (summary, encoder) = self.capture();
-        let failed = || BackupError::Other("failed to encode the snapshot".to_owned());
+        let failed = || BackupError::Other("failed to encode the partition's snapshot for the backup".to_owned());
         let snapshot = run_blocking(pool, encoder).await.ok_or_else(failed)??;
         let snapshot = backup.data.put_blob(STATE, era, snapshot.into()).await?;
         let closed = manifest.segments.values().next_back().map_or(0, |segment| segment.next);
@@ -229,7 +232,8 @@ impl Source {
                 // keep the Merkle tree complete. The file is uploaded once it has been repaired.
                 (None, _) => {
                     if self.store.is_offloaded(first) {
-                        tracing::error!(partition = %backup.group, first, "backup is missing an offloaded segment");
+                        tracing::error!(partition = %backup.group, first, "backup is missing an offloaded segment (an \
+                            audit log file that was moved to the object store)");
                     }
                     (None, rank(warm), warm)
                 }
@@ -245,7 +249,11 @@ impl Source {
         while let Some(left) = until.checked_sub(from + records.len() as u64).filter(|left| *left > 0) {
             let more = self.store.read(until - left, left.min(RECORDS_AT_ONCE)).await?;
             if more.is_empty() {
-                return Err(BackupError::Other(format!("audit entry {} is not on this node", until - left)));
+                return Err(BackupError::Other(format!(
+                    "cannot back up audit record {}: it is not on this \
+                    node",
+                    until - left
+                )));
             }
             records.extend(more);
             tokio::task::yield_now().await;
@@ -294,7 +302,8 @@ pub async fn read_file(backup: &GroupBackup, segment: &SegmentV1) -> BackupResul
         let group = backup.group;
         let last = segment.next - 1;
         BackupError::Other(format!(
-            "the backup is missing the segment that ends at entry {last} of partition {group}: it was corrupt or lost"
+            "the backup is missing the segment that ends at audit record {last} of partition {group}: that file was \
+             corrupt or lost"
         ))
     };
     backup.data.get_blob(segment.file.as_ref().ok_or_else(lacks)?).await.map(Bytes::from)

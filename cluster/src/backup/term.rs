@@ -28,7 +28,11 @@ impl Term<'_> {
         let confirmed = timeout(&*self.backups.env.clock, CONFIRM_TIMEOUT, self.group.confirm()).await;
         match confirmed.is_some_and(|confirmed| confirmed.is_ok()) && self.group.progress().term == self.number {
             true => Ok(()),
-            false => Err(BackupError::Other("failed to confirm leadership with a quorum".to_owned())),
+            false => Err(BackupError::Other(
+                "this node could not confirm with a quorum that it is still the \
+                leader"
+                    .to_owned(),
+            )),
         }
     }
 }

@@ -334,7 +334,13 @@ impl Writer<'_> {
         for number in
             summary.rings.iter().filter(|number| !self.needs(**number) || self.rings.is_none()).collect::<Vec<_>>()
         {
-            let absent = || BackupError::Other("a key-encryption key is not on this node".to_owned());
+            let absent = || {
+                BackupError::Other(
+                    "cannot back up the partition: one of its key-encryption keys is not on \
+                this node"
+                        .to_owned(),
+                )
+            };
             let key = backups.keys.ring_keys.find(id, *number).ok_or_else(absent)?;
             // The upload may succeed even if the call fails, so the set of stored keys is unknown
             // from here on.
@@ -360,7 +366,8 @@ impl Writer<'_> {
             }
             if clock.now() >= until {
                 return Err(BackupError::Other(format!(
-                    "the control group's backup does not include control revision {revision} yet"
+                    "this partition's backup must wait: the backup of the cluster's configuration does not include \
+                     revision {revision} yet"
                 )));
             }
             clock.sleep(POLL_INTERVAL).await;
@@ -441,8 +448,8 @@ fn describe_loss(manifest: &ManifestV1, is_offloaded: impl Fn(u64) -> bool) -> O
     let last = segment.next - 1;
     let total = 1 + lost.count();
     Some(format!(
-        "the backup is missing the segment with entries {first} to {last}, which was offloaded ({total} missing in \
-         total); put the missing files back into the object store"
+        "the backup is missing the segment with audit records {first} to {last}, a file that had been moved to the \
+         object store ({total} missing in total); put the missing files back into the object store"
     ))
 }
 

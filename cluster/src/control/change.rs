@@ -98,7 +98,13 @@ pub(crate) async fn propose_as_leader(
     let now_ns = stamp(client, &change)?;
     let awaited = change.awaited();
     let entry = ControlEntryV1::Change(ChangeV1 { now_ns, by: by.to_owned(), change });
-    let unknown = || Problem::new(Code::OutcomeUnknown, "timed out waiting for the control group to commit the change");
+    let unknown = || {
+        Problem::new(
+            Code::OutcomeUnknown,
+            "timed out waiting for the control group to commit the \
+        configuration change; it may still take effect",
+        )
+    };
     let reply = control.group.propose(entry.to_bytes()).await.map_err(|_| unknown())?;
     let Some(Ok(reply)) = timeout(&*client.env.clock, CALL_TIMEOUT, reply).await else { return Err(unknown()) };
     match reply.get::<ChangeResult>().as_deref().ok_or_else(unknown)? {
@@ -189,7 +195,14 @@ async fn check_tenant_bundle(client: &ControlClient, tenant: KeyedId, change: &B
 /// Rejects a command that only the leader may construct, and that other nodes must not send
 /// directly.
 fn check_requestable(request: &ControlCommandV1) -> Result<(), Problem> {
-    if request.is_requestable() { Ok(()) } else { Err(forbidden("only the control leader may make this change")) }
+    if request.is_requestable() {
+        Ok(())
+    } else {
+        Err(forbidden(
+            "this kind of configuration change is internal and \
+        cannot be requested; only the control group's leader may make it",
+        ))
+    }
 }
 
 /// Validates a stored policy bundle again, because an older release may have accepted a bundle that
@@ -213,7 +226,10 @@ fn check_tenant_id(client: &ControlClient, tenant: &str, id: KeyedId) -> Result<
     if client.rules.tenant(tenant)?.id == id {
         return Ok(());
     }
-    let detail = format!("this node and the control group's leader have different versions of tenant `{tenant}`");
+    let detail = format!(
+        "this node and the control group's leader have different versions of tenant `{tenant}`; try \
+        again"
+    );
     Err(Problem::new(Code::NotReady, detail).retry_after_ms(500))
 }
 
@@ -328,8 +344,12 @@ pub async fn submit_change_as(
     check_size(&request)?;
     let clock = client.env.clock.clone();
     let until = clock.now() + ACK_TIMEOUT + CALL_TIMEOUT;
-    let mut problem =
-        Problem::new(Code::NoQuorum, "this node knows of no leader for the control group").retry_after_ms(500);
+    let mut problem = Problem::new(
+        Code::NoQuorum,
+        "cannot reach the cluster's configuration: this node knows of no leader for the \
+            control group; run `nethical status`",
+    )
+    .retry_after_ms(500);
     while clock.now() < until {
         let asked = control_leader(&client.replicas);
         let answer = match asked {
@@ -342,7 +362,12 @@ pub async fn submit_change_as(
             Err(LeaderError::Problem(refusal)) => return Err(refusal),
             Err(LeaderError::NotLeader(hint)) => {
                 update_control_hint(&client.replicas, asked, hint);
-                problem = Problem::new(Code::NoQuorum, "the control group currently has no leader").retry_after_ms(500);
+                problem = Problem::new(
+                    Code::NoQuorum,
+                    "the control group, which stores the cluster's configuration, \
+                    currently has no leader; run `nethical status`",
+                )
+                .retry_after_ms(500);
             }
         }
         clock.sleep(Duration::from_millis(50)).await;
@@ -357,7 +382,13 @@ fn check_size(request: &ChangeRequestV1) -> Result<(), Problem> {
     if bytes <= CHANGE_BYTES_MAX {
         return Ok(());
     }
-    Err(Problem::new(Code::TooLarge, format!("the change is {bytes} bytes; the maximum is {CHANGE_BYTES_MAX}")))
+    Err(Problem::new(
+        Code::TooLarge,
+        format!(
+            "the configuration change is too large: it is {bytes} bytes; the maximum \
+        is {CHANGE_BYTES_MAX}"
+        ),
+    ))
 }
 
 /// Sends a change to the control group's leader on another node. Returns `outcome-unknown` if the
@@ -370,7 +401,12 @@ async fn change_at(client: &ControlClient, leader: NodeId, request: &ChangeReque
         Some(_) => Err(LeaderError::NotLeader(None)),
         None => {
             update_control_hint(&client.replicas, Some(leader), None);
-            Err(Problem::new(Code::OutcomeUnknown, "the control group's leader stopped responding").into())
+            Err(Problem::new(
+                Code::OutcomeUnknown,
+                "the control group's leader stopped responding; check whether the \
+                configuration change took effect",
+            )
+            .into())
         }
     }
 }

@@ -143,7 +143,10 @@ async fn fetch_once(client: &Arc<ControlClient>) -> Option<bool> {
             let taken = client
                 .rules
                 .apply_page(&page)
-                .map_err(|error| tracing::error!(%error, "invalid control event"))
+                .map_err(|error| {
+                    tracing::error!(%error, "cannot apply an invalid change to the cluster's \
+                    configuration")
+                })
                 .ok()?;
             if taken >= page.latest {
                 client.topology.update_from_control(client.rules.view().topology());
@@ -184,12 +187,14 @@ async fn propagate(client: &ControlClient, replica: &Arc<PartitionReplica>) -> b
         tracing::warn!(
             partition = %leader_state.group(),
             %from,
-            "the configuration changes that this partition needs were already removed by compaction"
+            "cannot update this partition's configuration: the changes that it needs were already removed by \
+             compaction, so it probably has a newer leader"
         );
         return false;
     };
     if let Err(problem) = replica.propose(&leader_state, header, body, CALL_TIMEOUT).await {
-        tracing::debug!(partition = %leader_state.group(), %problem, "cannot write control updates; will retry");
+        tracing::debug!(partition = %leader_state.group(), %problem, "cannot write configuration changes to the \
+            partition's Raft log; will retry");
     }
     true
 }

@@ -30,7 +30,7 @@ impl UndoRequestV1 {
             let days = UNDO_AGE_S / 86_400;
             let start = time::rfc3339(start_ns);
             return Err(invalid(format!(
-                "configuration history is kept for {days} days; the earliest time is {start}"
+                "cannot revert that far: configuration history is kept for {days} days; the earliest time is {start}"
             ))
             .into());
         }

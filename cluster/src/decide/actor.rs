@@ -111,7 +111,7 @@ impl AgentState {
     /// began.
     fn evaluate(&mut self, request: &ActionRequest) -> Result<(BuiltCommand, Duration), Problem> {
         if self.leader_state.has_ended() {
-            return Err(Problem::new(Code::NotLeader, "the partition's leader has changed"));
+            return Err(Problem::new(Code::NotLeader, "the partition's leader has changed; try again"));
         }
         if self.leader_state.now() >= request.deadline {
             return Err(Problem::new(
@@ -171,7 +171,7 @@ impl AgentState {
         };
         let proposal = Proposal { command, done: Box::new(done) };
         if let Err(refused) = self.leader_state.proposer().propose(proposal) {
-            let full = "the partition's queue of pending writes is full";
+            let full = "the partition is overloaded: its queue of pending writes is full; try again later";
             (refused.done)(Err(ProposeError::Refused(Problem::new(Code::Overloaded, full).retry_after_ms(200))));
         }
     }
@@ -254,7 +254,7 @@ fn complete(
             Envelope::send(request, &actor);
         }
         Ok(_) => {
-            let detail = "the agent's state changed while its action was being evaluated";
+            let detail = "the agent's state changed while its action was being evaluated; try again";
             request.settle(ActorReply::Problem(Problem::new(Code::StaleEvaluation, detail).retry_after_ms(100)));
         }
         Err(ProposeError::Refused(problem)) => request.settle(ActorReply::Problem(problem)),

@@ -160,8 +160,13 @@ impl PartitionMachine {
         let Applied { outcome, leaf_index } = applied;
         let Some(leaf_index) = leaf_index else { return Ok(AppliedCommand { outcome, record: None }) };
         let position = self.place(leaf_index, term, control_before)?;
-        let leaf = leaf::leaf_of(position, &command, &outcome)
-            .ok_or_else(|| Fault("cannot build the audit leaf for an outcome that requires one".to_owned()))?;
+        let leaf = leaf::leaf_of(position, &command, &outcome).ok_or_else(|| {
+            Fault(
+                "internal error: cannot build the audit record for an outcome that requires \
+                one"
+                .to_owned(),
+            )
+        })?;
         let is_skipped = command.is_skipped();
         let (record, leaf) = record_of(leaf, Bytes::from(command.body));
         if !is_skipped {
@@ -185,7 +190,10 @@ impl PartitionMachine {
     fn place(&self, leaf_index: u64, term: u64, control_before: ControlRevision) -> Result<leaf::LeafPosition, Fault> {
         let size = self.growth.size();
         if leaf_index != size {
-            return Err(Fault(format!("the ledger expects {leaf_index} leaves, but the Merkle tree has {size}")));
+            return Err(Fault(format!(
+                "the partition's state is inconsistent: it expects {leaf_index} audit records, \
+                but the audit log's Merkle tree has {size}"
+            )));
         }
         Ok(leaf::LeafPosition { log: self.log, leaf_index, now_ns: self.ledger.now_ns(), term, control_before })
     }
@@ -201,7 +209,7 @@ fn record_of(leaf: LeafV1, body: Bytes) -> (Arc<Record>, Arc<LeafV1>) {
 impl Machine for PartitionMachine {
     fn apply(&mut self, term: u64, index: u64, payload: &Bytes, wanted: bool) -> Result<Reply, Fault> {
         let mut entry = rkyv::from_bytes::<EntryV1, Error>(payload)
-            .map_err(|error| Fault(format!("cannot decode a committed entry: {error}")))?;
+            .map_err(|error| Fault(format!("cannot decode a committed Raft log entry: {error}")))?;
         if wanted && probe::planted("apply-knows-who-waits") {
             entry.now_ns += 1;
         }
@@ -280,7 +288,7 @@ impl Machine for PartitionMachine {
         let ledger = Ledger::from_bytes(&snapshot.ledger).map_err(|error| fault(error.to_string()))?;
         self.growth
             .restore(snapshot.leaves, snapshot.frontier)
-            .ok_or_else(|| fault("invalid Merkle frontier".into()))?;
+            .ok_or_else(|| fault("its summary of the audit log (the Merkle frontier) is invalid".into()))?;
         self.ledger = ledger;
         self.growth.check_stored()?;
         self.ledger.is_behind_snapshot = self.growth.has_passed_stored();

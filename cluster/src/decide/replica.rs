@@ -179,7 +179,8 @@ impl PartitionReplica {
         let before = std::mem::replace(&mut *self.obstacle.lock(), leader_state.as_ref().err().cloned());
         let leader_state = leader_state.map_err(|problem| {
             if before.is_none_or(|before| before.code != problem.code) {
-                tracing::warn!(partition = %self.group.id(), %problem, "cannot start serving as leader yet");
+                tracing::warn!(partition = %self.group.id(), %problem, "this node was elected leader of the partition, \
+                    but cannot start serving requests yet");
             }
         })?;
         *self.leader_state.write() = Some(leader_state);
@@ -237,14 +238,26 @@ impl PartitionReplica {
                 let _ = tx.send(result);
             }),
         };
-        let full =
-            |_| Problem::new(Code::Overloaded, "the partition's queue of pending writes is full").retry_after_ms(200);
+        let full = |_| {
+            Problem::new(
+                Code::Overloaded,
+                "the partition is overloaded: its queue of pending writes is full; try \
+                again later",
+            )
+            .retry_after_ms(200)
+        };
         leader_state.proposer().propose(proposal).map_err(full)?;
-        let unknown = || Problem::new(Code::OutcomeUnknown, "timed out waiting for the partition to commit");
+        let unknown = || {
+            Problem::new(
+                Code::OutcomeUnknown,
+                "timed out waiting for the partition to commit the \
+            request; it may still take effect",
+            )
+        };
         match timeout(&*self.context.env.clock, wait, rx).await {
             Some(Ok(Ok(applied))) => Ok(applied),
             Some(Ok(Err(nethical_raft::group::ProposeError::NotLeader))) => {
-                Err(Problem::new(Code::NotLeader, "the partition's leader has changed"))
+                Err(Problem::new(Code::NotLeader, "the partition's leader has changed; try again"))
             }
             Some(Ok(Err(nethical_raft::group::ProposeError::Refused(problem)))) => Err(problem),
             _ => Err(unknown()),

@@ -66,9 +66,14 @@ pub fn check_obligations_known(view: &ControlView, recorded: &DecisionLeaf) -> R
         return Ok(());
     }
     if view.revision().0 < recorded.control_rev {
-        return Err(Problem::new(Code::OutcomeUnknown, "this node has not received the decision's policy yet"));
+        return Err(Problem::new(
+            Code::OutcomeUnknown,
+            "this node has not received the policy that made this decision \
+            yet; try again",
+        ));
     }
-    let detail = "the policy bundle that decided this request is no longer stored, so the obligations are unknown";
+    let detail = "the policy bundle that decided this request is no longer stored, so the decision's obligations \
+        (conditions on the action) are unknown";
     Err(Problem::new(Code::RequestTooOld, detail))
 }
 
@@ -311,7 +316,11 @@ fn reason_text(view: &ControlView, recorded: &DecisionLeaf, kind: u8, number: u6
             ("cost-above-cap", format!("the action costs more than limit `{}` allows; waiting will not help", limit()))
         }
         reason::COUNTERS_FULL => {
-            let detail = format!("limit `{}` needs a new usage counter, but the tenant has too many counters", limit());
+            let detail = format!(
+                "limit `{}` cannot track this action: it needs a new usage counter, but the tenant \
+                has too many counters",
+                limit()
+            );
             ("counters-full", detail)
         }
         reason::UNPRICED => {

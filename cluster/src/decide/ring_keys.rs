@@ -112,15 +112,19 @@ impl KekStore {
         let mut refused = None;
         self.change(|held| {
             if self.closed.lock().contains(&key.group) {
-                refused = Some("the key's partition has moved to other nodes");
+                refused = Some("cannot store the key-encryption key: its partition has moved to other nodes");
                 return false;
             }
             let is_new = !held.keys.contains(&(number, key));
             refused = match held.forbids(&key) {
-                true => Some("the key-encryption key is older than the oldest that this node still accepts"),
-                false => {
-                    (is_new && held.keys.len() >= KEKS_MAX).then_some("this node stores too many key-encryption keys")
-                }
+                true => Some(
+                    "cannot store the key-encryption key: it is older than the oldest that this node still \
+                    accepts",
+                ),
+                false => (is_new && held.keys.len() >= KEKS_MAX).then_some(
+                    "cannot store another key-encryption key: this \
+                        node already stores the maximum number",
+                ),
             };
             let adds = is_new && refused.is_none();
             held.keys.extend(adds.then_some((number, key)));

@@ -72,7 +72,8 @@ pub async fn run(erasure: Arc<Erasure>, replica: Arc<PartitionReplica>) {
     while !replica.has_retired() {
         let result = reconcile(&erasure, &replica).await;
         if let Err(problem) = &result {
-            tracing::debug!(partition = %group, %problem, "key-encryption key maintenance failed; will retry");
+            tracing::debug!(partition = %group, %problem, "failed to distribute, rotate or destroy a partition's \
+                key-encryption keys; will retry");
         }
         let is_bootstrap = current_kek_id(&replica).is_none();
         let wait =
@@ -229,8 +230,13 @@ fn root(erasure: &Erasure, replica: &PartitionReplica, ring: u64) -> Result<Opti
 fn order(erasure: &Erasure, replica: &PartitionReplica) -> Result<u64, Problem> {
     let Some(ring) = current_kek_id(replica) else { return Ok(0) };
     let held = erasure.keys.ring_keys.find(replica.group.id(), ring);
-    held.map(|held| held.order)
-        .ok_or_else(|| Problem::new(Code::NotReady, "this node does not have the current key-encryption key"))
+    held.map(|held| held.order).ok_or_else(|| {
+        Problem::new(
+            Code::NotReady,
+            "this node does not have the partition's current key-encryption \
+            key",
+        )
+    })
 }
 
 /// Rewraps the remaining subject keys with the current key-encryption key, in batches.
@@ -337,20 +343,25 @@ async fn answer(
     }
     match request {
         KekRequestV1::Put { .. } if !holders.contains(&erasure.options.node) => {
-            Err("the partition is not assigned to this node".into())
+            Err("cannot store the key-encryption key: its partition is not assigned to this node".into())
         }
         KekRequestV1::Put { order, key, .. } => {
             keys.put(KeyEncryptionKey { group: group.0, order, key }).await?;
             Ok(KekResponseV1::Kept)
         }
         KekRequestV1::Get { ring, .. } => {
-            let KeyEncryptionKey { order, key, .. } = keys.find(group, ring).ok_or("the key is not on this node")?;
+            let KeyEncryptionKey { order, key, .. } = keys.find(group, ring).ok_or(
+                "the requested key-encryption key \
+                is not on this node",
+            )?;
             Ok(KekResponseV1::Key { order, key })
         }
         KekRequestV1::Held { past, least, asked, asks_backup, .. } => {
             if erasure.replicas.backup.is_configured() && !asks_backup {
                 return Err(
-                    "the backup may contain the key-encryption keys, but the leader has no backup configured".into()
+                    "the erasure cannot finish: the partition's leader has no backup configured, so it cannot remove \
+                     old encryption keys from the backup; set the same backup.url on all nodes"
+                        .into(),
                 );
             }
             // Destroy the old keys now instead of waiting for the replica's next poll. A node
@@ -362,13 +373,17 @@ async fn answer(
                 return Ok(KekResponseV1::Held(Vec::new()));
             }
             if may_index_erased_text(erasure, group, &past) {
-                return Err("this node's text indexes may still contain text about an erased subject".into());
+                return Err(
+                    "the erasure cannot finish yet: this node's text indexes may still contain text about the \
+                    erased agent or person"
+                        .into(),
+                );
             }
             let left = keys.promise(group, &past, least).await?;
             if !covers(erasure, group, &asked) {
-                return Err(
-                    "a node that the leader did not query may still have the partition's key-encryption keys".into()
-                );
+                return Err("the erasure cannot finish yet: a node that the leader did not query may still have the \
+                     partition's old key-encryption keys"
+                    .into());
             }
             Ok(KekResponseV1::Held(left))
         }

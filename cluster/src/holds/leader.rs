@@ -39,7 +39,12 @@ impl HoldAgentRequestV1 {
 
     async fn place_or_lift(self, holds: Arc<Holds>) -> HoldAgentResponseV1 {
         let HoldScope::Agent { tenant: tenant_name, agent } = self.spec.scope.clone() else {
-            return Err(Problem::new(Code::InvalidChange, "a partition accepts only holds on a single agent").into());
+            return Err(Problem::new(
+                Code::InvalidChange,
+                "only a hold (kill switch) on a single agent can be sent to a \
+                partition; this hold has a wider scope",
+            )
+            .into());
         };
         let group = group_of_agent(&holds.replicas, &tenant_name, &agent)?;
         // A request to lift a hold can fail with `not-held` without writing to the log, so a
@@ -124,8 +129,8 @@ fn check_adopted(old: &ReleaseApprovals, order: &HoldCommandV1) -> Result<(), Pr
     if ReleaseApprovals::new(order).is_none_or(|new| old.can_adopt(&new)) {
         return Ok(());
     }
-    let detail = "the agent already has a hold with different release conditions, which cannot be changed; \
-                  place this hold without approvers";
+    let detail = "the agent already has a hold with different release conditions (who must approve lifting it), which \
+        cannot be changed; place this hold without approvers";
     Err(Problem::new(Code::InvalidChange, detail))
 }
 
@@ -171,7 +176,14 @@ async fn held(
             Ok((DecisionId { log, leaf_index: *leaf_index }, missing_in(&leaf)))
         }
         OutcomeV1::Stale(_) | OutcomeV1::UnknownTenant | OutcomeV1::SlotElsewhere => Err(LeaderError::NotLeader(None)),
-        other => Err(Problem::new(Code::RequestConflict, format!("unexpected outcome of the hold: {other:?}")).into()),
+        other => Err(Problem::new(
+            Code::RequestConflict,
+            format!(
+                "internal error: unexpected outcome of placing or \
+            lifting the hold: {other:?}"
+            ),
+        )
+        .into()),
     }
 }
 

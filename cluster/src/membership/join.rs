@@ -120,7 +120,10 @@ impl JoinRequestV2 {
             return JoinResponseV2::NotLeader(leadership.leader.map(|node| node.0));
         }
         if !membership.topology.placed(id).contains(&from) {
-            return JoinResponseV2::Failed(format!("partition {id} is not assigned to node {from}"));
+            return JoinResponseV2::Failed(format!(
+                "cannot add the replica: partition {id} is not assigned to node \
+                {from}"
+            ));
         }
         if !group.progress().replicas.contains_key(&self.replica) {
             tracing::info!(partition = %id, node = %from, replica = self.replica, "adding a new replica as a learner");
@@ -128,7 +131,13 @@ impl JoinRequestV2 {
             match added.await {
                 Some(Ok(())) => {}
                 Some(Err(fault)) => return JoinResponseV2::Failed(fault.0),
-                None => return JoinResponseV2::Failed("timed out waiting for a quorum".to_owned()),
+                None => {
+                    return JoinResponseV2::Failed(
+                        "timed out waiting for a quorum of the partition's \
+                    replicas"
+                            .to_owned(),
+                    );
+                }
             }
         }
         membership.ready.note(&self);

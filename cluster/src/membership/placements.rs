@@ -113,7 +113,13 @@ impl Reports {
         if !voters.contains(&node) || (faults.len() + 1) * 2 < voters.len() {
             return Ok(());
         }
-        let why = if faults.is_empty() { "it has too few other voters".to_owned() } else { faults.join(", and ") };
+        let why = if faults.is_empty() {
+            "it has too few other voting \
+            replicas"
+                .to_owned()
+        } else {
+            faults.join(", and ")
+        };
         Err(format!("without node {node}, partition {group} would lose its quorum: {why}"))
     }
 
@@ -170,8 +176,8 @@ impl Reports {
         }
         let is_changing = leader.is_joint || leader.voters.len() != placement.wanted.len();
         match is_changing || placement.wanted.iter().any(|node| is_new(&node)) {
-            true => (MoveStep::Vote, "the leader is changing the voters".to_owned()),
-            false => (MoveStep::Confirm, "a quorum must confirm the new voters".to_owned()),
+            true => (MoveStep::Vote, "the leader is changing the set of voting replicas".to_owned()),
+            false => (MoveStep::Confirm, "a quorum must confirm the new set of voting replicas".to_owned()),
         }
     }
 }
@@ -258,7 +264,11 @@ fn queued_splits(now: &Topology, at_rest: &Topology) -> Vec<MoveView> {
     let waits = |after: &Placement| match now.placement(after.group) {
         None => Some(format!("queued to be added to home {}", after.home)),
         Some(before) if !before.is_open || now.handoffs().any(|handoff| handoff.to == before.group) => None,
-        Some(_) => (slots(now, after.group) < slots(at_rest, after.group)).then(|| "queued to get slots".to_owned()),
+        Some(_) => (slots(now, after.group) < slots(at_rest, after.group)).then(|| {
+            "queued to take over agents from \
+            other partitions"
+                .to_owned()
+        }),
     };
     at_rest.groups.iter().filter_map(|after| Some(plan(after, after.wanted.clone(), waits(after)?))).collect()
 }
@@ -279,7 +289,8 @@ pub(super) async fn moves(membership: &Arc<Membership>) -> Vec<MoveView> {
 
 fn open_handoff(membership: &Membership, Handoff { from, to, slots, .. }: &Handoff) -> MoveView {
     let waiting_for = format!(
-        "partition {from} is handing off up to {} hash slots; slots with open reservations or approvals are not moved",
+        "partition {from} is handing off up to {} hash slots (groups of agents); slots with open reservations or \
+         approvals are not moved",
         slots.len()
     );
     MoveView { group: *to, from: Vec::new(), to: membership.topology.placed(*to), step: MoveStep::Handoff, waiting_for }
@@ -344,14 +355,14 @@ pub async fn order(
 fn back(placement: &Placement, leader: Option<(NodeId, &ReplicaV1)>) -> Result<Vec<NodeId>, String> {
     let group = placement.group;
     if placement.is_settled {
-        return Err(format!("partition {group} is not moving"));
+        return Err(format!("partition {group} is not moving to other nodes, so there is no move to cancel"));
     }
     let (_, leader) = leader.ok_or_else(|| format!("partition {group} has no leader with a quorum"))?;
     let voters = &leader.voters;
     if leader.is_joint || placement.wanted.iter().all(|node| voters.contains(node)) {
         return Err(format!(
-            "it is too late to cancel: partition {group} has already changed its voters; wait for the move to \
-             finish, then move the partition back"
+            "it is too late to cancel: partition {group} has already changed its voters (voting replicas); wait for \
+             the move to finish, then move the partition back"
         ));
     }
     let mut wanted: Vec<NodeId> = placement.wanted.iter().copied().filter(|node| voters.contains(node)).collect();
@@ -430,7 +441,7 @@ mod tests {
             |now: &Topology| queued_splits(now, &at_rest).into_iter().map(|one| one.waiting_for).collect::<Vec<_>>();
         assert_eq!(waits(&now), ["queued to be added to home a"]);
         now.groups.push(Placement { group, ..placement(&[1, 2, 3], &[4], true) });
-        assert_eq!(waits(&now), ["queued to get slots"]);
+        assert_eq!(waits(&now), ["queued to take over agents from other partitions"]);
         assert!(waits(&at_rest).is_empty());
     }
 

@@ -56,7 +56,9 @@ impl Membership {
         let peers = self.topology.peers();
         let present = self.env.directory.present();
         match self.topology.bootstrap_record() {
-            Some(_) if matches!(state, None | Some(MemberState::Invited)) => Err("this node is joining".to_owned()),
+            Some(_) if matches!(state, None | Some(MemberState::Invited)) => Err("this node is joining the \
+                cluster"
+                .to_owned()),
             Some(_) => Ok(format!("epoch {}", self.topology.now().epoch)),
             None if !peers.is_empty() && !peers.iter().any(|peer| present.contains(peer)) => {
                 Err("this node has no bootstrap record yet, and no node in [[peers]] accepts its connections. If the \
@@ -70,7 +72,9 @@ impl Membership {
                     "this node has no bootstrap record yet, and node {absent} is unreachable: all initial nodes must \
                      be running when a cluster first starts"
                 ),
-                None => "this node has no bootstrap record yet".to_owned(),
+                None => "this node has no bootstrap record yet (the record that the nodes agree on when a cluster \
+                    first starts)"
+                    .to_owned(),
             }),
         }
     }

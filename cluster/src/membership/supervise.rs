@@ -72,7 +72,11 @@ pub async fn learn_bootstrap(membership: Arc<Membership>) {
             match membership.learn(record).await {
                 Ok(()) => return,
                 Err(Refusal::Disk(why)) => {
-                    tracing::error!(why, "failed to save the bootstrap record; retrying");
+                    tracing::error!(
+                        why,
+                        "failed to save the bootstrap record (the cluster's initial settings) to \
+                        disk; retrying"
+                    );
                     clock.sleep(Duration::from_secs(2)).await;
                 }
                 Err(refusal) => return drop(membership.refusal.send_replace(Some(refusal))),
@@ -266,7 +270,8 @@ async fn step_down_without_quorum(membership: &Membership, group: &Group, progre
     let others = progress.voting.iter().filter(|(_, node)| **node != membership.options.node);
     let Some((successor, _)) = others.max_by_key(|(replica, _)| progress.matched.get(replica)) else { return };
     sometimes!(true, "a leader that no quorum answered gave its partition up");
-    tracing::warn!(partition = %group.id(), successor, ?silent_for, "lost quorum; transferring leadership");
+    tracing::warn!(partition = %group.id(), successor, ?silent_for, "this leader has lost contact with a quorum of the \
+        partition's replicas; transferring leadership");
     group.transfer(nethical_protocol::ids::ReplicaId(*successor)).await;
 }
 

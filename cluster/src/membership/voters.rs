@@ -43,7 +43,8 @@ pub fn settle(membership: &Arc<Membership>, group: &Group, changing: &Reconfigur
     membership.env.scope.clone().spawn(async move {
         let stepped = timeout(&*membership.env.clock, CHANGE_TIMEOUT, step(&membership, &group)).await;
         if let Some(Err(fault)) = stepped {
-            tracing::debug!(partition = %group.id(), %fault, "membership change failed; retrying");
+            tracing::debug!(partition = %group.id(), %fault, "failed to change the partition's set of replicas; \
+                retrying");
         }
         changing.lock().remove(&group.id());
     });
@@ -85,7 +86,7 @@ async fn step(membership: &Arc<Membership>, group: &Group) -> Result<(), Fault> 
             }
         }
         sometimes!(true, "the voters of a partition were changed");
-        tracing::info!(partition = %id, ?voters, former = ?votes_now, "changing the partition's voters");
+        tracing::info!(partition = %id, ?voters, former = ?votes_now, "changing the partition's voting replicas");
         report(group, &voters, &progress);
         nethical_env::pass(&*membership.env.clock, "members.change").await;
         let has_lost = |replica: &u64| {

@@ -66,8 +66,13 @@ impl Target {
     /// is bound to the channel's tenant and name.
     pub fn seal(&self, env: &Env, keyring: &Keyring, spec: &ChannelSpec) -> Result<Vec<u8>, Problem> {
         let newest = keyring.ring_keys.last_key_value();
-        let (id, ring_key) =
-            newest.ok_or_else(|| Problem::new(Code::NotReady, "this node has no key-encryption key"))?;
+        let (id, ring_key) = newest.ok_or_else(|| {
+            Problem::new(
+                Code::NotReady,
+                "cannot encrypt the notification channel's settings: \
+                this node has no key-encryption key",
+            )
+        })?;
         let mut nonce = [0; 12];
         env.scope.fill(&mut nonce);
         Ok(keys::encrypt_secret(
@@ -85,7 +90,12 @@ impl Target {
         let opened =
             ring_key.and_then(|ring_key| keys::decrypt_secret(ring_key, &owner(&channel.spec), &channel.sealed));
         let target = opened.and_then(|opened| serde_json::from_slice(&opened).ok());
-        target.ok_or_else(|| DeliveryError::transient("this node cannot decrypt the channel; configure it again"))
+        target.ok_or_else(|| {
+            DeliveryError::transient(
+                "this node cannot decrypt the notification channel's settings; \
+            configure it again with `nethical channel put`",
+            )
+        })
     }
 
     /// Builds the outbound message for an event. `now_ns` is the time of this delivery attempt.

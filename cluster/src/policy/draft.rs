@@ -50,7 +50,7 @@ pub async fn check(policy: Arc<Policies>, tenant: Option<String>, draft: PolicyD
     // Move the lock guard into the task, so that it stays held even if the request is cancelled.
     let pool = policy.reader.env.blocking_pool.clone();
     let checked = run_blocking(&*pool, move || (evaluate_draft(&policy, tenant, &valid, action), turn).0).await;
-    checked.unwrap_or_else(|| Err(Problem::new(Code::Internal, "failed to check the draft")))
+    checked.unwrap_or_else(|| Err(Problem::new(Code::Internal, "internal error: failed to check the draft policy")))
 }
 
 /// Evaluates a valid draft against the caller's trial action, and against benign sample actions to

@@ -85,7 +85,10 @@ pub async fn replay(policy: Arc<Policies>, query: ReplayQuery, text: String) -> 
                 at += batch.read;
                 looked_at += batch.read;
                 if batch.is_stuck {
-                    let detail = format!("cannot read leaf {at} of group {group}; run `nethical audit verify`");
+                    let detail = format!(
+                        "cannot read audit record {at} of partition {group}; run `nethical audit \
+                        verify`"
+                    );
                     return Err(Problem::new(Code::Internal, detail));
                 }
                 if looked_at >= PAGE_LEAVES || time_left.is_zero() {
@@ -140,7 +143,7 @@ async fn replay_batch(
         batch
     };
     let batch = run_blocking(&*policy.reader.env.blocking_pool, work).await;
-    batch.ok_or_else(|| Problem::new(Code::Internal, "the replay failed"))
+    batch.ok_or_else(|| Problem::new(Code::Internal, "internal error: the replay of recorded decisions failed"))
 }
 
 fn place_of(cursor: Option<&str>, groups: &[GroupId]) -> Result<ReplayCursor, Problem> {
@@ -184,7 +187,7 @@ impl Page {
         };
         let prepared = policy.prepared.clone();
         let compiled = run_blocking(&*policy.reader.env.blocking_pool, move || candidate.compile(&prepared)).await;
-        let bundle = compiled.ok_or_else(|| Problem::new(Code::Internal, "failed to compile the bundle"))??;
+        let bundle = compiled.ok_or_else(|| Problem::new(Code::Internal, "failed to compile the policy bundle"))??;
         Ok((Self { bundle, tenant, view: policy.rules.view(), out: ReplayPage::default() }, groups))
     }
 
@@ -202,7 +205,7 @@ impl Page {
         let own = self.view.tenant_bundle_at(found.tenant, ControlRevision(found.control_rev));
         let own = own.and_then(|own| own.parsed().ok());
         if self.tenant.is_none() {
-            let tenant = own.ok_or("the tenant's bundle is no longer stored")?;
+            let tenant = own.ok_or("the tenant's policy bundle is no longer stored")?;
             return Ok((DecidingBundles { cluster: self.bundle.clone(), tenant }, of_cluster == self.bundle.id()));
         }
         let cluster =
@@ -235,13 +238,13 @@ impl Page {
     fn judge(&self, leaf: &LeafV1, found: &DecisionLeaf, opened: &Opened) -> Result<Option<VerdictChange>, String> {
         let body = match opened {
             Opened::Body(body) => body,
-            Opened::None => return Err("the record has no body".to_owned()),
-            Opened::Erased => return Err("the data subject was erased".to_owned()),
-            Opened::Expired => return Err("the body has expired".to_owned()),
+            Opened::None => return Err("the audit record has no stored content".to_owned()),
+            Opened::Erased => return Err("the data of the record's agent or person was erased".to_owned()),
+            Opened::Expired => return Err("the audit record's content has expired".to_owned()),
             Opened::Unavailable(why) => return Err(why.clone()),
         };
         let BodyV1::Decision { action, evaluation, seen, redaction, .. } = body else {
-            return Err("the body contains no action".to_owned());
+            return Err("the audit record's content includes no action".to_owned());
         };
         let (bundles, is_same) = self.bundles(found, seen.bundle)?;
         if let Some(limit) = bundles.each().find_map(|bundle| seen.lacks(bundle)) {

@@ -197,7 +197,12 @@ async fn fetch_once(
     leader_state: &LeaderState,
     request: LeaseDemandV1,
 ) -> Result<LeaseOutcome, Problem> {
-    let parent = parent_of(quota, &request.lease).ok_or_else(|| unavailable("this node does not know the tenant"))?;
+    let parent = parent_of(quota, &request.lease).ok_or_else(|| {
+        unavailable(
+            "this node has not received the settings \
+        of the limit's tenant",
+        )
+    })?;
     let message = LeaseRequestV1 { group: parent, request };
     let take = call_leader(&quota.replicas, parent, &message, PARENT_TIMEOUT).await;
     let take = take.map_err(|problem| unavailable(&problem.detail))?;
@@ -291,7 +296,7 @@ async fn grant(
             Ok(again.take(&request, true))
         }
         Ok(again) if again.given(&request) > 0 => Ok(again.take(&request, false)),
-        Ok(_) => Err("a partition that may hold an unused lease of the limit did not respond".to_owned()),
+        Ok(_) => Err("another partition may hold an unused portion of the limit, but did not respond".to_owned()),
         Err(why) => Err(why),
     }
 }

@@ -70,11 +70,18 @@ async fn settle_as_leader(
             let (leaf, hash) = quota.reader.leaf(request.decision.log.group, *leaf_index).await?;
             (leaf, hash, true, matches!(entry.results[at].outcome, OutcomeV1::Duplicate { .. }))
         }
-        OutcomeV1::Stale(_) => return Err(Problem::new(Code::NotLeader, "the partition's leader changed")),
+        OutcomeV1::Stale(_) => return Err(Problem::new(Code::NotLeader, "the partition's leader changed; try again")),
         _ => return Err(forgotten(request.decision)),
     };
     let LeafEvent::ReservationEnded(ended) = &leaf.event else {
-        return Err(Problem::new(Code::Internal, format!("audit record {} is not a settlement", leaf.leaf_index)));
+        return Err(Problem::new(
+            Code::Internal,
+            format!(
+                "internal error: audit record {} is not a settlement of a \
+            reservation",
+                leaf.leaf_index
+            ),
+        ));
     };
     let mut units = view.units_of(&tenant);
     units.extend(reported(request).iter().map(|(name, _)| (tenant.keys.keyed_id("unit", name), name.clone())));
@@ -94,9 +101,13 @@ async fn decision_leaf(quota: &Quota, replica: &PartitionReplica, id: DecisionId
     let (leaf, _) = quota.reader.leaf(id.log.group, id.leaf_index).await?;
     match leaf.event {
         LeafEvent::Decision(decided) if decided.reserved != 0 && decided.verdict < 2 => Ok(*decided),
-        LeafEvent::Decision(_) => {
-            Err(Problem::new(Code::NoReservation, format!("decision {id} made no reservation or was denied")))
-        }
+        LeafEvent::Decision(_) => Err(Problem::new(
+            Code::NoReservation,
+            format!(
+                "there is nothing to settle: decision {id} made no \
+                reservation or was denied"
+            ),
+        )),
         _ => Err(missing()),
     }
 }
@@ -133,7 +144,10 @@ fn settle_of(
         let is_spend = money::is_money(name) || UNITS.contains(&name.as_str());
         let plausible = if money::is_money(name) { MONEY_PLAUSIBLE } else { TOKENS_PLAUSIBLE };
         if is_spend && *amount > plausible.max(reserved.saturating_mul(OVERRUN_FACTOR_MAX)) {
-            return Err(malformed(format!("{amount} {name} is implausibly high for a reservation of {reserved}")));
+            return Err(malformed(format!(
+                "the reported usage of {amount} {name} is implausibly high for a reservation \
+                of {reserved}"
+            )));
         }
         used.push((unit, *amount));
         text.extend_from_slice(&unit.0);

@@ -53,13 +53,23 @@ pub fn group_of_agent(replicas: &LocalReplicas, tenant: &str, agent: &str) -> Re
 /// Returns the error for an agent whose home assignment is pending or has not reached this node
 /// yet.
 pub fn unknown_home() -> Problem {
-    Problem::new(Code::NotReady, "the agent's home is not assigned or not known to this node yet").retry_after_ms(200)
+    Problem::new(
+        Code::NotReady,
+        "the agent's home (data location) is not assigned or not known to this node yet; try \
+        again",
+    )
+    .retry_after_ms(200)
 }
 
 /// Returns the error for a request that was sent to a partition that does not currently own the
 /// agent's hash slot.
 pub fn wrong_partition_error() -> Problem {
-    Problem::new(Code::NotReady, "the agent's hash slot is being moved to another partition").retry_after_ms(100)
+    Problem::new(
+        Code::NotReady,
+        "the agent is being moved to another partition together with its hash slot; try \
+        again",
+    )
+    .retry_after_ms(100)
 }
 
 /// Fails if this partition has transferred agents to another partition in a *handoff*, and the
@@ -245,7 +255,14 @@ async fn call_leader_of<T, Q: RpcRequest<Response = LeaderResponse<T>>>(
             holders = replicas.topology.holders(owner).into_iter().cycle();
         }
     }
-    Err(Problem::new(Code::NoQuorum, format!("partition {group} has no reachable leader")).retry_after_ms(1_000))
+    Err(Problem::new(
+        Code::NoQuorum,
+        format!(
+            "partition {group} has no reachable leader; run `nethical \
+        status`"
+        ),
+    )
+    .retry_after_ms(1_000))
 }
 
 /// Calls the leaders of several groups concurrently (scatter-gather). Returns the successful

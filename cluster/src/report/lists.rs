@@ -52,7 +52,10 @@ pub fn require_all(missing: &[u32]) -> Result<(), Problem> {
     if missing.is_empty() {
         return Ok(());
     }
-    let detail = format!("the report needs partitions {missing:?}, which are unreachable or still aggregating");
+    let detail = format!(
+        "cannot create the report yet: it needs partitions {missing:?}, which are unreachable or \
+        still aggregating their statistics"
+    );
     Err(Problem::new(Code::NotReady, detail).retry_after_ms(2_000))
 }
 

@@ -67,7 +67,13 @@ pub fn steps(view: &ControlView, record: &UndoV1, at_ns: u64) -> Vec<Step> {
         vec![Step { rule: "all rules".to_owned(), from: String::new(), to: String::new(), change: None, message }]
     };
     let steps = match before {
-        PreviousValueV1::Created => return whole("the tenant was created later and is left unchanged".to_owned()),
+        PreviousValueV1::Created => {
+            return whole(
+                "the tenant was created later than the time to revert to and is left \
+            unchanged"
+                    .to_owned(),
+            );
+        }
         PreviousValueV1::Deleted => return whole("the tenant was deleted".to_owned()),
         PreviousValueV1::Dropped => {
             return whole(format!("too many changes were made; the history only goes back to {}", rfc3339(*from_ns)));
@@ -78,8 +84,8 @@ pub fn steps(view: &ControlView, record: &UndoV1, at_ns: u64) -> Vec<Step> {
         PreviousValueV1::TenantPolicy(then) => tenant_policy(view, tenant, *then).into_iter().collect(),
         PreviousValueV1::ClusterPolicy { active, canary, shadow } => cluster_policy(view, *active, *canary, *shadow),
     };
-    let undated =
-        "it was changed while the clocks were uncertain, so the change may be older than the time to revert to";
+    let undated = "it was changed while the nodes' clocks were not known to agree, so the change may be older than the time to \
+         revert to";
     steps.into_iter().map(|step| step.refuse_if(*from_ns <= at_ns, undated)).collect()
 }
 
@@ -118,7 +124,11 @@ fn limit(view: &ControlView, tenant: &str, id: &str, then: Option<&LimitSpec>) -
             Values { from: now.as_ref().map_or(NONE.to_owned(), amount), to: then.map_or(NONE.to_owned(), amount) }
         }
     };
-    Some(Step::new(&format!("limit {id}"), values, change).message_if(now.is_none(), "its counters start at zero"))
+    Some(Step::new(&format!("limit {id}"), values, change).message_if(
+        now.is_none(),
+        "the limit's usage counters start \
+        at zero",
+    ))
 }
 
 fn quarantine(view: &ControlView, tenant: &str, then: &[QuarantineRule]) -> Option<Step> {
@@ -235,8 +245,12 @@ fn retention_steps(unchanged: &TenantSpec, now: RetentionSpec, then: RetentionSp
         } = Some(to);
         let change = ChangeRulesV1::PutTenant(TenantSpec { retention: Some(ages), ..unchanged.clone() });
         let step = Step::new(&format!("retention.{}", class.as_str()), shown(&from, &to), change)
-            .message_if(to > from, "record bodies that have already expired are not restored")
-            .refuse_if(to < from, "shorter retention would destroy record bodies; use `nethical tenant put` for that");
+            .message_if(to > from, "the content of audit records that has already expired is not restored")
+            .refuse_if(
+                to < from,
+                "shorter retention would destroy the content of audit records; use `nethical tenant \
+                put` for that",
+            );
         (from != to).then_some(step)
     })
 }
@@ -247,7 +261,8 @@ fn tier_step(unchanged: &TenantSpec, now: TierAges, then: TierAges) -> Option<St
         .message_if(true, "records that were already moved stay in their current storage tier")
         .refuse_if(
             then.or(now) != then,
-            "a tier age cannot be unset once it has been set; choose a value with `nethical tenant put`",
+            "a tier age cannot be unset once it has been set (it is the age at which audit records move to another \
+             storage tier); choose a value with `nethical tenant put`",
         );
     (now != then).then_some(step)
 }

@@ -127,7 +127,7 @@ async fn dry_run_as_leader(router: &Router, leader_state: &LeaderState, actions:
     let now_ns = router.env.clock.wall_ns();
     if !has_expired(leader_state, now_ns).await {
         let detail =
-            "the partition is not committing entries, so a dry run could be based on state that has already expired";
+            "cannot perform the dry run: the partition is not committing writes, so its state may be out of date";
         return Err(Problem::new(Code::NoQuorum, detail).retry_after_ms(500).into());
     }
     let permits: Vec<_> = actions.iter().map(|action| leader_state.dry_runs.enter(&action.tenant)).collect();
@@ -165,7 +165,14 @@ async fn has_expired(leader_state: &LeaderState, now_ns: u64) -> bool {
 /// cluster's configuration changes in the meantime.
 fn judge(router: &Router, leader_state: &LeaderState, action: &Action, now_ns: u64) -> Result<DryRunResult, Problem> {
     let view = router.rules.view();
-    let absent = || Problem::new(Code::NotReady, "this partition does not know the tenant yet").retry_after_ms(100);
+    let absent = || {
+        Problem::new(
+            Code::NotReady,
+            "this partition has not received the tenant's settings yet; try \
+        again",
+        )
+        .retry_after_ms(100)
+    };
     let tenant = view.tenant(&action.tenant).ok_or_else(absent)?;
     let action = &mut action.clone();
     tenant.resolve_alias(action);
@@ -190,5 +197,10 @@ fn judge(router: &Router, leader_state: &LeaderState, action: &Action, now_ns: u
             Err(DecideRejection::AgentsFull) => return Err(agent_capacity_error()),
         }
     }
-    Err(Problem::new(Code::StaleEvaluation, "the agent's state changed during the evaluation").retry_after_ms(100))
+    Err(Problem::new(
+        Code::StaleEvaluation,
+        "the agent's state changed during the dry run; try \
+        again",
+    )
+    .retry_after_ms(100))
 }

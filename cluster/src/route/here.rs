@@ -85,14 +85,15 @@ pub fn decide_as_leader(
             let asked = ReplyContext { action: action.clone(), tenant: tenant.cloned() };
             let pending = match tenant {
                 Some(tenant) if !router.replicas.owns_agent(&leader_state, &tenant.spec, &action.agent) => {
-                    let detail = "the routing configuration changed after the action was routed";
+                    let detail = "the assignment of agents to partitions changed while the action was in transit; try \
+                        again";
                     Pending::Refused(Problem::new(Code::NotReady, detail).retry_after_ms(200))
                 }
                 Some(tenant) => leader_state
                     .submit(tenant.clone(), action, until, false)
                     .map_or_else(Pending::Refused, Pending::Waiting),
                 None => {
-                    let detail = "the partition's leader does not know the tenant yet";
+                    let detail = "the partition's leader has not received the tenant's settings yet; try again";
                     Pending::Refused(Problem::new(Code::NotReady, detail).retry_after_ms(100))
                 }
             };
@@ -159,12 +160,15 @@ async fn answer(
             }
             Some(Ok(ActorReply::Problem(problem))) => Err(problem),
             Some(Ok(ActorReply::Short(_))) => {
-                let detail = "a shared limit is nearly exhausted, and other actions used its last capacity; try again";
+                let detail = "a limit that several partitions share is nearly exhausted, and other actions used its \
+                    last capacity; try again";
                 Err(Problem::new(Code::LeaseUnavailable, detail).retry_after_ms(200))
             }
-            Some(Ok(ActorReply::Unknown)) => {
-                Err(Problem::new(Code::OutcomeUnknown, "it is unknown whether the decision was committed"))
-            }
+            Some(Ok(ActorReply::Unknown)) => Err(Problem::new(
+                Code::OutcomeUnknown,
+                "it is unknown whether the decision was recorded; repeat the \
+                    request with the same request id",
+            )),
             Some(Err(_)) => Err(Problem::new(
                 Code::OutcomeUnknown,
                 "the task that evaluates this agent's actions stopped before it responded",
@@ -204,7 +208,7 @@ async fn run_to_completion(
         let left = until.saturating_sub(leader_state.now());
         let fetched =
             timeout(&*router.env.clock, left, lease::fetch_all(&router.quota, leader_state, asks).boxed()).await;
-        fetched.unwrap_or_else(|| Err(lease::unavailable("the deadline expired")))?;
+        fetched.unwrap_or_else(|| Err(lease::unavailable("the request's deadline expired")))?;
         let (_, tenant, action) = *short;
         pending = Pending::Waiting(leader_state.submit(tenant, action, until, true)?);
     }
@@ -224,7 +228,11 @@ async fn applied(
     // change.
     if leader_state.check_contact().is_err() {
         sometimes!(true, "a verdict was withheld because contact to the control group was lost");
-        return Err(Problem::new(Code::OutcomeUnknown, "lost contact with the control group during the decision"));
+        return Err(Problem::new(
+            Code::OutcomeUnknown,
+            "the verdict was withheld, because this node lost contact with \
+            the control group during the decision and may have missed a policy change or a hold",
+        ));
     }
     let result = &entry.results[at];
     match &result.outcome {
@@ -257,10 +265,19 @@ async fn applied(
         }
         OutcomeV1::SlotElsewhere => Err(wrong_partition_error()),
         OutcomeV1::AgentsFull => Err(agent_capacity_error()),
-        OutcomeV1::UnknownTenant => {
-            Err(Problem::new(Code::NotReady, "this partition does not know the tenant yet").retry_after_ms(100))
-        }
-        other => Err(Problem::new(Code::Internal, format!("unexpected outcome of a decision: {other:?}"))),
+        OutcomeV1::UnknownTenant => Err(Problem::new(
+            Code::NotReady,
+            "this partition has not received the tenant's settings yet; try \
+                again",
+        )
+        .retry_after_ms(100)),
+        other => Err(Problem::new(
+            Code::Internal,
+            format!(
+                "internal error: unexpected outcome of a decision: \
+            {other:?}"
+            ),
+        )),
     }
 }
 

@@ -85,9 +85,11 @@ pub(super) fn put_tenant(
     let last = last_tenant_event(state, &spec.tenant);
     homes::merge(&mut spec, last.map(|(old, _)| old))?;
     match last {
-        Some((old, _)) if old.placement != spec.placement => {
-            Err(invalid(format!("tenant {} already exists, and its placement cannot be changed", spec.tenant)))
-        }
+        Some((old, _)) if old.placement != spec.placement => Err(invalid(format!(
+            "tenant {} already exists, and its placement cannot be changed (whether its agents use \
+                one partition or several)",
+            spec.tenant
+        ))),
         Some((old, key)) => {
             // Settings that the request omits keep their values. The tenant's secret key must also
             // stay the same, so that previously encrypted data can still be decrypted.
@@ -123,7 +125,10 @@ fn checked_aliases(asked: &BTreeMap<String, String>) -> Result<BTreeMap<String, 
     for (alias, tool) in asked {
         check_name("an alias", alias).and(check_name("an alias's target", tool))?;
         if is_pattern(alias) || is_pattern(tool) || aliases.insert(with_server(alias), tool.clone()).is_some() {
-            return Err(invalid(format!("alias {alias:?} is a duplicate, or the alias or its target contains `*`")));
+            return Err(invalid(format!(
+                "tool alias {alias:?} is a duplicate, or the alias or its target contains \
+                `*`"
+            )));
         }
     }
     match aliases.values().find(|tool| alias_target(&aliases, tool).is_some()) {
@@ -202,7 +207,14 @@ pub(super) fn lift_hold(state: &ControlState, spec: &HoldSpec) -> Result<Option<
     let mut refused = None;
     let mut in_force = holds(state).into_iter().filter(|(_, held)| held.spec.scope == spec.scope).peekable();
     if in_force.peek().is_none() {
-        return Err(Problem::new(Code::NotHeld, format!("{} is not held", spec.scope)));
+        return Err(Problem::new(
+            Code::NotHeld,
+            format!(
+                "{} is not held: it has no active hold (kill switch) to \
+            lift",
+                spec.scope
+            ),
+        ));
     }
     for (id, held) in in_force {
         match release_event(id, &held, spec) {

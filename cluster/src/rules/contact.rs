@@ -145,9 +145,17 @@ fn within(bound: Duration, contact: Option<Duration>, now: Duration) -> Result<(
         Some(sent) if now.saturating_sub(sent) < bound => Ok(()),
         Some(_) => {
             sometimes!(true, "a node had not reached the control group for too long");
-            Err(stale("this node has lost contact with the control group").retry_after_ms(1_000))
+            Err(stale(
+                "this node has lost contact with the control group, so its policies and holds may be out of \
+                date; run `nethical status`",
+            )
+            .retry_after_ms(1_000))
         }
-        None => Err(stale("this node has not yet synchronized with the control group").retry_after_ms(200)),
+        None => Err(stale(
+            "this node has not yet synchronized with the control group, which stores the cluster's \
+            configuration; try again",
+        )
+        .retry_after_ms(200)),
     }
 }
 

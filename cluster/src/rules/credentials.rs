@@ -255,10 +255,13 @@ fn check_expired(held: &Credentials, new: &Credential, now_ns: u64) -> Result<()
     let first = own.iter().filter(|other| !other.is_valid(now_ns)).min_by_key(|other| other.until_ns);
     let id = first.map_or("", |first| first.id.as_str());
     let next = format!(
-        "revoke an expired credential, such as {id}, while keeping its children; authenticate with an unrelated \
-         credential to do so"
+        "revoke an expired credential, such as {id}, while keeping its children (the credentials that it created); \
+         authenticate with an unrelated credential to do so"
     );
-    Err(invalid(format!("too many credentials ({CREDENTIALS_KEPT_MAX}) are active or have descendants; {next}")))
+    Err(invalid(format!(
+        "too many credentials ({CREDENTIALS_KEPT_MAX}) are active or have created other credentials; \
+        {next}"
+    )))
 }
 
 /// Returns the id and the new expiry time of a credential that is being rotated. A rotation never
@@ -302,10 +305,18 @@ pub(crate) fn check(known: Option<&BTreeMap<&str, Placement>>, asked: &Credentia
 /// or if `role` is not permitted to approve actions.
 pub(super) fn check_groups(role: Option<Role>, groups: &[String]) -> Result<(), Problem> {
     if let Some(role) = role.filter(|role| !role.may(Permission::Approve) && !groups.is_empty()) {
-        return Err(invalid(format!("role {} cannot approve actions, so it cannot have groups", role.as_str())));
+        return Err(invalid(format!(
+            "role {} cannot approve actions, so it cannot have groups of \
+            approvers",
+            role.as_str()
+        )));
     }
     if groups.len() > nethical_protocol::limits::GROUPS_MAX {
-        return Err(invalid(format!("at most {} groups are allowed", nethical_protocol::limits::GROUPS_MAX)));
+        return Err(invalid(format!(
+            "at most {} groups of approvers are \
+            allowed",
+            nethical_protocol::limits::GROUPS_MAX
+        )));
     }
     groups.iter().try_for_each(|group| check_name("a group's name", group))
 }
@@ -320,7 +331,10 @@ fn check_rights(
 ) -> Result<(), Problem> {
     let word = role.as_str();
     match tenant {
-        _ if matches!(role, Role::Root | Role::Public) => Err(invalid(format!("the role {word} cannot be assigned"))),
+        _ if matches!(role, Role::Root | Role::Public) => Err(invalid(format!(
+            "the role {word} cannot be assigned; \
+            choose another role"
+        ))),
         "" if role.needs_tenant() => Err(invalid(format!("a credential with role {word} needs a tenant"))),
         tenant if role == Role::ClusterAdmin && !tenant.is_empty() => {
             Err(invalid(format!("a cluster_admin cannot be restricted to tenant {tenant:?}; use tenant_admin")))

@@ -45,9 +45,11 @@ pub fn complete(
 ) -> Result<(), Problem> {
     if !tenants(state).contains_key(spec.tenant.as_str()) {
         let near = || {
-            topology
-                .default_home(asked)
-                .ok_or_else(|| "this node's region has no home; specify a home for the tenant".to_owned())
+            topology.default_home(asked).ok_or_else(|| {
+                "this node's region has no home (a set of partitions to store a tenant's data); specify \
+                    a home for the tenant"
+                    .to_owned()
+            })
         };
         let home = spec.home.as_deref().map_or_else(near, |name| topology.expect_home(name)).map_err(invalid)?;
         spec.home = Some(home.spec.name.clone());
@@ -56,7 +58,14 @@ pub fn complete(
     }
     for name in spec.home.iter().chain(spec.agent_homes.iter().flatten().map(|rule| &rule.home)) {
         if topology.expect_home(name).map_err(invalid)?.slots.is_empty() {
-            return Err(Problem::new(Code::NotReady, format!("home {name} is being set up")).retry_after_ms(1_000));
+            return Err(Problem::new(
+                Code::NotReady,
+                format!(
+                    "home {name} is being set up; try again \
+                later"
+                ),
+            )
+            .retry_after_ms(1_000));
         }
     }
     Ok(())
@@ -74,7 +83,10 @@ pub fn merge(spec: &mut TenantSpec, old: Option<&TenantSpec>) -> Result<(), Prob
     let mut rules = in_force.to_vec();
     spec.agent_homes.iter().flatten().try_for_each(|rule| insert(&mut rules, rule))?;
     if !rules.is_empty() && spec.placement == Placement::Single {
-        return Err(invalid("a tenant with the placement `single` cannot have home assignment rules"));
+        return Err(invalid(
+            "a tenant with the placement `single` keeps all agents in one partition, so it cannot have \
+            home assignment rules",
+        ));
     }
     let changed = Some(rules).filter(|rules| rules != in_force);
     let Some(old) = old else {
@@ -90,7 +102,11 @@ pub fn merge(spec: &mut TenantSpec, old: Option<&TenantSpec>) -> Result<(), Prob
         )));
     }
     if changed.is_some() && old.pending_agent_homes.is_some() && changed != old.pending_agent_homes {
-        let detail = format!("other home assignment rules of tenant {} are still being checked", spec.tenant);
+        let detail = format!(
+            "other home assignment rules of tenant {} are still being checked; try again \
+            later",
+            spec.tenant
+        );
         return Err(Problem::new(Code::NotReady, detail).retry_after_ms(1_000));
     }
     spec.home = old.home.clone();

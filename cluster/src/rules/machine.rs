@@ -39,8 +39,12 @@ impl ControlMachine {
 
 impl Machine for ControlMachine {
     fn apply(&mut self, term: u64, index: u64, payload: &Bytes, wanted: bool) -> Result<Reply, Fault> {
-        let entry = rkyv::from_bytes::<ControlEntryV1, Error>(payload)
-            .map_err(|error| Fault(format!("cannot decode a committed control entry: {error}")))?;
+        let entry = rkyv::from_bytes::<ControlEntryV1, Error>(payload).map_err(|error| {
+            Fault(format!(
+                "cannot decode a committed change to the cluster's configuration: \
+                {error}"
+            ))
+        })?;
         self.position = (term, index);
         match entry {
             ControlEntryV1::Change(change) => {
@@ -66,7 +70,7 @@ impl Machine for ControlMachine {
 
     fn restore(&mut self, bytes: &[u8]) -> Result<(), Fault> {
         let snapshot = rkyv::from_bytes::<ControlSnapshotV1, Error>(bytes)
-            .map_err(|error| Fault(format!("cannot decode a control snapshot: {error}")))?;
+            .map_err(|error| Fault(format!("cannot decode a snapshot of the cluster's configuration: {error}")))?;
         self.state = snapshot.state;
         self.log.restore(snapshot.log)
     }

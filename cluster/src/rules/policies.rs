@@ -239,9 +239,17 @@ pub(super) mod commands {
             return Err(super::super::invalid(format!("the canary percentage must be 1 to 100, not {percent}")));
         }
         match bundles.active() {
-            None => return Err(super::super::invalid("a canary requires an active bundle; activate one first")),
+            None => {
+                return Err(super::super::invalid(
+                    "a canary requires an active bundle for the remaining agents; \
+                activate a policy bundle first",
+                ));
+            }
             Some(active) if active == *digest => {
-                return Err(super::super::invalid("the active bundle cannot also be the canary"));
+                return Err(super::super::invalid(
+                    "the active bundle cannot also be the canary (the policy that is \
+                    tried on some agents); choose another bundle",
+                ));
             }
             Some(_) => {}
         }
@@ -269,7 +277,10 @@ pub(super) mod commands {
         if let Some(digest) = digest {
             bundles.check_kept(digest)?;
             if bundles.active() == Some(*digest) {
-                return Err(super::super::invalid("the active bundle cannot also be the shadow policy"));
+                return Err(super::super::invalid(
+                    "the active bundle cannot also be the shadow policy (evaluated but \
+                    not enforced); choose another bundle",
+                ));
             }
         }
         Ok((bundles.shadow() != *digest).then_some(EventV1::PolicyShadowed { digest: *digest }))

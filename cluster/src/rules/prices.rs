@@ -49,7 +49,15 @@ pub(super) fn event_of(state: &ControlState, asked: &PriceChange) -> Result<Opti
     let mut change = asked.clone();
     state.events().iter().for_each(|event| prices.fold(&event.event));
     for model in &change.remove {
-        prices.table.remove(model).ok_or_else(|| Problem::new(Code::NotFound, format!("{model:?} has no price")))?;
+        prices.table.remove(model).ok_or_else(|| {
+            Problem::new(
+                Code::NotFound,
+                format!(
+                    "model {model:?} has no \
+            price"
+                ),
+            )
+        })?;
     }
     for (model, price) in &change.set {
         check_name("the name of a model", model)?;

@@ -37,7 +37,11 @@ pub(super) fn event_of(state: &ControlState, spec: &QuarantineSpec) -> Result<Op
 fn problems(spec: &QuarantineSpec) -> Vec<String> {
     let mut wrong = Vec::new();
     if spec.rules.len() > QUARANTINE_RULES_MAX {
-        wrong.push(format!("at most {QUARANTINE_RULES_MAX} rules are allowed, but there are {}", spec.rules.len()));
+        wrong.push(format!(
+            "at most {QUARANTINE_RULES_MAX} quarantine rules are allowed, but there are \
+            {}",
+            spec.rules.len()
+        ));
     }
     for (position, rule) in (1..).zip(&spec.rules) {
         wrong.extend(problems_of(rule).into_iter().map(|what| format!("rule {position}: {what}")));

@@ -367,8 +367,8 @@ fn rotate(
         return match overlap_s {
             0 => Ok(Some(retired(generation, position, at_ns))),
             _ => Err(invalid(format!(
-                "generation {generation} of the cluster's key still signs alongside generation {}; \
-                 wait for the overlap to end, or end it with an overlap of 0 (--now)",
+                "a key rotation is still in progress: generation {generation} of the cluster's key still signs \
+                 alongside generation {}; wait for the overlap to end, or end it with an overlap of 0 (--now)",
                 signing.newest()
             ))),
         };

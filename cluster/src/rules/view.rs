@@ -130,7 +130,7 @@ struct ActiveBundles {
 /// The error for an event that this node cannot apply, because a key is missing or because this
 /// release cannot parse a bundle.
 #[derive(Debug, Clone, thiserror::Error)]
-#[error("cannot apply control revision {revision}: {why}")]
+#[error("cannot apply revision {revision} of the cluster's configuration: {why}")]
 pub struct ViewError {
     /// Revision of the event.
     pub revision: ControlRevision,
@@ -356,9 +356,12 @@ impl ControlView {
     pub fn check_home(&self, routed: &Tenant, agent: &str) -> Result<(), Problem> {
         let differs = |now: &TenantSpec| now.is_home_pending(agent) || now.home_of(agent) != routed.spec.home_of(agent);
         match self.tenant(&routed.spec.tenant) {
-            Some(now) if !std::ptr::eq(&**now, routed) && differs(&now.spec) => {
-                Err(Problem::new(Code::NotReady, "the agent's home assignment is changing").retry_after_ms(200))
-            }
+            Some(now) if !std::ptr::eq(&**now, routed) && differs(&now.spec) => Err(Problem::new(
+                Code::NotReady,
+                "the agent is being assigned to a home (data location); try \
+                    again",
+            )
+            .retry_after_ms(200)),
             _ => Ok(()),
         }
     }
@@ -371,7 +374,12 @@ impl ControlView {
     pub fn tenant_of(&self, id: KeyedId) -> Result<Arc<Tenant>, Problem> {
         let missing = || match self.ended.all().any(|ending| ending.event.id == id) {
             true => Problem::new(Code::NotFound, "the tenant of this record was deleted"),
-            false => Problem::new(Code::NotReady, "this node has not received the tenant yet").retry_after_ms(200),
+            false => Problem::new(
+                Code::NotReady,
+                "this node has not received the tenant's settings yet; try \
+                again",
+            )
+            .retry_after_ms(200),
         };
         self.tenants().find(|tenant| tenant.id == id).cloned().ok_or_else(missing)
     }
@@ -711,7 +719,7 @@ impl ControlView {
 }
 
 fn unwrap_with(ring: &Keyring, wrapped: &[u8]) -> Result<[u8; 32], String> {
-    let id = keys::wrapped_key_id(wrapped).ok_or("the wrapped key is truncated")?;
+    let id = keys::wrapped_key_id(wrapped).ok_or("the encrypted key is truncated")?;
     let ring_key =
         ring.ring_keys.get(&id).ok_or_else(|| format!("key-encryption key {id} is not in this node's keyring"))?;
     keys::unwrap(ring_key, wrapped).map_err(|error| error.to_string())

@@ -88,7 +88,11 @@ impl Identity {
             });
         };
         if (found.node, &found.cluster) != (node, &keyring.cluster) {
-            return Err(bad(format!("the data belongs to node {} in cluster {:?}", found.node, found.cluster)));
+            return Err(bad(format!(
+                "the data directory is not this node's: the data belongs to node {} in cluster \
+                {:?}",
+                found.node, found.cluster
+            )));
         }
         Ok(found)
     }

@@ -133,7 +133,11 @@ impl ClockMonitor {
         if is_far(median_ns) {
             let median_ms = median_ns / 1_000_000;
             sometimes!(true, "a node's clock was too far off to lead");
-            tracing::error!(median_ms, "this node cannot lead: its wall clock differs too much from the majority's");
+            tracing::error!(
+                median_ms,
+                "this node cannot lead a partition: its wall clock differs too much from the \
+                clocks of most other nodes"
+            );
             return Err(off(median_ms));
         }
         self.check_gap_to(walls.own_ns, cluster_nodes).map(|()| walls.own_ns)
@@ -146,7 +150,10 @@ impl ClockMonitor {
         let own_ns = self.base_ns(clock, cluster_nodes)?;
         let agreeing = self.walls(clock, cluster_nodes).agreeing();
         if !has_clock_quorum(agreeing, cluster_nodes) {
-            let detail = format!("only {agreeing} of {cluster_nodes} clocks are known to agree with this node's");
+            let detail = format!(
+                "the current time is uncertain: only {agreeing} of {cluster_nodes} clocks are known \
+                to agree with this node's; check the nodes' clocks"
+            );
             return Err(Problem::new(Code::ClockUncertain, detail).retry_after_ms(OFF_RETRY_MS));
         }
         Ok(own_ns)

@@ -29,7 +29,11 @@ impl StateFile {
         let bytes = nethical_env::read_all(disk, &format!("{DIR}/{}", self.name)).await?;
         Ok(Some(match frame::decode(&bytes) {
             Ok((header, body, _)) if header.kind == self.kind => M::from_bytes(body).map_err(|error| error.to_string()),
-            Ok((header, ..)) => Err(format!("frame kind {}", header.kind)),
+            Ok((header, ..)) => Err(format!(
+                "the file contains an unexpected type of data (frame kind \
+                {})",
+                header.kind
+            )),
             Err(error) => Err(error.to_string()),
         }))
     }

@@ -123,7 +123,14 @@ fn with_addresses(mut topology: Topology, options: &Options) -> Topology {
 /// Reads the topology saved in the data directory. A corrupt file is treated as missing.
 pub async fn load(disk: &dyn Disk) -> io::Result<Option<Topology>> {
     let Some(topology) = FILE.read::<Topology>(disk).await? else { return Ok(None) };
-    Ok(topology.inspect_err(|_| tracing::warn!("ignoring corrupt topology file")).ok())
+    Ok(topology
+        .inspect_err(|_| {
+            tracing::warn!(
+                "ignoring corrupt topology file (this node's copy of the cluster's \
+        nodes and partitions)"
+            )
+        })
+        .ok())
 }
 
 /// Durably saves the topology in the data directory.

@@ -54,7 +54,10 @@ pub(super) async fn fetch<Q: RpcRequest<Response = PageResponseV1>>(
         let next = request(copy.len() as u64);
         let page = call_leader(&splits.replicas, group, &next, TIMEOUT).await?;
         if page.total != total || page.bytes.is_empty() || copy.len() > SNAPSHOT_BYTES_MAX {
-            return Err(retry_later_error("the pages of the state transfer are inconsistent"));
+            return Err(retry_later_error(
+                "the parts of the agent state that was copied between partitions are \
+                inconsistent",
+            ));
         }
         copy.extend(page.bytes);
     }
@@ -85,7 +88,7 @@ pub(super) async fn apply(
     let (entry, at) = replica.propose(leader_state, HeaderV1::Transfer(step), Vec::new(), TIMEOUT).await?;
     match entry.results[at].outcome {
         OutcomeV1::Transferred => Ok(()),
-        _ => Err(retry_later_error("the partition rejected a step of the state transfer")),
+        _ => Err(retry_later_error("the partition rejected a step in copying agent state between partitions")),
     }
 }
 

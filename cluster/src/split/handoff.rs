@@ -104,8 +104,12 @@ async fn receive(
         if expected_since(replica, id).is_none() {
             copy::apply(replica, leader_state, TransferV1::Expect(id)).await?;
         }
-        let since = expected_since(replica, id)
-            .ok_or_else(|| retry_later_error("the receiving partition has not registered this handoff"))?;
+        let since = expected_since(replica, id).ok_or_else(|| {
+            retry_later_error(
+                "the receiving partition has not registered this handoff (transfer of \
+                agents)",
+            )
+        })?;
         let ReleasedV1 { at_ns, control_rev, first } = released(splits, leader_state, handoff, since).await?;
         let request = |offset| ReleasedPageRequestV1 { group: handoff.from, id, offset };
         let state = copy::fetch(splits, handoff.from, first, request).await?;
@@ -210,7 +214,12 @@ impl ReleaseRequestV1 {
         await_revision(&splits, &replica, since).await?;
         copy::apply(&replica, &leader_state, TransferV1::Release { id, slots, since }).await?;
         nethical_env::pass(&*splits.env.clock, "handoff.released").await;
-        Ok(Some(released().ok_or_else(|| retry_later_error("the handoff has ended"))?))
+        Ok(Some(released().ok_or_else(|| {
+            retry_later_error(
+                "the handoff (transfer of agents between partitions) has \
+            ended",
+            )
+        })?))
     }
 }
 
@@ -222,7 +231,10 @@ impl ReleasedPageRequestV1 {
         let released = release_of(&replica.machine.lock().ledger, self.id, self.offset);
         Ok(released
             .ok_or_else(|| {
-                retry_later_error("this node does not have the state of the hash slots that are being handed off")
+                retry_later_error(
+                    "this node does not have the state of the agents that are being moved to another \
+                    partition",
+                )
             })?
             .first)
     }

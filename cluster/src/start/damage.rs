@@ -22,8 +22,8 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// corrupt replica.
 const REPAIR_TIMEOUT: Duration = Duration::from_secs(5);
 /// Status message for a replica whose log is missing.
-const LOG_MISSING: &str = "has no log and is waiting for a quorum of other replicas. If there is none, see \
-                           docs/operations/disaster-recovery.md";
+const LOG_MISSING: &str = "has no log on this node and is waiting for a quorum of other replicas. If there is none, \
+    see docs/operations/disaster-recovery.md";
 
 /// Opens the write-ahead log. Returns it together with all Raft groups for which this node has a
 /// log or a salvage file.
@@ -49,7 +49,12 @@ pub(super) async fn open_log(
                 None => identity.lose(group),
             }
         }
-        let next = if salvaged.is_some() { "will be repaired" } else { "will rejoin under new ids" };
+        let next = if salvaged.is_some() {
+            "will be repaired"
+        } else {
+            "will rejoin under new ids and copy their data \
+            from other nodes"
+        };
         tracing::error!(rot = ?recovered.rot, "the write-ahead log is corrupt; this node's replicas {next}");
         identity.save(&env.disk).await?;
         (wal, recovered) =
@@ -103,7 +108,7 @@ impl Starter {
             self.handles.replicas.starting.lock().insert(group, LOG_MISSING.to_owned());
             self.handles.env.clock.sleep(RETRY_INTERVAL).await;
         }
-        tracing::warn!(partition = %group, "the replica will rejoin under a new id");
+        tracing::warn!(partition = %group, "the replica will rejoin under a new id and copy its data from other nodes");
     }
 
     /// Returns the salvaged records of a replica that needs repair, or `None` if it needs no
@@ -159,7 +164,8 @@ impl Starter {
             handles.replicas.starting.lock().insert(group, state);
             let is_late = handles.env.clock.now().saturating_sub(begun) >= REPAIR_TIMEOUT;
             if is_late && self.survey_peers(group, |_, _| true, None).await.is_confirmed {
-                tracing::warn!(partition = %group, %why, "repair failed; the replica will rejoin under a new id");
+                tracing::warn!(partition = %group, %why, "repair failed; the replica will rejoin under a new id and \
+                    copy its data from other nodes");
                 break;
             }
             handles.env.clock.sleep(RETRY_INTERVAL).await;

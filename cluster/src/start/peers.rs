@@ -266,7 +266,13 @@ impl Starter {
             if !self.handles.topology.placed(id).contains(&self.handles.options.node) {
                 return Ok(());
             }
-            let wait = if self.is_ready_to_vote(group) { "is waiting for promotion" } else { "is fetching its data" };
+            let wait = if self.is_ready_to_vote(group) {
+                "is waiting for promotion to a voting \
+                replica"
+            } else {
+                "is fetching its data \
+                from other nodes"
+            };
             self.handles.replicas.starting.lock().insert(id, wait.to_owned());
             self.request_join(group).await;
             self.handles.env.clock.sleep(SURVEY_INTERVAL * 5).await;
@@ -310,7 +316,8 @@ impl Starter {
                     sometimes!(is_ready, "a new replica was ready for a vote");
                     return;
                 }
-                Ok(Some(JoinResponseV2::Failed(why))) => tracing::warn!(partition = %id, why, "join failed; retrying"),
+                Ok(Some(JoinResponseV2::Failed(why))) => tracing::warn!(partition = %id, why, "this node's replica \
+                    failed to join its partition; retrying"),
                 _ => {}
             }
         }

@@ -81,7 +81,8 @@ impl Starter {
             if now.epoch != saved {
                 match topology::save(&self.handles.env.disk, &now).await {
                     Ok(()) => saved = now.epoch,
-                    Err(error) => tracing::warn!(%error, "failed to save the topology; retrying"),
+                    Err(error) => tracing::warn!(%error, "failed to save the topology (the cluster's nodes and \
+                        partitions) to disk; retrying"),
                 }
             }
             let env = &self.handles.env;
@@ -116,7 +117,7 @@ impl Starter {
     /// longer a member of the cluster.
     async fn end_membership(&self) {
         if let Err(error) = self.handles.signer.seeds.destroy(|_, _| true, |_, _| true).await {
-            tracing::error!(%error, "failed to delete the signing seeds; destroy this node's disk");
+            tracing::error!(%error, "failed to delete the private audit signing keys; destroy this node's disk");
         }
         let has_data = !self.recovered.lock().is_empty() || !self.handles.replicas.replicas().is_empty();
         let refusal = if has_data { Refusal::Removed } else { Refusal::Left };

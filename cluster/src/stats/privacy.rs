@@ -139,7 +139,7 @@ fn check_final(end_hour: u64, now_ns: u64) -> Result<(), Problem> {
     if end_hour > final_hour {
         let latest = rfc3339(final_hour * HOUR_NS);
         return Err(malformed(format!(
-            "request_id requires a period that has ended: choose a period that ends at {latest} or earlier"
+            "`request_id` requires a period that has ended: choose a period that ends at {latest} or earlier"
         )));
     }
     Ok(())
@@ -159,7 +159,7 @@ impl Groups {
         let total = GroupKey { tenant: tenant.id.0, ..GroupKey::default() };
         let keys: Vec<GroupKey> = match by {
             [] | [StatsBy::Verdict] if !names.is_empty() => {
-                return Err(malformed("groups can be specified only when counting by tool, model, rule or region"));
+                return Err(malformed("`groups` can be specified only when counting by tool, model, rule or region"));
             }
             [] => return Ok(Self { keys: vec![total], labels: vec!["total".to_owned()] }),
             [StatsBy::Verdict] => {
@@ -180,7 +180,10 @@ impl Groups {
             _ => return Err(malformed("with differential privacy, `by` must be verdict, tool, model, rule or region")),
         };
         if keys.is_empty() {
-            return Err(malformed("name the groups to count; deriving them from the data would leak information"));
+            return Err(malformed(
+                "name the groups to count (the tools, models, rules or regions) in `groups`; with \
+                differential privacy, deriving them from the data would leak information",
+            ));
         }
         if keys.iter().sorted().dedup().count() < keys.len() {
             return Err(malformed("the list of groups contains a duplicate"));
@@ -207,7 +210,11 @@ fn is_budget(limit: &LimitSpec) -> bool {
 }
 
 fn no_budget(tenant: &str) -> Problem {
-    let detail = format!("tenant {tenant} has no enforced limit in {EPSILON_UNIT} that covers all of its exports");
+    let detail = format!(
+        "cannot export differentially private statistics without a privacy budget: tenant {tenant} \
+        has no enforced limit in {EPSILON_UNIT} (millionths of epsilon) that covers all of its exports; see \
+        docs/concepts/differential-privacy.md"
+    );
     Problem::new(Code::NoPrivacyBudget, detail)
 }
 
@@ -282,12 +289,24 @@ async fn charge(decider: &Decider, action: Action) -> Result<Decision, Problem> 
     action.check_bounds()?;
     let tenant = action.tenant.clone();
     let answer = decider.decide(vec![action], DECIDE_TIMEOUT).await.pop();
-    let missing = || Problem::new(Code::OutcomeUnknown, "no decision on the export was received");
+    let missing = || {
+        Problem::new(
+            Code::OutcomeUnknown,
+            "cannot export the statistics: no decision was received on \
+        charging the export to the privacy budget",
+        )
+    };
     let decision = answer.ok_or_else(missing)?.result?;
 
     if !decision.allowed && decision.verdict != Verdict::Escalate {
         let reasons = decision.reasons.iter().map(|reason| format!("{}: {}", reason.code, reason.detail)).join("; ");
-        let mut problem = Problem::new(Code::ExportDenied, format!("the export was denied ({reasons})"));
+        let mut problem = Problem::new(
+            Code::ExportDenied,
+            format!(
+                "the export was denied ({reasons}), so no \
+            statistics were returned"
+            ),
+        );
         if let Some(wait_ms) = decision.retry_after_ms {
             problem = problem.retry_after_ms(wait_ms);
         }

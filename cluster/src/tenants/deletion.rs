@@ -96,7 +96,8 @@ pub async fn run(tenants: Arc<Tenants>) {
                 *at = now + WARN_INTERVAL;
                 tracing::warn!(tenant = ending.event.tenant, %problem, "tenant deletion is stalled; will retry");
             } else {
-                tracing::debug!(tenant = ending.event.tenant, %problem, "tenant erasure failed; will retry");
+                tracing::debug!(tenant = ending.event.tenant, %problem, "failed to erase a deleted tenant's data; will \
+                    retry");
             }
         }
     }

@@ -139,9 +139,16 @@ impl CosignRequestV1 {
 }
 
 async fn handle_cosign(proofs: &Proofs, request: &CosignRequestV1) -> Result<String, Failure> {
-    let store = proofs.replicas.audit(GroupId(request.group)).ok_or("this node has no replica of the log")?;
+    let store = proofs.replicas.audit(GroupId(request.group)).ok_or(
+        "this node has no replica of the audit log that it \
+        was asked to cosign",
+    )?;
     if store.log().era != request.era {
-        return Err("the checkpoint belongs to a different era (period between restores)".into());
+        return Err(
+            "the audit checkpoint belongs to a different era (period between restores) than this node's audit \
+            log"
+            .into(),
+        );
     }
     // Wait until this replica has applied the leaves before asking the segment writer to flush
     // them. The log may never reach the requested size, and a flush request for that size would
@@ -151,7 +158,7 @@ async fn handle_cosign(proofs: &Proofs, request: &CosignRequestV1) -> Result<Str
         store.barrier(request.size).await
     };
     let held = timeout(&*proofs.env.clock, SYNC_TIMEOUT, held).await;
-    held.ok_or("the leaves are not durable on this node yet")??;
+    held.ok_or("this node has not written the checkpoint's audit records to disk yet")??;
     let root = store.root_at(request.size).await?;
     let is_ours = root == Some(request.root);
     always!(is_ours, "checkpoints-of-replicas-agree", "partition {} at {} leaves", request.group, request.size);
@@ -159,13 +166,13 @@ async fn handle_cosign(proofs: &Proofs, request: &CosignRequestV1) -> Result<Str
         tracing::error!(
             partition = request.group,
             size = request.size,
-            "another replica's checkpoint does not match the local audit log"
+            "another replica's signed checkpoint does not match this node's copy of the audit log"
         );
-        return Err("the root hash differs from the local audit log".into());
+        return Err("the checkpoint's root hash differs from the local audit log".into());
     }
     Ok(cosign(proofs, &store, request.size, request.root).ok_or(
-        "this node cannot cosign: it has no cosigning key, its audit leaves are corrupt, or it has already cosigned \
-         a larger tree",
+        "this node cannot cosign: it has no cosigning key, its audit records are corrupt, or it has already cosigned a \
+         checkpoint with more records",
     )?)
 }
 

@@ -59,7 +59,11 @@ pub async fn gather(proofs: Arc<Proofs>) {
         if is_due || has_grown(&proofs, &control) {
             last = Some(clock.now());
             if let Err(problem) = round(&proofs, &control).await {
-                tracing::debug!(why = problem.detail, "failed to collect partition checkpoints in this round");
+                tracing::debug!(
+                    why = problem.detail,
+                    "failed to collect the partitions' audit checkpoints for the \
+                    cluster log; will retry"
+                );
             }
         }
     }
@@ -83,7 +87,13 @@ fn has_grown(proofs: &Proofs, control: &SystemReplica<ControlMachine>) -> bool {
 /// Runs one collection round. It fetches the checkpoint of every log that may have grown, and
 /// proposes the checkpoints that are newer than what the cluster log contains.
 async fn round(proofs: &Arc<Proofs>, control: &SystemReplica<ControlMachine>) -> Result<(), Problem> {
-    let late = || Problem::new(Code::NoQuorum, "the control group did not answer in time");
+    let late = || {
+        Problem::new(
+            Code::NoQuorum,
+            "the control group (the nodes that store the cluster's configuration) \
+        did not answer in time",
+        )
+    };
     let clock = &*proofs.env.clock;
     timeout(clock, TIMEOUT, control.group.confirm()).await.and_then(Result::ok).ok_or_else(late)?;
     let asked: Vec<GroupId> =
@@ -133,11 +143,12 @@ async fn fetch(proofs: Arc<Proofs>, group: GroupId) -> Option<(ClusterLeaf, Stri
         // This is expected during a key rotation: a replica that has not learned of the rotation
         // yet still signs with an older key.
         Err(ClusterLeafError::Checkpoint(CheckpointError::Note(NoteError::NoKnownKey))) => {
-            tracing::debug!(partition = %group, "a published checkpoint is not signed by an active key");
+            tracing::debug!(partition = %group, "a partition's published audit checkpoint is not signed by an active \
+                key");
             None
         }
         Err(error) => {
-            tracing::error!(partition = %group, %error, "a published checkpoint failed verification");
+            tracing::error!(partition = %group, %error, "a partition's published audit checkpoint failed verification");
             None
         }
     }

@@ -57,7 +57,14 @@ pub async fn published(proofs: Arc<Proofs>, group: GroupId, resource: Resource) 
     }
     match from_any_replica(&proofs, group, request).await? {
         PublishedResponseV1::Found(bytes) => Ok(Bytes::from(bytes)),
-        _ => Err(Problem::new(Code::NotFound, format!("the log of partition {group} has no {}", resource.path()))),
+        _ => Err(Problem::new(
+            Code::NotFound,
+            format!(
+                "the audit log of partition {group} has no \
+            {}",
+                resource.path()
+            ),
+        )),
     }
 }
 
@@ -69,7 +76,13 @@ pub async fn published(proofs: Arc<Proofs>, group: GroupId, resource: Resource) 
 pub async fn newest(proofs: Arc<Proofs>, group: GroupId) -> Result<String, Problem> {
     match from_any_replica(&proofs, group, PublishedRequestV1::Newest { group: group.0 }).await? {
         PublishedResponseV1::Found(note) => Ok(String::from_utf8_lossy(&note).into_owned()),
-        _ if group.is_partition() => Err(Problem::new(Code::NotReady, format!("partition {group} is starting"))),
+        _ if group.is_partition() => Err(Problem::new(
+            Code::NotReady,
+            format!(
+                "partition {group} is starting; try \
+            again"
+            ),
+        )),
         _ => Err(not_found("partition", group)),
     }
 }
@@ -211,15 +224,28 @@ async fn local_receipt(
 async fn verified_size(proofs: &Proofs, store: &AuditStore, note: &str) -> Result<Option<u64>, Problem> {
     let claimed = Checkpoint::parse_unverified(note).ok();
     let claimed = claimed.filter(|claimed| claimed.origin == store.log().origin(&proofs.options.cluster));
-    let malformed = || Problem::new(Code::Internal, "the checkpoint in the cluster log belongs to a different log");
+    let malformed = || {
+        Problem::new(
+            Code::Internal,
+            "the checkpoint that the cluster log stores for this partition \
+        belongs to a different audit log",
+        )
+    };
     let Checkpoint { size, root, .. } = claimed.ok_or_else(malformed)?;
     let Some(own) = store.root_at(size).await.map_err(|error| unreadable(store.log().group, &error))? else {
         return Ok(None);
     };
     always!(own == root, "cluster-log-holds-this-tree", "{} at {size} leaves", store.log().group);
     if own != root {
-        tracing::error!(partition = %store.log().group, size, "root hash differs from the cluster log");
-        return Err(Problem::new(Code::Internal, format!("root hash at size {size} differs from the cluster log")));
+        tracing::error!(partition = %store.log().group, size, "the root hash of this node's audit log differs from the \
+            checkpoint recorded in the cluster log");
+        return Err(Problem::new(
+            Code::Internal,
+            format!(
+                "the audit log's root hash at size {size} differs from the \
+            checkpoint recorded in the cluster log"
+            ),
+        ));
     }
     Ok(Some(size))
 }

@@ -105,7 +105,8 @@ async fn submit_all(proofs: Arc<Proofs>, witness: Witness) {
             Ok(Outcome::Taught) => pause.saturating_mul(2).min(PAUSE_MAX),
             Err(why) => {
                 sometimes!(true, "a witness did not answer");
-                tracing::warn!(witness = witness.key.name(), %why, "failed to get a cosignature from a witness");
+                tracing::warn!(witness = witness.key.name(), %why, "failed to get a cosignature from a witness (an \
+                    external server that checks the audit trail)");
                 pause.saturating_mul(2).min(PAUSE_MAX)
             }
             Ok(Outcome::Conflict) => {
@@ -114,7 +115,11 @@ async fn submit_all(proofs: Arc<Proofs>, witness: Witness) {
                 // Forget the size that the witness last cosigned, because the witness may be reset
                 // before the next submission.
                 old = 0;
-                tracing::error!(witness = witness.key.name(), "a witness reports a conflicting cluster log history");
+                tracing::error!(
+                    witness = witness.key.name(),
+                    "a witness reports a conflicting cluster log history: it \
+                    has cosigned an audit checkpoint that does not match this cluster's log"
+                );
                 if refuse_stale_disks(&proofs, witness.key.name()).await { POLL_INTERVAL } else { PAUSE_MAX }
             }
         };
@@ -188,7 +193,7 @@ async fn submit(
     // Confirm leadership first, because a deposed leader's log may be shorter than the checkpoints
     // that its successor has submitted.
     if !matches!(timeout(&**clock, CONFIRM_TIMEOUT, control.group.confirm()).await, Some(Ok(()))) {
-        return Err("failed to confirm leadership with a quorum".into());
+        return Err("this node could not confirm with a quorum that it is still the leader".into());
     }
     let note = checkpoint::announced(proofs, &store, 1).await.map_err(|problem| problem.detail)?;
     if proofs.witnessed.has(note.size, witness.key.name(), &note.signed_by) {
@@ -199,13 +204,13 @@ async fn submit(
         // cosigned a larger tree than this leader has, it must have seen a different history.
         let is_ours = *old <= store.trail.end();
         return if is_ours {
-            Err("the leaves that the witness has cosigned are not on this node's disk yet".into())
+            Err("the cluster log records that the witness has cosigned are not on this node's disk yet".into())
         } else {
             Ok(Outcome::Conflict)
         };
     }
     let proof = store.prove_extension(*old, note.size).await?;
-    let proof = proof.ok_or("the stored log is shorter than the published checkpoint")?;
+    let proof = proof.ok_or("this node's copy of the cluster log is shorter than the published checkpoint")?;
     let submission = Submission { old: *old, proof, checkpoint: checkpoint_to_submit(proofs, &store, &note) };
     let url = format!("{}/{ADD_CHECKPOINT}", witness.url);
     let body = Bytes::from(submission.encode());

@@ -34,7 +34,16 @@ pub async fn recorded(
 ) -> Result<(Option<Decision>, Option<BodyV1>), Problem> {
     check_era(&reader.topology.now(), id)?;
     let records = reader.record(id.log.group, id.leaf_index).await?;
-    let absent = || Problem::new(Code::NotReady, format!("record {id} is not available yet")).retry_after_ms(200);
+    let absent = || {
+        Problem::new(
+            Code::NotReady,
+            format!(
+                "audit record {id} is not available yet; try \
+        again"
+            ),
+        )
+        .retry_after_ms(200)
+    };
     let (bytes, stored) = records.records.into_iter().next().ok_or_else(absent)?;
     let leaf = LeafV1::decode(&bytes).map_err(internal)?;
     let opened = open_body::open(reader, id.log.group, &[(id.leaf_index, &stored)]).await.pop();

@@ -97,8 +97,14 @@ pub async fn open(reader: &Arc<AuditReader>, group: GroupId, records: &[(u64, &[
                 left = &left[answered..];
             }
             answer => {
-                let why =
-                    answer.err().map_or_else(|| "the partition leader returned no bodies".to_owned(), |it| it.detail);
+                let why = answer.err().map_or_else(
+                    || {
+                        "the partition leader did not return the content of the requested \
+                        audit records"
+                            .to_owned()
+                    },
+                    |it| it.detail,
+                );
                 left.iter().for_each(|at| opened[*at] = Opened::Unavailable(why.clone()));
                 break;
             }
@@ -176,7 +182,7 @@ impl OpenBodiesRequestV1 {
 
 async fn read(reader: &AuditReader, group: u32, index: u64) -> Result<(LeafV1, Vec<u8>), Failure> {
     let found = reader.record(GroupId(group), index).await.map_err(|problem| problem.detail)?;
-    let (leaf, stored) = found.records.into_iter().next().ok_or("the record is not available yet")?;
+    let (leaf, stored) = found.records.into_iter().next().ok_or("the audit record is not available yet")?;
     Ok((LeafV1::decode(&leaf)?, stored))
 }
 
@@ -204,7 +210,10 @@ fn opened(
         None => {}
     }
     let sealed_for = body::sealed_for(stored).filter(|_| leaf.event.agent().is_some());
-    let sealed_for = sealed_for.ok_or("the record has no encrypted body or no agent whose key could decrypt it")?;
+    let sealed_for = sealed_for.ok_or(
+        "the audit record has no encrypted content, or names no agent whose key could \
+        decrypt it",
+    )?;
     let Some(keys) = keys_for(reader, replica, leaf, sealed_for).map_err(|problem| problem.detail)? else {
         return Ok(OpenedBodyV1::Erased);
     };
@@ -217,7 +226,7 @@ fn opened(
         always!(false, "bodies-open-under-their-keys", "partition {group} leaf {}: {error}", leaf.leaf_index);
     })?;
     if commitment != leaf.body_commitment {
-        return Err("the body does not match the commitment in its leaf".into());
+        return Err("the audit record's decrypted content does not match the hash that was recorded for it".into());
     }
     Ok(OpenedBodyV1::Body(plaintext))
 }

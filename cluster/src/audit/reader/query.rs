@@ -139,7 +139,16 @@ struct Page {
 }
 
 fn record_of_hit(group: u32, hit: Hit) -> Result<StoredRecord, Problem> {
-    let broken = |error| Problem::new(Code::Internal, format!("leaf {} of partition {group}: {error}", hit.leaf_index));
+    let broken = |error| {
+        Problem::new(
+            Code::Internal,
+            format!(
+                "cannot read audit record {} of partition {group}: \
+        {error}",
+                hit.leaf_index
+            ),
+        )
+    };
     let leaf = LeafV1::decode(&hit.leaf).map_err(broken)?;
     Ok(StoredRecord { leaf, bytes: hit.leaf, stored: hit.body })
 }

@@ -43,7 +43,12 @@ impl RevealRequestV1 {
         let Self { id, by, credential } = self;
         let (replica, leader) = local_leader(&reader.replicas, id.log.group)?;
         let about = entry::stored(&reader, id).await?.leaf.event.agent();
-        let (slot, tenant, agent) = about.ok_or_else(|| entry::internal("the entry has no agent"))?;
+        let (slot, tenant, agent) = about.ok_or_else(|| {
+            entry::internal(
+                "cannot reveal personal data: the audit record \
+            is not about an agent",
+            )
+        })?;
         let mark = reader.rules.view().tenant_of(tenant)?.keys.keyed_id("reveal", format!("{id} {credential}"));
         let is_recorded = || {
             let ledger = &replica.machine.lock().ledger;
@@ -74,7 +79,8 @@ impl RevealRequestV1 {
             _ if is_recorded() => Ok(()),
             _ => Err(Problem::new(
                 Code::Overloaded,
-                "cannot record this access in the audit trail: the tenant has too many recent audit notices",
+                "the personal data was not revealed: this access cannot be recorded in the audit trail, because the \
+                 tenant has too many recent audit notices (records of events other than decisions); try again later",
             )
             .into()),
         }

@@ -93,7 +93,12 @@ impl SigningSeeds {
         keyring: &mut Keyring,
         file: Arc<dyn KeyringFile>,
     ) -> io::Result<Self> {
-        let at_rest = at_rest(keyring).ok_or_else(|| io::Error::other("the keyring has no key-encryption key"))?;
+        let at_rest = at_rest(keyring).ok_or_else(|| {
+            io::Error::other(
+                "cannot encrypt the signing keys: the keyring \
+            has no key-encryption key",
+            )
+        })?;
         disk.create_dir(DIR).await?;
         let slots = Slots { disk, scope, kind: KIND, at_rest, dir: DIR, names: SLOTS };
         let whole = slots.whole().await?;
@@ -166,18 +171,24 @@ impl SigningSeeds {
         self.change(|held| {
             if seed.generation < held.least {
                 return Err(io::Error::other(
-                    "the signing seed belongs to a retired key generation, which this node no longer accepts",
+                    "cannot store the private signing key: it belongs to a retired key generation",
                 ));
             }
             if held.cluster().any(|(known, _)| *known == public) {
                 return Ok(false);
             }
             if held.cluster.iter().any(|(_, other)| other.generation == seed.generation && other.term > seed.term) {
-                return Err(io::Error::other("a later leader already created a signing seed for this key generation"));
+                return Err(io::Error::other(
+                    "cannot store the private signing key: a later leader already created \
+                    another one for this key generation",
+                ));
             }
             held.cluster.retain(|(_, other)| other.generation != seed.generation);
             if held.cluster.len() >= SEEDS_MAX {
-                return Err(io::Error::other("this node stores too many signing seeds"));
+                return Err(io::Error::other(
+                    "cannot store another private signing key: this node already stores the \
+                    maximum number",
+                ));
             }
             held.cluster.push((public, seed));
             Ok(true)
@@ -194,7 +205,10 @@ impl SigningSeeds {
         self.change(|held| {
             held.own.retain(|(_, other)| other.generation != seed.generation);
             if held.own.len() >= SEEDS_MAX {
-                return Err(io::Error::other("this node stores too many cosigning seeds"));
+                return Err(io::Error::other(
+                    "cannot store another private cosigning key: this node already stores the \
+                    maximum number",
+                ));
             }
             held.own.push((public, seed));
             Ok(true)

@@ -117,7 +117,8 @@ async fn try_repair(
             storage.fsck.repaired.fetch_add(*fetched, Ordering::SeqCst);
         }
         Err(why) => {
-            tracing::warn!(partition = %store.log().group, first, why, "failed to repair a corrupt segment; will retry")
+            tracing::warn!(partition = %store.log().group, first, why, "failed to repair a corrupt segment file of the \
+                audit log; will retry")
         }
     }
     after_repair.is_ok()

@@ -78,7 +78,8 @@ pub async fn run(storage: Arc<AuditStorage>) {
             }
             if let Err(why) = Indexer::of(&storage, &replica).reconcile().await {
                 metrics::counter!(FAILED_TOTAL).increment(1);
-                tracing::warn!(partition = %replica.group.id(), %why, "failed to build a text index; will retry");
+                tracing::warn!(partition = %replica.group.id(), %why, "failed to build a text index for searching \
+                    audit records; will retry");
                 *left = BACKOFF_ROUNDS;
             }
         }
@@ -236,7 +237,7 @@ impl<'a> Indexer<'a> {
                 builder.add(docs_of(opened)?)?;
                 Ok::<_, Failure>(builder)
             });
-            builder = added.await.ok_or("the task that indexes bodies did not complete")??;
+            builder = added.await.ok_or("the task that indexes the content of audit records did not complete")??;
             at += found.len() as u64;
             rate_limit.spend(found.iter().map(|(leaf, stored)| leaf.len() + stored.len()).sum()).await;
         }
@@ -272,10 +273,15 @@ impl<'a> Indexer<'a> {
             if self.is_erased(&leaf, of) {
                 return Ok(None);
             }
-            return Err(format!("this node does not have the keys for leaf {} yet", leaf.leaf_index).into());
+            return Err(format!(
+                "this node does not have the keys to decrypt audit record {} \
+                yet",
+                leaf.leaf_index
+            )
+            .into());
         };
         let opened = body::open(&keys, stored);
-        let (opened_body, _) = opened.map_err(|error| format!("leaf {}: {error}", leaf.leaf_index))?;
+        let (opened_body, _) = opened.map_err(|error| format!("audit record {}: {error}", leaf.leaf_index))?;
         Ok(Some((leaf, of, opened_body)))
     }
 
@@ -393,7 +399,13 @@ impl<'a> Indexer<'a> {
 
 fn docs_of(opened: Vec<Opened>) -> Result<Vec<Doc>, Failure> {
     let doc = |(place, leaf, of, plaintext): Opened| {
-        let body = BodyV1::from_bytes(&plaintext).map_err(|error| format!("leaf {}: {error}", leaf.leaf_index))?;
+        let body = BodyV1::from_bytes(&plaintext).map_err(|error| {
+            format!(
+                "audit record {}: \
+            {error}",
+                leaf.leaf_index
+            )
+        })?;
         let Some((_, tenant, _)) = leaf.event.agent() else { return Ok(None) };
         let subjects = subjects_of(&leaf, of).iter().map(|(id, generation)| subject_bytes(id, *generation)).collect();
         Ok(Some(Doc { place, tenant, subjects, words: words_in(&body) }))

@@ -82,7 +82,7 @@ async fn reconcile(storage: &AuditStorage, store: &AuditStore) -> bool {
             Ok(Some(moved)) => {
                 tracing::info!(
                     partition = %store.log().group, first, dropped = moved.dropped,
-                    "wrote a warm audit segment"
+                    "moved an audit log file to the warm storage tier"
                 );
             }
             Ok(None) => {}
@@ -90,7 +90,7 @@ async fn reconcile(storage: &AuditStorage, store: &AuditStore) -> bool {
                 metrics::counter!(MOVES_FAILED_TOTAL).increment(1);
                 tracing::error!(
                     partition = %store.log().group, first, why,
-                    "failed to move an audit segment to the warm tier; will retry"
+                    "failed to move an audit log file to the warm storage tier; will retry"
                 );
                 return false;
             }

@@ -30,7 +30,10 @@ impl DryRuns {
         let mut held = self.0.lock();
         let count = held.entry(tenant.to_owned()).or_default();
         if *count >= DRY_RUNS_PER_TENANT_MAX {
-            let detail = format!("this tenant already has {DRY_RUNS_PER_TENANT_MAX} dry runs in progress");
+            let detail = format!(
+                "this tenant already has {DRY_RUNS_PER_TENANT_MAX} dry runs in progress; try again \
+                when one has finished"
+            );
             return Err(Problem::new(Code::Overloaded, detail).retry_after_ms(200));
         }
         *count += 1;

@@ -111,8 +111,12 @@ impl Drop for Envelope {
                 Code::Internal,
                 "the task that evaluates this agent's actions panicked; nothing was decided",
             ),
-            false => Problem::new(Code::Overloaded, "the task that evaluates this agent's actions is restarting")
-                .retry_after_ms(50),
+            false => Problem::new(
+                Code::Overloaded,
+                "the task that evaluates this agent's actions is restarting; try \
+                again",
+            )
+            .retry_after_ms(50),
         };
         request.settle(ActorReply::Problem(problem));
     }

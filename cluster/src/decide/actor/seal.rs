@@ -95,7 +95,12 @@ impl BodyEncryptor {
             return Ok((key, KeyUseV1 { generation, fresh: None }));
         }
         let ring = ring.ok_or_else(|| {
-            Problem::new(Code::NotReady, "the partition has no key-encryption key yet").retry_after_ms(200)
+            Problem::new(
+                Code::NotReady,
+                "cannot encrypt the audit record: the partition has no key-encryption key \
+                yet; try again",
+            )
+            .retry_after_ms(200)
         })?;
         // If an earlier command that is still in flight introduced a new key, reuse that key so
         // that the two commands do not conflict.
@@ -148,10 +153,21 @@ pub fn open_held(keys: &Keys, group: GroupId, held: &WrappedSecret) -> Result<[u
 /// Returns `not-ready` if this node does not have the key-encryption key.
 pub fn open(keys: &Keys, group: GroupId, wrapped: &WrappedV1) -> Result<[u8; 32], Problem> {
     let ring_key = keys.ring_keys.get(group, wrapped.ring).ok_or_else(lacking)?;
-    let broken = || Problem::new(Code::Internal, "cannot decrypt a data subject's key with its key-encryption key");
+    let broken = || {
+        Problem::new(
+            Code::Internal,
+            "cannot encrypt the audit record: failed to decrypt the encryption \
+        key of the agent or person that it is about",
+        )
+    };
     unwrap_subject(&ring_key, &wrapped.bytes).ok_or_else(broken)
 }
 
 fn lacking() -> Problem {
-    Problem::new(Code::NotReady, "this node does not have the partition's key-encryption key yet").retry_after_ms(200)
+    Problem::new(
+        Code::NotReady,
+        "cannot encrypt the audit record: this node does not have the partition's \
+        key-encryption key yet; try again",
+    )
+    .retry_after_ms(200)
 }

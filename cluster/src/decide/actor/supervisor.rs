@@ -23,8 +23,16 @@ struct AgentSupervisor {
 /// Starts a supervisor. Actors can be linked to it immediately, and killing the supervisor kills
 /// them too.
 pub(super) fn start(partition: GroupId) -> Result<ActorCell, Problem> {
-    let (supervisor, _starting) = ActorRuntime::spawn_instant(None, AgentSupervisor { partition }, ())
-        .map_err(|error| Problem::new(Code::Internal, format!("cannot start the actor supervisor: {error}")))?;
+    let (supervisor, _starting) =
+        ActorRuntime::spawn_instant(None, AgentSupervisor { partition }, ()).map_err(|error| {
+            Problem::new(
+                Code::Internal,
+                format!(
+                    "cannot start the supervisor of the tasks that evaluate \
+            agents' actions: {error}"
+                ),
+            )
+        })?;
     Ok(supervisor.get_cell())
 }
 
@@ -45,7 +53,8 @@ impl Actor for AgentSupervisor {
     ) -> Result<(), ActorProcessingErr> {
         if let SupervisionEvent::ActorFailed(_, error) = event {
             metrics::counter!(ACTOR_PANICS_TOTAL).increment(1);
-            tracing::error!(partition = %self.partition, %error, "an agent's actor has panicked");
+            tracing::error!(partition = %self.partition, %error, "the task that evaluates an agent's actions has \
+                panicked");
         }
         Ok(())
     }

@@ -160,14 +160,14 @@ impl LeaderState {
     /// Checks that this leader may make decisions now. If it may not, the error gives the reason.
     pub fn check_may_decide(&self) -> Result<(), Problem> {
         if self.has_ended() {
-            return Err(Problem::new(Code::NotLeader, "the partition's leader has changed"));
+            return Err(Problem::new(Code::NotLeader, "the partition's leader has changed; try again"));
         }
         self.check_contact()?;
         self.check_space()?;
         match self.machine.lock().trail().is_lagging() {
             true => Err(Problem::new(
                 Code::Overloaded,
-                "the partition's leader has fallen behind in writing the audit log to disk",
+                "the partition's leader has fallen behind in writing the audit log to disk; try again later",
             )
             .retry_after_ms(500)),
             false => Ok(()),
@@ -184,7 +184,8 @@ impl LeaderState {
     pub fn check_contact(&self) -> Result<(), Problem> {
         let applied = self.machine.lock().ledger.control_revision();
         if self.context.rules.view().revision() < applied {
-            let detail = "this node has not yet received all configuration changes that its partition has applied";
+            let detail = "this node has not yet received all configuration changes that its partition has applied; try \
+                again";
             return Err(Problem::new(Code::ControlGroupUnreachable, detail).retry_after_ms(200));
         }
         self.context.rules.contact.check_group(self.group(), applied, self.now())
@@ -214,7 +215,7 @@ impl LeaderState {
         // This check must be made under the lock. `end` sets the flag first and then stops all
         // actors in the table, so it cannot miss an actor that is added here.
         if self.has_ended() {
-            return Err(Problem::new(Code::NotLeader, "the partition's leader has changed"));
+            return Err(Problem::new(Code::NotLeader, "the partition's leader has changed; try again"));
         }
         let key = (tenant.id, action.agent.clone());
         if actors.get(&key).is_none_or(|active| !is_alive(&active.actor)) {
@@ -282,7 +283,7 @@ fn make_space(actors: &mut FairMap<AgentName, Active>, tenant: KeyedId) -> Resul
         evicted = idle_of(actors.tenants().giver(tenant));
     }
     if evicted.is_empty() {
-        let detail = "this tenant has too many concurrently active agents";
+        let detail = "this tenant has too many concurrently active agents; try again later";
         return Err(Problem::new(Code::Overloaded, detail).retry_after_ms(200));
     }
     evicted.iter().filter_map(|name| actors.remove(name)).for_each(|active| active.actor.stop(None));

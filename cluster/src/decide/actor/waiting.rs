@@ -30,7 +30,11 @@ impl QueuePermits {
     pub fn enter(&self, tenant: KeyedId) -> Result<QueuePermit, Problem> {
         let mut shares = self.0.lock();
         if !shares.admits(tenant, WAITING_PER_GROUP_MAX) {
-            let detail = format!("this tenant already has {} requests queued in the partition", shares.of(tenant));
+            let detail = format!(
+                "this tenant already has {} requests queued in the partition; try again \
+                later",
+                shares.of(tenant)
+            );
             return Err(Problem::new(Code::Overloaded, detail).retry_after_ms(200));
         }
         shares.add(tenant);
@@ -70,7 +74,10 @@ impl Pending {
         if before < AGENT_PENDING_MAX {
             return Ok(permit);
         }
-        let detail = format!("this agent already has {AGENT_PENDING_MAX} actions waiting for a decision");
+        let detail = format!(
+            "this agent already has {AGENT_PENDING_MAX} actions waiting for a decision; try again \
+            later"
+        );
         Err(Problem::new(Code::Overloaded, detail).retry_after_ms(100))
     }
 }

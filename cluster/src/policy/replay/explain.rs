@@ -52,8 +52,8 @@ pub async fn explain(policy: Arc<Policies>, id: DecisionId) -> Result<Explanatio
 async fn source(policy: &Arc<Policies>, id: DecisionId) -> Reason {
     if id.leaf_index == SOURCE_ELSEWHERE {
         let detail =
-            "the target came from untrusted content that the agent read long ago, or before the agent moved to \
-             another partition"
+            "the action's target came from untrusted content that the agent read long ago, or before the agent moved \
+             to another partition"
                 .to_owned();
         return Reason { code: "tainted-target".to_owned(), detail };
     }
@@ -63,20 +63,20 @@ async fn source(policy: &Arc<Policies>, id: DecisionId) -> Reason {
     };
     Reason {
         code: "tainted-target".to_owned(),
-        detail: format!("the target was named in content from {name}, recorded as {id}"),
+        detail: format!("the action's target was named in content from {name}, recorded as {id}"),
     }
 }
 
 /// Returns the rules that determined the policy verdict. The error describes which data is missing.
 fn rules(view: &ControlView, revision: &Revision, body: Option<&BodyV1>) -> Result<Vec<ExplainedRule>, String> {
     let Some(BodyV1::Decision { action, evaluation, seen, .. }) = body else {
-        return Err("the record's body was erased, has expired or cannot currently be read".to_owned());
+        return Err("the audit record's content was erased, has expired or cannot currently be read".to_owned());
     };
     let bundle = view.bundle_at(revision.policy, revision.canary);
     let kept = bundle.and_then(|bundle| Some((view.store().get(&bundle.digest())?.text.clone(), bundle)));
     let (text, bundle) = kept.filter(|(text, _)| !text.is_empty()).ok_or("the policy bundle is no longer stored")?;
     let own = view.tenant(&action.tenant).and_then(|tenant| view.tenant_bundle_at(tenant.id, revision.control));
-    let own = own.ok_or("the tenant's bundle is no longer stored")?.bundle;
+    let own = own.ok_or("the tenant's policy bundle is no longer stored")?.bundle;
     let analysis = seen.read.analysis(action, evaluation);
     let of_bundle = |text: &str, bundle: &Bundle, rules: &[[u8; 8]]| -> Result<Vec<ExplainedRule>, String> {
         let bands = seen.bands_for(bundle);

@@ -113,11 +113,11 @@ fn each_decision_with_an_unusable_body_is_reported_as_skipped() {
     assert_eq!((page.out.decisions, page.out.changed.len(), page.out.unchanged), (5, 0, 0));
     let why: Vec<&str> = page.out.skipped.iter().map(|lacking| lacking.reason.as_str()).collect();
     let expected = [
-        "the record has no body",
-        "the data subject was erased",
-        "the body has expired",
+        "the audit record has no stored content",
+        "the data of the record's agent or person was erased",
+        "the audit record's content has expired",
         "late",
-        "the body contains no action",
+        "the audit record's content includes no action",
     ];
     assert_eq!(why, expected);
     assert!(!page.see(b"rubbish", &opened));

@@ -194,8 +194,8 @@ fn changes_that_cannot_be_reverted_are_reported_and_kept() {
     let expected = [
         " policy refused: the bundle is no longer stored",
         "bank policy refused: the bundle is no longer stored",
-        "bank retention.routine refused: shorter retention would destroy record bodies",
-        "bank retention.notable: record bodies that have already expired are not restored",
+        "bank retention.routine refused: shorter retention would destroy the content of audit records",
+        "bank retention.notable: the content of audit records that has already expired is not restored",
         "bank tier_ages refused: a tier age cannot be unset",
         "new all rules refused: the tenant was created later",
         "shop all rules refused: the tenant was deleted",

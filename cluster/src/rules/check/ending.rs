@@ -14,7 +14,10 @@ use crate::rules::{ControlState, EventV1, check_length, check_tenant, invalid, l
 pub(super) fn check_name_is_free(state: &ControlState, tenant: &str) -> Result<(), Problem> {
     match DeletedTenants::of(state).get(tenant) {
         Some(_) => Err(invalid(format!("tenant {tenant:?} was deleted, and its name cannot be reused"))),
-        None if tenant == EVERY_TENANT => Err(invalid(format!("{tenant:?} is reserved: it means all tenants"))),
+        None if tenant == EVERY_TENANT => Err(invalid(format!(
+            "the tenant name {tenant:?} is reserved: it means all \
+            tenants"
+        ))),
         None => Ok(()),
     }
 }

@@ -45,8 +45,8 @@ pub(in crate::rules) fn events(state: &ControlState, entry: &ChangeV1) -> Result
     roots.extend(credentials.all().map(|held| held.lineage.parent.as_str()).filter(|parent| is_bearer(parent)));
     let subtree = with_descendants(&credentials, &roots);
     if keep_children && (subtree.contains(by) || is_bearer(by)) {
-        let detail = "you cannot keep child credentials when the revocation includes your own credential; use an \
-            unrelated credential or the admin token";
+        let detail = "you cannot keep child credentials (those created by the revoked one) when the revocation \
+            includes your own credential; use an unrelated credential or the admin token";
         return Err(forbidden(detail));
     }
     let is_successor = credentials.get(by).is_some_and(|own| own.lineage.replaces.as_ref() == Some(&cause));

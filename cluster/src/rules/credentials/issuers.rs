@@ -85,7 +85,10 @@ pub(in crate::rules) fn put(state: &ControlState, spec: &IssuerSpec) -> Result<O
     }
     match held.get(&spec.name) {
         Some(declared) if declared.spec == *spec => Ok(None),
-        None if held.0.len() >= ISSUERS_MAX => Err(invalid(format!("at most {ISSUERS_MAX} issuers are allowed"))),
+        None if held.0.len() >= ISSUERS_MAX => Err(invalid(format!(
+            "at most {ISSUERS_MAX} OIDC issuers are allowed; \
+            remove one first"
+        ))),
         _ => Ok(Some(EventV1::Issuer(spec.clone()))),
     }
 }
@@ -133,7 +136,10 @@ fn check(state: &ControlState, spec: &IssuerSpec) -> Result<(), Problem> {
     }
     check_keys(spec)?;
     if spec.grants.len() > ISSUER_GRANTS_MAX {
-        return Err(invalid(format!("an issuer can have at most {ISSUER_GRANTS_MAX} grants")));
+        return Err(invalid(format!(
+            "an issuer can have at most {ISSUER_GRANTS_MAX} grants (rules that map tokens to \
+            roles)"
+        )));
     }
     let known = tenants(state);
     let numbered = spec.grants.iter().zip(1..);

@@ -23,7 +23,13 @@ pub type Claims = Map<String, Value>;
 pub fn caller_of(issuer: &IssuerSpec, claims: &Claims) -> Result<Caller, String> {
     let subject = one(claims, "sub")?;
     let fitting = issuer.grants.iter().find(|grant| grant.claims.iter().all(|(name, value)| has(claims, name, value)));
-    let none = || format!("issuer {} grants nothing to {subject:?}: no grant matches the token", issuer.name);
+    let none = || {
+        format!(
+            "issuer {} grants nothing to {subject:?}: no grant matches the token (a grant is a rule that \
+        maps a token's claims to a role)",
+            issuer.name
+        )
+    };
     let Grant { claims: conditions, role, tenant, agents, groups } = fitting.ok_or_else(none)?;
     let Some(role) = *role else { return Err(format!("issuer {} denies access to {subject:?}", issuer.name)) };
     conditions.keys().try_for_each(|name| check_verified(claims, name))?;
@@ -34,7 +40,7 @@ pub fn caller_of(issuer: &IssuerSpec, claims: &Claims) -> Result<Caller, String>
     let agents = agents.iter().map(|agent| match claim_of(agent) {
         // A `*` in the claim would be treated as a wildcard and could match all agents.
         Some(claim) => one(claims, claim).and_then(|name| match name.contains('*') {
-            true => Err(format!("claim {claim} contains `*`, so it does not identify a single agent")),
+            true => Err(format!("the token's claim {claim} contains `*`, so it does not identify a single agent")),
             false => Ok(name),
         }),
         None => Ok(agent.clone()),
@@ -59,7 +65,7 @@ fn id_of(issuer: &IssuerSpec, subject: &str) -> String {
 fn name_of(issuer: &IssuerSpec, claims: &Claims) -> Result<String, String> {
     let claim = if issuer.name_claim.is_empty() { "sub" } else { &issuer.name_claim };
     let name = format!("{}:{}", issuer.name, one(claims, claim)?);
-    if name.len() <= NAME_BYTES_MAX { Ok(name) } else { Err(format!("claim {claim} is too long")) }
+    if name.len() <= NAME_BYTES_MAX { Ok(name) } else { Err(format!("the token's claim {claim} is too long")) }
 }
 
 /// Rejects a claim that the issuer marks as unverified, for example with `email_verified: false`.
