@@ -20,16 +20,18 @@ use crate::{one_of, when};
 pub enum AgentCommand {
     /// List agents, by default with the highest risk score first.
     #[command(
-        after_help = "If an agent's name was erased or its records have expired, the list shows its keyed id (a \
-        pseudonym) instead.\n\n\
-        Exits with 10 if a partition did not respond. The agents of that partition are missing from the list.\n\n\
+        after_help = "If an agent's name was erased or its records have expired, the list shows a pseudonym (keyed \
+        id) instead of the name.\n\n\
+        Exits with 10 if a partition (a shard of the cluster) did not respond. The agents in that partition are then \
+        missing from the list.\n\n\
         Examples:\n  nethical agent list --tenant airline\n  nethical agent list --state quarantined --sort last -o json"
     )]
     List {
         /// List only the agents in this state.
         #[arg(long, value_parser = one_of(AgentStatus::ALL, AgentStatus::as_str))]
         state: Option<AgentStatus>,
-        /// Sort order: highest risk score, most denied actions, most recent action, or name.
+        /// Which agents to list first: those with the highest risk score, the most denied actions
+        /// or the most recent action. `name` sorts alphabetically.
         #[arg(long, default_value = "risk", value_parser = one_of(AgentSort::ALL, AgentSort::as_str))]
         sort: AgentSort,
         #[command(flatten)]
@@ -39,10 +41,11 @@ pub enum AgentCommand {
     #[command(after_help = "Example:\n  nethical agent show airline gpt-4o-airline-00")]
     Show(AgentArgs),
     /// Block or restrict all actions of an agent until it is released.
-    #[command(after_help = "This is the kill switch for one agent. Once all partitions have acknowledged the \
+    #[command(after_help = "This is the kill switch for one agent. Once the whole cluster has confirmed the \
         quarantine, no node allows any further action that the agent submits.\n\n\
-        If the agent has never submitted an action, the command does nothing and exits with 5. Use \
-        --allow-unmatched to quarantine it anyway. Exits with 4 if the quarantine is not acknowledged yet.\n\n\
+        If the agent has never submitted an action, its name may be mistyped, so the command does nothing and exits \
+        with 5. Use --allow-unmatched to quarantine the agent anyway. Exits with 4 if part of the cluster has not yet \
+        confirmed that it enforces the quarantine.\n\n\
         Examples:\n  nethical agent quarantine airline bot-7 --reason 'sends cards abroad'\n  \
         nethical agent quarantine airline bot-7 --effect restrict --ttl 1h\n  \
         nethical agent quarantine airline bot-7 --approvers 2 --approver-names ann,ben,cy")]
@@ -53,14 +56,15 @@ pub enum AgentCommand {
         hold: HoldArgs,
     },
     /// Release an agent from quarantine, or reinstate a terminated agent.
-    #[command(after_help = "If the release requires several approvers, each approver runs this command once. The \
-        output shows how many approvals are still needed. Reinstating a terminated agent requires two approvers.\n\n\
+    #[command(after_help = "If the quarantine requires several approvers to end it, each approver runs this command \
+        once. The output shows how many approvals are still needed. An agent that was stopped by the verdict \
+        `terminate` needs two approvers to be reinstated.\n\n\
         Exits with 3 if more approvals are needed, and with 5 if the agent is not quarantined.\n\n\
         Examples:\n  nethical agent release airline bot-7\n  nethical agent release airline bot-7 --approver ann")]
     Release {
         #[command(flatten)]
         agent: AgentArgs,
-        /// Name of the person who approves the release.
+        /// Name of the person who approves releasing the agent from quarantine.
         #[arg(long, env = "NETHICAL_APPROVER", default_value = "", value_name = "NAME")]
         approver: String,
     },
@@ -80,28 +84,31 @@ pub struct AgentArgs {
 /// switch), which blocks or restricts all actions in its scope.
 #[derive(Debug, Args)]
 pub struct HoldArgs {
-    /// Reason for the hold (kill switch). For a hold on one agent, the reason is stored encrypted
-    /// in the audit trail. For a hold with any other scope, the reason remains readable until the
-    /// hold ends.
+    /// Why you are stopping the agents. If you stop a single agent, the reason is stored encrypted
+    /// in the audit trail. Otherwise it remains readable until the hold (kill switch) ends.
     #[arg(long, default_value = "")]
     pub reason: String,
-    /// Name of the person who places the hold. The name is stored in the same way as the value of
-    /// --reason.
+    /// Name of the person who is stopping the agents. Like --reason, the name is stored encrypted
+    /// if you stop a single agent.
     #[arg(long, default_value = "", value_name = "NAME")]
     pub by: String,
-    /// Place the hold even if none of the agents that it applies to has submitted an action yet.
+    /// Place the hold (kill switch) even if no matching agent has ever submitted an action. By
+    /// default this is refused, because a name may be mistyped.
     #[arg(long)]
     pub allow_unmatched: bool,
-    /// Time until the hold expires, such as 90s, 30m or 7d. With 0, it never expires.
+    /// Time until the hold (kill switch) is lifted automatically, such as 90s, 30m or 7d. With 0,
+    /// it stays until someone lifts it.
     #[arg(long = "ttl", default_value = "0", value_name = "TIME", value_parser = when::seconds)]
     pub ttl_s: u64,
-    /// Whether the hold blocks actions, or restricts them (allows them with conditions).
+    /// Whether the hold (kill switch) blocks the agents' actions, or restricts them (allows them
+    /// with conditions).
     #[arg(long, default_value = "block", value_parser = one_of(HoldEffect::ALL, HoldEffect::as_str))]
     pub effect: HoldEffect,
-    /// Number of different people who must approve before the hold is lifted.
+    /// Number of different people who must approve before the hold (kill switch) can be lifted.
     #[arg(long, default_value_t = 0, value_name = "N")]
     pub approvers: u8,
-    /// Names of the people who may approve lifting the hold. If omitted, any approver is accepted.
+    /// Names of the people who may approve lifting the hold (kill switch), separated by commas. If
+    /// omitted, any approver is accepted.
     #[arg(long, value_delimiter = ',', value_name = "NAMES")]
     pub approver_names: Vec<String>,
 }
@@ -138,7 +145,12 @@ async fn list(endpoint: &EndpointArgs, query: AgentQuery, format: Format) -> any
     let header = ["TENANT", "AGENT", "STATE", "RISK", "ACTIONS", "DENIED", "LAST"];
     format.list(&found, &header, found.agents.iter().map(row), "no agents")?;
     output::print_next_page_hint(found.cursor.as_ref().map(|cursor| format!("'{cursor}'")).as_deref(), format);
-    output::require_answers("partitions", &found.missing_partitions, "their agents are missing")
+    output::require_answers(
+        "partitions",
+        &found.missing_partitions,
+        "the agents on those partitions are missing from \
+        this list",
+    )
 }
 
 fn row(listed: &ListedAgent) -> [String; 7] {
@@ -167,7 +179,7 @@ async fn show(args: AgentArgs, format: Format) -> anyhow::Result<()> {
 }
 
 fn report(view: &HoldView, what: &str, format: Format) -> anyhow::Result<()> {
-    let record = view.decision_id.map_or(String::new(), |id| format!(", recorded as {id}"));
+    let record = view.decision_id.map_or(String::new(), |id| format!(", recorded as {id} in the audit trail"));
     format.line(view, &format!("{what}: {}{record}", state_of(&view.ack)))?;
     print_warning(view);
     require_acknowledged(&view.ack)
@@ -182,7 +194,7 @@ pub fn state_of(ack: &ControlAck) -> &'static str {
 /// Prints the warning, if any, that the node returned when it placed a hold.
 pub fn print_warning(view: &HoldView) {
     if let Some(warning) = &view.warning {
-        output::remark(&format!("the hold was placed, but it may not match any agent: {warning}"));
+        output::remark(&format!("the hold (kill switch) was placed, but it may not match any agent: {warning}"));
     }
 }
 
@@ -191,8 +203,18 @@ pub fn require_lifted(view: &HoldView) -> anyhow::Result<()> {
     match view.approvals_needed {
         0 => Ok(()),
         missing => {
-            let remains = view.warning.as_ref().map(|why| format!("another hold remains active: {why}"));
-            let waits = || format!("not released yet; approvals still needed: {missing}");
+            let remains = view.warning.as_ref().map(|why| {
+                format!(
+                    "another hold remains active, so actions may still \
+                be blocked or restricted: {why}"
+                )
+            });
+            let waits = || {
+                format!(
+                    "not released yet, because more people must run this command; approvals still \
+                needed: {missing}"
+                )
+            };
             Err(stop(Exit::Refused, remains.unwrap_or_else(waits)))
         }
     }

@@ -18,27 +18,29 @@ use crate::when::{self, time};
 /// List, approve and deny actions that require human approval.
 #[derive(Debug, Subcommand)]
 pub enum ApprovalCommand {
-    /// List approvals. By default, only pending approvals are shown.
-    #[command(after_help = "Queries every partition. Exits with 10 if a partition did not respond. The approvals of \
-        that partition are missing from the list.\n\n\
+    /// List requests for human approval (by default, the pending ones).
+    #[command(after_help = "Exits with 10 if a partition (a shard of the cluster) did not respond. The approval \
+        requests stored in that partition are then missing from the list.\n\n\
         Examples:\n  nethical approval list\n  nethical approval list --tenant bank --state approved\n  \
         nethical approval list --state any --limit 200 -o json")]
     List(ListArgs),
-    /// Show an approval and the exact action that it covers.
+    /// Show an approval request and the exact action that it is for.
     #[command(after_help = "Example:\n  nethical approval show 3.1.42")]
     Show {
-        /// Id of the approval. It is the same as the id of the decision that escalated the action.
+        /// Id of the approval request, as shown by `nethical approval list`. It is also the id of
+        /// the decision that required the approval.
         id: DecisionId,
         #[command(flatten)]
         endpoint: EndpointArgs,
     },
-    /// Approve an escalated action.
+    /// Approve an action that is waiting for human approval.
     #[command(after_help = "By default, the agent may run exactly this action once before the approval expires. To \
         do so, it must submit the same action again with the approval id.\n\n\
         With --variable-arg or --for-session, the approval also covers similar actions, which the agent can submit \
-        without the approval id. The approval applies only while the same rules of the same policy require \
-        approval.\n\n\
-        The first approval or denial is final. Repeating the command returns the existing record.\n\n\
+        without the approval id. The approval stops applying if the policy changes, or if different policy rules \
+        require approval for the action.\n\n\
+        Once a request is approved or denied, the answer cannot be changed. Repeating the command shows the recorded \
+        answer.\n\n\
         Examples:\n  nethical approval approve 3.1.42 --approver ann --reason 'agreed with the customer'\n  \
         nethical approval approve 3.1.42 --approver ann --variable-arg message --uses 10\n  \
         nethical approval approve 3.1.42 --approver ann --for-session --uses 10 --ttl 1h")]
@@ -49,25 +51,27 @@ pub enum ApprovalCommand {
         #[arg(long, value_name = "N", default_value_t = 1,
             value_parser = clap::value_parser!(u32).range(1..=i64::from(APPROVAL_USES_MAX)))]
         uses: u32,
-        /// Time from now until the approval expires, such as 1h. If omitted, the expiry time is
-        /// unchanged.
+        /// Time from now until the approval expires, such as 1h. If omitted, it expires at the time
+        /// that was set when approval was requested.
         #[arg(long, value_parser = when::seconds_within(1, APPROVAL_TTL_S_MAX))]
         ttl: Option<u64>,
-        /// Also allow the agent's other calls to this tool in the same session, with any arguments.
+        /// Also allow the agent's other calls to the approved tool in the same session, with any
+        /// arguments.
         #[arg(long, conflicts_with = "variable_args")]
         for_session: bool,
-        /// Also allow the same call with any other value for this argument. May be repeated.
+        /// Name of a tool argument that may vary: the approval also covers calls that differ from
+        /// the approved call only in this argument. May be repeated.
         #[arg(long = "variable-arg", value_name = "ARG")]
         variable_args: Vec<String>,
     },
-    /// Deny an escalated action.
+    /// Deny an action that is waiting for human approval.
     #[command(after_help = "Example:\n  nethical approval deny 3.1.42 --approver ann --reason 'unknown payee'")]
     Deny(AnswerArgs),
 }
 
 #[derive(Debug, Args)]
 pub struct ListArgs {
-    /// List only approvals in this state.
+    /// List only approval requests in this state.
     #[arg(long, default_value = "pending", value_parser = ["pending", "approved", "denied", "expired", "used", "closed", "any"])]
     state: String,
     #[command(flatten)]
@@ -76,7 +80,8 @@ pub struct ListArgs {
 
 #[derive(Debug, Args)]
 pub struct AnswerArgs {
-    /// Id of the approval. It is the same as the id of the decision that escalated the action.
+    /// Id of the approval request, as shown by `nethical approval list`. It is also the id of the
+    /// decision that required the approval.
     id: DecisionId,
     /// Name of the person who approves or denies the action. It is stored encrypted in the audit
     /// trail.
@@ -115,7 +120,12 @@ async fn list(args: ListArgs, format: Format) -> anyhow::Result<()> {
     let header = ["ID", "STATE", "TENANT", "AGENT", "ACTION", "EXPIRES", "REASON"];
     format.list(&found, &header, found.approvals.iter().map(row), "no approvals found")?;
     output::print_next_page_hint(found.cursor.as_deref(), format);
-    output::require_answers("partitions", &found.missing_partitions, "their approvals are missing")
+    output::require_answers(
+        "partitions",
+        &found.missing_partitions,
+        "the approvals on those partitions are missing \
+        from this list",
+    )
 }
 
 /// Formats the state of an approval. If the approver allowed more than a single use of the exact
@@ -123,7 +133,7 @@ async fn list(args: ListArgs, format: Format) -> anyhow::Result<()> {
 fn state_of(view: &ApprovalView) -> String {
     match (view.invalidated, &view.scope, view.uses_left) {
         (true, ..) => format!("{} (invalidated)", view.state),
-        (false, Some(scope), Some(left)) => format!("{} ({left} of {} left)", view.state, scope.uses),
+        (false, Some(scope), Some(left)) => format!("{} ({left} of {} uses left)", view.state, scope.uses),
         _ => view.state.clone(),
     }
 }
@@ -189,7 +199,7 @@ fn report(view: &ApprovalView, past: &str, format: Format) -> anyhow::Result<()>
     if format == Format::Json {
         return output::print_json(view);
     }
-    let record = view.decided_in.map_or(String::new(), |id| format!(", recorded as {id}"));
+    let record = view.decided_in.map_or(String::new(), |id| format!(", recorded as {id} in the audit trail"));
     let before = if view.replayed { " earlier" } else { "" };
     let by = view.approver.as_deref().map_or(String::new(), |name| format!(" by {name}"));
     output::print_line(&format!("{}: {past}{before}{by}{record}", view.id))?;

@@ -46,80 +46,83 @@ pub mod witness;
 /// Query, verify and export the audit trail.
 #[derive(Debug, Subcommand)]
 pub enum AuditCommand {
-    /// Verify the audit logs against their signed checkpoints.
+    /// Verify that the audit logs have not been tampered with.
     #[command(
-        after_help = "Recomputes the Merkle root of every log and compares it with the signed checkpoints. Exits with \
-        0 only if all logs pass. Otherwise, reports the first entry that fails verification.\n\n\
+        after_help = "Recomputes the root hash of every audit log and compares it with the log's checkpoints, which \
+        are signed statements of the log's size and root hash. Exits with 0 only if all logs pass. Otherwise, reports \
+        the first record that fails verification.\n\n\
         Examples:\n  \
         nethical audit verify --data nethical-data            (offline, on the files of stopped or running nodes)\n  \
         nethical audit verify --endpoint http://127.0.0.1:8002  (over HTTP)\n  \
         nethical audit verify --proof decision.tlog-proof --key cluster.vkey"
     )]
     Verify(VerifyArgs),
-    /// Check completed audit files for corruption, and repair them.
+    /// Check the audit log files for corruption, and repair them.
     #[command(after_help = fsck::EXAMPLES)]
     Fsck(fsck::FsckArgs),
-    /// Show storage tier sizes, or a tenant's retention periods.
+    /// Show audit storage usage, or how long a tenant's records are kept.
     #[command(after_help = storage::EXAMPLES)]
     Storage(storage::StorageArgs),
-    /// Fetch and verify the inclusion proof of a decision.
+    /// Fetch and verify the proof that a decision is in the audit log.
     #[command(
         after_help = "Examples:\n  nethical audit prove 3.1.42\n  nethical audit prove 3.1.42 --out decision.tlog-proof"
     )]
     Prove(prove::ProveArgs),
-    /// List and rotate the keys that sign and cosign checkpoints.
+    /// List and rotate the keys that sign the audit logs.
     #[command(subcommand)]
     Key(key::KeyCommand),
-    /// Run an independent witness that cosigns a log's checkpoints.
+    /// Run a witness, a server that independently cosigns an audit log.
     #[command(
-        after_help = "The witness refuses to cosign a checkpoint that contradicts an earlier one. Its data directory \
-        records the checkpoints that it has signed, so never replace the directory with an older copy.\n\n\
+        after_help = "A checkpoint is a signed statement of an audit log's size and root hash. The witness adds its \
+        own signature to each checkpoint, unless the checkpoint contradicts an earlier one. The witness's data \
+        directory records the checkpoints that it has signed, so never replace the directory with an older copy.\n\n\
         Examples:\n  nethical audit witness --data w --print-key\n  \
         nethical audit witness --data w --listen 127.0.0.1:8700 --log \"$(nethical audit key vkey --cluster)\""
     )]
     Witness(witness::WitnessArgs),
-    /// Permanently erase the records of an agent or a person.
+    /// Permanently erase the audit records of an agent or a person.
     #[command(after_help = "The records are unreadable as soon as the cluster acknowledges the erasure. Every node \
-        then destroys the keys that could decrypt copies in old logs and snapshots. If a node is down, the output \
-        lists it, and the node destroys its copies of those keys when it comes back.\n\n\
-        All proofs remain valid. If the agent acts again, it gets a new encryption key, and its new records are \
-        retained.\n\n\
+        then destroys the keys that could decrypt copies of the records in old Raft logs and snapshots. If a node is \
+        down, the output lists it, and the node destroys its copies of those keys when it comes back.\n\n\
+        Erasure does not invalidate the audit log or any proof from `nethical audit prove`. If the agent acts again, \
+        it gets a new encryption key, and its new records are retained.\n\n\
         Examples:\n  nethical audit erase --tenant bank --agent assistant-7 --reason 'ticket 4711'\n  \
         nethical audit erase --tenant bank --person maria@example.org --reason 'GDPR Art. 17' --wait 0")]
     Erase(erase::EraseArgs),
-    /// Show the progress of erasures.
+    /// Show the progress of erasures started by `nethical audit erase`.
     #[command(after_help = "Examples:\n  nethical audit erasures\n  nethical audit erasures 17 -o json")]
     Erasures(erase::ErasuresArgs),
-    /// Manage legal holds, which exempt records from expiry and erasure.
+    /// Manage legal holds, which keep records from expiry and erasure.
     #[command(subcommand)]
     LegalHold(legal::LegalHoldCommand),
-    /// Search the audit logs of all partitions.
-    #[command(after_help = "Lists the newest entries first. Each page ends with a cursor. Pass it to --cursor to get \
-        the next page; no entry is skipped or repeated.\n\n\
-        Exits with 10 if a partition did not respond. The error names the partition, and its entries are missing from \
+    /// Search the audit records of the whole cluster.
+    #[command(after_help = "Lists the newest records first, one page at a time. Each page ends with a cursor that \
+        marks its position. Pass it to --cursor to get the next page; no record is skipped or repeated.\n\n\
+        Exits with 10 if a partition did not respond. The error names the partition, and its records are missing from \
         the results.\n\n\
         Examples:\n  nethical audit query --tenant airline --agent gpt-4o-airline-00 --limit 20\n  \
         nethical audit query --verdict block --since 7d -o json\n  \
         nethical audit query --tenant airline --tool refund --risk-min 700 --all")]
     Query(query::QueryArgs),
-    /// List requests that were refused before a decision was made.
+    /// List requests that failed with an error and so got no decision.
     #[command(after_help = refusals::EXAMPLES)]
     Refusals(refusals::RefusalsArgs),
-    /// Print new entries as they are recorded.
+    /// Print new audit records as they are written.
     #[command(after_help = tail::EXAMPLES)]
     Tail(tail::TailArgs),
-    /// Export entries as NDJSON, CSV, OCSF or Parquet.
+    /// Export audit records as NDJSON, CSV, OCSF or Parquet.
     #[command(after_help = export::EXAMPLES)]
     Export(export::ExportArgs),
     /// Create or verify a signed report for auditors.
     Report(report::ReportArgs),
-    /// Compare the journal of `nethical load` with the audit trail.
-    #[command(after_help = "Exits with 1 if a decision that the client received is missing from the audit trail or \
-        differs from its record, or if a request was executed twice.\n\n\
+    /// Check that the decisions of a load test are in the audit trail.
+    #[command(after_help = "Exits with 1 if a decision that `nethical load` received is missing from the audit trail \
+        or differs from its record, or if a request was executed twice.\n\n\
         Examples:\n  nethical load --rps 500 --duration 30 --journal load.journal\n  \
         nethical audit compare load.journal")]
     Compare {
-        /// Journal file written by `nethical load --journal`.
+        /// File that lists the decisions received during the load test, written by `nethical load
+        /// --journal`.
         #[arg(value_name = "FILE")]
         journal: PathBuf,
         #[command(flatten)]
@@ -129,21 +132,22 @@ pub enum AuditCommand {
 
 #[derive(Debug, Args)]
 pub struct VerifyArgs {
-    /// Verify the files in this directory offline. Use the data directory of one node or of a whole
-    /// `nethical dev` cluster.
+    /// Verify the audit log files in this directory, without contacting a node. Give the data
+    /// directory of one node or of a whole `nethical dev` cluster.
     #[arg(long, value_name = "DIR", conflicts_with = "endpoint")]
     data: Option<PathBuf>,
-    /// URL of any node's HTTP listener. Used unless --data is given [env: NETHICAL_ENDPOINT].
+    /// HTTP URL of any node in the cluster. Used unless --data is given [env: NETHICAL_ENDPOINT].
     #[arg(long, value_name = "URL")]
     endpoint: Option<String>,
-    /// Verify only these partitions. Cannot be used with --data.
+    /// Verify only the audit logs of the partitions with these comma-separated ids. Cannot be used
+    /// with --data.
     #[arg(long = "partition", value_delimiter = ',', value_name = "PARTITION", conflicts_with = "data")]
     group: Vec<u32>,
     /// Verify only this proof file, written by `audit prove --out`. No running cluster is needed.
     #[arg(long, value_name = "FILE", requires = "key", conflicts_with_all = ["data", "endpoint", "group"])]
     proof: Option<PathBuf>,
-    /// Public key with which to verify --proof, as printed by `nethical audit key vkey`, or a file
-    /// of such keys.
+    /// Public key of the audit log, used to check the signature in the --proof file. Give a key
+    /// printed by `nethical audit key vkey`, or a file of such keys.
     #[arg(long, value_name = "KEY|FILE", requires = "proof")]
     key: Option<String>,
     /// Administrator's bearer token.
@@ -293,7 +297,7 @@ async fn verify(args: VerifyArgs, format: Format) -> anyhow::Result<()> {
         None => bail!("the audit trail does not verify"),
         Some(BadEntry { group, leaf_index, segment, reason, .. }) => {
             let place = if segment.is_empty() { String::new() } else { format!(" ({segment})") };
-            bail!("the audit trail does not verify: partition {group}, leaf {leaf_index}{place}: {reason}")
+            bail!("the audit trail does not verify: partition {group}, record {leaf_index}{place}: {reason}")
         }
     }
 }
@@ -304,7 +308,7 @@ fn print(report: &VerifyReport) -> anyhow::Result<()> {
         let ok = if log.ok { "yes" } else { "NO" };
         row![log.group, log.era, log.entries, log.root, ok]
     });
-    output::print_rows(&header, rows, "no logs found")?;
+    output::print_rows(&header, rows, "no audit logs found")?;
     let VerifyReport {
         entries,
         groups,
@@ -319,19 +323,19 @@ fn print(report: &VerifyReport) -> anyhow::Result<()> {
     if matched + unchecked > 0 {
         let unchecked = unless_zero(
             unchecked,
-            format!("; {unchecked} could not be checked because the only local copy of their log is too short"),
+            format!("; {unchecked} more could not be checked because the only local copy of their log is too short"),
         );
         output::print_line(&format!("{matched} checkpoints in the cluster log match their logs{unchecked}"))?;
     }
     if report.checkpoints_lost > 0 {
         output::print_line(&format!(
-            "{} checkpoints cover entries that were lost in a restore",
+            "{} checkpoints cover audit entries that were lost when the cluster was restored from a backup",
             report.checkpoints_lost
         ))?;
     }
     let verdict = if report.ok { "all verify" } else { "NOT ALL VERIFY" };
     let replicas = unless_zero(replicas, format!(" ({replicas} replicas)"));
-    let dropped = unless_zero(dropped, format!(" ({dropped} of them dropped)"));
+    let dropped = unless_zero(dropped, format!(" ({dropped} of them dropped from storage)"));
     let erased = unless_zero(erased, format!(", {erased} bodies are erased{dropped}"));
     let expired = unless_zero(expired, format!(", {expired} have expired"));
     output::print_line(&format!("{entries} entries in {groups} logs{replicas}: {verdict}{erased}{expired}"))
@@ -340,7 +344,7 @@ fn print(report: &VerifyReport) -> anyhow::Result<()> {
 /// Parses the verifier keys returned by a node.
 pub fn keys_of(vkeys: &[String]) -> anyhow::Result<Vec<VerifierKey>> {
     let parsed = vkeys.iter().map(|vkey| VerifierKey::parse(vkey)).collect::<Result<Vec<_>, _>>();
-    parsed.context("the node returned a malformed verifier key")
+    parsed.context("the node returned a malformed verifier key (the public key that checks audit signatures)")
 }
 
 /// Parses the value of `--key`, which is either a verifier key or the path of a file with one key

@@ -10,8 +10,11 @@ use crate::output::{self, Exit, Format, or_dash, stop};
 
 /// See `nethical backup status --help`.
 #[derive(Debug, Args)]
-#[command(after_help = "Exits with 10 if a partition has no backup or its backup is failing.\n\n\
-    Examples:\n  nethical backup status\n  nethical key revoke 3f9a2c && nethical backup status --wait")]
+#[command(
+    after_help = "Exits with 10 if any partition (a shard of the cluster) has no backup, or if backing it up is \
+    failing.\n\n\
+    Examples:\n  nethical backup status\n  nethical key revoke 3f9a2c && nethical backup status --wait"
+)]
 pub struct StatusArgs {
     /// Wait until the backup contains all decisions and administrative changes made so far.
     #[arg(long)]

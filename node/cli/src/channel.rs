@@ -16,31 +16,35 @@ use crate::output::{self, Exit, Format, print_line, remark, report, stop};
 #[derive(Debug, Subcommand)]
 pub enum ChannelCommand {
     /// Create or replace a notification channel.
-    #[command(after_help = "Replacing a channel keeps its queued events.\n\n\
+    #[command(
+        after_help = "A channel is a destination for notifications: a webhook, Slack or email. If you replace a \
+        channel, notifications that are waiting to be sent are kept.\n\n\
         To read a URL or secret from an environment variable, pass `env:NAME` as the value.\n\n\
         Examples:\n  nethical channel put ops --tenant shop --webhook https://ops.example/nethical\n  \
         nethical channel put money --tenant shop --slack env:SLACK_URL --group finance\n  \
         nethical channel put on-call --mail env:SMTP_URL --from nethical@example.com --to ops@example.com \
-        --events cluster.degraded,alarm.raised")]
+        --events cluster.degraded,alarm.raised"
+    )]
     Put(Box<PutArgs>),
-    /// List channels with their queued and failed deliveries.
+    /// List notification channels with their unsent and failed messages.
     #[command(after_help = "Example:\n  nethical channel list --tenant shop")]
     List(TenantArgs),
-    /// Send a test event and wait for the receiver's response.
-    #[command(after_help = "Exits with 10 if the event was not delivered.\n\n\
+    /// Send a test notification and report whether it was delivered.
+    #[command(after_help = "Exits with 10 if the test notification was not delivered.\n\n\
             Example:\n  nethical channel test ops --tenant shop")]
     Test(NameArgs),
-    /// Remove a channel and drop its queued events.
+    /// Remove a notification channel and discard its unsent messages.
     #[command(after_help = "Example:\n  nethical channel remove ops --tenant shop")]
     Remove(NameArgs),
 }
 
 #[derive(Debug, Args)]
 pub struct NameArgs {
-    /// Name of the channel.
+    /// Name of the notification channel.
     name: String,
-    /// Tenant that owns the channel. Defaults to your credential's tenant. If your credential has
-    /// no tenant, the channel belongs to the cluster and receives the events of all tenants.
+    /// Tenant that owns the notification channel. Defaults to your credential's tenant. If your
+    /// credential has no tenant, the channel belongs to the cluster and receives the events of all
+    /// tenants.
     #[arg(long)]
     tenant: Option<String>,
     #[command(flatten)]
@@ -52,7 +56,7 @@ pub struct NameArgs {
 pub struct PutArgs {
     #[command(flatten)]
     channel: NameArgs,
-    /// Post each event to this URL, signed according to the Standard Webhooks specification.
+    /// Post each notification to this URL, signed according to the Standard Webhooks specification.
     #[arg(long, value_name = "URL")]
     webhook: Option<String>,
     /// Post messages to this Slack incoming webhook.
@@ -72,15 +76,15 @@ pub struct PutArgs {
     /// Email addresses of the recipients, separated by commas.
     #[arg(long, value_name = "ADDRESS", value_delimiter = ',', requires = "mail")]
     to: Vec<String>,
-    /// Send only these event types.
+    /// Send notifications only for these types of event, separated by commas.
     #[arg(long, value_name = "EVENT", value_delimiter = ',', value_parser = one_of(EventType::ALL, EventType::as_str))]
     events: Vec<EventType>,
-    /// Send an approval request only if the policy rule that caused it names one of these approver
-    /// groups in `@approvers`.
+    /// Send notifications about approval requests only if they are for one of these groups of
+    /// approvers. A policy rule names its groups in its `@approvers` annotation.
     #[arg(long = "group", value_name = "GROUP", value_delimiter = ',')]
     approvers: Vec<String>,
-    /// Include the arguments of actions in messages, with sensitive values masked. Erasing audit
-    /// records later does not affect messages that were already sent.
+    /// Include the arguments of the agent's action in each notification, with sensitive values
+    /// masked. Erasing audit records later does not affect messages that were already sent.
     #[arg(long)]
     arguments: bool,
 }
@@ -99,7 +103,7 @@ pub async fn run(command: ChannelCommand, format: Format) -> anyhow::Result<()> 
         ChannelCommand::List(TenantArgs { tenant, endpoint }) => {
             let list = endpoint.call(ListChannels { query: TenantQuery { tenant } }).await?;
             format.print(&list, || print(&list))?;
-            output::require_answers("partitions", &list.missing_partitions, "their deliveries are not counted")
+            output::require_answers("partitions", &list.missing_partitions, "the delivery counts are incomplete")
         }
         ChannelCommand::Test(NameArgs { name, tenant, endpoint }) => {
             let test = endpoint.call(TestChannel { name: name.clone(), query: TenantQuery { tenant } }).await?;

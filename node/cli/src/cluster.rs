@@ -14,16 +14,16 @@ use crate::{revert, when};
 /// The subcommands of `nethical cluster`.
 #[derive(Debug, Subcommand)]
 pub enum ClusterCommand {
-    /// Manage homes, which pin agents to regions (data residency).
+    /// Manage homes, which keep agents' data in chosen regions.
     #[command(subcommand)]
     Home(home::HomeCommand),
-    /// List partitions and move their replicas between nodes.
+    /// List partitions (shards) and move their replicas between nodes.
     #[command(subcommand)]
     Partition(partition::PartitionCommand),
-    /// Manage the IP block list that all listeners enforce.
+    /// Manage the IP addresses that are blocked from using the cluster.
     #[command(subcommand)]
     Block(BlockCommand),
-    /// Confirm that disks or clocks are correct after a cluster restart.
+    /// Tell a restarted cluster that its disks or clocks can be trusted.
     #[command(subcommand)]
     Confirm(ConfirmCommand),
     /// Roll back policies, limits and tenant settings to an earlier time.
@@ -34,26 +34,27 @@ pub enum ClusterCommand {
 /// restarted cluster cannot verify. Both require the admin token.
 #[derive(Debug, Subcommand)]
 pub enum ConfirmCommand {
-    /// Confirm that no data directory was rolled back to an older copy.
-    #[command(after_help = "Use this when a restarted cluster cannot reach its backup, which it needs to check that \
-        its data directories are up to date. If a data directory was in fact restored from an older copy, the audit \
-        trail splits into two conflicting histories.\n\n\
+    /// Confirm that no node's data was replaced with an older copy.
+    #[command(after_help = "After a restart, the cluster compares the nodes' data directories with the backup to \
+        check that they are up to date. If the backup is unreachable, use this command to continue without the check. \
+        If a data directory was in fact restored from an older copy, the audit trail splits into two conflicting \
+        histories.\n\n\
         Example:\n  nethical cluster confirm disks")]
     Disks(EndpointArgs),
     /// Confirm that the nodes' clocks are correct after a large time jump.
     #[command(
-        after_help = "Use this when the clocks are far ahead of the last timestamp in the log. Log timestamps never \
-        decrease. If you confirm clocks that are running ahead and correct them later, the cluster has to wait \
-        until the clocks catch up.\n\n\
+        after_help = "Use this when the nodes' clocks are far ahead of the last time that the cluster recorded. Check \
+        the clocks first, because the cluster's time never goes backwards. If you confirm a wrong time in the future \
+        and correct the clocks later, the cluster has to wait until the clocks reach that time.\n\n\
         Example:\n  nethical cluster confirm clock"
     )]
     Clock(EndpointArgs),
 }
 
-/// Manage the IP block list that all listeners enforce.
+/// Manage the IP addresses that are blocked from using the cluster.
 #[derive(Debug, Subcommand)]
 pub enum BlockCommand {
-    /// Block an IP address or network until you remove it from the list.
+    /// Block an IP address or network until you unblock it.
     #[command(after_help = "Example:\n  nethical cluster block add 203.0.113.0/24 --reason scans")]
     Add {
         /// IP address, or network in CIDR notation.
@@ -64,7 +65,7 @@ pub enum BlockCommand {
         #[command(flatten)]
         endpoint: EndpointArgs,
     },
-    /// Remove a network from the block list.
+    /// Unblock an IP address or network.
     #[command(after_help = "Example:\n  nethical cluster block remove 203.0.113.0/24")]
     Remove {
         /// Network to unblock, as shown by `nethical cluster block list`.
@@ -72,7 +73,7 @@ pub enum BlockCommand {
         #[command(flatten)]
         endpoint: EndpointArgs,
     },
-    /// List the blocked networks.
+    /// List the blocked IP addresses and networks.
     #[command(after_help = "Example:\n  nethical cluster block list")]
     List(EndpointArgs),
 }
@@ -95,7 +96,11 @@ async fn confirm(command: ConfirmCommand, format: Format) -> anyhow::Result<()> 
     };
     let text = match confirmed.partitions.as_slice() {
         [] => "no partition was waiting for this confirmation; nothing has changed".to_owned(),
-        partitions => format!("these partitions are resuming: {}", numbers(partitions)),
+        partitions => format!(
+            "these partitions were waiting for the confirmation and are resuming: \
+            {}",
+            numbers(partitions)
+        ),
     };
     format.line(&confirmed, &text)
 }

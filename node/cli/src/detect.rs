@@ -12,10 +12,12 @@ mod explain;
 
 /// See `nethical policy detect --help`.
 #[derive(Debug, Args)]
-#[command(after_help = "Runs locally and does not need a cluster. Offsets are character positions in the original \
-    input. The output includes the matched text, unredacted.\n\n\
+#[command(
+    after_help = "Runs locally and does not need a cluster. Each match is shown with its position in the input, \
+    counted in characters. The matched text is printed in full, even if it is a secret.\n\n\
     Examples:\n  nethical policy detect 'call me at 041 123 45 67'\n  \
-    nethical policy detect - -o json < letter.txt")]
+    nethical policy detect - -o json < letter.txt"
+)]
 pub struct DetectArgs {
     /// Text to scan, or `-` to read standard input.
     #[arg(value_name = "TEXT")]

@@ -16,12 +16,14 @@ use crate::when::time;
 /// Kill switch: stop a tenant, tool, session, region or the cluster.
 #[derive(Debug, Subcommand)]
 pub enum HoldCommand {
-    /// Place a hold (kill switch) that stops all actions in its scope.
-    #[command(after_help = "Once all partitions have acknowledged the hold, no node allows any further action that \
-        is submitted in its scope. A hold on a region applies to actions that specify that region. It also applies \
-        to actions without a region if the leader of the agent's partition is in that region.\n\n\
-        If no action was ever submitted in the scope, the command does nothing and exits with 5. Use \
-        --allow-unmatched to place the hold anyway. Exits with 4 if the hold is not acknowledged yet.\n\n\
+    /// Place a hold (kill switch) to stop all matching agent actions.
+    #[command(after_help = "The flags select the hold's scope: the actions that it stops. Once the whole cluster has \
+        confirmed the hold, no node allows any newly submitted action in that scope. A hold on a region applies to \
+        actions that specify that region. It also applies to actions that specify no region, if the node that decides \
+        them (the leader of the agent's partition) is in that region.\n\n\
+        If no matching action was ever submitted, a name may be mistyped, so the command does nothing and exits with \
+        5. Use --allow-unmatched to place the hold anyway. Exits with 4 if part of the cluster has not yet confirmed \
+        that it enforces the hold.\n\n\
         Examples:\n  nethical hold place --tenant bank --session task-17 --reason 'runs wild'\n  \
         nethical hold place --region eu-west-1 --ttl 10m\n  nethical hold place --tenant bank --tool transfer --effect restrict\n  \
         nethical hold place --all --approvers 2 --approver-names ann,ben,cy --reason 'kill switch'")]
@@ -33,22 +35,23 @@ pub enum HoldCommand {
         #[command(flatten)]
         endpoint: EndpointArgs,
     },
-    /// Lift the holds on a scope, such as a tenant or a tool.
-    #[command(after_help = "If the release requires several approvers, each approver runs this command once.\n\n\
-        Exits with 3 if more approvals are needed, and with 5 if there is no hold on the scope.\n\n\
+    /// Lift a hold (kill switch), such as one on a tenant or a tool.
+    #[command(after_help = "If lifting the hold requires several approvers, each approver runs this command once.\n\n\
+        Exits with 3 if more approvals are needed, and with 5 if no hold matches the flags that you gave.\n\n\
         Examples:\n  nethical hold lift --tenant bank --session task-17\n  nethical hold lift --all --approver ann")]
     Lift {
         #[command(flatten)]
         scope: ScopeArgs,
-        /// Name of the person who approves lifting the holds.
+        /// Name of the person who approves lifting the hold (kill switch).
         #[arg(long, env = "NETHICAL_APPROVER", default_value = "", value_name = "NAME")]
         approver: String,
         #[command(flatten)]
         endpoint: EndpointArgs,
     },
-    /// List active holds, including automatic holds and agent quarantines.
-    #[command(after_help = "Queries every partition. Exits with 10 if a partition did not respond. Holds on the \
-        agents of that partition are missing from the list.\n\n\
+    /// List active holds (kill switches) and agent quarantines.
+    #[command(after_help = "The list includes holds that Nethical placed automatically. Exits with 10 if a partition \
+        (a shard of the cluster) did not respond. Holds on the agents in that partition are then missing from the \
+        list.\n\n\
         Examples:\n  nethical hold list\n  nethical hold list --tenant airline -o json")]
     List(PageArgs),
 }
@@ -56,22 +59,23 @@ pub enum HoldCommand {
 /// The flags that select the scope of a hold.
 #[derive(Debug, Args)]
 pub struct ScopeArgs {
-    /// Apply to all actions in the cluster.
+    /// Select the actions of all agents in all tenants.
     #[arg(long, conflicts_with_all = ["tenant", "region"])]
     all: bool,
-    /// Apply to this tenant. Narrow the scope with --cohort, --tool, --session or --region.
+    /// Select the actions of this tenant's agents. To select only some of them, add --cohort,
+    /// --tool, --session or --region.
     #[arg(long)]
     tenant: Option<String>,
-    /// Apply only to the tenant's agents in this cohort (a label for a group of agents).
+    /// Select only the tenant's agents in this cohort (a label for a group of agents).
     #[arg(long, requires = "tenant", group = "part")]
     cohort: Option<String>,
-    /// Apply only to the tenant's actions with this tool or action name.
+    /// Select only the tenant's calls to this tool, or its other actions with this name.
     #[arg(long, requires = "tenant", group = "part")]
     tool: Option<String>,
-    /// Apply only to this session of the tenant.
+    /// Select only the tenant's actions with this session id.
     #[arg(long, requires = "tenant", group = "part")]
     session: Option<String>,
-    /// Apply to this region. Without --tenant, the scope includes all tenants.
+    /// Select the actions in this region. Without --tenant, this covers all tenants.
     #[arg(long, group = "part")]
     region: Option<String>,
 }
@@ -114,7 +118,12 @@ async fn list(args: PageArgs, format: Format) -> anyhow::Result<()> {
     let header = ["HELD", "EFFECT", "SINCE", "UNTIL", "BY", "REASON", "ENFORCED"];
     format.list(&found, &header, found.holds.iter().map(row), "no active holds")?;
     output::print_next_page_hint(found.cursor.as_deref(), format);
-    output::require_answers("partitions", &found.missing_partitions, "holds on their agents are missing")
+    output::require_answers(
+        "partitions",
+        &found.missing_partitions,
+        "holds on the agents of those partitions are \
+        missing from this list",
+    )
 }
 
 fn row(held: &ActiveHoldView) -> [String; 7] {
@@ -136,7 +145,7 @@ fn row(held: &ActiveHoldView) -> [String; 7] {
 
 fn scope_of(args: ScopeArgs) -> anyhow::Result<HoldScope> {
     let ScopeArgs { all, tenant, cohort, tool, session, region } = args;
-    let none = || stop(Exit::Usage, "specify a scope with --all, --tenant or --region");
+    let none = || stop(Exit::Usage, "specify which actions the hold covers with --all, --tenant or --region");
     if all {
         return Ok(HoldScope::All);
     }

@@ -49,14 +49,14 @@ pub mod when;
 pub enum Command {
     /// Submit actions from a JSON Lines file and report the verdicts.
     Submit(submit::SubmitArgs),
-    /// Check that coding agent hooks and their nodes are working.
+    /// Check that coding agents' hooks work and can reach Nethical.
     #[command(after_help = hook::doctor::HELP)]
     Doctor,
     /// Proxy an MCP server and authorize each of its tool calls.
     Guard(guard::GuardArgs),
     /// Run a load test against a cluster and measure latency.
     Load(load::LoadArgs),
-    /// Show the health of nodes and partitions.
+    /// Show the health of the cluster's nodes and partitions (shards).
     Status(status::StatusArgs),
     /// Open the web console in a browser and log in.
     Console(console::ConsoleArgs),
@@ -81,7 +81,7 @@ pub enum Command {
     /// Manage rate limits, budgets and model prices.
     #[command(subcommand)]
     Limit(limit::LimitCommand),
-    /// Test and activate policies; inspect tools and detectors.
+    /// Test and activate policies, import tool schemas and scan text.
     #[command(subcommand)]
     Policy(policy::PolicyCommand),
     /// Show decision counts, spending, SLO status and alarms.
@@ -89,7 +89,7 @@ pub enum Command {
     /// Query, verify and export the audit trail, and create reports.
     #[command(subcommand)]
     Audit(audit::AuditCommand),
-    /// Manage homes, partitions and blocked networks; revert changes.
+    /// Manage data placement and blocked IPs; roll back configuration.
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
     /// Log in and out, and configure SSO (OpenID Connect).
@@ -104,7 +104,7 @@ pub enum AuthCommand {
     /// Add, list and remove SSO identity providers (OIDC issuers).
     #[command(subcommand)]
     Issuer(issuer::IssuerCommand),
-    /// Log in with SSO. Later commands use the stored token.
+    /// Log in with SSO and store the token for later commands.
     Login(login::LoginArgs),
     /// Show the identity, role and permissions of your credential.
     #[command(name = "whoami", after_help = "Example:\n  nethical auth whoami")]

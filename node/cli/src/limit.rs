@@ -20,14 +20,15 @@ use crate::{one_of, price, settle, when};
 #[derive(Debug, Subcommand)]
 pub enum LimitCommand {
     /// Create or replace a rate limit, budget or concurrency limit.
-    #[command(after_help = "An existing limit with the same tenant and id is replaced, but keeps its counters.\n\n\
+    #[command(after_help = "If the tenant already has a limit with this id, it is replaced. The usage counted so far \
+        is kept.\n\n\
         Specify exactly one kind of limit:\n  \
         --rate N --period T [--burst B]    N per period, with bursts of up to B\n  \
         --plan standard|premium            60 or 300 requests per minute\n  \
         --budget N --window T              N per fixed window; T is a duration, day, week or month\n  \
         --rolling N --window T             N in any sliding window of length T\n  \
         --lifetime N                       N in total, never reset\n  \
-        --concurrency N                    N concurrent reservations\n\n\
+        --concurrency N                    N actions in progress at a time\n\n\
         Examples:\n  nethical limit set airline per-agent --rate 60 --period 60s --key agent\n  \
         nethical limit set bank daily-money --budget 12.50 --window 1d --unit usd --key tenant\n  \
         nethical limit set bank people --budget 100 --window month --timezone Asia/Tokyo --key user\n  \
@@ -41,33 +42,35 @@ pub enum LimitCommand {
     /// List the limits of all tenants or of one tenant.
     #[command(after_help = "Examples:\n  nethical limit list\n  nethical limit list --tenant airline -o json")]
     List(TenantArgs),
-    /// Show the usage of a tenant's limits, fullest counters first.
+    /// Show how much of a tenant's limits is used, highest usage first.
     #[command(
-        after_help = "If you specify an agent, the command shows the counters that apply to it. For limits keyed by \
-        cohort, session, tool or region, it uses the values of the agent's last action.\n\n\
-        Exits with 10 if a partition did not respond. The part of a shared limit that is allocated to that \
-        partition is counted as neither used nor remaining.\n\n\
+        after_help = "If you specify an agent, the command shows only the usage that counts against that agent. If a \
+        limit counts separately per cohort, session, tool or region, the agent's last action determines which of them \
+        is shown.\n\n\
+        Exits with 10 if a partition (a shard of the cluster) did not respond. If a limit is divided among \
+        partitions, that partition's share is then shown as neither used nor remaining.\n\n\
         Examples:\n  nethical limit usage airline\n  nethical limit usage airline --id per-agent --limit 100\n  \
         nethical limit usage airline gpt-4o-airline-00"
     )]
     Usage {
         /// Tenant that owns the limits.
         tenant: String,
-        /// Show only the counters that apply to this agent.
+        /// Show only the usage that counts against this agent.
         agent: Option<String>,
-        /// User on whose behalf the agent acts, for limits that are keyed by user.
+        /// User on whose behalf the agent acts, for limits that count separately for each user.
         #[arg(long, requires = "agent")]
         user: Option<String>,
         /// Show only the limit with this id.
         #[arg(long, value_name = "ID")]
         id: Option<String>,
-        /// Number of counters to show per limit, up to 200. Default: 20.
+        /// Number of rows to show per limit, up to 200. A limit has one row for each agent, tool or
+        /// other value that it counts separately. Default: 20.
         #[arg(long, value_name = "N", conflicts_with = "agent")]
         limit: Option<usize>,
         #[command(flatten)]
         endpoint: EndpointArgs,
     },
-    /// Remove a limit and its counters.
+    /// Remove a limit and discard the usage that it has counted.
     #[command(after_help = "Example:\n  nethical limit remove airline per-agent")]
     Remove {
         /// Tenant that owns the limit.
@@ -77,7 +80,7 @@ pub enum LimitCommand {
         #[command(flatten)]
         endpoint: EndpointArgs,
     },
-    /// Report an action's actual usage to settle the cost it reserved.
+    /// Replace an action's reserved cost with what it actually used.
     Settle(Box<settle::SettleArgs>),
     /// List, set and import the model prices that budgets use.
     #[command(subcommand)]
@@ -86,43 +89,47 @@ pub enum LimitCommand {
 
 #[derive(Debug, Args)]
 pub struct SetArgs {
-    /// Tenant that the limit applies to, or '*' for one limit shared by all tenants. A '*' limit
-    /// can count only requests.
+    /// Tenant that the limit applies to, or '*' for one limit shared by all tenants. A limit for
+    /// '*' can count only requests, not tokens or money.
     tenant: String,
-    /// Id of the limit, unique within the tenant.
+    /// Id that you choose for the limit, such as daily-money. It must be unique within the tenant.
     id: String,
     #[command(flatten)]
     kind: KindArgs,
-    /// Period of a rate limit, such as 60, 90s or 5m.
+    /// Period that --rate refers to, such as 60 (seconds), 90s or 5m.
     #[arg(long = "period", value_name = "TIME", default_value = "60", value_parser = when::seconds)]
     period_s: u64,
-    /// Maximum number of units in one burst. Defaults to the rate.
+    /// Maximum amount that a rate limit allows at once after an idle period. Defaults to the value
+    /// of --rate.
     #[arg(long, value_name = "N", conflicts_with_all = ["budget", "rolling", "lifetime", "concurrency"])]
     burst: Option<String>,
-    /// Window length, such as 3600, 1h or 7d; 1d is a UTC day. A budget also accepts day, week or
-    /// month, which are calendar periods in --timezone.
+    /// Time window that --budget or --rolling refers to, such as 3600 (seconds), 1h or 7d; 1d is a
+    /// UTC day. A budget also accepts day, week or month, which are calendar periods in --timezone.
     #[arg(long, value_name = "TIME", default_value = "1d", value_parser = WindowArg::parse)]
     window: WindowArg,
-    /// Time zone of a day, week or month window, such as Asia/Tokyo. Default: UTC.
+    /// Time zone in which a budget's calendar day, week or month begins, such as Asia/Tokyo.
+    /// Default: UTC.
     #[arg(long, value_name = "NAME", default_value = "", requires = "budget")]
     timezone: String,
-    /// Unit to count: requests, or a unit in which actions state their cost, such as tokens.input
-    /// or usd. Amounts in a currency may have decimals.
+    /// What the limit counts: requests, or a cost that actions report, such as tokens.input or usd.
+    /// Amounts in a currency may have decimals.
     #[arg(long, default_value = "requests")]
     unit: String,
-    /// Attributes to count by. Each combination of their values gets a separate counter, such as
-    /// one per agent.
+    /// What to count separately. For example, `agent` gives each agent its own allowance, and
+    /// `agent,tool` gives each agent one allowance per tool.
     #[arg(long, value_enum, value_delimiter = ',', default_values_t = [KeyArg::Agent])]
     key: Vec<KeyArg>,
     /// What happens to an action that exceeds the limit. 'enforce' blocks the action. 'shadow'
-    /// allows it without charging its cost to the limit. 'soft' allows it and charges its cost.
+    /// allows it and does not count it against the limit. 'soft' allows it and counts it.
     #[arg(long, default_value = "enforce", value_parser = one_of(LimitMode::ALL, LimitMode::as_str))]
     mode: LimitMode,
-    /// What happens when an action uses more than it reserved. 'debt' charges the excess to the
-    /// limit, so that later actions have to wait. 'cap' only reports the excess.
+    /// What happens when an action turns out to cost more than the amount that was reserved for it.
+    /// 'debt' charges the excess to the limit, so that later actions have to wait. 'cap' only
+    /// reports the excess.
     #[arg(long, default_value = "debt", value_parser = one_of(Overrun::ALL, Overrun::as_str))]
     overrun: Overrun,
-    /// Number of units to set aside for actions whose `options.priority` is critical.
+    /// Amount of the limit that only critical actions may use (those submitted with
+    /// `options.priority` set to critical).
     #[arg(long, value_name = "N", default_value = "0")]
     reserve: String,
     /// Apply the limit only to this agent.
@@ -146,22 +153,24 @@ pub struct SetArgs {
 #[derive(Debug, Args)]
 #[group(required = true, multiple = false)]
 pub struct KindArgs {
-    /// Rate limit: allow this many units per period.
+    /// Rate limit: allow this many requests (or other --unit) per --period.
     #[arg(long, value_name = "N")]
     rate: Option<String>,
-    /// Use the request rate limit of this predefined plan.
+    /// Use a predefined rate limit: standard allows 60 requests per minute, and premium 300.
     #[arg(long, value_parser = one_of(PLANS, |(name, _)| name).map(|(_, kind)| kind))]
     plan: Option<LimitKind>,
-    /// Budget: allow this many units per fixed or calendar window.
+    /// Budget: allow this many requests (or other --unit) per --window. Usage resets when the next
+    /// window begins.
     #[arg(long, value_name = "N")]
     budget: Option<String>,
-    /// Allow this many units in any sliding window.
+    /// Sliding window: allow this many requests (or other --unit) in any period of length --window.
     #[arg(long, value_name = "N")]
     rolling: Option<String>,
-    /// Allow this many units in total. The counter never resets.
+    /// Allow this many requests (or other --unit) in total. Usage never resets.
     #[arg(long, value_name = "N")]
     lifetime: Option<String>,
-    /// Allow this many concurrent reservations. An action's reservation counts until it is settled.
+    /// Allow this many actions to be in progress at a time. An action counts until its usage is
+    /// reported, for example with `nethical limit settle`.
     #[arg(long, value_name = "N")]
     concurrency: Option<u64>,
 }
@@ -271,8 +280,8 @@ pub async fn run(command: LimitCommand, format: Format) -> anyhow::Result<()> {
             let ack = args.endpoint.call(PutLimit { body: LimitRequest::from(&args.spec()?) }).await?;
             if args.kind.concurrency.is_some() {
                 remark(
-                    "this limit counts only actions with a reservation, such as those from the SDK adapters; it \
-                        does not count actions from hooks or proxies",
+                    "this limit counts only actions with a reservation (a cost declared in advance), such as those \
+                     from the SDK adapters; it does not count actions from hooks or proxies",
                 );
             }
             report(&ack, &format!("limit {}/{}", args.tenant, args.id), format)
@@ -336,7 +345,11 @@ fn print_usage(usage: &[LimitUsage], format: Format) -> anyhow::Result<()> {
     let header = ["LIMIT", "UNIT", "AMOUNT", "SPENT", "RESERVED", "LEFT", "RESETS IN"];
     format.list(&usage, &header, rows, "no limits apply to this tenant")?;
     for entry in usage.iter().filter(|entry| entry.more) {
-        remark(&format!("limit {0} has more counters; see them with --id {0} --limit 200", entry.limit.id));
+        remark(&format!(
+            "limit {0} has more counters than are shown; see them with --id {0} --limit \
+            200",
+            entry.limit.id
+        ));
     }
     Ok(())
 }
@@ -350,7 +363,11 @@ fn require_all(usage: &[LimitUsage]) -> anyhow::Result<()> {
         .filter(|entry| entry.unconfirmed > 0)
         .map(|entry| format!("; for limit {}, the usage of {} units is unknown", entry.limit.id, entry.unconfirmed))
         .collect();
-    let message = format!("partitions {:?} did not respond{unknown}", first.missing_partitions);
+    let message = format!(
+        "the usage shown is incomplete: partitions {:?} did not \
+        respond{unknown}",
+        first.missing_partitions
+    );
     Err(stop(Exit::Unhealthy, message))
 }
 

@@ -57,7 +57,7 @@ const IN_FLIGHT_OPEN: u64 = 1_024;
 /// See `nethical load --help`.
 #[derive(Debug, Args)]
 #[command(after_help = "The test passes (exit code 0) if p95 latency is below 200 ms, p99 latency is below 500 ms, \
-    the achieved rate is within 10 % of the target, and fewer than 1 % of the requests fail.\n\n\
+    the achieved rate is within 10 % of --rps, and fewer than 1 % of the requests fail.\n\n\
     With --rps 0, requests are sent as fast as --in-flight allows, and the rate is not checked.\n\n\
     Examples:\n  nethical load --agents 1000 --rps 500 --duration 60 --out perf_results.csv\n  \
     nethical load --rps 20000 --batch 100 --protocol quic --endpoint http://127.0.0.1:8001 --endpoint http://127.0.0.1:8002\n  \
@@ -66,7 +66,7 @@ pub struct LoadArgs {
     /// Number of simulated agents.
     #[arg(long, default_value_t = 100, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=10_000_000))]
     agents: u64,
-    /// Prefix of the agent names. A number is appended to it.
+    /// Prefix of the simulated agents' names. Each name is this prefix followed by a number.
     #[arg(long, default_value = AGENT_PREFIX, value_name = "TEXT")]
     agent_prefix: String,
     /// Target rate in actions per second, across all agents. With 0, actions are sent as fast as
@@ -76,22 +76,23 @@ pub struct LoadArgs {
     /// Duration of the measurement, such as 60, 90s or 5m.
     #[arg(long, default_value = "60", value_name = "TIME", value_parser = when::seconds_within(1, 86_400))]
     duration: u64,
-    /// Duration of the warm-up, which is excluded from the results.
+    /// How long to send load before the measurement starts. This warm-up is excluded from the
+    /// results.
     #[arg(long, default_value = "0", value_name = "TIME", value_parser = when::seconds_within(0, 3_600))]
     warmup: u64,
     #[command(flatten)]
     target: TargetArgs,
     /// Send all requests to the first endpoint that responds. A failed endpoint is retried after 1
-    /// to 30 seconds. Without this flag, requests first go to all endpoints round-robin, and later
-    /// to the node that leads each agent's partition.
+    /// to 30 seconds. Without this flag, requests go to all endpoints round-robin until the command
+    /// learns which node decides for each agent, and then directly to that node.
     #[arg(long)]
     in_order: bool,
     /// Maximum number of in-flight requests. Further requests are queued, and their time in the
     /// queue counts as latency [default: 1024, or 256 with --rps 0].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=65_536))]
     in_flight: Option<u64>,
-    /// Tenant of the actions. If it does not exist and you are an administrator, it is created
-    /// [default: the API key's tenant, or load-test].
+    /// Tenant that owns the simulated agents. If the tenant does not exist and you are an
+    /// administrator, it is created [default: the API key's tenant, or load-test].
     #[arg(long)]
     tenant: Option<String>,
     /// Random seed. The same seed generates the same actions.
@@ -100,8 +101,8 @@ pub struct LoadArgs {
     /// Write one row per action to this CSV file.
     #[arg(long, value_name = "FILE.csv")]
     out: Option<PathBuf>,
-    /// Write a journal of requests and responses to this file, for use with
-    /// `nethical audit compare`.
+    /// Record all requests and responses in this file, so that `nethical audit compare` can check
+    /// them against the audit trail.
     #[arg(long, value_name = "FILE")]
     journal: Option<PathBuf>,
 }
@@ -296,16 +297,19 @@ impl Run {
 fn missed(latency: &Latency, target_rps: f64, achieved_rps: f64, error_rate: f64) -> Vec<String> {
     let mut missed = Vec::new();
     if latency.p95 >= 200.0 {
-        missed.push(format!("p95 is {:.1} ms, must be below 200 ms", latency.p95));
+        missed.push(format!("p95 latency is {:.1} ms, but must be below 200 ms", latency.p95));
     }
     if latency.p99 >= 500.0 {
-        missed.push(format!("p99 is {:.1} ms, must be below 500 ms", latency.p99));
+        missed.push(format!("p99 latency is {:.1} ms, but must be below 500 ms", latency.p99));
     }
     if target_rps > 0.0 && (achieved_rps - target_rps).abs() > target_rps / 10.0 {
-        missed.push(format!("{achieved_rps:.1} actions/s, must be within 10 % of {target_rps:.1}"));
+        missed.push(format!(
+            "the achieved rate is {achieved_rps:.1} actions/s, but must be within 10 % of \
+            {target_rps:.1}"
+        ));
     }
     if error_rate >= 0.01 {
-        missed.push(format!("{:.2} % of actions failed, must be below 1 %", error_rate * 100.0));
+        missed.push(format!("{:.2} % of actions failed, but fewer than 1 % may fail", error_rate * 100.0));
     }
     missed
 }

@@ -42,37 +42,37 @@ const ELECTION_WAIT: Duration = Duration::from_secs(10);
 /// List, drain and remove members of the cluster.
 #[derive(Debug, Subcommand)]
 pub enum MemberCommand {
-    /// List the cluster's nodes and the partition moves in progress.
-    #[command(after_help = "Exits with 10 if an active member is unreachable.\n\n\
+    /// List the cluster's nodes and any data being moved between them.
+    #[command(after_help = "Exits with 10 if a node in the state `active` is unreachable.\n\n\
         Examples:\n  nethical node list\n  nethical node list --endpoint http://127.0.0.1:8002 -o json")]
     List(EndpointArgs),
-    /// Move leadership off a node so that it can be stopped safely.
-    #[command(after_help = "The node keeps its data. Exits with 3 if a partition could not make decisions without \
-        the node.\n\n\
+    /// Hand a node's work to other nodes so that it can be stopped safely.
+    #[command(after_help = "Other nodes become the leaders of the node's partitions (shards). The node keeps its \
+        data. Exits with 3 if stopping the node would leave a partition unable to make decisions.\n\n\
         Examples:\n  nethical node drain 2 --dry-run\n  nethical node drain 2 --wait")]
     Drain(OrderArgs),
-    /// Let a drained node lead partitions again, or cancel its `leave`.
+    /// Undo `node drain`, or cancel an unfinished `node leave`.
     #[command(after_help = "Example:\n  nethical node undrain 2")]
     Undrain(MemberArgs),
-    /// Decommission a node: move its replicas and remove it permanently.
-    #[command(after_help = "The node deletes its data and keys, and its process exits with code 3. Its id is never \
-        reused. If the node was invited but has not joined, its invitation is cancelled immediately.\n\n\
-        Exits with 3 if the remaining nodes cannot hold all replicas.\n\n\
+    /// Move a node's data to other nodes and remove the node permanently.
+    #[command(after_help = "The node deletes its data and cryptographic keys, and its process exits with code 3. Its \
+        id is never reused. If the node was invited but has not joined, its invitation is cancelled immediately.\n\n\
+        Exits with 3 if the remaining nodes cannot host all replicas of the cluster's data.\n\n\
         Examples:\n  nethical node leave 4 --dry-run\n  nethical node leave 4 --wait")]
     Leave(OrderArgs),
-    /// Decommission a node and move its replicas to a specific node.
+    /// Decommission a node and move its data to a node that you choose.
     #[command(
-        after_help = "The replacement node must already have joined (see `nethical node invite`). It receives those \
-        of the old node's replicas that it does not have yet. If the old node is dead, it remains in the state \
-        `leaving` until you run `nethical node forget`.\n\n\
-        Exits with 3 if a partition would span fewer regions afterwards, or if the nodes cannot hold all \
-        replicas.\n\n\
+        after_help = "The replacement node must already have joined (see `nethical node invite`). It receives a \
+        replica of each of the old node's partitions (shards), unless it already has one. If the old node is dead, it \
+        remains in the state `leaving` until you run `nethical node forget`.\n\n\
+        Exits with 3 if a partition's replicas would end up in fewer regions than before, or if the nodes cannot host \
+        all replicas.\n\n\
         Examples:\n  nethical node replace 2 --with 5 --dry-run\n  nethical node replace 2 --with 5 --wait"
     )]
     Replace {
         #[command(flatten)]
         order: OrderArgs,
-        /// Id of the replacement node, which receives the replicas.
+        /// Id of the replacement node, which takes over the old node's data.
         #[arg(long, value_name = "ID")]
         with: u64,
     },
@@ -80,17 +80,18 @@ pub enum MemberCommand {
     #[command(after_help = "The cluster rebuilds the node's replicas on other nodes and never accepts the node \
         again. Destroy the node's disk first, because the cluster cannot confirm that its data and keys were \
         deleted.\n\n\
-        Exits with 3 if the node is reachable, or if the remaining nodes cannot hold all replicas.\n\n\
+        Exits with 3 if the node is reachable, or if the remaining nodes cannot host all replicas of the cluster's \
+        data.\n\n\
         Example:\n  nethical node forget 2 --wait")]
     Forget(OrderArgs),
     /// List each node's background tasks and their restart counts.
-    #[command(after_help = "The contacted node collects the tasks of all nodes, and reports any nodes that it \
-        cannot reach.\n\n\
+    #[command(after_help = "The node at --endpoint asks all other nodes for their background tasks, and reports any \
+        nodes that it cannot reach.\n\n\
         Example:\n  nethical node tasks")]
     Tasks(EndpointArgs),
     /// Restart a background task on a node.
-    #[command(after_help = "Exits with 3 if the task writes files, because such tasks cannot be interrupted safely, \
-        or if the contacted node cannot reach the target node.\n\n\
+    #[command(after_help = "Exits with 3 if the task writes files, because such tasks cannot be interrupted safely. \
+        Also exits with 3 if the node at --endpoint cannot reach the node that runs the task.\n\n\
         Example:\n  nethical node restart-task 2 rebalance")]
     RestartTask(tasks::RestartArgs),
 }
@@ -99,8 +100,8 @@ pub enum MemberCommand {
 pub struct OrderArgs {
     #[command(flatten)]
     member: MemberArgs,
-    /// Wait until the operation completes, for up to one hour or for --wait=TIME. The operation
-    /// continues in the cluster after a timeout.
+    /// Wait until the operation on the node completes. The timeout is one hour, unless you pass
+    /// --wait=TIME. A timeout does not cancel the operation.
     #[arg(long, value_name = "TIME", num_args = 0..=1, require_equals = true, default_missing_value = "1h",
         value_parser = when::seconds, conflicts_with = "dry_run")]
     wait: Option<u64>,
@@ -108,7 +109,7 @@ pub struct OrderArgs {
 
 #[derive(Debug, Args)]
 pub struct MemberArgs {
-    /// Id of the node.
+    /// Id of the node, as shown by `nethical node list`.
     #[arg(value_name = "ID")]
     id: u64,
     /// Check whether the cluster would accept the operation, without changing anything.
@@ -288,7 +289,10 @@ pub async fn send<O: Operation>(admin: &Admin, operation: O) -> anyhow::Result<O
 fn no_majority(group: &PartitionStatus) -> Option<String> {
     let reached = group.reachable_replicas.len();
     let all = group.replicas.len();
-    let why = format!("only {reached} of {all} control group nodes respond: start the others (see `nethical status`)");
+    let why = format!(
+        "only {reached} of {all} control group nodes respond, but a majority is needed to change the \
+        cluster's configuration: start the others (see `nethical status`)"
+    );
     (group.id == GroupId::CONTROL.0 && all > 0 && reached * 2 <= all).then_some(why)
 }
 

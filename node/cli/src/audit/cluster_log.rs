@@ -60,11 +60,22 @@ async fn read(
 ) -> anyhow::Result<Option<String>> {
     let checkpoint = match keys.open(note) {
         Ok(checkpoint) => checkpoint,
-        Err(error) => return Ok(Some(format!("the cluster log's checkpoint is invalid: {error}"))),
+        Err(error) => {
+            return Ok(Some(format!(
+                "the cluster log's checkpoint (its signed size and root hash) is invalid: \
+            {error}"
+            )));
+        }
     };
     match LogId::of_origin(cluster, &checkpoint.origin) {
         Some(LogId { group: GroupId::CONTROL, era }) => reading.era = era,
-        _ => return Ok(Some(format!("the cluster log's checkpoint has the wrong origin: {}", checkpoint.origin))),
+        _ => {
+            return Ok(Some(format!(
+                "the checkpoint returned for the cluster log belongs to a different log: \
+            {}",
+                checkpoint.origin
+            )));
+        }
     }
     while reading.tree.size() < checkpoint.size {
         let index = reading.tree.size() / TILE_LEAVES;
@@ -74,7 +85,12 @@ async fn read(
         let segments: Vec<&str> = ["log", "cluster"].into_iter().chain(path.split('/')).collect();
         let bytes = admin.request(Method::GET, &segments, &[]).bytes().await?;
         let leaves = unbundle(&bytes).filter(|leaves| leaves.len() as u64 == width);
-        let Some(leaves) = leaves else { return Ok(Some(format!("{path} does not contain {width} leaves"))) };
+        let Some(leaves) = leaves else {
+            return Ok(Some(format!(
+                "the cluster log's data at {path} is malformed or does \
+            not contain the expected {width} records"
+            )));
+        };
         for leaf in leaves {
             if let Err(reason) = reading.claims.add(cluster, leaf, &keys.all, &keys.generations) {
                 return Ok(Some(reason));
@@ -83,5 +99,9 @@ async fn read(
         }
     }
     let differs = reading.tree.root() != checkpoint.root;
-    Ok(differs.then(|| "the Merkle root of the leaves up to this point differs from the signed root".to_owned()))
+    Ok(differs.then(|| {
+        "the audit records up to this point do not match the signed root hash, so they are corrupt or \
+        were altered"
+            .to_owned()
+    }))
 }

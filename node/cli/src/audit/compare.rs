@@ -49,9 +49,8 @@ pub async fn run(journal: &Path, endpoint: &EndpointArgs, format: Format) -> any
     let recorded = own.len();
     let report = Report { ok, sent, acknowledged, recorded, allowed, unacknowledged, violations };
     let text = format!(
-        "{sent} requests sent, {acknowledged} acknowledged, {recorded} recorded \
-         ({unacknowledged} of them without an \
-            acknowledgement)"
+        "{sent} requests sent, {acknowledged} acknowledged, {recorded} recorded in the audit trail ({unacknowledged} \
+         of them without an acknowledgement to the client)"
     );
     format.line(&report, &text)?;
     ensure!(ok, "{}", report.violations.join("; "));
@@ -94,7 +93,10 @@ pub async fn recorded(admin: &Admin) -> anyhow::Result<Vec<DecisionRecord>> {
             return Ok(records);
         }
     }
-    anyhow::bail!("the audit trail has more than {PAGES_MAX} pages of 1,000 entries; compare a shorter run")
+    anyhow::bail!(
+        "cannot compare: the audit trail has more than {PAGES_MAX} pages of 1,000 entries; use the journal \
+        of a shorter load test"
+    )
 }
 
 #[cfg(test)]

@@ -24,11 +24,11 @@ pub struct EraseArgs {
     /// Tenant that owns the records.
     #[arg(long)]
     tenant: String,
-    /// Erase the records of this agent.
+    /// Erase the audit records of the agent with this name.
     #[arg(long)]
     agent: Option<String>,
-    /// Erase the records about this person, identified by the value of `context.data_subject` in
-    /// actions.
+    /// Erase the audit records about this person. Give the value that agents sent in the
+    /// `context.data_subject` field of their actions.
     #[arg(long)]
     person: Option<String>,
     /// Reason for the erasure. It is stored unencrypted, so do not include personal data.
@@ -44,7 +44,7 @@ pub struct EraseArgs {
 
 #[derive(Debug, Args)]
 pub struct ErasuresArgs {
-    /// Show only this erasure.
+    /// Show only the erasure with this id.
     #[arg(value_name = "ID")]
     id: Option<u64>,
     #[command(flatten)]
@@ -79,8 +79,12 @@ pub async fn follow(client: &Admin, mut view: ErasureView, wait_s: u64, format: 
             Err(stop(Exit::Unhealthy, detail))
         }
         "erasing" if wait_s > 0 => {
-            let detail =
-                format!("the records are unreadable; {}; see `nethical audit erasures {}`", progress(&view), view.id);
+            let detail = format!(
+                "the records are unreadable, but the erasure is not complete: {}; see `nethical audit erasures \
+                    {}`",
+                progress(&view),
+                view.id
+            );
             Err(stop(Exit::Unhealthy, detail))
         }
         _ => Ok(()),
@@ -115,7 +119,7 @@ fn awaited(view: &ErasureView) -> String {
 
 fn progress(view: &ErasureView) -> String {
     match view.awaiting.len() {
-        0 => "all keys are destroyed".to_owned(),
-        groups => format!("{groups} partitions have not finished ({})", awaited(view)),
+        0 => "all encryption keys for the erased records are destroyed".to_owned(),
+        groups => format!("{groups} partitions have not finished the erasure ({})", awaited(view)),
     }
 }

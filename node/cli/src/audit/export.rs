@@ -35,17 +35,17 @@ pub mod sheet;
 const PAGE: usize = 500;
 
 /// The description and examples at the end of `nethical audit export --help`.
-pub const EXAMPLES: &str = "Writes the oldest entries first. To resume an export or append new entries, run the \
+pub const EXAMPLES: &str = "Writes the oldest audit records first. To resume an export or append new records, run the \
     command again with the same --out. The progress is saved in FILE.progress or DIR/export.progress. \
     A relative time such as `--since 7d` keeps the value that it had in the first run.\n\n\
-    Parquet is written as a directory of files with about 50,000 entries each. A file appears only when it is \
+    Parquet is written as a directory of files with about 50,000 records each. A file appears only when it is \
     complete.\n\n\
     Examples:\n  nethical audit export --out trail.ndjson\n  \
     nethical audit export --tenant airline --file-format csv --out airline.csv\n  \
     nethical audit export --file-format ocsf --out trail.ocsf\n  \
     nethical audit export --file-format parquet --out trail && duckdb -c \"FROM 'trail/*.parquet'\"";
 
-/// The format of exported entries.
+/// The format of exported audit records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Form {
@@ -53,10 +53,10 @@ pub enum Form {
     Ndjson,
     /// CSV with a header row, escaped so that it is safe to open in a spreadsheet.
     Csv,
-    /// One event per line, in the Open Cybersecurity Schema Framework (OCSF 1.9.0, class API
-    /// Activity).
+    /// One event per line, in the Open Cybersecurity Schema Framework format (OCSF 1.9.0, event
+    /// class "API Activity").
     Ocsf,
-    /// A directory of Parquet files, with one row per entry. Requires --out.
+    /// A directory of Parquet files, with one row per audit record. Requires --out.
     Parquet,
 }
 
@@ -68,11 +68,11 @@ pub struct ExportArgs {
     /// export, that export is resumed.
     #[arg(long, value_name = "FILE|DIR", required_if_eq("file_format", "parquet"))]
     out: Option<PathBuf>,
-    /// Format of the entries.
+    /// File format in which to export the audit records.
     #[arg(long, value_enum, default_value_t = Form::Ndjson)]
     file_format: Form,
-    /// Resume an export to standard output from this cursor. An export with --out saves its own
-    /// cursor, so it does not use this option.
+    /// Resume an earlier export to standard output, from the cursor (position) that it printed. An
+    /// export with --out saves its own position, so it does not use this option.
     #[arg(long, conflicts_with = "out")]
     cursor: Option<String>,
     #[command(flatten)]

@@ -22,8 +22,9 @@ pub mod files;
 /// Interval for polling the progress of a scan.
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 /// The description and examples at the end of `nethical audit fsck --help`.
-pub const EXAMPLES: &str = "Starts a scan of the sealed (completed) audit segment files on all nodes, and waits for \
-    it to finish. Nodes also scan automatically every six hours. They repair corrupt segments from other replicas.\n\n\
+pub const EXAMPLES: &str = "An audit log is stored in files called segments. This command makes every node scan its \
+    completed segments for corruption, and waits for the scan to finish. Nodes also scan automatically every six \
+    hours. A node repairs a corrupt segment from another node's copy.\n\n\
     With --data, checks the files of stopped nodes without changing them. A node can start with corrupt segments, and \
     repairs them once it is running.\n\n\
     Exits with 10 if a running cluster has unrepaired segments or a node does not respond. With --data, exits with 1 \
@@ -35,10 +36,10 @@ pub const EXAMPLES: &str = "Starts a scan of the sealed (completed) audit segmen
 /// See `nethical audit fsck --help`.
 #[derive(Debug, Args)]
 pub struct FsckArgs {
-    /// Check the files below this directory instead of contacting a node.
+    /// Check the audit log files below this directory instead of contacting a node.
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
-    /// Show the latest results without starting a new scan.
+    /// Show the results of the most recent corruption scan, without starting a new one.
     #[arg(long, conflicts_with = "data")]
     status: bool,
     /// How long to wait for the scan, such as 90s or 10m. The scan continues if the wait times out.
@@ -63,7 +64,11 @@ pub async fn run(args: FsckArgs, format: Format) -> anyhow::Result<()> {
         return Ok(());
     }
     output::require_answers("nodes", &found.missing_nodes, "")?;
-    Err(stop(Exit::Unhealthy, "the audit trail has corrupt or missing copies"))
+    Err(stop(
+        Exit::Unhealthy,
+        "the audit trail has corrupt or missing copies on some nodes; run `nethical audit fsck \
+        --status` to follow their repair",
+    ))
 }
 
 /// Starts a scan on all nodes, and waits until every node that responded has finished it.

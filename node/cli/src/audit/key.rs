@@ -18,33 +18,34 @@ use crate::output::{self, Format, or_dash};
 
 pub mod rotate;
 
-/// List and rotate the keys that sign and cosign checkpoints.
+/// List and rotate the keys that sign the audit logs.
 #[derive(Debug, Subcommand)]
 pub enum KeyCommand {
-    /// List the current and earlier public keys.
+    /// List the current and earlier public keys of the audit logs.
     #[command(after_help = "Example:\n  nethical audit key list")]
     List {
         #[command(flatten)]
         endpoint: EndpointArgs,
     },
-    /// Print the public keys in C2SP verifier key format, one per line.
-    #[command(
-        after_help = "Examples:\n  nethical audit key vkey > logs.vkeys\n  nethical audit key vkey --partition 3\n  \
-        nethical audit key vkey --cluster --all\n  nethical audit key vkey --cosigners > nodes.vkeys"
-    )]
+    /// Print the public keys that verify the audit logs, one per line.
+    #[command(after_help = "The keys are printed in the C2SP verifier key (vkey) format.\n\n\
+        Examples:\n  nethical audit key vkey > logs.vkeys\n  nethical audit key vkey --partition 3\n  \
+        nethical audit key vkey --cluster --all\n  nethical audit key vkey --cosigners > nodes.vkeys")]
     Vkey {
-        /// Print only the key of this partition's log.
+        /// Print only the key of the audit log of the partition with this id.
         #[arg(long = "partition", value_name = "PARTITION", conflicts_with = "cosigners")]
         group: Option<u32>,
-        /// Print the key of the cluster log, which contains the checkpoints of all partitions,
-        /// instead of the keys of the partition logs.
+        /// Print the key of the cluster log instead of the keys of the partitions' audit logs. The
+        /// cluster log is an extra log that collects the checkpoints (signed root hashes) of all
+        /// audit logs.
         #[arg(long, conflicts_with_all = ["group", "cosigners"])]
         cluster: bool,
-        /// Print the keys with which nodes cosign checkpoints, instead of the keys of the logs.
+        /// Print the nodes' public keys instead of the audit logs' keys. Each node adds its own
+        /// signature (a cosignature) to a log's signed root hash.
         #[arg(long)]
         cosigners: bool,
-        /// Print the keys of the witnesses (independent parties that cosign the cluster log),
-        /// instead of the keys of the logs.
+        /// Print the witnesses' public keys instead of the audit logs' keys. A witness is an
+        /// independent server that checks and cosigns the audit trail.
         #[arg(long, conflicts_with_all = ["group", "cosigners", "cluster"])]
         witnesses: bool,
         /// Also print the keys that were replaced by rotations, newest first.
@@ -53,7 +54,7 @@ pub enum KeyCommand {
         #[command(flatten)]
         endpoint: EndpointArgs,
     },
-    /// Rotate the cluster's signing key or a node's cosigning key.
+    /// Replace the key with which the cluster or a node signs audit logs.
     #[command(after_help = rotate::EXAMPLES)]
     Rotate(rotate::RotateArgs),
 }
@@ -129,7 +130,10 @@ pub async fn run(command: KeyCommand, format: Format) -> anyhow::Result<()> {
 
 fn remark_on_missing(keys: &VerifierKeys) {
     for node in &keys.missing_nodes {
-        output::remark(&format!("node {node} did not respond, so its cosigning key may be missing"));
+        output::remark(&format!(
+            "node {node} did not respond, so the key with which it cosigns audit checkpoints may \
+            be missing from this list"
+        ));
     }
 }
 
@@ -195,7 +199,7 @@ fn list(keys: &VerifierKeys, format: Format) -> anyhow::Result<()> {
             or_dash(row.until_ns.map(time))
         ]
     });
-    output::print_rows(&header, rows, "this node has no signing key")?;
+    output::print_rows(&header, rows, "this node has no signing key for the audit trail")?;
     keys.signing.iter().filter_map(pending).try_for_each(|line| output::print_line(&line))
 }
 
@@ -209,7 +213,10 @@ fn pending(view: &ClusterKeyView) -> Option<String> {
         "distributing" => format!("is being distributed to the nodes{waits}"),
         "overlapping" => {
             let until = view.until_ns.map_or(String::new(), |until_ns| format!(" until {}", time(until_ns)));
-            format!("still signs alongside the new key{until}; --now ends the overlap")
+            format!(
+                "still signs alongside the new key{until}; to retire it immediately, run `nethical audit key \
+                rotate --now`"
+            )
         }
         "retiring" => format!("no longer signs and is being destroyed{waits}"),
         _ => return None,

@@ -12,37 +12,38 @@ use super::{EndpointArgs, time};
 use crate::output::{self, Exit, Format, stop};
 use crate::when::TimeArg;
 
-/// Manage legal holds, which exempt records from expiry and erasure.
+/// Manage legal holds, which keep records from expiry and erasure.
 #[derive(Debug, Subcommand)]
 pub enum LegalHoldCommand {
-    /// Protect records from expiry and erasure until the hold is lifted.
+    /// Set a legal hold, so audit records cannot expire or be erased.
     #[command(after_help = "Without --agent or --person, the hold covers the whole tenant. A legal hold cannot \
         recover records that were erased, or that expired more than an hour ago.\n\n\
         Exits with 10 if a partition has not applied the hold yet.\n\n\
         Examples:\n  nethical audit legal-hold set --tenant bank --reason 'file 12-345' --by counsel\n  \
         nethical audit legal-hold set --tenant bank --agent assistant-7 --since 2026-01-01 --until 2026-02-01")]
     Set {
-        /// Tenant whose records the hold covers.
+        /// Tenant whose audit records to protect from expiry and erasure.
         #[arg(long)]
         tenant: String,
-        /// Hold only the records of this agent.
+        /// Protect only the audit records of this agent.
         #[arg(long, conflicts_with = "person")]
         agent: Option<String>,
-        /// Hold only the records about this person, identified by the value of
-        /// `context.data_subject` in actions.
+        /// Protect only the audit records about this person. Give the value that agents sent in the
+        /// `context.data_subject` field of their actions.
         #[arg(long)]
         person: Option<String>,
-        /// Hold only records at or after this time: 7d (ago), 2026-01-31, 2026-01-31T09:00,
-        /// yesterday.
+        /// Protect only audit records written at or after this time, such as 7d (seven days ago),
+        /// 2026-01-31, 2026-01-31T09:00 or yesterday.
         #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
         since: Option<TimeArg>,
-        /// Hold only records before this time. Accepts the same formats as --since.
+        /// Protect only audit records written before this time. Accepts the same formats as
+        /// --since.
         #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
         until: Option<TimeArg>,
-        /// Reason for the hold. It is stored unencrypted, so do not include personal data.
+        /// Reason for the legal hold. It is stored unencrypted, so do not include personal data.
         #[arg(long, default_value = "")]
         reason: String,
-        /// Name of the person setting the hold. It is stored unencrypted.
+        /// Name of the person setting the legal hold. It is stored unencrypted.
         #[arg(long, default_value = "", value_name = "NAME")]
         by: String,
         #[command(flatten)]
@@ -54,7 +55,7 @@ pub enum LegalHoldCommand {
         /// Id of the legal hold.
         #[arg(value_name = "ID")]
         id: u64,
-        /// Name of the person lifting the hold. It is stored unencrypted.
+        /// Name of the person lifting the legal hold. It is stored unencrypted.
         #[arg(long, default_value = "", value_name = "NAME")]
         by: String,
         #[command(flatten)]
@@ -63,7 +64,7 @@ pub enum LegalHoldCommand {
     /// List legal holds, newest first, or show a single hold.
     #[command(after_help = "Examples:\n  nethical audit legal-hold list\n  nethical audit legal-hold list 17 -o json")]
     List {
-        /// Show only this legal hold.
+        /// Show only the legal hold with this id.
         #[arg(value_name = "ID")]
         id: Option<u64>,
         /// List only the legal holds of this tenant.
@@ -106,7 +107,7 @@ fn report(view: &LegalHoldView, format: Format) -> anyhow::Result<()> {
     }
     let look = format!("nethical audit legal-hold list {}", view.id);
     let detail = format!(
-        "partitions {:?} have not applied the change yet but will apply it; check progress: {look}",
+        "partitions {:?} have not applied the change to the legal hold yet, but will apply it; check progress: {look}",
         view.awaiting
     );
     Err(stop(Exit::Unhealthy, detail))

@@ -29,13 +29,15 @@ const NANOS: u64 = 1_000_000_000;
 
 #[derive(Debug, Args)]
 pub struct ProveArgs {
-    /// Decision id, such as 3.1.42. Its parts are the partition, the era (which increases with each
-    /// restore from backup) and the record's index in the log.
+    /// Id of the decision, such as 3.1.42, as shown by `nethical audit query`. Its parts are the
+    /// partition, a number that increases with each restore from backup (the era), and the record's
+    /// index in the audit log.
     decision_id: DecisionId,
-    /// Write the proof and the decision's Merkle leaf to this file in C2SP tlog-proof format, for
-    /// `audit verify --proof` and other verifiers. If the proof's checkpoint is already in the
-    /// cluster log (the log of all partitions' checkpoints), a second proof of that fact is written
-    /// to FILE.cluster.
+    /// Save the proof to this file, so that `audit verify --proof` or another verifier can check it
+    /// offline. The file is in C2SP tlog-proof format, and includes the permanent part of the
+    /// decision's audit record. If the cluster log (a log of all audit logs' signed root hashes)
+    /// already contains the root hash that the proof uses, a proof of that is saved to
+    /// FILE.cluster.
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
     #[command(flatten)]
@@ -49,7 +51,12 @@ pub async fn run(args: ProveArgs, format: Format) -> anyhow::Result<()> {
     let view = admin.call(GetReceipt { decision_id: args.decision_id }).await?;
     let keys = admin.call(GetVerifierKeys {}).await?;
     let proven = check_receipt(&view, args.decision_id, &keys);
-    let proven = proven.with_context(|| format!("the receipt of {id} failed verification"))?;
+    let proven = proven.with_context(|| {
+        format!(
+            "the receipt of {id} (the proof that this decision is in the audit \
+        trail) failed verification"
+        )
+    })?;
     if let Some(path) = &args.out {
         save(path, &with_leaf(&view.receipt, STANDARD.decode(&view.leaf)?)?)?;
         if let Some(cluster) = &view.cluster {
@@ -61,8 +68,8 @@ pub async fn run(args: ProveArgs, format: Format) -> anyhow::Result<()> {
     }
     let Proven { leaf_index, tree_size, origin, leaf_hash, hashes, cosignatures, checkpoint, .. } = &proven;
     output::print_line(&format!(
-        "decision {id} is leaf {leaf_index} of {tree_size} in {origin}\nleaf hash {leaf_hash}\n{} sibling hashes lead to \
-         the signed checkpoint:\n\n{}\n",
+        "decision {id} is record {leaf_index} of {tree_size} in audit log {origin}\nleaf hash {leaf_hash}\n{} sibling \
+         hashes lead to the signed checkpoint:\n\n{}\n",
         hashes.len(),
         checkpoint.trim_end()
     ))?;
@@ -70,7 +77,10 @@ pub async fn run(args: ProveArgs, format: Format) -> anyhow::Result<()> {
     output::print_rows(&["STORED DURABLY BY", "AT"], rows, "no replica has cosigned the checkpoint")?;
     match &proven.cluster {
         Some(cluster) => print_cluster(cluster),
-        None => output::print_line("\nthe cluster log does not cover this checkpoint yet"),
+        None => output::print_line(
+            "\nthe cluster log does not cover this checkpoint yet (the cluster log collects the \
+            checkpoints of all partitions)",
+        ),
     }
 }
 
@@ -78,8 +88,8 @@ fn print_cluster(cluster: &ProvenCluster) -> anyhow::Result<()> {
     let ProvenCluster { origin, leaf_index, tree_size, hashes, checkpoint, cosignatures, witness_cosignatures } =
         cluster;
     output::print_line(&format!(
-        "\nthat checkpoint is leaf {leaf_index} of {tree_size} in {origin}\n{} sibling hashes lead to the signed \
-         checkpoint:\n\n{}\n",
+        "\nthat checkpoint is record {leaf_index} of {tree_size} in the cluster log {origin}\n{} sibling hashes lead \
+         to the signed checkpoint:\n\n{}\n",
         hashes.len(),
         checkpoint.trim_end()
     ))?;
@@ -155,7 +165,7 @@ struct ValidCosignature {
 /// Verifies that a receipt's leaf, hashes and signature are consistent, and that the receipt is for
 /// the decision `asked`.
 fn check_receipt(view: &ReceiptView, asked: DecisionId, keys: &VerifierKeys) -> anyhow::Result<Proven> {
-    let leaf = STANDARD.decode(&view.leaf).context("the receipt's leaf is not base64")?;
+    let leaf = STANDARD.decode(&view.leaf).context("the audit record in the receipt is not valid base64")?;
     let known = LogKeys::of(keys)?;
     let proof = Proof::parse(&view.receipt)?;
     // A restore from backup starts a new era, whose checkpoints also cover the restored leaves. The
@@ -165,9 +175,15 @@ fn check_receipt(view: &ReceiptView, asked: DecisionId, keys: &VerifierKeys) -> 
     let origin = later.unwrap_or(asked.log).origin(&keys.cluster);
     ensure!(
         !LeafV1::decode(&leaf).is_ok_and(|leaf| leaf.era != asked.log.era),
-        "the audit leaf and the decision id are from different eras (each restore starts a new era)"
+        "the proof is not for the requested decision: its record and the decision id are from different eras (each \
+         restore from a backup starts a new era)"
     );
-    ensure!(proof.index == asked.leaf_index, "the proof is for leaf {}, not for the requested decision", proof.index);
+    ensure!(
+        proof.index == asked.leaf_index,
+        "the proof is for audit record {}, not for the requested \
+        decision",
+        proof.index
+    );
     let checkpoint = proof.verify(&leaf, &origin, &known.all)?;
     let note = Note::parse(&proof.checkpoint)?;
     let cosignatures = vouched(&note, &keys_of(&keys.all_cosigners())?);
@@ -177,7 +193,7 @@ fn check_receipt(view: &ReceiptView, asked: DecisionId, keys: &VerifierKeys) -> 
     let is_current = Checkpoint::open(&proof.checkpoint, &origin, &known.in_force).is_ok();
     ensure!(
         is_current || cluster.is_some(),
-        "the checkpoint is signed only by a retired key and is not in the cluster log"
+        "the checkpoint cannot be trusted: it is signed only by a retired key and is not in the cluster log"
     );
     Ok(Proven {
         decision_id: asked,
@@ -211,16 +227,18 @@ fn check_cluster(
     keys: &VerifierKeys,
     known: &LogKeys,
 ) -> anyhow::Result<ProvenCluster> {
-    let leaf =
-        ClusterLeaf::open(&keys.cluster, view.leaf.as_bytes(), &known.all).context("invalid cluster log leaf")?;
-    ensure!(leaf.checkpoint == *of, "the cluster log's leaf does not match the receipt's checkpoint");
+    let leaf = ClusterLeaf::open(&keys.cluster, view.leaf.as_bytes(), &known.all).context(
+        "the receipt contains an invalid \
+            cluster log record",
+    )?;
+    ensure!(leaf.checkpoint == *of, "the record in the cluster log does not match the receipt's checkpoint");
     let newest = VerifierKey::parse(&keys.cluster_log).context("invalid verifier key of the cluster log")?;
     let origin = newest.name().to_owned();
     let log = LogId::of_origin(&keys.cluster, &origin).filter(|log| log.group == GroupId::CONTROL);
-    ensure!(log.is_some(), "{origin} is not the origin of a cluster log");
+    ensure!(log.is_some(), "the receipt names {origin} as the cluster log, but that is not the name of a cluster log");
     let proof = Proof::parse(&view.proof).context("invalid cluster log proof")?;
     let signed_by = known.generations.may_have_signed(&of.origin, leaf.key_id, proof.index);
-    signed_by.map_err(|why| anyhow::anyhow!("leaf {} of the cluster log: {why}", proof.index))?;
+    signed_by.map_err(|why| anyhow::anyhow!("record {} of the cluster log is invalid: {why}", proof.index))?;
     let proven = proof.verify(view.leaf.as_bytes(), &origin, &known.in_force);
     let checkpoint = proven.context("invalid cluster log proof")?;
     let note = Note::parse(&proof.checkpoint)?;
@@ -244,7 +262,10 @@ fn with_leaf(proof: &str, leaf: Vec<u8>) -> anyhow::Result<String> {
 /// Verifies a proof with an embedded leaf. Returns the leaf's index, the leaf and the checkpoint.
 fn check_saved(text: &str, keys: &[VerifierKey]) -> anyhow::Result<(u64, Vec<u8>, Checkpoint)> {
     let proof = Proof::parse(text)?;
-    let leaf = proof.extra.clone().context("the file has no leaf; recreate it with `nethical audit prove --out`")?;
+    let leaf = proof.extra.clone().context(
+        "the proof file does not contain the audit record that it proves; recreate \
+        it with `nethical audit prove --out`",
+    )?;
     let origin = Checkpoint::parse_unverified(&proof.checkpoint)?.origin;
     let checkpoint = proof.verify(&leaf, &origin, &renamed(keys, &origin))?;
     Ok((proof.index, leaf, checkpoint))
@@ -254,7 +275,7 @@ fn check_saved(text: &str, keys: &[VerifierKey]) -> anyhow::Result<(u64, Vec<u8>
 pub fn verify_saved(file: &Path, keys: &[VerifierKey], format: Format) -> anyhow::Result<()> {
     let checked = check_saved(&read_within(file, 2 * NOTE_BYTES_MAX)?, keys);
     let (index, leaf, Checkpoint { origin, size, .. }) =
-        checked.with_context(|| format!("{} does not verify", file.display()))?;
+        checked.with_context(|| format!("the proof in {} does not verify", file.display()))?;
     let hash = hex::encode(leaf_hash(&leaf));
     let decoded = LeafV1::decode(&leaf).ok();
     // The proof may be for the cluster log, whose leaves are checkpoints instead of audit entries.
@@ -269,10 +290,7 @@ pub fn verify_saved(file: &Path, keys: &[VerifierKey], format: Format) -> anyhow
     let shown = serde_json::json!({ "origin": origin, "leaf_index": index, "tree_size": size, "leaf_hash": hash });
     format.line(
         &shown,
-        &format!(
-            "the proof is valid: the {what} is leaf {index} of {size} in {origin}\n\
-                                  leaf hash {hash}"
-        ),
+        &format!("the proof is valid: the {what} is record {index} of {size} in audit log {origin}\nleaf hash {hash}"),
     )
 }
 

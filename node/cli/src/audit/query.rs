@@ -31,31 +31,34 @@ const ARGUMENTS_CHARS_MAX: usize = 80;
 /// Command-line filters that select audit entries.
 #[derive(Debug, Clone, Args)]
 pub struct FilterArgs {
-    /// Select only entries of this partition.
+    /// Select only audit records of the partition with this id.
     #[arg(long = "partition", value_name = "PARTITION")]
     group: Option<u32>,
-    /// Select only entries of this home (a set of partitions that is led from one region).
+    /// Select only audit records of this home (a named set of partitions whose leaders run in one
+    /// region).
     #[arg(long, conflicts_with = "group")]
     home: Option<String>,
-    /// Select only entries of this tenant.
+    /// Select only audit records of this tenant.
     #[arg(long)]
     tenant: Option<String>,
-    /// Select only entries of this agent. Requires --tenant.
+    /// Select only audit records of this agent. Requires --tenant.
     #[arg(long, requires = "tenant")]
     agent: Option<String>,
-    /// Select only entries of this session. Requires --tenant.
+    /// Select only audit records of this session (one task of an agent). Requires --tenant.
     #[arg(long, requires = "tenant")]
     session: Option<String>,
-    /// Select only entries with this action name. Requires --tenant.
+    /// Select only audit records of calls to this tool, or of other actions with this name.
+    /// Requires --tenant.
     #[arg(long, requires = "tenant")]
     tool: Option<String>,
-    /// Select entries at or after this time: 7d (ago), 2026-01-31, 2026-01-31T09:00, yesterday.
+    /// Select only audit records written at or after this time, such as 7d (seven days ago),
+    /// 2026-01-31, 2026-01-31T09:00 or yesterday.
     #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
     since: Option<TimeArg>,
-    /// Select entries before this time. Accepts the same formats as --since.
+    /// Select only audit records written before this time. Accepts the same formats as --since.
     #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
     until: Option<TimeArg>,
-    /// Select only this verdict: allow, restrict, escalate, block or terminate.
+    /// Select only decisions with this verdict: allow, restrict, escalate, block or terminate.
     #[arg(long)]
     verdict: Option<String>,
     /// Select only decisions with at least this risk score (0 to 1000).
@@ -64,15 +67,17 @@ pub struct FilterArgs {
     /// Select only decisions with at most this risk score (0 to 1000).
     #[arg(long, value_name = "RISK")]
     risk_max: Option<u16>,
-    /// Select only decisions determined by this rule, alone or together with other rules.
+    /// Select only decisions that this policy rule determined, alone or together with other rules.
     #[arg(long)]
     rule: Option<String>,
-    /// Select only this kind of entry: decision, control, hold-placed, hold-lifted, era-opened,
-    /// reservation-ended, approval-decided, denials-repeated, subjects-erased or notice.
+    /// Select only this kind of audit record: decision, control (a configuration change),
+    /// hold-placed, hold-lifted, era-opened, reservation-ended, approval-decided, denials-repeated,
+    /// subjects-erased or notice.
     #[arg(long)]
     kind: Option<String>,
-    /// Select only entries whose content has all of these search terms. A term is a word (refund),
-    /// a phrase ("in a row") or a prefix (begin*). Text search must be enabled for the tenant.
+    /// Select only audit records whose text has all of these search terms. A term is a word
+    /// (refund), a phrase ("in a row") or a prefix (begin*). Text search must be enabled for the
+    /// tenant.
     #[arg(long, requires = "tenant", value_name = "WORDS")]
     text: Option<String>,
 }
@@ -81,17 +86,20 @@ pub struct FilterArgs {
 pub struct QueryArgs {
     #[command(flatten)]
     filter: FilterArgs,
-    /// Sort order: desc lists the newest entries first, and asc lists the oldest first.
+    /// Sort order: desc lists the newest records first, and asc lists the oldest first.
     #[arg(long, default_value = "desc", value_parser = ["asc", "desc"])]
     order: String,
-    /// Maximum number of entries to print. If data residency requires some homes (sets of
-    /// partitions) to be queried separately, the limit applies to each of those homes separately.
+    /// Maximum number of audit records to print. If some records may not leave their regions (data
+    /// residency), each home (set of partitions) with such records is queried separately and can
+    /// return this many.
     #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u64).range(1..=1_000))]
     limit: u64,
-    /// Continue from this cursor, printed with an earlier page of the same query.
+    /// Print the next page of results. Give the cursor that the same query printed at the end of
+    /// its previous page.
     #[arg(long)]
     cursor: Option<String>,
-    /// Print all pages, up to 100,000 entries. For more, use `nethical audit export`.
+    /// Print all matching audit records instead of one page, up to 100,000. For more, use `nethical
+    /// audit export`.
     #[arg(long)]
     all: bool,
     #[command(flatten)]
@@ -247,7 +255,11 @@ pub fn complete(page: &EntryPage) -> anyhow::Result<()> {
     }
     Err(stop(
         Exit::Unhealthy,
-        format!("no replica of partitions {:?} responded, so their entries are missing", page.missing_partitions),
+        format!(
+            "the results are incomplete: no replica of partitions {:?} responded, so their entries are \
+            missing",
+            page.missing_partitions
+        ),
     ))
 }
 

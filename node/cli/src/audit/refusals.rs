@@ -10,8 +10,9 @@ use crate::output::{self, Format};
 use crate::when::time;
 
 /// The description and examples at the end of `nethical audit refusals --help`.
-pub const EXAMPLES: &str = "A refused request produces no decision, so it is not in the audit trail. Each node keeps \
-    the most recent refusals in memory until it restarts. The content of the requests is not stored.\n\n\
+pub const EXAMPLES: &str = "A request is refused if it fails with an error. Such a request produces no decision, so it \
+    is not in the audit trail. Each node keeps the most recent refusals in memory until it restarts. The content of \
+    the requests is not stored.\n\n\
     Exits with 10 if a node did not respond. That node's refusals are then missing from the list.\n\n\
     Examples:\n  nethical audit refusals --tenant bank\n  \
     nethical audit refusals --limit 500 -o json";
@@ -21,7 +22,7 @@ pub struct RefusalsArgs {
     /// Show only requests of this tenant.
     #[arg(long)]
     tenant: Option<String>,
-    /// Maximum number of rows to print.
+    /// Maximum number of rows to print in the list of refused requests.
     #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u64).range(1..=REFUSALS_PAGE_MAX as u64))]
     limit: u64,
     #[command(flatten)]
@@ -34,7 +35,12 @@ pub async fn run(args: RefusalsArgs, format: Format) -> anyhow::Result<()> {
     let found = args.endpoint.call(ListRefusals { query }).await?;
     let header = ["LAST", "COUNT", "CODE", "ROUTE", "TENANT", "AGENT", "CALLER", "REQUEST", "NODE"];
     format.list(&found, &header, found.refusals.iter().map(row), "no refused calls")?;
-    output::require_answers("nodes", &found.missing_nodes, "their refusals are missing")
+    output::require_answers(
+        "nodes",
+        &found.missing_nodes,
+        "the requests that those nodes refused are missing from \
+        this list",
+    )
 }
 
 fn row(view: &RefusalView) -> [String; 9] {

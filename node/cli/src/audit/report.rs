@@ -23,7 +23,7 @@ const WAIT: Duration = Duration::from_secs(120);
 /// See `nethical audit report --help`.
 #[derive(Debug, Args)]
 #[command(subcommand_negates_reqs = true)]
-#[command(after_help = "The period is extended to whole hours.\n\n\
+#[command(after_help = "The period from --since to --until is extended so that it starts and ends on a full hour.\n\n\
     Examples:\n  nethical audit report --tenant shop --since 2026-11-01 --until 2026-12-01 --out november.html\n  \
     nethical audit report verify november.html --key cluster.vkey")]
 pub struct ReportArgs {
@@ -32,13 +32,15 @@ pub struct ReportArgs {
     /// Tenant to report on.
     #[arg(long, required = true)]
     tenant: Option<String>,
-    /// Report only on this home (a named set of partitions).
+    /// Report only on the audit records in this home (a named set of partitions, usually one per
+    /// region).
     #[arg(long)]
     home: Option<String>,
-    /// Start of the period: a date, an RFC 3339 timestamp, or a duration before now, such as 7d.
+    /// Start of the period that the report covers: a date, an RFC 3339 timestamp, or a duration
+    /// before now, such as 7d.
     #[arg(long, value_name = "TIME", default_value = "30d", allow_hyphen_values = true)]
     since: TimeArg,
-    /// End of the period. Default: now.
+    /// End of the period that the report covers. Default: now.
     #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
     until: Option<TimeArg>,
     /// HTML file to write the report to.
@@ -58,7 +60,8 @@ enum ReportCommand {
         /// Report file to verify.
         #[arg(value_name = "FILE")]
         file: PathBuf,
-        /// Verifier key printed by `nethical audit key vkey`, or a file of such keys.
+        /// Public key with which to check the report's signature. Give a key printed by `nethical
+        /// audit key vkey`, or a file of such keys.
         #[arg(long, value_name = "KEY|FILE")]
         key: String,
     },

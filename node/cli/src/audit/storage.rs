@@ -11,22 +11,23 @@ use crate::connect::endpoint::EndpointArgs;
 use crate::output::{self, Exit, Format, stop};
 
 /// The description and examples at the end of `nethical audit storage --help`.
-pub const EXAMPLES: &str = "Audit records are stored in segment files. Each record has a permanent leaf and an \
-    erasable body. Segments older than audit.warm_after_s move to the warm tier, where their leaves are compressed \
-    together and erased or expired bodies are removed. If a backup is configured (backup.url), segments \
-    older than audit.cold_after_s are removed from the nodes' disks and read from the object store instead. Segments \
-    older than audit.archive_after_s move to the archive tier, which has no text index.\n\n\
-    RATIO is the uncompressed size of the leaves and encrypted bodies divided by the size of their files. PACKED is \
-    the compression ratio of the leaves alone.\n\n\
+pub const EXAMPLES: &str = "Audit records are stored in files called segments, which move to cheaper storage tiers as \
+    they age. Each record has a permanent part (the leaf) and an encrypted part that can be erased (the body). \
+    Segments older than audit.warm_after_s move to the warm tier, where their leaves are compressed together and \
+    erased or expired bodies are removed. If a backup is configured (backup.url), segments older than \
+    audit.cold_after_s are removed from the nodes' disks and read from the object store instead. Segments older than \
+    audit.archive_after_s move to the archive tier, which has no index for text search.\n\n\
+    The RATIO column is the uncompressed size of the leaves and encrypted bodies divided by the size of their files. \
+    The PACKED column is the compression ratio of the leaves alone.\n\n\
     Exits with 10 if a segment could not be moved between tiers or a node does not respond.\n\n\
-    To set a tenant's retention periods, run `nethical tenant put NAME --retention routine=30d,notable=7y`.\n\n\
+    To set how long a tenant's records are kept, run `nethical tenant put NAME --retention routine=30d,notable=7y`.\n\n\
     Examples:\n  nethical audit storage\n  \
     nethical audit storage --tenant bank";
 
 #[derive(Debug, Args)]
 pub struct StorageArgs {
-    /// Show this tenant's retention periods and legal holds instead of the sizes of the storage
-    /// tiers.
+    /// Show how long this tenant's audit records are kept, and its legal holds, instead of the size
+    /// of the stored records.
     #[arg(long)]
     tenant: Option<String>,
     #[command(flatten)]
@@ -62,7 +63,7 @@ async fn show_tiers(endpoint: EndpointArgs, format: Format) -> anyhow::Result<()
     output::require_answers("nodes", &found.missing_nodes, "")?;
     if !found.failed.is_empty() {
         let message = format!(
-            "{} segment moves between storage tiers failed; the nodes retry them automatically",
+            "{} audit segment files could not be moved to another storage tier; the nodes retry automatically",
             found.failed.len()
         );
         return Err(stop(Exit::Unhealthy, message));
@@ -75,11 +76,19 @@ fn print(found: &TierList) -> anyhow::Result<()> {
     let rows = found.tiers.iter().map(row_of);
     output::print_rows(&header, rows, "no nodes")?;
     if found.moves_in_progress > 0 {
-        output::print_line(&format!("{} segments are being moved", found.moves_in_progress))?;
+        output::print_line(&format!(
+            "{} audit segment files are being moved to another storage \
+            tier",
+            found.moves_in_progress
+        ))?;
     }
     if !found.kept_on_nodes.is_empty() {
-        let why = "no backup store is in a region that their home's data residency allows";
-        output::print_line(&format!("segments of partitions {:?} stay on the nodes: {why}", found.kept_on_nodes))?;
+        let why = "no backup store is in a region where their data may be stored (data residency)";
+        output::print_line(&format!(
+            "old audit segments of partitions {:?} stay on the nodes instead of moving to the \
+            backup: {why}",
+            found.kept_on_nodes
+        ))?;
     }
     let header = ["NODE", "PARTITION", "FROM ENTRY", "MOVE ERROR"];
     let rows = found.failed.iter().map(|failed| row![failed.node, failed.group, failed.first, failed.reason]);

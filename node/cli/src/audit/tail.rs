@@ -27,9 +27,9 @@ use line::Printer;
 use sse::ReadError;
 
 /// The description and examples at the end of `nethical audit tail --help`.
-pub const EXAMPLES: &str = "Prints entries recorded from now on. Use --since to start earlier, or --cursor to resume \
-    an earlier run. Press Ctrl-C to stop and print the cursor.\n\n\
-    If the connection is lost, the command reconnects without skipping or repeating entries.\n\n\
+pub const EXAMPLES: &str = "Prints the audit records that are written from now on. Use --since to start earlier, or \
+    --cursor to resume an earlier run. Press Ctrl-C to stop. The command then prints the value to pass to --cursor.\n\n\
+    If the connection is lost, the command reconnects without skipping or repeating records.\n\n\
     Examples:\n  nethical audit tail\n  \
     nethical audit tail --tenant airline --verdict block\n  \
     nethical audit tail --since 1h -o json | jq -c .decision.reasons\n  \
@@ -48,8 +48,8 @@ const WAIT_MAX: Duration = Duration::from_secs(10);
 pub struct TailArgs {
     #[command(flatten)]
     filter: FilterArgs,
-    /// Continue from this cursor, printed by an earlier `audit tail` or `audit query --order asc`
-    /// with the same filters.
+    /// Continue where an earlier `audit tail` or `audit query --order asc` with the same filters
+    /// stopped. Give the cursor that it printed.
     #[arg(long)]
     cursor: Option<String>,
     #[command(flatten)]
@@ -99,7 +99,7 @@ impl Tail {
         loop {
             let why = match self.open().await {
                 Ok(stream) => {
-                    output::remark(&format!("following at {}", self.admin.address()));
+                    output::remark(&format!("following the audit trail at {}", self.admin.address()));
                     wait = WAIT_MIN;
                     has_begun = true;
                     match self.read(stream).await? {
@@ -177,8 +177,12 @@ struct Incomplete {
 fn incomplete(data: &str) -> String {
     let Incomplete { mut groups, remote_homes } = serde_json::from_str(data).unwrap_or_default();
     groups.retain(|group| !remote_homes.iter().any(|home| home.partitions.contains(group)));
-    let left_out =
-        |RemoteHome { home, .. }| format!("this node may not read the records of home {home}; use --home {home}");
+    let left_out = |RemoteHome { home, .. }| {
+        format!(
+            "this node may not read the records of home {home} (a set of partitions); to \
+            follow them, use --home {home}"
+        )
+    };
     let mut lines: Vec<String> = remote_homes.into_iter().map(left_out).collect();
     if !groups.is_empty() {
         lines.push(format!("partitions {groups:?} are unreachable; their entries will follow when they recover"));
@@ -214,6 +218,9 @@ mod tests {
         assert!(incomplete(r#"{"partitions":[3,7]}"#).contains("[3, 7]"));
         assert_eq!(incomplete(r#"{"partitions":[]}"#), "all partitions are reachable again");
         let remote = r#"{"partitions":[3],"remote_homes":[{"home":"eu","partitions":[3],"endpoints":[]}]}"#;
-        assert_eq!(incomplete(remote), "this node may not read the records of home eu; use --home eu");
+        assert_eq!(
+            incomplete(remote),
+            "this node may not read the records of home eu (a set of partitions); to follow them, use --home eu"
+        );
     }
 }

@@ -84,10 +84,19 @@ async fn verify_log(admin: &Admin, log: &mut Log, keys: &LogKeys) -> anyhow::Res
     let note = admin.request(reqwest::Method::GET, &["v1", "audit", "checkpoint", &name], &[]).text().await?;
     let checkpoint = match keys.open(&note) {
         Ok(checkpoint) => checkpoint,
-        Err(error) => return Ok(Some(format!("the checkpoint is invalid: {error}"))),
+        Err(error) => {
+            return Ok(Some(format!(
+                "the log's checkpoint (its signed size and root hash) is invalid: \
+            {error}"
+            )));
+        }
     };
     let Some((_, era)) = log_of(&checkpoint.origin).filter(|(group, _)| *group == log.group) else {
-        return Ok(Some(format!("the checkpoint has the wrong origin: {}", checkpoint.origin)));
+        return Ok(Some(format!(
+            "the checkpoint returned for this log belongs to a different log: \
+            {}",
+            checkpoint.origin
+        )));
     };
     let mut most = PAGE_LEAVES;
     while log.entries < checkpoint.size {
@@ -109,7 +118,10 @@ async fn verify_log(admin: &Admin, log: &mut Log, keys: &LogKeys) -> anyhow::Res
         if page.from != log.entries || page.leaves.is_empty() || page.leaves.len() as u64 > count {
             let leaves = page.leaves.len();
             let from = page.from;
-            return Ok(Some(format!("requested {count} leaves, received {leaves} starting at leaf {from}")));
+            return Ok(Some(format!(
+                "the node returned the wrong audit records: requested {count}, received {leaves} \
+                starting at record {from}"
+            )));
         }
         for (position, leaf) in page.leaves.iter().enumerate() {
             if let Err(reason) = log.append(leaf, page.bodies.get(position)) {
@@ -118,17 +130,26 @@ async fn verify_log(admin: &Admin, log: &mut Log, keys: &LogKeys) -> anyhow::Res
         }
     }
     if log.eras.current() != era {
-        return Ok(Some(format!("the checkpoint has the wrong origin: {}", checkpoint.origin)));
+        return Ok(Some(format!(
+            "the checkpoint returned for this log belongs to a different log: \
+            {}",
+            checkpoint.origin
+        )));
     }
     if let Some((_, claim)) = log.claims.front() {
         let reason = format!(
-            "leaf {} of the cluster log is a checkpoint for {} leaves, but this log is shorter",
+            "audit records are missing: record {} of the cluster log says that this log had {} records, but this log \
+             is shorter",
             claim.index, claim.size
         );
         return Ok(Some(reason));
     }
     let differs = log.tree.root() != checkpoint.root;
-    Ok(differs.then(|| "the Merkle root of the leaves up to this point differs from the signed root".to_owned()))
+    Ok(differs.then(|| {
+        "the audit records up to this point do not match the signed root hash, so they are corrupt or \
+        were altered"
+            .to_owned()
+    }))
 }
 
 /// The state of a log during verification.
@@ -158,10 +179,14 @@ impl Log {
     }
 
     fn append(&mut self, leaf: &str, stored: Option<&String>) -> Result<(), String> {
-        let bytes = STANDARD.decode(leaf).map_err(|_| "the leaf is not valid base64".to_owned())?;
-        let decoded = LeafV1::decode(&bytes).map_err(|error| format!("malformed leaf: {error}"))?;
+        let bytes = STANDARD.decode(leaf).map_err(|_| "the audit record is not valid base64".to_owned())?;
+        let decoded = LeafV1::decode(&bytes).map_err(|error| format!("malformed audit record: {error}"))?;
         if (decoded.group, decoded.leaf_index) != (self.group, self.entries) {
-            return Err(format!("found leaf {} of partition {} at this position", decoded.leaf_index, decoded.group));
+            return Err(format!(
+                "the wrong audit record is at this position: found record {} of partition \
+                {}",
+                decoded.leaf_index, decoded.group
+            ));
         }
         self.eras.admit(&decoded, &self.tree)?;
         while self.claims.front().is_some_and(|(era, _)| *era < decoded.era) {
@@ -203,7 +228,7 @@ mod tests {
     fn a_leaf_with_the_wrong_index_or_partition_is_reported() {
         let mut log = Log::new(3);
         log.append(&leaf(3, 0), None).expect("the first leaf");
-        assert!(log.append(&leaf(3, 2), None).expect_err("a hole").contains("leaf 2"));
+        assert!(log.append(&leaf(3, 2), None).expect_err("a hole").contains("record 2"));
         assert!(log.append(&leaf(4, 1), None).expect_err("a stranger").contains("partition 4"));
         assert!(log.append("AAAA", None).is_err() && log.append("?", None).is_err());
         assert_eq!(log.entries, 1);

@@ -41,15 +41,16 @@ const READ_TIMEOUT: Duration = Duration::from_secs(10);
 /// See `nethical audit witness --help`.
 #[derive(Debug, Args)]
 pub struct WitnessArgs {
-    /// Address to listen on.
+    /// IP address and port on which the witness accepts requests from the cluster.
     #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:8700")]
     listen: SocketAddr,
-    /// Directory for the witness's key and its last signed checkpoints. If this directory is lost,
-    /// you must replace the witness with a new one.
+    /// Directory in which the witness stores its private key and the latest checkpoint (size and
+    /// root hash) that it has signed for each log. If this directory is lost, you must replace the
+    /// witness with a new one.
     #[arg(long, value_name = "DIR")]
     data: PathBuf,
-    /// Public key of a log whose checkpoints to cosign, as printed by
-    /// `nethical audit key vkey --cluster`. May be repeated.
+    /// Public key of a log that the witness should check and cosign, as printed by `nethical audit
+    /// key vkey --cluster`. May be repeated.
     #[arg(long, value_name = "VKEY", required_unless_present = "print_key")]
     log: Vec<String>,
     /// Name of the witness, which appears in its signatures. It can only be set on the first start.
@@ -71,7 +72,7 @@ pub async fn run(args: WitnessArgs) -> anyhow::Result<()> {
     let keys = args.log.iter().map(|vkey| log_key(vkey)).collect::<anyhow::Result<Vec<_>>>()?;
     let state = Arc::new(WitnessState::open(directory, cosigner, keys)?);
     let listener = TcpListener::bind(args.listen).await.with_context(|| format!("listening on {}", args.listen))?;
-    output::remark(&format!("witness on http://{}", listener.local_addr()?));
+    output::remark(&format!("the audit witness is listening on http://{}", listener.local_addr()?));
     let (failed, mut failure) = mpsc::channel::<String>(1);
     let served = serve(listener, CONNECTIONS_MAX, move |request| answer(request, state.clone(), failed.clone()));
     tokio::select! {
@@ -85,7 +86,13 @@ fn log_key(vkey: &str) -> anyhow::Result<VerifierKey> {
     let key = VerifierKey::parse(vkey).map_err(|error| stop(Exit::Usage, format!("--log {vkey}: {error}")))?;
     match key.kind() {
         KeyKind::Log => Ok(key),
-        KeyKind::Cosigner => Err(stop(Exit::Usage, format!("--log {vkey}: expected a log key, got a cosigner key"))),
+        KeyKind::Cosigner => Err(stop(
+            Exit::Usage,
+            format!(
+                "--log {vkey}: this is a cosigner's key, but --log needs \
+            the key of an audit log; get it from `nethical audit key vkey`"
+            ),
+        )),
     }
 }
 

@@ -23,8 +23,8 @@ mod grant;
 #[derive(Debug, Subcommand)]
 pub enum IssuerCommand {
     /// Add an SSO identity provider (OIDC issuer), or replace its settings.
-    #[command(after_help = "Grants map token claims to roles. They are checked in order; the first match \
-        applies:\n  \
+    #[command(after_help = "Each --grant gives a Nethical role to callers whose SSO token has certain claims. The \
+        first matching grant applies. The syntax is:\n  \
         ROLE [of TENANT] [for AGENT,...] if CLAIM=VALUE [and CLAIM=VALUE]...\n\n\
         ROLE is a role listed in `nethical key create --help`, or `nobody` to refuse the token. `*` matches any \
         text. `{claim}` takes the tenant or agent name from a claim of the token. `/a/b` refers to claim b nested \
@@ -36,14 +36,15 @@ pub enum IssuerCommand {
         nethical auth issuer put k8s --url https://kubernetes.default.svc --audience nethical --jwks keys.json \\\n    \
         --grant 'agent of {/kubernetes.io/namespace} for {sub} if sub=system:serviceaccount:*'")]
     Put(Box<PutArgs>),
-    /// List identity providers with their role grants and key status.
+    /// List identity providers with their roles and signing key status.
     #[command(after_help = "Example:\n  nethical auth issuer list")]
     List(EndpointArgs),
     /// Remove an identity provider and stop accepting its tokens.
-    #[command(after_help = "Once the removal is acknowledged, no node accepts the provider's tokens. API keys that \
-        were created with those tokens are revoked too, as are all keys derived from them. The command lists the \
-        revoked keys.\n\n\
-        Exits with 4 if some node may still accept one of these credentials.\n\n\
+    #[command(after_help = "Once the whole cluster has confirmed the removal, no node accepts the provider's tokens. \
+        API keys that were created with those tokens are revoked too, as are any API keys that those keys created in \
+        turn. The command lists the revoked keys.\n\n\
+        Exits with 4 if a node has not confirmed the removal, and so may still accept the tokens or the revoked API \
+        keys.\n\n\
         Example:\n  nethical auth issuer remove corp")]
     Remove {
         /// Short name of the identity provider.
@@ -58,28 +59,29 @@ pub enum IssuerCommand {
 
 #[derive(Debug, Args)]
 pub struct PutArgs {
-    /// Short name of the identity provider. Callers who log in through this provider get ids that
-    /// start with this name.
+    /// Short name of the identity provider. You choose it. It becomes the prefix of the id of each
+    /// user who logs in through this provider.
     name: String,
     /// Issuer URL. It must exactly match the `iss` claim of the provider's tokens.
     #[arg(long)]
     url: String,
-    /// Accepted audience (`aud` claim). May be repeated; a token must contain at least one of the
-    /// values.
+    /// Audience (`aud` claim) that the provider's tokens must be issued for. May be repeated; a
+    /// token must contain at least one of the values.
     #[arg(long, required = true, value_name = "NAME")]
     audience: Vec<String>,
-    /// Role to grant to tokens with matching claims. May be repeated; the first matching grant
-    /// applies.
+    /// Rule that gives a role to tokens with certain claims, such as 'cluster-admin if
+    /// groups=platform'. May be repeated; the first matching grant applies.
     #[arg(long = "grant", value_parser = grant::parse, value_name = "GRANT")]
     grants: Vec<Grant>,
-    /// Claim that identifies the caller in audit records. Choose a claim that users cannot change.
+    /// Token claim whose value identifies the caller in audit records. Choose a claim that users
+    /// cannot change.
     #[arg(long, value_name = "CLAIM", default_value = "sub")]
     name_claim: String,
     /// OAuth client id that `nethical auth login` uses.
     #[arg(long, value_name = "ID")]
     client_id: Option<String>,
-    /// Additional client (`azp` claim) whose tokens are accepted; `*` matches any text. May be
-    /// repeated.
+    /// Also accept tokens that were issued to this OAuth client (the `azp` claim); `*` matches any
+    /// text. May be repeated.
     #[arg(long = "authorized-party", value_name = "ID")]
     authorized_parties: Vec<String>,
     /// Refuse tokens whose lifetime is longer than this, such as 1h. Default: 1d.
@@ -156,5 +158,9 @@ pub fn shown(me: &WhoAmI) -> String {
     let may = me.permissions.iter().map(|permission| permission.as_str()).join(", ");
     let until = me.until_ns.map(|until_ns| format!("\nexpires {}", when::time(until_ns))).unwrap_or_default();
     let role = role_word(me.role);
-    format!("{}: {role} of {of}{agents}\npermissions: {may}\nrecorded as {}{until}", me.name, me.credential)
+    format!(
+        "{}: {role} of {of}{agents}\npermissions: {may}\nrecorded as {} in the audit \
+        trail{until}",
+        me.name, me.credential
+    )
 }

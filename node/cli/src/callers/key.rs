@@ -17,7 +17,7 @@ use crate::{one_of, when};
 pub enum KeyCommand {
     /// Create an API key and print it. The key is shown only once.
     #[command(after_help = "Roles:\n  \
-        agent         an agent that submits its own actions; its claims about itself are not trusted\n  \
+        agent         an agent that submits its own actions; what it reports about itself is not trusted\n  \
         gateway       a proxy, hook or agent framework that submits actions on behalf of agents\n  \
         auditor       reads the audit trail\n  \
         operator      quarantines and releases agents, approves and denies actions\n  \
@@ -29,7 +29,7 @@ pub enum KeyCommand {
         nethical key create ann --role operator --tenant airline\n  \
         nethical key create gateway --role gateway --tenant airline --certificate spiffe://example.org/gateway")]
     Create(CreateArgs),
-    /// List active credentials. The API keys themselves are not shown.
+    /// List valid API keys and certificates, without their secrets.
     #[command(after_help = "Example:\n  nethical key list --tenant airline")]
     List(TenantArgs),
     /// Replace an API key with a new key that has the same permissions.
@@ -37,7 +37,7 @@ pub enum KeyCommand {
         immediately.\n\n\
         Example:\n  nethical key rotate 4f1c9a27d0e3 --overlap 1h")]
     Rotate {
-        /// Id of the credential to replace.
+        /// Id of the API key to replace, as shown by `nethical key list`.
         id: String,
         /// How long the old key remains valid, such as 1h.
         #[arg(long, value_parser = when::seconds, value_name = "TIME")]
@@ -45,16 +45,18 @@ pub enum KeyCommand {
         #[command(flatten)]
         endpoint: EndpointArgs,
     },
-    /// Revoke an API key and all credentials derived from it.
-    #[command(after_help = "Keys that were created or rotated with this credential are revoked too, as are all keys \
-        derived from them. The command lists the revoked keys. Once the revocation is acknowledged, no node accepts \
-        any of them.\n\n\
-        Exits with 4 if some node may still accept one of these credentials.\n\n\
-        Examples:\n  nethical key revoke 4f1c9a27d0e3\n  nethical key revoke 4f1c9a27d0e3 --keep-children")]
+    /// Revoke an API key and all credentials that were created with it.
+    #[command(
+        after_help = "If the API key was used to create or rotate other API keys, those are revoked too, as are \
+        any keys that they created in turn. The command lists the revoked keys. Once the whole cluster has confirmed \
+        the revocation, no node accepts any of them.\n\n\
+        Exits with 4 if a node has not confirmed the revocation, and so may still accept a revoked API key.\n\n\
+        Examples:\n  nethical key revoke 4f1c9a27d0e3\n  nethical key revoke 4f1c9a27d0e3 --keep-children"
+    )]
     Revoke {
-        /// Id of the credential to revoke.
+        /// Id of the API key or certificate to revoke, as shown by `nethical key list`.
         id: String,
-        /// Do not revoke the credentials that were created with this credential.
+        /// Revoke only this API key, and keep the credentials that it was used to create.
         #[arg(long)]
         keep_children: bool,
         #[command(flatten)]
@@ -69,27 +71,29 @@ pub struct CreateArgs {
     /// Role (RBAC), which determines the permissions of the credential.
     #[arg(long, value_parser = one_of(ROLES, role_word))]
     role: Role,
-    /// Tenant that the credential is limited to. If omitted, it is valid for all tenants.
+    /// Tenant that the credential is limited to. Required with the roles agent and tenant-admin,
+    /// and not allowed with cluster-admin. If omitted, the credential is valid for all tenants.
     #[arg(long)]
     tenant: Option<String>,
     /// Agent that the credential may submit actions for; `*` matches any text. May be repeated.
-    /// Default: all agents of the tenant.
+    /// Required with --role agent. Optional with --role gateway, which by default may act for all
+    /// agents of the tenant. Not allowed with other roles.
     #[arg(long = "agent", value_name = "NAME")]
     agents: Vec<String>,
-    /// Approver group that the credential's owner belongs to, as named by `@approvers` in a policy.
-    /// May be repeated.
+    /// Add the credential's owner to this group of approvers. A policy rule names the groups that
+    /// may approve an action in its `@approvers` annotation. May be repeated.
     #[arg(long = "group", value_name = "NAME")]
     groups: Vec<String>,
-    /// Assign the agents given by --agent to this home (a set of partitions that is led from one
-    /// region). The assignment is permanent, and applies regardless of which credential submits
-    /// their actions.
+    /// Assign the agents given by --agent to this home, which determines the region where their
+    /// actions are decided (see `nethical cluster home list`). The assignment is permanent, and
+    /// also applies when the agents use another credential.
     #[arg(long, value_name = "HOME")]
     home: Option<String>,
     /// Time until the credential expires, such as 30d. Default: never.
     #[arg(long, value_parser = when::seconds, value_name = "TIME")]
     ttl: Option<u64>,
-    /// Authenticate with the client certificate (mTLS) that has this URI or DNS name, instead of an
-    /// API key.
+    /// Instead of creating an API key, give the role to callers whose client certificate (mTLS) has
+    /// this URI or DNS name.
     #[arg(long, value_name = "NAME")]
     certificate: Option<String>,
     #[command(flatten)]

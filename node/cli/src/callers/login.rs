@@ -21,10 +21,11 @@ mod flow;
     command prints a code for you to enter on another device.\n\n\
     Examples:\n  nethical auth login --endpoint https://n1.example.org:8000\n  nethical auth login --device")]
 pub struct LoginArgs {
-    /// Short name of the identity provider. Required if the cluster has more than one.
+    /// SSO identity provider to log in with, by the name that it has in the cluster. Required if
+    /// the cluster has more than one.
     #[arg(long, value_name = "NAME")]
     issuer: Option<String>,
-    /// Print a code to enter on another device instead of opening a browser.
+    /// Do not open a browser. Print a code with which you can log in on another device.
     #[arg(long)]
     device: bool,
     /// OAuth scope to request. May be repeated. Default: the usual OpenID Connect scopes that the
@@ -64,7 +65,13 @@ fn chosen(offers: Vec<LoginProvider>, name: Option<&str>) -> anyhow::Result<Logi
             let hint = "run `nethical auth issuer put NAME … --client-id ID`, or pass an API key with --token";
             Err(stop(Exit::Refused, format!("SSO login is not configured for this cluster: {hint}")))
         }
-        _ => Err(stop(Exit::Usage, format!("choose an issuer with --issuer: {names}"))),
+        _ => Err(stop(
+            Exit::Usage,
+            format!(
+                "this cluster has several identity providers; choose an issuer with \
+            --issuer: {names}"
+            ),
+        )),
     }
 }
 

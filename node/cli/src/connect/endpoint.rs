@@ -16,9 +16,9 @@ const ENDPOINT_DEFAULT: &str = "local";
 /// The endpoint and credential flags of administrative commands.
 #[derive(Debug, Clone, Args)]
 pub struct EndpointArgs {
-    /// HTTP endpoint of any node. For https://, set $NETHICAL_CA to the CA certificate file.
-    /// `local` selects the `nethical dev` cluster if it is running, or else the node that
-    /// `nethical hook install` started.
+    /// URL of the HTTP API of any node in the cluster. For https://, set $NETHICAL_CA to the CA
+    /// certificate file. The value `local` connects to the `nethical dev` cluster if it is running,
+    /// and otherwise to the node that `nethical hook install` started.
     #[arg(long, env = ENDPOINT_VARIABLE, default_value = ENDPOINT_DEFAULT, value_name = "URL")]
     pub endpoint: String,
     /// API key (`nth_…`) or admin token.
@@ -42,7 +42,7 @@ pub struct PageArgs {
     /// Show only results for this tenant.
     #[arg(long)]
     pub tenant: Option<String>,
-    /// Fetch the next page, using the cursor printed after the previous page.
+    /// Continue a long list. Pass the cursor that was printed after the previous page of results.
     #[arg(long)]
     pub cursor: Option<String>,
     /// Maximum number of rows to list.

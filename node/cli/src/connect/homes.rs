@@ -79,7 +79,14 @@ pub async fn page_of_all<P: Page, F: Future<Output = anyhow::Result<P>>>(
 /// Returns a home's response, or prints the error and returns `None`, so that the caller can still
 /// show the other homes.
 pub fn answer_of<T>(home: &str, answer: anyhow::Result<T>) -> Option<T> {
-    answer.inspect_err(|error| remark(&format!("results from home {home} are missing: {error:#}"))).ok()
+    answer
+        .inspect_err(|error| {
+            remark(&format!(
+                "results from home {home} (a set of partitions) are missing, because \
+        querying it failed: {error:#}"
+            ))
+        })
+        .ok()
 }
 
 /// Appends `page` to `all` and stores its cursor in `next`. Returns the remote homes that the page

@@ -159,7 +159,12 @@ pub async fn stored_credential(server: &str, change: Option<&str>) -> Option<Str
         remark(&format!("this command was started by a coding agent ({sign}); only a person may make this change"));
         return None;
     }
-    if needs_confirmation && !person::confirms(&format!("{change} affects your coding agents' rules. Continue?")) {
+    if needs_confirmation
+        && !person::confirms(&format!(
+            "{change} affects the rules that apply to your coding agents. \
+        Continue?"
+        ))
+    {
         remark("this change must be confirmed interactively in a terminal");
         return None;
     }

@@ -56,17 +56,17 @@ pub type Actions<'a> = BTreeMap<&'a str, u64>;
 /// The protocol used to submit actions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Protocol {
-    /// Use the node's HTTP listener.
+    /// Submit actions over HTTP or HTTPS.
     Http,
-    /// Use the node's QUIC listener.
+    /// Submit actions over QUIC.
     Quic,
 }
 
 /// The flags that select where and how actions are submitted.
 #[derive(Debug, Clone, Args)]
 pub struct TargetArgs {
-    /// Endpoints to use, in order of preference: http://…, https://… or quic://host:port. May be
-    /// repeated.
+    /// URLs of the nodes to connect to, in order of preference: http://…, https://… or
+    /// quic://host:port. May be repeated.
     #[arg(
         long,
         env = "NETHICAL_ENDPOINT",
@@ -75,8 +75,8 @@ pub struct TargetArgs {
         value_name = "URL"
     )]
     pub endpoint: Vec<String>,
-    /// Protocol for submitting actions. With quic and an http:// endpoint, the node is queried for
-    /// its QUIC address. A quic:// endpoint implies quic.
+    /// Protocol for submitting actions. If you choose quic and --endpoint is an http:// URL, the
+    /// command asks that node for its QUIC address. With a quic:// URL, you can omit this flag.
     #[arg(long, value_enum)]
     pub protocol: Option<Protocol>,
     /// PEM file with the cluster's CA certificate, used for QUIC and HTTPS.
@@ -85,7 +85,7 @@ pub struct TargetArgs {
     /// API key (`nth_…`) or admin token.
     #[arg(long, env = "NETHICAL_TOKEN", hide_env_values = true, value_name = "TOKEN")]
     pub token: Option<String>,
-    /// Number of actions per request.
+    /// Number of actions to send together in each request.
     #[arg(long, default_value_t = 1, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=limits::BATCH_ACTIONS_MAX as u64))]
     pub batch: u64,
 }

@@ -157,11 +157,14 @@ pub async fn token_for(server: &str) -> Option<String> {
 
 async fn renewed(server: &str) -> anyhow::Result<String> {
     let _lock = tokio::task::spawn_blocking(lock).await??;
-    let old = load()?.into_iter().find(|login| login.is_at(server)).context("another command logged you out")?;
+    let old = load()?.into_iter().find(|login| login.is_at(server)).context(
+        "another `nethical` command logged you \
+        out",
+    )?;
     if old.is_valid_for(EARLY_S) {
         return Ok(old.token);
     }
-    let refresh = old.refresh.as_ref().context("there is no refresh token")?;
+    let refresh = old.refresh.as_ref().context("the stored login has no refresh token to renew it with")?;
     let tokens = Provider::discover(&old.issuer, &old.client_id).await?.renew(refresh).await?;
     let new = Login::of(old.servers.clone(), &old.issuer, &old.client_id, &tokens)?;
     // Identity providers that do not rotate refresh tokens return none, so keep the old refresh

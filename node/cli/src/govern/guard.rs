@@ -46,37 +46,41 @@ const KEY_VARIABLE: &str = "NETHICAL_TOKEN";
 #[derive(Debug, Args)]
 #[command(
     after_help = "In the settings of the MCP client, put `nethical guard --` before the server's command. A denied \
-    call returns a tool result that explains the denial. If no endpoint responds, every call is denied.\n\n\
-    Tools that policy never allows the agent to call are hidden from the tool list. The cluster inspects the server's \
-    output before the client receives it. Tool definitions are pinned in ~/.config/nethical/pins, and any change to \
-    them requires approval.\n\n\
+    call returns a tool result that explains the denial. If no Nethical node responds, every call is denied.\n\n\
+    Tools that the policy never allows the agent to call are hidden from the tool list. The cluster inspects the \
+    server's output before the client receives it. The server's tool definitions are remembered in \
+    ~/.config/nethical/pins. If the server later changes a definition, a person must approve the change.\n\n\
     Examples:\n  nethical guard --agent ann-laptop -- npx -y @modelcontextprotocol/server-filesystem /srv/shop\n  \
     nethical guard --server books --endpoint http://10.0.0.1:8001 --endpoint http://10.0.0.2:8001 -- ./books-mcp\n  \
     nethical guard --server books --upstream http://127.0.0.1:3000/mcp --listen 127.0.0.1:3001"
 )]
 pub struct GuardArgs {
-    /// Agent name to use in decisions. Default: the agent of the API key, or else `mcp-client`.
+    /// Agent name under which tool calls are authorized and recorded. Default: the agent that the
+    /// API key belongs to, or else `mcp-client`.
     #[arg(long, value_name = "NAME")]
     agent: Option<String>,
     /// Tenant of the agent. Default: the tenant of the API key, or else `default`.
     #[arg(long)]
     tenant: Option<String>,
-    /// Session to use in decisions. If several `nethical guard` processes use the same session,
-    /// content that the agent reads through one of them affects the decisions for all of them.
+    /// Name of the session (one task of the agent) that the tool calls belong to. If several
+    /// `nethical guard` processes use the same session, content that the agent reads through one of
+    /// them affects the decisions for all of them.
     #[arg(long, default_value = "mcp", value_name = "NAME")]
     session: String,
-    /// Server name, which policies can refer to as `NAME/tool`. Default: the name of the command or
-    /// host.
+    /// Name for the MCP server. Policies can refer to its tools as `NAME/tool`. Default: the name
+    /// of the server's command, or the host in --upstream.
     #[arg(long, value_name = "NAME")]
     server: Option<String>,
-    /// Obligation (a condition attached to an allowed action) that the server's environment already
-    /// fulfils, such as sandbox. May be repeated.
+    /// Declare that the MCP server's environment already meets this obligation, such as sandbox. An
+    /// obligation is a condition that a policy attaches to an allowed tool call. May be repeated.
     #[arg(long = "obligation", value_name = "OBLIGATION")]
     obligations: Vec<String>,
-    /// Save the server's tool definitions to this file, for `nethical policy tool import`.
+    /// Save the MCP server's tool definitions to this file, which `nethical policy tool import` can
+    /// read.
     #[arg(long, value_name = "FILE")]
     save_tools: Option<PathBuf>,
-    /// URLs of the nodes' HTTP listeners, in order of preference. May be repeated.
+    /// HTTP URLs of the Nethical nodes to request decisions from, in order of preference. May be
+    /// repeated.
     #[arg(
         long,
         env = "NETHICAL_ENDPOINT",
@@ -88,13 +92,14 @@ pub struct GuardArgs {
     /// API key of the agent (`nth_…`).
     #[arg(long, env = KEY_VARIABLE, hide_env_values = true, value_name = "KEY")]
     token: Option<String>,
-    /// Guard the running HTTP server at this URL instead of starting a server.
+    /// Check the tool calls to an MCP server that is already running at this HTTP URL, instead of
+    /// starting a server with COMMAND.
     #[arg(long, value_name = "URL", conflicts_with = "command")]
     upstream: Option<Url>,
-    /// Address on which the guard listens for clients. Requires --upstream.
+    /// IP address and port on which to accept connections from MCP clients. Requires --upstream.
     #[arg(long, default_value = "127.0.0.1:8700", value_name = "ADDRESS", requires = "upstream")]
     listen: SocketAddr,
-    /// Command that starts the server.
+    /// Command that starts the MCP server.
     #[arg(last = true, required_unless_present = "upstream", value_name = "COMMAND")]
     command: Vec<String>,
 }
@@ -141,8 +146,8 @@ async fn guard(args: GuardArgs) -> anyhow::Result<u8> {
     }
     let exchange = Exchange::new(&judge);
     let mut server = start(&args.command)?;
-    let to_server = server.stdin.take().context("opening the server's input")?;
-    let from_server = BufReader::new(server.stdout.take().context("opening the server's output")?);
+    let to_server = server.stdin.take().context("opening the MCP server's standard input")?;
+    let from_server = BufReader::new(server.stdout.take().context("opening the MCP server's standard output")?);
     let client = Mutex::new(stream(std::io::stdout())?);
     let mut terminated = signal(SignalKind::terminate())?;
     let (queue, queued) = mpsc::channel(QUEUED_MAX);
@@ -171,14 +176,25 @@ fn stream(standard: impl AsFd) -> anyhow::Result<File> {
 }
 
 fn start(command: &[String]) -> anyhow::Result<Child> {
-    let (program, rest) = command.split_first().context("no server command was given")?;
+    let (program, rest) = command.split_first().context(
+        "no server command was given; put the command that starts the \
+        MCP server after --",
+    )?;
     // Prevent the server from reading the API key from the guard's memory or environment.
     #[cfg(target_os = "linux")]
     rustix::process::set_dumpable_behavior(rustix::process::DumpableBehavior::NotDumpable)?;
     let mut server = Command::new(program);
     server.args(rest).env_remove(KEY_VARIABLE);
     server.stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true);
-    server.spawn().map_err(|error| stop(Exit::Usage, format!("{program}: {error}; put the server's command after --")))
+    server.spawn().map_err(|error| {
+        stop(
+            Exit::Usage,
+            format!(
+                "cannot start {program}: {error}; put the MCP server's \
+        command after --"
+            ),
+        )
+    })
 }
 
 fn code(status: ExitStatus) -> u8 {
@@ -194,7 +210,7 @@ async fn requests(
 ) -> anyhow::Result<()> {
     while let Some(line) = next(&mut from).await? {
         match exchange.request(&line).await {
-            Step::Pass(line) => server.send(line).await.context("the server has stopped reading its input")?,
+            Step::Pass(line) => server.send(line).await.context("the MCP server has stopped reading its input")?,
             Step::Answer(line) => write(&mut *client.lock().await, &line).await?,
         }
     }
@@ -223,7 +239,10 @@ async fn answers(
             // waiting would deadlock both sides.
             Step::Answer(line) => {
                 if server.upgrade().is_none_or(|server| server.try_send(line).is_err()) {
-                    remark("nethical guard: denied a server request, but could not send the denial to the server");
+                    remark(
+                        "nethical guard: denied a request from the MCP server, but could not send the denial to the \
+                        server",
+                    );
                 }
             }
         }
@@ -236,13 +255,13 @@ async fn next(from: &mut (impl AsyncBufRead + Unpin)) -> anyhow::Result<Option<S
     let mut line = Vec::new();
     from.take(MESSAGE_BYTES_MAX as u64).read_until(b'\n', &mut line).await?;
     if line.len() == MESSAGE_BYTES_MAX {
-        return Err(stop(Exit::Refused, format!("a message exceeds the limit of {MESSAGE_BYTES_MAX} bytes")));
+        return Err(stop(Exit::Refused, format!("an MCP message exceeds the limit of {MESSAGE_BYTES_MAX} bytes")));
     }
     // Replace carriage returns inside the line with spaces. JSON treats them as whitespace, but
     // some parsers would start a new message after one.
     let inside = line.trim_ascii_end().len();
     line[..inside].iter_mut().filter(|byte| **byte == b'\r').for_each(|byte| *byte = b' ');
-    let text = String::from_utf8(line).context("a message is not UTF-8")?;
+    let text = String::from_utf8(line).context("an MCP message is not UTF-8")?;
     Ok(Some(text).filter(|text| !text.is_empty()))
 }
 

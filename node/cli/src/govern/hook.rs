@@ -23,32 +23,33 @@ pub use installed::watch;
 /// Authorize the tool calls of coding agents such as Claude Code.
 #[derive(Debug, Subcommand)]
 pub enum HookCommand {
-    /// Install the hook in coding agents, and set up a node if needed.
+    /// Install a hook that checks each tool call of your coding agents.
     #[command(
         after_help = "Unless --endpoint is given or `nethical dev` is running, starts a local node as a user service, \
         activates the policy for coding agents in the tenant `coding`, and creates an API key that can only request \
-        decisions. Finally, makes a test call.\n\n\
-        All other settings are preserved, and a backup is saved next to the settings file. Running the command again \
-        only restarts the node if it is down. It never replaces a policy that you have changed.\n\n\
+        decisions. Finally, checks the hook by requesting a decision for a test tool call.\n\n\
+        The hook is added to the coding agent's settings file. The file's other settings are preserved, and a backup \
+        is saved next to the settings file. Running the command again only restarts the node if it is down. It never \
+        replaces a policy that you have changed.\n\n\
         Examples:\n  nethical hook install\n  \
         nethical hook install claude-code --observe\n  \
         nethical hook install codex --endpoint https://n1:8000,https://n2:8000 --token-variable NETHICAL_TOKEN\n  \
         nethical hook install claude-code --headless --settings .claude/settings.json"
     )]
     Install(install::InstallArgs),
-    /// Remove the hook from the settings of coding agents.
+    /// Remove Nethical's hook from the settings of coding agents.
     #[command(after_help = "Removing the last hook also stops the node that `nethical hook install` started. The \
         node's data is not deleted.\n\n\
         Example:\n  nethical hook uninstall claude-code")]
     Uninstall(install::PlaceArgs),
-    /// Show how the hook would respond to a shell command.
+    /// Show whether the hook would let an agent run a shell command.
     #[command(
         after_help = "The shell command is not executed, but the decision is real: it is recorded and counts against \
         limits.\n\n\
         Example:\n  nethical hook test claude-code --command 'git push --force'"
     )]
     Test(TestArgs),
-    /// Handle one hook event. Coding agents run this command.
+    /// Handle one event from a coding agent, which runs this command.
     #[command(
         after_help = "`nethical hook install` adds this command to the agent's settings. It reads an event from \
         standard input, requests a decision, and prints the response in the agent's format. If no node returns a \

@@ -17,29 +17,34 @@ const OPEN_WAIT: Duration = Duration::from_secs(120);
 /// List, create and change homes (named sets of partitions).
 #[derive(Debug, Subcommand)]
 pub enum HomeCommand {
-    /// List homes with their settings, partitions and fault tolerance.
+    /// List homes (where agents' data is kept) and their fault tolerance.
     #[command(after_help = "Examples:\n  nethical cluster home list\n  nethical cluster home list -o json")]
     List(EndpointArgs),
-    /// Create a home and wait until tenants can use it.
-    #[command(after_help = "A home is a named set of partitions whose leaders are in one region. Every region \
-        already has a home with the same name as the region. Create another home for tenants that need different \
-        settings. A home cannot be removed, and its data residency can only be extended to more regions.\n\n\
-        Exits with 3 if the region has no nodes, or if the nodes cannot satisfy the settings.\n\n\
+    /// Create a home: a group of shards that serves agents from a region.
+    #[command(after_help = "A home determines where its agents' actions are decided and stored. It is a named set of \
+        partitions (shards) whose leaders are in one region. The command waits until tenants can use the new home. \
+        Every region already has a home with the same name as the region. Create another home for tenants that need \
+        different settings. A home cannot be removed, and you can later add regions to its --residency but not remove \
+        any.\n\n\
+        Exits with 3 if the region has no nodes, or if the cluster lacks the nodes that the requested settings \
+        need.\n\n\
         Examples:\n  nethical cluster home create eu --region eu-west-1 --residency EU_GDPR\n  \
         nethical cluster home create trading --region us-east-1 --survive zone")]
     Create {
-        /// Region in which the home's partition leaders run.
+        /// Region in which the actions of the home's agents are decided. The leaders of the home's
+        /// partitions run there.
         #[arg(long, value_name = "REGION")]
         region: String,
         #[command(flatten)]
         home: HomeArgs,
     },
-    /// Change the settings of a home. Omitted settings are unchanged.
-    #[command(after_help = "The change is recorded in the audit trail, and replicas move automatically. --residency \
-        must include all regions that the home currently allows. The value ANYWHERE removes the data residency \
-        restriction permanently.\n\n\
-        Exits with 3 if the change would remove a region from the residency, or if the nodes cannot meet the \
-        survival goal.\n\n\
+    /// Change a home's allowed regions, fault tolerance or privacy.
+    #[command(after_help = "Settings that you omit are unchanged. The change is recorded in the audit trail, and the \
+        cluster moves the home's data to other nodes if the new settings require it. --residency must include all \
+        regions that the home currently allows. The value ANYWHERE removes the data residency restriction \
+        permanently.\n\n\
+        Exits with 3 if the change would remove a region from --residency, or if the cluster lacks the nodes to \
+        tolerate the failure given by --survive.\n\n\
         Examples:\n  nethical cluster home set eu --residency EU_GDPR,eu-central-2\n  \
         nethical cluster home set eu-west-1 --survive zone")]
     Set(HomeArgs),
@@ -47,22 +52,23 @@ pub enum HomeCommand {
 
 #[derive(Debug, Args)]
 pub struct HomeArgs {
-    /// Name of the home.
+    /// Name of the home (a group of shards that serves agents from one region).
     name: String,
-    /// Survival goal: the kind of failure that the home must tolerate. By default, a new home
-    /// tolerates the loss of a region. If its nodes cannot provide that, it gets the strongest goal
-    /// that they can meet.
+    /// Kind of outage that the home must survive, such as the loss of a zone or a region. By
+    /// default, a new home tolerates the loss of a region. If the cluster lacks the nodes for that,
+    /// the home gets the best fault tolerance that is possible.
     #[arg(long, value_name = "GOAL", value_parser = one_of(SurvivalGoal::ALL, SurvivalGoal::as_str))]
     survive: Option<SurvivalGoal>,
     /// Data residency: the regions that the home's records must stay in, or presets such as
     /// EU_GDPR, separated by commas.
     #[arg(long, value_name = "REGIONS")]
     residency: Option<Residency>,
-    /// Minimum redaction of personal data from the actions that this home stores, regardless of
-    /// their tenant's setting.
+    /// How much personal data to remove from actions before this home stores them. This is a
+    /// minimum: it applies even if a tenant's own setting removes less.
     #[arg(long, value_name = "POLICY", value_parser = one_of(Redaction::ALL, Redaction::as_str))]
     storage_redaction: Option<Redaction>,
-    /// Default privacy mode (exact or noisy statistics) for tenants that are created in this home.
+    /// Whether `nethical stats` returns exact counts or adds differential privacy noise. This is
+    /// the default for tenants that are created in this home.
     #[arg(long, value_name = "MODE", value_parser = one_of(PrivacyMode::ALL, PrivacyMode::as_str))]
     privacy_mode: Option<PrivacyMode>,
     #[command(flatten)]
@@ -114,8 +120,13 @@ async fn create(region: String, args: &HomeArgs) -> anyhow::Result<HomeStatus> {
     let created = send(&admin, CreateHome { body }).await?;
     let is_open = |home: &HomeStatus| home.name == args.name && !home.partitions.is_empty();
     let why = |found: &HomeList| {
-        (!found.homes.iter().any(is_open))
-            .then(|| format!("home {} has no partition that is ready to serve agents", args.name))
+        (!found.homes.iter().any(is_open)).then(|| {
+            format!(
+                "home {} has no partition that is ready to serve agents; check `nethical \
+                status`",
+                args.name
+            )
+        })
     };
     let found = wait::until(ServerPool::new(admin, &members), ListHomes {}, Instant::now() + OPEN_WAIT, why).await?;
     Ok(found.homes.into_iter().find(is_open).unwrap_or(created))

@@ -67,7 +67,10 @@ impl Parts {
                 let parts = kept.parts.unwrap_or(0);
                 let bytes = kept.bytes;
                 let hint = "restore the files, or choose another directory for a new export";
-                refuse(&format!("should contain {parts} parts with {bytes} bytes in total (found: {found}); {hint}"))
+                refuse(&format!(
+                    "should contain {parts} Parquet files with {bytes} bytes in total from the earlier \
+                    export (found: {found}); {hint}"
+                ))
             }
         }
     }

@@ -66,7 +66,10 @@ impl ExportProgress {
         if asked(&progress.query) != asked(question) {
             let asked = asked(&progress.query).into_iter().map(|(name, value)| format!("{name}={value}")).join(" ");
             let hint = format!("use the same options ({asked}), or choose another path");
-            return Err(stop(Exit::Refused, format!("{of} was exported with a different query; {hint}")));
+            return Err(stop(
+                Exit::Refused,
+                format!("cannot resume: {of} was exported with a different query; {hint}"),
+            ));
         }
         Ok(Some(progress))
     }

@@ -63,7 +63,12 @@ pub struct DamagedSegment {
 pub fn run(dir: &Path, format: Format) -> anyhow::Result<()> {
     let report = check(dir)?;
     format.print(&report, || print(&report))?;
-    ensure!(report.ok, "{} segments are damaged", report.damage.len());
+    ensure!(
+        report.ok,
+        "{} segments are damaged or missing (a segment is a file of audit \
+        records)",
+        report.damage.len()
+    );
     Ok(())
 }
 
@@ -122,8 +127,8 @@ fn check_directory(directory: &Path, report: &mut Report) -> anyhow::Result<()> 
         let bytes = std::fs::read(directory.join(&segment));
         report.segments += 1;
         if first > end {
-            let reason = "these entries are missing: there is neither a segment file nor a seal (a record of the \
-                file's hashes)"
+            let reason = "these audit entries are missing: neither their segment file nor its seal (the recorded \
+                hashes of the file) exists"
                 .to_owned();
             report.damage.push(damaged(name(end), end, Some(first - 1), reason));
         }
@@ -167,8 +172,8 @@ fn check_unsealed(first: u64, bytes: &[u8]) -> (u64, Option<(u64, String)>) {
     let reason = match scan.is_damaged_inside() {
         true => format!("{damage}; intact records follow, so the cause is not an interrupted write"),
         false => format!(
-            "{damage}; if this is an interrupted write at the end of the open segment, the node \
-            truncates it at startup"
+            "{damage}; if a write to the end of the newest segment file was interrupted, the node removes the \
+             incomplete data at startup"
         ),
     };
     (scan.next_index(), Some((leaf_index, reason)))
@@ -187,7 +192,8 @@ fn print(report: &Report) -> anyhow::Result<()> {
     let Report { replicas, segments, sealed, offloaded, .. } = report;
     if *offloaded > 0 {
         output::print_line(&format!(
-            "{offloaded} segments are offloaded to the backup; check them with `nethical backup verify`"
+            "{offloaded} segments are stored only in the backup and were not checked; check them with `nethical backup \
+             verify`"
         ))?;
     }
     output::print_line(&format!(

@@ -19,12 +19,13 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The description and examples at the end of `nethical audit key rotate --help`.
 pub const EXAMPLES: &str = "Without --node, rotates the cluster's signing key and distributes the new key to every \
-    node. Both keys then sign each checkpoint for a week, or for the duration of --overlap, so verifiers that only \
-    have the old key continue to work. During that time, give the verifiers the new key from `nethical audit key \
-    vkey`. After the overlap, every node destroys the old key. If a node is down, the output lists it, and the node \
-    destroys the old key when it comes back.\n\n\
-    With --node, immediately replaces that node's cosigning key. The private key never leaves the node.\n\n\
-    Old checkpoints and receipts can still be verified, because the public keys of all generations are retained.\n\n\
+    node. Both keys then sign each checkpoint (an audit log's size and root hash) for a week, or for the duration of \
+    --overlap, so verifiers that only have the old key continue to work. During that time, give the verifiers the new \
+    key from `nethical audit key vkey`. After the overlap, every node destroys the old key. If a node is down, the \
+    output lists it, and the node destroys the old key when it comes back.\n\n\
+    With --node, immediately replaces the key with which that node adds its own signature to checkpoints. The private \
+    key never leaves the node.\n\n\
+    Old checkpoints and proofs of decisions can still be verified, because all earlier public keys are kept.\n\n\
     Examples:\n  nethical audit key rotate --reason yearly\n  \
     nethical audit key rotate --overlap 30d\n  \
     nethical audit key rotate --now --reason 'the key has leaked'    (skips or ends the overlap)\n  \
@@ -35,15 +36,16 @@ pub struct RotateArgs {
     /// Reason for the rotation, which is recorded.
     #[arg(long, default_value = "")]
     reason: String,
-    /// Length of the overlap period, during which both the old and the new key sign checkpoints:
-    /// 90s, 30m, 12h, 7d [default: 7d]
+    /// How long both the old and the new key sign the audit logs before the old key is destroyed,
+    /// such as 90s, 30m, 12h or 7d [default: 7d]
     #[arg(long, value_name = "TIME", value_parser = when::seconds, conflicts_with_all = ["now", "node"])]
     overlap: Option<u64>,
-    /// Stop signing with the old key without an overlap period. If an earlier rotation's overlap
-    /// period is still running, end it immediately.
+    /// Stop signing with the old key immediately, instead of signing with both keys for a while.
+    /// This also ends the --overlap period of an earlier rotation.
     #[arg(long, conflicts_with = "node")]
     now: bool,
-    /// Rotate the cosigning key of this node instead of the cluster's key.
+    /// Rotate the key of the node with this id instead of the cluster's key. A node uses its key to
+    /// add its own signature to the audit logs.
     #[arg(long, value_name = "NODE")]
     node: Option<u64>,
     /// How long to wait for the new key to become active, such as 60 or 2m. With --now, also wait

@@ -156,7 +156,14 @@ pub(crate) fn log_directories(top: &Path, is_wanted: fn(&Path) -> bool) -> anyho
     }
     if found.is_empty() {
         let hint = "specify the data directory of a node or cluster";
-        return Err(stop(Exit::Usage, format!("there are no audit segments below {}; {hint}", top.display())));
+        return Err(stop(
+            Exit::Usage,
+            format!(
+                "there are no audit segments (files of audit records) below {}; \
+            {hint}",
+                top.display()
+            ),
+        ));
     }
     Ok(found)
 }
@@ -280,7 +287,17 @@ fn verify_copies(
     for copies in copies.chunks(cores) {
         let checked: Vec<anyhow::Result<LogVerification>> = std::thread::scope(|scope| {
             let checks: Vec<_> = copies.iter().map(|copy| scope.spawn(move || verify_copy(copy, bar))).collect();
-            checks.into_iter().map(|check| check.join().map_err(|_| anyhow!("verifying a copy panicked"))?).collect()
+            checks
+                .into_iter()
+                .map(|check| {
+                    check.join().map_err(|_| {
+                        anyhow!(
+                            "internal error: the thread that verifies \
+                a copy of an audit log panicked"
+                        )
+                    })?
+                })
+                .collect()
         });
         for (copy, checked) in copies.iter().zip(checked) {
             merge(copy, checked?, logs, report);
@@ -342,7 +359,14 @@ fn merge(copy: &Copy, checked: LogVerification, logs: &mut BTreeMap<LogId, Longe
     }
     if let Some(leaf_index) = longest.compare(hashes) {
         longest.bad = true;
-        report.blame_leaf(copy.log, leaf_index, format!("{directory} differs from another replica's copy"));
+        report.blame_leaf(
+            copy.log,
+            leaf_index,
+            format!(
+                "the audit log in {directory} differs from another replica's \
+            copy"
+            ),
+        );
     }
 }
 
@@ -395,7 +419,8 @@ impl Longest {
         FalseClaim {
             claim,
             reason: format!(
-                "leaf {index} of the cluster log is a checkpoint for {size} leaves, but only {here} were found"
+                "audit records are missing: record {index} of the cluster log says that this log had {size} records, \
+                 but only {here} were found"
             ),
         }
     }

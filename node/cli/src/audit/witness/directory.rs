@@ -39,7 +39,16 @@ impl WitnessDirectory {
         let path = dir.join("lock");
         let lock = OpenOptions::new().write(true).create(true).truncate(false).open(&path);
         let lock = lock.with_context(|| format!("opening {}", path.display()))?;
-        let used = || stop(Exit::Refused, format!("another process is using {}", dir.display()));
+        let used = || {
+            stop(
+                Exit::Refused,
+                format!(
+                    "another process is using {} as its witness data directory; stop \
+            that process, or choose another --data",
+                    dir.display()
+                ),
+            )
+        };
         lock.try_lock().map_err(|_| used())?;
         Ok(Self { dir: dir.to_owned(), _lock: lock })
     }
@@ -51,9 +60,11 @@ impl WitnessDirectory {
             Some(text) => text,
             None => self.make_key(name.unwrap_or(NAME_DEFAULT))?,
         };
-        let (known, seed) = text.trim_end().split_once('\n').context("the key file is malformed")?;
-        let seed: [u8; 32] =
-            hex::decode(seed).ok().and_then(|seed| seed.try_into().ok()).context("invalid key seed")?;
+        let (known, seed) = text.trim_end().split_once('\n').context("the witness's key file is malformed")?;
+        let seed: [u8; 32] = hex::decode(seed).ok().and_then(|seed| seed.try_into().ok()).context(
+            "the private key in the witness's key \
+                file is invalid",
+        )?;
         if let Some(other) = name.filter(|name| *name != known) {
             let message = format!("{} belongs to witness {known:?}, not {other:?}", self.dir.display());
             return Err(stop(Exit::Usage, message));
@@ -79,7 +90,13 @@ impl WitnessDirectory {
         let path = self.dir.join(name_of(origin));
         let Some(note) = read_text_if_exists(&path)? else { return Ok(CosignedTree::nothing()) };
         let checkpoint = Checkpoint::parse_unverified(&note).with_context(|| format!("reading {}", path.display()))?;
-        anyhow::ensure!(checkpoint.origin == origin, "{} belongs to log {:?}", path.display(), checkpoint.origin);
+        anyhow::ensure!(
+            checkpoint.origin == origin,
+            "the stored checkpoint {} belongs to a different log, \
+            {:?}",
+            path.display(),
+            checkpoint.origin
+        );
         Ok(CosignedTree { size: checkpoint.size, root: checkpoint.root })
     }
 

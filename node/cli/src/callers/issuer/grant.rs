@@ -48,7 +48,13 @@ fn claims_of(conditions: &str) -> Result<BTreeMap<String, String>, String> {
     }
     let count = claims.len();
     let claims = claims.into_iter().collect::<BTreeMap<_, _>>();
-    if claims.len() == count { Ok(claims) } else { Err("a claim may appear only once".to_owned()) }
+    if claims.len() == count {
+        Ok(claims)
+    } else {
+        Err("a claim may appear only once in each --grant; remove the \
+        repeated claim"
+            .to_owned())
+    }
 }
 
 /// Formats a grant in the syntax that [`parse`] accepts.

@@ -12,7 +12,10 @@ use crate::output::remark;
 pub async fn by_device(provider: &Provider, wanted: &[String]) -> anyhow::Result<Tokens> {
     let about = &provider.about;
     let place = about.device_authorization_endpoint.clone();
-    let place = place.context("the identity provider has no device login; log in on a machine with a browser")?;
+    let place = place.context(
+        "the identity provider does not support device login (entering a code on another \
+        device); log in on a machine with a browser",
+    )?;
     let client = provider.oauth()?.set_device_authorization_url(DeviceAuthorizationUrl::new(place)?);
     let send = |request| provider.clone().send(request);
     let begun = client.exchange_device_code().add_scopes(about.scopes(wanted)).request_async(&send).await;

@@ -113,7 +113,10 @@ impl Exchange {
         let action = if method == CALL {
             let (tool, arguments) = message.call().map_err(unreadable)?;
             if let Some(why) = self.judge.withheld(&tool) {
-                return Err(format!("Denied: the tool is withheld until the client lists the tools again. {why}"));
+                return Err(format!(
+                    "Denied: the tool is withheld (hidden by Nethical) until the MCP client requests \
+                    the list of tools again. {why}"
+                ));
             }
             self.judge.tool(&tool, arguments)
         } else {
@@ -166,7 +169,7 @@ impl Exchange {
                 remark(&format!("nethical guard: dropped a message from the server: {}", error.detail));
                 let is_json = line.trim_start_matches('\u{feff}').trim_start().starts_with(['{', '[']);
                 return Step::Pass(if is_json {
-                    refusal("the server's message cannot be parsed")
+                    refusal("the MCP server's message cannot be parsed")
                 } else {
                     String::new()
                 });
@@ -235,7 +238,10 @@ impl Exchange {
         if has_only(result, &[]) {
             return Ok(result.to_owned());
         }
-        for asked in input_requests(result).ok_or("Denied: the result cannot be parsed.")? {
+        for asked in input_requests(result).ok_or(
+            "Denied: the MCP server's result cannot be parsed, so Nethical \
+            cannot inspect it.",
+        )? {
             self.judge.permit(&asked).await?;
         }
         if DESCRIBING.contains(&method) {

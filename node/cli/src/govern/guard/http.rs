@@ -78,7 +78,7 @@ async fn forward(proxy: &Proxy, request: Request<Incoming>) -> anyhow::Result<Re
         headers.remove(CONTENT_ENCODING);
     }
     let request = proxy.client.request(parts.method, proxy.upstream.clone()).headers(headers.clone());
-    let answer = request.body(body).send().await.context("the server did not respond")?;
+    let answer = request.body(body).send().await.context("the MCP server did not respond")?;
     let sender = Sender { client: proxy.client.clone(), upstream: proxy.upstream.clone(), headers };
     relay(answer, exchange, sender).await
 }
@@ -98,7 +98,7 @@ async fn relay(answer: reqwest::Response, exchange: Exchange, sender: Sender) ->
     let body = if status.is_success() && media == "text/event-stream" {
         BodyExt::boxed_unsync(StreamBody::new(events(answer, exchange, sender)))
     } else {
-        let text = String::from_utf8(read(answer).await?).context("the server's response is not UTF-8")?;
+        let text = String::from_utf8(read(answer).await?).context("the MCP server's response is not UTF-8")?;
         let has_result = Message::read(&text).is_ok_and(|message| matches!(message.outcome, Some(("result", _))));
         let text = if status.is_success() || has_result || text.is_empty() {
             judged(&exchange, &sender, &text).await
@@ -134,7 +134,10 @@ async fn judged(exchange: &Exchange, sender: &Sender, message: &str) -> String {
     headers.insert(ACCEPT, HeaderValue::from_static("application/json, text/event-stream"));
     let request = sender.client.post(sender.upstream.clone()).headers(headers).timeout(TIMEOUT);
     if let Err(error) = request.body(denial).send().await {
-        remark(&format!("nethical guard: denied a server request, but could not send the denial: {error}"));
+        remark(&format!(
+            "nethical guard: denied a request from the MCP server, but could not send the denial: \
+            {error}"
+        ));
     }
     String::new()
 }
@@ -166,7 +169,7 @@ fn passed(headers: &HeaderMap) -> HeaderMap {
 async fn read(mut answer: reqwest::Response) -> anyhow::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     while let Some(chunk) = answer.chunk().await? {
-        anyhow::ensure!(bytes.len() + chunk.len() <= MESSAGE_BYTES_MAX, "the server's response is too large");
+        anyhow::ensure!(bytes.len() + chunk.len() <= MESSAGE_BYTES_MAX, "the MCP server's response is too large");
         bytes.extend_from_slice(&chunk);
     }
     Ok(bytes)

@@ -43,11 +43,11 @@ const ATTEMPT: Duration = Duration::from_millis(2_500);
 /// The agent name to use if neither `--agent` nor the API key specifies one.
 const AGENT_DEFAULT: &str = "mcp-client";
 /// The denial message for an action that the cluster did not respond to.
-const UNANSWERED: &str = "Denied: the cluster did not answer.";
+const UNANSWERED: &str = "Denied: the Nethical cluster did not answer, and no call is allowed without a decision.";
 /// The denial message for a changed tool definition that the policy allowed but no person approved.
 /// Such a change always requires a person's approval.
-const UNAPPROVED: &str = "Denied: a change to tool definitions requires a person's approval, but the policy does \
-    not escalate `change_mcp_tools` for approval.";
+const UNAPPROVED: &str = "Denied: the MCP server's tool definitions have changed, which requires a person's approval, \
+    but the policy does not request one. Add a rule that escalates `change_mcp_tools`.";
 
 /// The tenant and agents that an API key is restricted to.
 #[derive(Default, Deserialize)]

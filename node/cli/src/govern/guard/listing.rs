@@ -36,7 +36,7 @@ struct Tool {
 /// Fails if the list or the pinned tool definitions cannot be read. Also fails if all tools are
 /// withheld, because an empty list would not tell the user the reason.
 pub async fn shown(judge: &Judge, request: &Action, result: &str) -> anyhow::Result<String> {
-    let (listed, rest) = read(judge, result).context("the list of tools cannot be read")?;
+    let (listed, rest) = read(judge, result).context("the MCP server's list of tools cannot be read")?;
     let count = listed.len();
     let mut listed: Vec<(String, String)> = listed.into_iter().unique_by(|(name, _)| name.clone()).collect();
     let names: Vec<String> = listed.iter().map(|(name, _)| name.clone()).collect();

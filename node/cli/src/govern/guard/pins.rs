@@ -85,7 +85,13 @@ impl Pins {
     /// Fails if the file cannot be read or is corrupt.
     pub fn read(&self) -> anyhow::Result<Pinned> {
         let Some(text) = read_text_if_exists(&self.file)? else { return Ok(Pinned::default()) };
-        serde_json::from_str(&text).with_context(|| format!("{} is corrupt; remove it", self.file.display()))
+        serde_json::from_str(&text).with_context(|| {
+            format!(
+                "{} is corrupt; remove it (the file stores the MCP tool \
+            definitions that were accepted earlier)",
+                self.file.display()
+            )
+        })
     }
 
     /// Updates the pin file durably, holding a lock that excludes other guards.
@@ -103,7 +109,7 @@ impl Pins {
         let text = serde_json::to_string_pretty(&pinned)?;
         anyhow::ensure!(
             text.len() <= FILE_BYTES_MAX,
-            "{} is too large to pin more tool definitions",
+            "cannot remember more MCP tool definitions, because {} would be too large",
             self.file.display()
         );
         replace_durably(&self.file, text.as_bytes(), 0o600).with_context(writing)

@@ -40,12 +40,12 @@ const EVENT_BYTES_MAX: u64 = 64 * 1024 * 1024;
 /// The configuration of a hook, as given on its command line.
 #[derive(Debug, Clone, PartialEq, Eq, Args, Serialize, Deserialize)]
 pub struct Hook {
-    /// The coding agent.
+    /// Coding agent that calls the hook.
     #[arg(value_enum, value_name = "CODING_AGENT")]
     #[serde(rename = "coding_agent")]
     pub coder: CodingAgent,
-    /// Comma-separated URLs of the nodes' HTTP listeners, tried in order. If omitted, the
-    /// configuration from `nethical hook install` is used.
+    /// Comma-separated HTTP URLs of the Nethical nodes to request decisions from, tried in order.
+    /// If omitted, the configuration saved by `nethical hook install` is used.
     #[arg(long = "endpoint", value_name = "URLS", value_delimiter = ',')]
     pub endpoints: Vec<String>,
     /// File that contains the hook's API key.
@@ -58,7 +58,8 @@ pub struct Hook {
 /// The user-configurable options of a hook.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Args, Serialize, Deserialize)]
 pub struct HookOptions {
-    /// Agent name to use in decisions. Default: the name of the coding agent.
+    /// Agent name under which tool calls are authorized and recorded. Default: the name of the
+    /// coding agent.
     #[arg(long, value_name = "NAME")]
     pub agent: Option<String>,
     /// Tenant of the agent. Default: the tenant of the API key (`coding` on the local node), or
@@ -68,16 +69,17 @@ pub struct HookOptions {
     /// Record every tool call, but never deny or modify one.
     #[arg(long)]
     pub observe: bool,
-    /// Run unattended: a call that requires approval ends the run, which can be resumed later. Only
-    /// for `claude -p`.
+    /// Use when nobody is watching the coding agent. A tool call that requires approval then ends
+    /// the agent's run, which can be resumed later. Only for `claude -p`.
     #[arg(long)]
     pub headless: bool,
-    /// Obligation (a condition on an allowed action) that the agent's environment already fulfils,
-    /// such as sandbox. May be repeated.
+    /// Declare that the coding agent's environment already meets this obligation, such as sandbox.
+    /// An obligation is a condition that a policy attaches to an allowed tool call. May be
+    /// repeated.
     #[arg(long = "obligation", value_name = "OBLIGATION")]
     pub obligations: Vec<String>,
-    /// Name of the variable in the coding agent's environment that contains the hook's API key.
-    /// Create an API key with `nethical key create`.
+    /// Environment variable from which the hook reads its API key. Set the variable in the coding
+    /// agent's environment. Create an API key with `nethical key create`.
     #[arg(long, value_name = "NAME")]
     pub token_variable: Option<String>,
 }
@@ -193,7 +195,7 @@ impl Hook {
                 request.header("x-claude-entrypoint", &std::env::var("CLAUDE_CODE_ENTRYPOINT").unwrap_or_default());
         }
         let response = request.response().await.map_err(|error| cause(&error))?;
-        let response = response.ok_or("the agent's home is served by other nodes, which did not respond")?;
+        let response = response.ok_or("the nodes that decide for this agent did not respond")?;
         let Some(named) = response.headers().get(HOOK_DECISION_HEADER).and_then(|value| value.to_str().ok()) else {
             return Err(format!("the response (status {}) is not from a Nethical node", response.status().as_u16()));
         };
@@ -258,7 +260,7 @@ impl Hook {
         let why = match answered {
             Ok(_) if self.options.observe => return "{}".to_owned(),
             Ok(answer) => return answer,
-            Err(why) => format!("Nethical has not decided ({why}). {}", self.remedy()),
+            Err(why) => format!("Nethical could not make a decision ({why}). {}", self.remedy()),
         };
         if self.options.observe {
             remark(&why);

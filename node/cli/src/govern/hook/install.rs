@@ -29,8 +29,8 @@ pub struct InstallArgs {
     place: PlaceArgs,
     #[command(flatten)]
     options: HookOptions,
-    /// Comma-separated URLs of the nodes' HTTP listeners. Default: the running `nethical dev`
-    /// cluster, or else a local node that this command sets up.
+    /// Comma-separated HTTP URLs of the Nethical nodes that the hook requests decisions from.
+    /// Default: the running `nethical dev` cluster, or else a local node that this command sets up.
     #[arg(long, env = "NETHICAL_ENDPOINT", value_name = "URLS")]
     endpoint: Option<String>,
 }
@@ -38,17 +38,17 @@ pub struct InstallArgs {
 /// The flags that select which settings files to change.
 #[derive(Debug, Args)]
 pub struct PlaceArgs {
-    /// The coding agent. Default: all coding agents installed for this user.
+    /// Coding agent whose settings to change. Default: all coding agents installed for this user.
     #[arg(value_enum, value_name = "CODING_AGENT")]
     coder: Option<CodingAgent>,
-    /// Settings file to change. Default: the agent's user-level settings file.
+    /// Path of the coding agent's settings file. Default: its user-level settings file.
     #[arg(long, value_name = "FILE", requires = "coder")]
     settings: Option<PathBuf>,
-    /// Change the machine-wide managed settings, which only root can write. Supported for
-    /// claude-code and gemini.
+    /// Change the coding agent's managed settings, which apply to all users of this machine and
+    /// which only root can write. Supported for claude-code and gemini.
     #[arg(long, requires = "coder", conflicts_with = "settings")]
     managed: bool,
-    /// Show the change without making it.
+    /// Show how the coding agent's settings would change, without changing them.
     #[arg(long)]
     dry_run: bool,
 }

@@ -52,7 +52,13 @@ pub fn load() -> anyhow::Result<Vec<Installed>> {
 
 fn load_from(path: &Path) -> anyhow::Result<Vec<Installed>> {
     let Some(text) = read_text_if_exists(path)? else { return Ok(Vec::new()) };
-    serde_json::from_str(&text).with_context(|| format!("{} is corrupt; remove it", path.display()))
+    serde_json::from_str(&text).with_context(|| {
+        format!(
+            "{} is corrupt; remove it (the file lists the installed hooks) \
+        and run `nethical hook install` again",
+            path.display()
+        )
+    })
 }
 
 /// Updates the list of installed hooks, holding a lock that excludes other commands.

@@ -91,7 +91,10 @@ impl Laptop {
         }
         let policy = |method| admin.request(method, &["v1", "policy"], &[]);
         if policy(Method::GET).json::<PolicyView>().await?.text == default_bundle_text() {
-            policy(Method::PUT).text_body(CLUSTER_BUNDLE).bytes().await.context("activating the node's bundle")?;
+            policy(Method::PUT).text_body(CLUSTER_BUNDLE).bytes().await.context(
+                "activating the local node's \
+                cluster-wide policy",
+            )?;
         }
         Ok(Self { directory, admin })
     }
@@ -114,7 +117,7 @@ impl Laptop {
             }
         }
         let put = request(Method::PUT).text_body(BUNDLE).bytes().await;
-        put.with_context(|| format!("activating the bundle of tenant {tenant}"))?;
+        put.with_context(|| format!("activating the policy of tenant {tenant}"))?;
         remark(&format!("activated the coding agent policy for tenant {tenant}; a copy is in {}", copy.display()));
         replace_durably(&copy, BUNDLE.as_bytes(), 0o600).with_context(|| format!("writing {}", copy.display()))
     }

@@ -126,7 +126,7 @@ fn a_missing_or_unreadable_segment_is_reported_at_its_first_leaf() {
     std::fs::remove_file(&middle).expect("removed");
     let bad = verify(dir.path()).expect("readable").first_bad.expect("named");
     assert!(bad.leaf_index == 256 && bad.segment.contains(&files[2].0), "{bad:?}");
-    assert!(bad.reason.contains("leaf 256 is expected"), "{bad:?}");
+    assert!(bad.reason.contains("record 256 is expected"), "{bad:?}");
     // Make the segment unreadable by putting a directory in its place.
     std::fs::create_dir(&middle).expect("made");
     let report = verify(dir.path()).expect("readable");
@@ -174,9 +174,9 @@ fn checkpoints_in_the_cluster_log_are_checked_against_each_log() {
     assert_eq!((report.groups, report.checkpoints_matched, report.checkpoints_unchecked), (2, 2, 0));
     let report = verified(&[two, (5, [1; 32])]);
     let bad = report.first_bad.expect("another history");
-    assert!((bad.group, bad.leaf_index) == (3, 4) && bad.reason.contains("leaf 1 of the cluster log"), "{bad:?}");
+    assert!((bad.group, bad.leaf_index) == (3, 4) && bad.reason.contains("record 1 of the cluster's log"), "{bad:?}");
     let bad = verified(&[two, (6, [1; 32])]).first_bad.expect("every copy is cut");
-    assert!(bad.reason.contains("for 6 leaves, but only 5 were found"), "{bad:?}");
+    assert!(bad.reason.contains("had 6 records, but only 5 were found"), "{bad:?}");
     let bad = verified(&[five, two]).first_bad.expect("a log that shrinks");
     assert_eq!((bad.group, bad.leaf_index), (1, 1));
 }
