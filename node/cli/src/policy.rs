@@ -23,68 +23,69 @@ pub mod validate;
 /// Validate, compare, test and activate policy bundles.
 #[derive(Debug, Subcommand)]
 pub enum PolicyCommand {
-    /// Validate a policy bundle offline and report all of its errors.
-    #[command(after_help = "Exits with 1 if the bundle is invalid.\n\n\
+    /// Check a file of Cedar policies for errors, without a cluster.
+    #[command(after_help = "Exits with 1 if the policy file has errors.\n\n\
             Examples:\n  nethical policy validate airline.cedar\n  nethical policy validate airline.cedar -o json")]
     Validate(validate::ValidateArgs),
-    /// Show the rules that differ between two bundles.
-    #[command(after_help = "Rules are matched by @id and compared by meaning. Changes to whitespace and comments \
-        are ignored.\n\n\
+    /// Show the rules that differ between two policy versions.
+    #[command(after_help = "Rules with the same @id annotation are compared with each other. Changes to whitespace \
+        and comments are ignored.\n\n\
         Examples:\n  nethical policy diff active airline.cedar\n  nethical policy diff old.cedar new.cedar -o json")]
     Diff(diff::DiffArgs),
-    /// Test a policy bundle offline against expected verdicts.
+    /// Test a policy file against expected verdicts, without a cluster.
     #[command(after_help = cases::HELP)]
     Test(cases::TestArgs),
-    /// Upload a policy bundle, and optionally activate it.
+    /// Upload a policy file (a bundle), and optionally activate it.
     #[command(
-        after_help = "The cluster validates and stores the bundle, but activates it only with --activate. A bundle \
-            is identified by the SHA-256 digest of its text. A cluster stores up to 32 bundles with a total size of \
-            4 MiB.\n\n\
+        after_help = "A bundle is one version of your Cedar policies. The cluster validates and stores the bundle, \
+            but activates it only with --activate. A bundle is identified by the SHA-256 digest of its text. A \
+            cluster stores up to 32 bundles with a total size of 4 MiB.\n\n\
             Examples:\n  nethical policy put airline.cedar\n  nethical policy put airline.cedar --activate\n  \
             nethical policy put airline.cedar --tenant airline --activate"
     )]
     Put(bundles::PutArgs),
-    /// Activate a stored bundle for all agents, or as a canary.
-    #[command(after_help = "With --canary N, the bundle applies to a fixed N percent of agents. If you raise the \
-        percentage, the agents that already use the canary keep using it. Use `nethical policy show` to compare the \
-        verdicts of the canary and the active bundle.\n\n\
-        To promote the canary, activate the bundle again without --canary. To cancel the canary, run `nethical \
-        policy rollback`.\n\n\
+    /// Enforce an uploaded policy bundle for all agents, or for some.
+    #[command(after_help = "With --canary N, the policy bundle is a canary: it applies only to N percent of agents, \
+        and always to the same ones. If you raise the percentage, the agents that already use the canary keep using \
+        it. Use `nethical policy show` to compare the verdicts of the canary and the active bundle.\n\n\
+        To apply the canary to all agents, activate the bundle again without --canary. To cancel the canary, run \
+        `nethical policy rollback`.\n\n\
         Examples:\n  nethical policy activate 3fa9c1d2 --canary 10\n  nethical policy activate 3fa9c1d2")]
     Activate(bundles::ActivateArgs),
-    /// Cancel a canary rollout, or roll back to the previous bundle.
-    #[command(after_help = "If there is no canary, the previous bundle is activated again. A second rollback \
-        undoes the first.\n\n\
+    /// Return to the previous policy bundle, or cancel a canary rollout.
+    #[command(after_help = "If a policy bundle was activated with --canary, that rollout is cancelled. Otherwise the \
+        previously active bundle is activated again. A second rollback undoes the first.\n\n\
         Example:\n  nethical policy rollback")]
     Rollback(bundles::ScopeArgs),
-    /// List the stored bundles of the cluster or of a tenant.
+    /// List the uploaded policy bundles of the cluster or of a tenant.
     #[command(after_help = "Examples:\n  nethical policy list\n  nethical policy list -o json")]
     List(bundles::ScopeArgs),
-    /// Evaluate a stored bundle in shadow mode, without enforcing it.
-    #[command(after_help = "The shadow bundle is evaluated in addition to the active bundle and does not affect \
-        decisions. Pass `off` to stop shadow mode.\n\n\
-        `nethical policy list` and the metric nethical_shadow_verdicts_total show how often the two bundles \
-        agree.\n\n\
+    /// Try a policy bundle on live traffic without enforcing it.
+    #[command(after_help = "In shadow mode, each action is evaluated with this policy bundle as well as the active \
+        one. Only the active bundle affects decisions. Pass `off` to stop shadow mode.\n\n\
+        `nethical policy list` and the metric nethical_shadow_verdicts_total show how often the shadow bundle and the \
+        active bundle reach the same verdict.\n\n\
         Examples:\n  nethical policy shadow 3fa9c1d2\n  nethical policy shadow off")]
     Shadow(bundles::ShadowArgs),
-    /// Replay past decisions to see which verdicts a bundle would change.
+    /// Show which past decisions a new policy file would change.
     #[command(after_help = replay::HELP)]
     Replay(replay::ReplayArgs),
-    /// Explain a past decision: its rules and the values that they read.
-    #[command(after_help = "Values are shown as they were stored, so data that the tenant's storage redaction \
-        removed is missing.\n\n\
+    /// Show the policy rules and input values behind a past decision.
+    #[command(after_help = "The values come from the audit trail. Personal data that was redacted before the action \
+        was stored (see `nethical tenant put --storage-redaction`) cannot be shown.\n\n\
         Examples:\n  nethical policy explain 12.1.4\n  nethical policy explain 12.1.4 -o json")]
     Explain(explain::ExplainArgs),
-    /// Remove a stored bundle that is not in use.
-    #[command(after_help = "The active, previous, canary and shadow bundles cannot be removed.\n\n\
+    /// Remove an uploaded policy bundle that is not in use.
+    #[command(after_help = "You cannot remove the active policy bundle, the bundle that was active before it, or a \
+        bundle that is being tried as a canary or in shadow mode.\n\n\
         Example:\n  nethical policy remove 3fa9c1d2")]
     Remove(bundles::DigestArgs),
-    /// Show the active and canary bundles, or a stored bundle.
+    /// Print the policies in use, or those of an uploaded policy bundle.
     #[command(
         after_help = "Examples:\n  nethical policy show > current.cedar\n  nethical policy show 3fa9c1d2 -o json"
     )]
     Show(bundles::ShowArgs),
-    /// Import tool schemas so that policies can use typed arguments.
+    /// Import the types of tool arguments, for use in policies.
     #[command(subcommand)]
     Tool(tool::ToolCommand),
     /// Scan text offline for personal data, secrets and prompt injection.

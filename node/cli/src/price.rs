@@ -34,15 +34,15 @@ pub enum PriceCommand {
         endpoint: EndpointArgs,
     },
     /// Set or remove the price of a model.
-    #[command(after_help = "Model calls that have already started keep the old price.\n\n\
+    #[command(after_help = "Model calls that have already started are charged at the old price.\n\n\
         Examples:\n  \
         nethical limit price set gpt-4o-mini --input 0.15 --output 0.60 --cache-read 0.075\n  \
         nethical limit price set our-own-model --input 0 --output 0\n  nethical limit price set old-model --remove")]
     Set(Box<SetArgs>),
     /// Import prices from a file in LiteLLM's format.
     #[command(after_help = "The file must have the format of LiteLLM's model_prices_and_context_window.json. Models \
-        that are not in the file keep their prices. Entries without a token price are skipped, and their number is \
-        reported. If any entry is invalid, nothing is imported.\n\n\
+        that are not in the file keep their prices. The command skips entries that have no price per token, and \
+        reports how many it skipped. If any entry is invalid, nothing is imported.\n\n\
         Example:\n  nethical limit price import model_prices_and_context_window.json")]
     Import {
         /// JSON file to import.
@@ -158,7 +158,13 @@ pub async fn run(command: PriceCommand, format: Format) -> anyhow::Result<()> {
                 })
             });
             let header = ["MODEL", "PER 1M TOKENS", "INPUT", "OUTPUT", "CACHE READ", "CACHE WRITE"];
-            format.list(&table, &header, rows, "no prices found; add them with `nethical limit price set` or `import`")
+            format.list(
+                &table,
+                &header,
+                rows,
+                "no prices found; add them with `nethical limit price set` or `nethical \
+                limit price import`",
+            )
         }
     }
 }

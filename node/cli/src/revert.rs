@@ -12,9 +12,11 @@ use crate::when::{self, TimeArg};
 
 /// See `nethical cluster revert --help`.
 #[derive(Debug, Args)]
-#[command(after_help = "The rollback is applied as new changes, and can go back up to 30 days. Credentials, holds, \
-    erasures, members, prices, channels and blocked networks are not reverted.\n\n\
-    Exits with 1 if something could not be reverted, and with 4 if a change is not acknowledged yet.\n\n\
+#[command(after_help = "Restores the configuration from up to 30 days ago by making new changes that undo the later \
+    ones. It does not revert credentials, holds (kill switches), erasures of audit records, cluster membership, model \
+    prices, notification channels or blocked networks.\n\n\
+    Exits with 1 if a setting could not be reverted, and with 4 if part of the cluster has not yet confirmed a \
+    change.\n\n\
     Examples:\n  nethical cluster revert --to 2h --dry-run\n  \
     nethical cluster revert --to 2026-12-11T10:00 --tenant bank")]
 pub struct RevertArgs {
@@ -27,8 +29,8 @@ pub struct RevertArgs {
     /// List the changes without applying them.
     #[arg(long)]
     dry_run: bool,
-    /// Activate a policy bundle even if it would block most of the actions that were allowed
-    /// recently.
+    /// Restore the earlier policy bundle even if it would block most of the actions that were
+    /// allowed recently.
     #[arg(long)]
     force: bool,
     #[command(flatten)]
@@ -49,7 +51,11 @@ pub async fn run(args: RevertArgs, format: Format) -> anyhow::Result<()> {
             }
             Err(error) if all.steps.is_empty() => return Err(error),
             Err(error) => {
-                break Err(error.context(format!("the revert stopped early; repeat it with --to {}", request.to)));
+                break Err(error.context(format!(
+                    "the revert stopped early, so only some settings were reverted; repeat \
+                    it with --to {}",
+                    request.to
+                )));
             }
         }
         if request.cursor.is_none() {
@@ -66,7 +72,14 @@ pub async fn run(args: RevertArgs, format: Format) -> anyhow::Result<()> {
             Exit::Unknown,
             format!("{open} changes are not confirmed by the cluster yet; see `nethical status`"),
         )),
-        (refused, _) => Err(stop(Exit::Failed, format!("{refused} of {} steps were refused", all.steps.len()))),
+        (refused, _) => Err(stop(
+            Exit::Failed,
+            format!(
+                "the revert is incomplete: {refused} of {} steps were \
+            refused",
+                all.steps.len()
+            ),
+        )),
     }
 }
 

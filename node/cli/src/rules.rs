@@ -12,8 +12,9 @@ use crate::connect::endpoint::EndpointArgs;
 use crate::output::{Format, report};
 use crate::{one_of, when};
 
-pub const HELP: &str = "The given rules replace all existing rules of the tenant. Run the command without rules to \
-    turn automatic quarantine off.\n\n\
+pub const HELP: &str = "Each --elevated, --violations or --finding flag defines a rule that quarantines agents \
+    automatically. These rules replace all of the tenant's existing quarantine rules. Omit all three flags to turn \
+    automatic quarantine off.\n\n\
     The action that triggers a rule is itself blocked or restricted. Use `nethical agent release` to lift the \
     quarantine.\n\n\
     Examples:\n  nethical tenant put-rules airline --finding exfiltration:500 --elevated 3\n  \
@@ -22,21 +23,23 @@ pub const HELP: &str = "The given rules replace all existing rules of the tenant
 
 #[derive(Debug, Args)]
 pub struct PutRulesArgs {
-    /// Tenant whose agents the rules apply to.
+    /// Tenant whose agents the quarantine rules apply to.
     #[arg(required_unless_present = "all", conflicts_with = "all")]
     tenant: Option<String>,
-    /// Apply the rules to the agents of all tenants.
+    /// Apply the quarantine rules to the agents of all tenants.
     #[arg(long)]
     all: bool,
-    /// Quarantine an agent if this many of its evaluated actions in a row are in the highest risk
-    /// tier, `elevated`.
+    /// Quarantine an agent if the risk score is in the highest range (`elevated`) for this many of
+    /// its evaluated actions in a row.
     #[arg(long, value_name = "ACTIONS")]
     elevated: Vec<u16>,
     /// Quarantine an agent after COUNT violations of at least SEVERITY (250 to 1000) within TIME,
-    /// such as 5:500:60s. A violation is a detector finding or a block by a policy.
+    /// such as 5:500:60s. A violation is a block by a policy, or a problem that a detector finds,
+    /// such as a prompt injection.
     #[arg(long, value_name = "COUNT:SEVERITY:TIME", value_parser = violations)]
     violations: Vec<QuarantineWhen>,
-    /// Quarantine an agent when DETECTOR reports a finding of at least SEVERITY (1 to 1000).
+    /// Quarantine an agent when DETECTOR finds a problem of at least SEVERITY (1 to 1000) in one of
+    /// its actions, such as exfiltration:500.
     #[arg(long, value_name = "DETECTOR:SEVERITY", value_parser = finding)]
     finding: Vec<QuarantineWhen>,
     /// Whether to block or restrict the actions of a quarantined agent.
@@ -75,7 +78,7 @@ pub async fn put(args: PutRulesArgs, format: Format) -> anyhow::Result<()> {
     let rules = args.finding.into_iter().chain(args.violations).chain(elevated).map(rule).collect();
     let spec = QuarantineSpec { tenant: args.tenant.unwrap_or_default(), rules };
     let whose = if args.all { "all tenants".to_owned() } else { format!("tenant {}", spec.tenant) };
-    let what = format!("{} rules of {whose}", spec.rules.len());
+    let what = format!("{} automatic quarantine rules of {whose}", spec.rules.len());
     report(&args.endpoint.call(PutQuarantineRules { body: spec }).await?, &what, format)
 }
 
@@ -95,7 +98,7 @@ pub async fn list(endpoint: EndpointArgs, format: Format) -> anyhow::Result<()> 
         &sets,
         &["TENANT", "RULE", "WHEN", "EFFECT", "TTL"],
         rows,
-        "no rules; agents are only quarantined manually",
+        "no quarantine rules; agents are only quarantined manually",
     )
 }
 

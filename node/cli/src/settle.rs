@@ -16,24 +16,27 @@ use crate::output::{self, Exit, Format, stop};
 #[derive(Debug, Args)]
 #[command(
     group = ArgGroup::new("outcome").required(true).args(["commit", "release"]),
-    after_help = "Units that you do not list are charged at their reserved amount. A reservation can be settled \
-        only once: repeating the same settlement returns the existing record, and a different settlement is \
-        refused.\n\n\
-        A reservation that is not settled expires. An expired monetary reservation is charged in full, but a late \
-        settlement replaces that charge.\n\n\
-        Exits with 4 if the outcome is unknown. In that case, run the same command again.\n\n\
+    after_help = "When an action is allowed, its estimated cost is reserved from the limits that apply. This command \
+        settles that reservation by reporting the actual cost. Any unit that you omit from --commit is charged as \
+        estimated. You can settle only once: repeating the command shows the recorded result, and different amounts \
+        are refused.\n\n\
+        A reservation that is not settled expires. If it reserved money, the full amount is then charged, but you can \
+        still correct the charge with this command.\n\n\
+        Exits with 4 if it is unknown whether the cluster recorded the usage. In that case, run the same command \
+        again.\n\n\
         Examples:\n  nethical limit settle 2.1.42 --commit tokens.output=812\n  \
         nethical limit settle 2.1.42 --commit\n  \
         nethical limit settle 2.1.42 --release --protocol quic -o json"
 )]
 pub struct SettleArgs {
-    /// Id of the decision that made the reservation.
+    /// Id of the decision that allowed the action and reserved its cost.
     #[arg(value_name = "DECISION")]
     decision: DecisionId,
-    /// Charge the actual usage of these units. Without a value, the full reservation is charged.
+    /// Charge the amounts that the action actually used, such as tokens.output=812. Without a
+    /// value, the full reserved amount is charged.
     #[arg(long, value_name = "UNIT=AMOUNT", num_args = 0.., value_parser = amount)]
     commit: Option<Vec<(String, u64)>>,
-    /// Release the whole reservation because nothing was used.
+    /// Report that the action used nothing, and return the whole reserved amount to the limits.
     #[arg(long)]
     release: bool,
     #[command(flatten)]
@@ -58,7 +61,11 @@ fn print(settlement: &Settlement) -> anyhow::Result<()> {
     let before = if settlement.replayed { " earlier" } else { "" };
     let audit = &settlement.audit;
     let id = settlement.decision_id;
-    output::print_line(&format!("{id}: {}{before}, leaf {} of {}", settlement.state, audit.leaf_index, audit.log))?;
+    output::print_line(&format!(
+        "{id}: {}{before}, recorded as entry {} of audit log \
+        {}",
+        settlement.state, audit.leaf_index, audit.log
+    ))?;
     if settlement.quota.is_empty() {
         return Ok(());
     }

@@ -24,9 +24,10 @@ pub mod sla;
 #[derive(Debug, Args)]
 #[command(
     args_conflicts_with_subcommands = true,
-    after_help = "The period is extended to whole hours. The BLOCKED column counts the verdicts block and \
-    terminate.\n\n\
-    Exits with 10 if the records of a partition are missing, and with 3 if an export with --epsilon is denied.\n\n\
+    after_help = "The period from --since to --until is rounded outwards to whole hours. The BLOCKED column counts \
+    the verdicts block and terminate.\n\n\
+    Exits with 10 if the counts are incomplete because the records of a partition (a shard of the cluster) are \
+    missing, and with 3 if a query with --epsilon is denied.\n\n\
     Examples:\n  nethical stats --tenant shop --since 7d --by agent --sort blocked\n  \
     nethical stats --tenant shop --agent clerk --by rule --verdict block\n  \
     nethical stats --since 2026-11-01 --until 2026-12-01 --by tenant,model --sort spend\n  \
@@ -48,13 +49,15 @@ pub struct StatsArgs {
     /// Count only decisions with this verdict.
     #[arg(long, value_parser = one_of(Verdict::ALL, Verdict::as_str))]
     verdict: Option<Verdict>,
-    /// Count only decisions in this home (a named set of partitions).
+    /// Count only decisions made in this home (a group of shards; see
+    /// `nethical cluster home list`).
     #[arg(long)]
     home: Option<String>,
-    /// Start of the period: a date, an RFC 3339 timestamp, or a duration before now, such as 7d.
+    /// Start of the period to report on: a date, an RFC 3339 timestamp, or a duration before now,
+    /// such as 7d.
     #[arg(long, value_name = "TIME", default_value = "7d", allow_hyphen_values = true)]
     since: TimeArg,
-    /// End of the period. Default: now.
+    /// End of the period to report on. Default: now.
     #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
     until: Option<TimeArg>,
     /// Group the counts by these dimensions, separated by commas.
@@ -83,7 +86,7 @@ enum StatsCommand {
     /// List alarms about suspicious patterns across a tenant's agents.
     #[command(after_help = alarm::HELP)]
     Alarms(TenantArgs),
-    /// Compare other risk scoring methods with the rule-based score.
+    /// Compare alternative risk scores with the one that Nethical uses.
     #[command(after_help = risk::HELP)]
     Scorers(TenantArgs),
 }
@@ -114,18 +117,20 @@ async fn count(args: StatsArgs, format: Format) -> anyhow::Result<()> {
     format.print(&view, || print(&view))?;
     if !view.withheld.is_empty() {
         remark(&format!(
-            "these tenants are omitted because they require --epsilon (differential privacy): {}",
+            "these tenants are omitted because their statistics are only available with --epsilon, which adds noise \
+             for differential privacy: {}",
             view.withheld.join(", ")
         ));
     }
     for home in &view.remote_homes {
         remark(&format!(
-            "home {0} is not included; query its nodes with --home {0} --endpoint {1}",
+            "home {0} (a set of partitions) is not included in these statistics; query its nodes with --home {0} \
+             --endpoint {1}",
             home.home,
             home.endpoints.join(",")
         ));
     }
-    output::require_answers("partitions", &view.missing_partitions, "their records are missing")
+    output::require_answers("partitions", &view.missing_partitions, "their records are missing from these statistics")
 }
 
 /// Returns the column heading and value of each dimension that the row is grouped by.

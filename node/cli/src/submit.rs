@@ -28,16 +28,18 @@ const LINES_MAX: usize = 2_000_000;
 
 /// See `nethical submit --help`.
 #[derive(Debug, Args)]
-#[command(after_help = "Each line is a request body for POST /v1/decisions, such as {\"tenant\": \"airline\", \
-    \"agent_id\": \"a-1\", \"session\": \"s\", \"kind\": \"tool_call\", \"name\": \"find_order\", \"args\": {}}. \
-    The fields context, cost, cohort, region, resource_type, resource_id, approval, critical and receipt are \
-    optional. A request_id is generated for lines that have none.\n\n\
-    Exits with 1 if any line failed, and with 4 if the outcome of any line is unknown. A denied action does not \
-    count as a failure.\n\n\
+#[command(
+    after_help = "Each line of FILE is a request body for POST /v1/decisions, such as {\"tenant\": \"airline\", \
+    \"agent_id\": \"a-1\", \"session\": \"s\", \"kind\": \"tool_call\", \"name\": \"find_order\", \"args\": {}}. The \
+    fields context, cost, cohort, region, resource_type, resource_id, approval, critical and receipt are optional. A \
+    request_id is generated for lines that have none.\n\n\
+    Exits with 1 if the request for any line failed, and with 4 if it is unknown whether the cluster decided a line's \
+    action. A denied action does not count as a failure.\n\n\
     Examples:\n  nethical submit actions.jsonl\n  \
     nethical submit actions.jsonl --endpoint http://127.0.0.1:8001 --endpoint http://127.0.0.1:8002 --batch 50\n  \
     nethical submit actions.jsonl --protocol quic --ca nethical-data/ca/ca.pem -o json\n  \
-    nethical submit wire.jsonl --approval 3.1.42")]
+    nethical submit wire.jsonl --approval 3.1.42"
+)]
 pub struct SubmitArgs {
     /// JSON Lines file with one action per line.
     #[arg(value_name = "FILE")]
@@ -47,7 +49,8 @@ pub struct SubmitArgs {
     /// Maximum number of in-flight requests. The requests of any one agent are sent sequentially.
     #[arg(long, default_value_t = 8, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=1024))]
     in_flight: u64,
-    /// Submit the action with this approval id. The file must contain only the approved action.
+    /// Resubmit an action that a person has approved, using the id of that approval. The file must
+    /// contain only the approved action.
     #[arg(long, value_name = "ID")]
     approval: Option<String>,
     /// Create every tenant in the file that does not exist yet. Without this flag, missing tenants

@@ -23,17 +23,18 @@ use crate::{one_of, when};
 pub enum TenantCommand {
     /// Create a tenant or change its settings.
     #[command(after_help = "Settings that you omit are unchanged.\n\n\
-            --placement single puts all agents in one partition. All limits are then exact, but the tenant's \
-            throughput is limited to that partition. --placement spread uses all partitions of the tenant's homes, \
-            and limits that span partitions are shared between them (see docs/concepts/shared-limits.md).\n\n\
+            --placement single puts all agents of the tenant in one partition (a shard of the cluster). Rate limits \
+            and budgets are then counted exactly, but the tenant gets only one partition's throughput. --placement \
+            spread distributes the agents over several partitions, and divides each limit that they have in common \
+            among those partitions (see docs/concepts/shared-limits.md).\n\n\
             --home and --agent-home control data residency: where an agent's actions are decided and where its \
             records are stored (see docs/concepts/regions.md).\n\n\
             --storage-redaction removes personal data from actions before they are stored in the audit trail. \
             Existing records are not changed.\n\n\
-            --detectors-off hides the findings of the listed detectors from policies and risk scoring. Redaction \
-            still uses all detectors.\n\n\
-            --model-blending enforce lets a score from the caller's model adjust an action's risk score when the \
-            rule-based score is in the gray zone (400 to 600). With shadow, the effect is only measured.\n\n\
+            --detectors-off makes policies and risk scores ignore what the listed detectors find, such as phone \
+            numbers. Personal data that those detectors find is still redacted.\n\n\
+            --model-blending enforce lets a risk score from the caller's own machine learning model adjust Nethical's \
+            score when that is inconclusive (400 to 600). With shadow, the adjusted score appears only in reports.\n\n\
             Examples:\n  nethical tenant put airline\n  nethical tenant put bank --placement single\n  \
             nethical tenant put shop --home eu-west-1 --agent-home 'us-*=us-east-1'\n  \
             nethical tenant put bank --placement single --storage-redaction standard\n  \
@@ -48,10 +49,12 @@ pub enum TenantCommand {
     Put(PutArgs),
     /// Delete a tenant, revoke its credentials and erase its records.
     #[command(
-        after_help = "All agents of the tenant are stopped, and its name can never be reused. The command asks you \
-            to type the tenant's name, unless you pass --yes. It is refused while a legal hold is active.\n\n\
-            Exits with 10 if encryption keys for the tenant's records may still exist on some disk. To check the \
-            progress, run the same command again or run `nethical audit erasures`.\n\n\
+        after_help = "All agents of the tenant are stopped, and the tenant's name can never be reused. The command \
+            asks you to type the tenant's name, unless you pass --yes. A tenant cannot be deleted while any of its \
+            records are under a legal hold.\n\n\
+            The tenant's audit records are erased by destroying their encryption keys. Exits with 10 if a copy of \
+            those keys may still exist on some disk. To check the progress, run the same command again or run \
+            `nethical audit erasures`.\n\n\
             Example:\n  nethical tenant delete airline --reason 'contract ended'"
     )]
     Delete {
@@ -74,10 +77,10 @@ pub enum TenantCommand {
     /// List all tenants.
     #[command(after_help = "Example:\n  nethical tenant list -o json")]
     List(EndpointArgs),
-    /// Set or clear the rules for automatic quarantine.
+    /// Set or clear the rules that quarantine agents automatically.
     #[command(after_help = rules::HELP)]
     PutRules(rules::PutRulesArgs),
-    /// List the rules for automatic quarantine.
+    /// List the rules that quarantine agents automatically.
     #[command(after_help = "Example:\n  nethical tenant rules -o json")]
     Rules(EndpointArgs),
 }
@@ -86,47 +89,53 @@ pub enum TenantCommand {
 pub struct PutArgs {
     /// Name of the tenant.
     tenant: String,
-    /// Whether the tenant's agents are spread across partitions or kept in a single partition.
-    /// Cannot be changed later.
+    /// Whether the tenant's agents are spread across the cluster's partitions (shards) or kept in a
+    /// single partition. Cannot be changed later.
     #[arg(long, default_value = "spread", value_parser = one_of([Placement::Spread, Placement::Single], Placement::as_str))]
     placement: Placement,
-    /// Default home (set of partitions) of the tenant's agents. If omitted, the home in the
-    /// contacted node's region is used. Cannot be changed later.
+    /// Home of the tenant's agents, which determines where their actions are decided and stored
+    /// (see `nethical cluster home list`). Default: the home in the region of the node at
+    /// --endpoint. Cannot be changed later.
     #[arg(long, value_name = "HOME")]
     home: Option<String>,
-    /// Assign agents whose names match PATTERN to a different home; `*` matches any text. May be
-    /// repeated; the first match applies.
+    /// Decide and store the actions of agents whose names match PATTERN in HOME instead of in
+    /// --home; `*` matches any text. May be repeated; the first match applies.
     #[arg(long = "agent-home", value_name = "PATTERN=HOME", value_parser = agent_home)]
     agent_homes: Option<Vec<AgentHome>>,
-    /// Personal data (PII) to redact from actions before they are stored in the audit trail.
+    /// How much personal data (PII) to remove from actions before they are stored in the audit
+    /// trail.
     #[arg(long, value_parser = one_of(Redaction::ALL, Redaction::as_str), value_name = "POLICY")]
     storage_redaction: Option<Redaction>,
-    /// Detectors to ignore for this tenant, separated by commas. Pass '' to enable all detectors.
+    /// Content detectors whose results are ignored for this tenant, such as ip,phone. Pass '' to
+    /// enable all detectors.
     #[arg(long, value_name = "NAMES")]
     detectors_off: Option<String>,
     /// SLO targets: the percentage of requests that must receive a decision, followed by the p95
-    /// and p99 latency in milliseconds.
+    /// and p99 latency in milliseconds, such as 99.95,150,400.
     #[arg(long, value_parser = crate::stats::sla::targets, value_name = "PERCENT,P95,P99")]
     sla: Option<SlaTargets>,
-    /// How to use the risk scores that callers send from their own models. This applies when
-    /// Nethical's rule-based risk score is inconclusive (400 to 600).
+    /// How to use the risk scores that callers send from their own machine learning models. This
+    /// applies when Nethical's rule-based risk score is inconclusive (400 to 600).
     #[arg(long, value_parser = one_of(ModelBlending::ALL, ModelBlending::as_str), value_name = "SETTING")]
     model_blending: Option<ModelBlending>,
     /// Whether `nethical stats` returns exact counts or adds differential privacy noise. Each noisy
-    /// query uses part of the tenant's privacy budget, which is a limit with the unit
-    /// epsilon_micros.
+    /// query uses part of the tenant's privacy budget. Set that budget with
+    /// `nethical limit set --unit epsilon_micros`, where 1000000 means ε = 1.
     #[arg(long, value_parser = one_of(PrivacyMode::ALL, PrivacyMode::as_str), value_name = "MODE")]
     privacy_mode: Option<PrivacyMode>,
-    /// How long to retain the content of audit records, by class (routine, notable or
-    /// administrative). AGE is 1h to 100y, or forever.
+    /// How long to retain the content of audit records, such as routine=30d. CLASS is routine
+    /// (actions by agents of low or normal risk, allowed without conditions and within all limits),
+    /// notable (all other actions) or administrative (kill switches and approvals). AGE is 1h to
+    /// 100y, or forever.
     #[arg(long, value_parser = retention, value_name = "CLASS=AGE,…")]
     retention: Option<RetentionSpec>,
     /// Build a full-text index of audit records, so that `nethical audit query --text` can search
     /// them.
     #[arg(long, value_parser = one_of([false, true], |is_on| if is_on { "on" } else { "off" }), value_name = "SETTING")]
     text_search: Option<bool>,
-    /// Age at which audit records move from a storage tier (hot or warm) to the next tier. AGE is
-    /// 1h to 100y, or forever. With warm=forever, record contents never leave the nodes' disks.
+    /// Age at which audit records leave a storage tier: `hot` records become warm, and `warm`
+    /// records move to cold storage. For example, hot=1d. AGE is 1h to 100y, or forever. With
+    /// warm=forever, record contents never leave the nodes' disks.
     #[arg(long, value_parser = tier_ages, value_name = "TIER=AGE,…")]
     tier_ages: Option<TierAges>,
     /// IANA time zone of the tenant, such as Europe/Berlin. Policies see the local time in this

@@ -67,7 +67,14 @@ pub fn seconds(text: &str) -> Result<u64, String> {
         return Ok(seconds);
     }
     let length_ns = span_ns(text).and_then(|length_ns| u64::try_from(length_ns).ok()).ok_or(LENGTHS)?;
-    if length_ns % SECOND_NS == 0 { Ok(length_ns / SECOND_NS) } else { Err(format!("whole seconds only; {LENGTHS}")) }
+    if length_ns % SECOND_NS == 0 {
+        Ok(length_ns / SECOND_NS)
+    } else {
+        Err(format!(
+            "fractions of a second are not \
+        supported; {LENGTHS}"
+        ))
+    }
 }
 
 /// Returns a parser like [`seconds`] that accepts only durations from `least` to `most` seconds,

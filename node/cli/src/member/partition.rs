@@ -13,11 +13,11 @@ use super::*;
 /// List partitions and move their replicas between nodes.
 #[derive(Debug, Subcommand)]
 pub enum PartitionCommand {
-    /// List partitions with their replicas, leaders and moves in progress.
+    /// List partitions (shards) with their replicas, leaders and moves.
     #[command(
-        after_help = "The BEHIND column lists replicas that lag more than 64 entries behind the leader's log, as \
-        NODE:ENTRIES. Partition 0 is the meta group, which stores the bootstrap record. Partition 1 is the control \
-        group, which stores the configuration. The other partitions host agents.\n\n\
+        after_help = "The BEHIND column lists replicas that lag more than 64 entries behind the leader's Raft log, as \
+        NODE:ENTRIES. Partition 0 (the meta group) stores only the record of the cluster's creation. Partition 1 (the \
+        control group) stores the configuration, such as tenants and policies. The other partitions host agents.\n\n\
         Examples:\n  nethical cluster partition list\n  \
         nethical cluster partition list --tenant airline --agent booking-bot"
     )]
@@ -31,12 +31,12 @@ pub enum PartitionCommand {
         #[command(flatten)]
         endpoint: EndpointArgs,
     },
-    /// Move a replica of a partition to another node.
-    #[command(after_help = "The new node copies all data before its replica gets a Raft vote, so requests are not \
-        delayed. The partition is then pinned: automatic balancing does not move it until one of its nodes leaves \
-        or you run `nethical cluster partition release`.\n\n\
-        Exits with 3 if the partition could not make decisions during the move, would span fewer regions \
-        afterwards, or is already moving.\n\n\
+    /// Move a replica of a partition (shard) to another node.
+    #[command(after_help = "The new node copies all data before writes depend on it, so the move does not delay \
+        requests. The partition is then pinned: automatic balancing does not move it until one of its nodes leaves \
+        the cluster or you run `nethical cluster partition release`.\n\n\
+        Exits with 3 if the move would stop the partition from making decisions or leave its replicas in fewer \
+        regions, or if the partition is already being moved.\n\n\
         Examples:\n  nethical cluster partition move 7 --to 4 --dry-run\n  \
         nethical cluster partition move 7 --to 4 --from 2 --wait")]
     Move {
@@ -48,27 +48,27 @@ pub enum PartitionCommand {
         /// Id of the node to move the replica from. If omitted, the cluster chooses.
         #[arg(long, value_name = "ID")]
         from: Option<u64>,
-        /// Wait until the move completes, for up to one hour or for --wait=TIME. The move continues
-        /// in the cluster after a timeout.
+        /// Wait until the replica has moved. The timeout is one hour, unless you pass --wait=TIME.
+        /// A timeout does not cancel the move.
         #[arg(long, value_name = "TIME", num_args = 0..=1, require_equals = true, default_missing_value = "1h",
             value_parser = when::seconds, conflicts_with = "dry_run")]
         wait: Option<u64>,
     },
-    /// Cancel an unfinished move. The partition keeps its voting replicas.
-    #[command(after_help = "The partition is then pinned until you run `nethical cluster partition release`, \
-        because automatic balancing could otherwise start the same move again.\n\n\
-        Exits with 3 if the partition is not moving, or if the move has already changed the partition's voting \
-        replicas.\n\n\
+    /// Cancel an unfinished move of a replica to another node.
+    #[command(after_help = "The partition stays on its current nodes. Automatic balancing could start the same move \
+        again, so it skips this partition until you run `nethical cluster partition release`.\n\n\
+        Exits with 3 if the partition is not moving, or if it is too late to cancel because the move has already \
+        changed which replicas vote in Raft.\n\n\
         Example:\n  nethical cluster partition cancel 7")]
     Cancel(PartitionArgs),
-    /// Let automatic balancing move a pinned partition again.
+    /// Resume automatic balancing of a partition after `move` or `cancel`.
     #[command(after_help = "Example:\n  nethical cluster partition release 7")]
     Release(PartitionArgs),
 }
 
 #[derive(Debug, Args)]
 pub struct PartitionArgs {
-    /// Id of the partition.
+    /// Id of the partition (shard), as shown by `nethical cluster partition list`.
     #[arg(value_name = "PARTITION")]
     group: u32,
     /// Check whether the cluster would accept the operation, without changing anything.
@@ -147,12 +147,12 @@ fn moves(found: &PartitionList, group: GroupId) -> Option<String> {
 /// Describes where a partition's replicas are after a `move`, `cancel` or `release` command.
 fn describe_partition(view: &PartitionView) -> String {
     let PartitionView { group, desired_nodes, pinned, moving, .. } = view;
-    let stays = if *pinned { " and is pinned there" } else { "" };
+    let stays = if *pinned { " and is pinned there (automatic balancing will not move it)" } else { "" };
     match moving {
         Some(planned) if planned.step == MoveStep::Planned => {
             let from = numbers(&planned.from);
             let to = numbers(&planned.to);
-            format!("partition {group} would leave node {from} and be on nodes {to}; nothing has changed")
+            format!("dry run: partition {group} would leave node {from} and be on nodes {to}; nothing has changed")
         }
         Some(moving) => {
             format!("partition {group} is moving to nodes {}{stays}. {}", numbers(desired_nodes), moving.waiting_for)
@@ -183,9 +183,10 @@ mod tests {
 
     #[test]
     fn the_result_of_an_operation_is_described_in_one_line() {
-        let planned = "partition 7 would leave node 3 and be on nodes 1 2 4; nothing has changed";
+        let planned = "dry run: partition 7 would leave node 3 and be on nodes 1 2 4; nothing has changed";
         assert_eq!(describe_partition(&view(Some(MoveStep::Planned), false)), planned);
-        let moving = "partition 7 is moving to nodes 1 2 4 and is pinned there. node 4 fetches the log";
+        let moving = "partition 7 is moving to nodes 1 2 4 and is pinned there (automatic balancing will not move \
+            it). node 4 fetches the log";
         assert_eq!(describe_partition(&view(Some(MoveStep::Copy), true)), moving);
         assert_eq!(describe_partition(&view(None, false)), "partition 7 is on nodes 1 2 4");
     }

@@ -45,7 +45,15 @@ fn pending_move(found: &MemberList) -> Option<String> {
     let is_present = |node: &NodeId| found.members.iter().any(|view| view.member.node == *node && view.reachable);
     let is_open = |one: &&MoveView| one.step != MoveStep::Delete || one.from.iter().any(is_present);
     let open: Vec<&MoveView> = found.moves.iter().filter(is_open).collect();
-    open.first().map(|first| format!("{} moves left; partition {}: {}", open.len(), first.group, first.waiting_for))
+    open.first().map(|first| {
+        format!(
+            "{} partition moves are unfinished; partition {}: \
+        {}",
+            open.len(),
+            first.group,
+            first.waiting_for
+        )
+    })
 }
 
 /// Finds the first partition that is not yet led by the node that should lead it, and returns a
@@ -56,6 +64,6 @@ fn pending_leader(groups: &PartitionList, found: &MemberList) -> Option<String> 
     };
     groups.groups.iter().find_map(|PartitionView { group, desired_nodes, leader, .. }| {
         let preferred = desired_nodes.iter().find(is_up).filter(|preferred| *leader != Some(**preferred))?;
-        Some(format!("node {preferred} does not lead partition {group} yet"))
+        Some(format!("leadership of partition {group} has not moved to its preferred node {preferred} yet"))
     })
 }

@@ -6,7 +6,7 @@ use super::*;
 
 #[derive(Debug, Args)]
 pub struct RestartArgs {
-    /// Id of the node.
+    /// Id of the node that runs the background task.
     #[arg(value_name = "ID")]
     id: u64,
     /// Name of the task, as shown by `nethical node tasks`.

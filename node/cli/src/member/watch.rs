@@ -140,7 +140,7 @@ fn moves(before: &[MoveView], now: &[MoveView]) -> Vec<Event> {
         let description = match known {
             Some(old) if old.to == one.to && old.step == one.step => continue,
             Some(old) if old.to == one.to => format!("has reached the step `{step}`: {}", one.waiting_for),
-            _ if one.from.is_empty() => format!("is expanding to nodes {}: {}", numbers(&one.to), one.waiting_for),
+            _ if one.from.is_empty() => format!("is being copied to nodes {}: {}", numbers(&one.to), one.waiting_for),
             _ => format!("moves from node {} to nodes {}: {}", numbers(&one.from), numbers(&one.to), one.waiting_for),
         };
         found.push(event(format!("partition {group}"), description));

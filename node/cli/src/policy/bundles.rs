@@ -27,8 +27,8 @@ const PREFIX_DIGITS_MIN: usize = 4;
 /// The flags that select either the cluster's bundles or one tenant's bundles.
 #[derive(Debug, Args)]
 pub struct ScopeArgs {
-    /// Use this tenant's bundles instead of the cluster's. A tenant's bundle applies in addition to
-    /// the cluster's bundle.
+    /// Work on this tenant's policy bundles instead of the cluster-wide ones. A tenant's policies
+    /// are enforced in addition to the cluster-wide policies.
     #[arg(long, value_name = "NAME")]
     pub tenant: Option<String>,
     #[command(flatten)]
@@ -53,10 +53,11 @@ pub struct PutArgs {
     /// File of Cedar policies.
     #[arg(value_name = "FILE")]
     file: PathBuf,
-    /// Activate the bundle immediately.
+    /// Start enforcing the uploaded policies immediately.
     #[arg(long)]
     activate: bool,
-    /// Activate the bundle even if it would block most of the actions that were allowed recently.
+    /// Activate the policy bundle even if it would block most of the actions that were allowed
+    /// recently.
     #[arg(long, requires = "activate")]
     force: bool,
     #[command(flatten)]
@@ -65,7 +66,8 @@ pub struct PutArgs {
 
 #[derive(Debug, Args)]
 pub struct DigestArgs {
-    /// SHA-256 digest of the bundle, or a unique prefix of the digest.
+    /// SHA-256 digest of the policy bundle, as shown by `nethical policy list`. A unique prefix is
+    /// enough.
     #[arg(value_name = "DIGEST")]
     digest: String,
     #[command(flatten)]
@@ -76,20 +78,21 @@ pub struct DigestArgs {
 pub struct ActivateArgs {
     #[command(flatten)]
     which: DigestArgs,
-    /// Activate the bundle as a canary for this percentage of agents. The other agents keep using
-    /// the active bundle.
+    /// Enforce the policy bundle for only this percentage of agents (a canary rollout). The other
+    /// agents keep using the active bundle.
     #[arg(long, value_name = "PERCENT", value_parser = clap::value_parser!(u8).range(1..=100))]
     #[arg(conflicts_with = "tenant")]
     canary: Option<u8>,
-    /// Activate the bundle even if it would block most of the actions that were allowed recently.
+    /// Activate the policy bundle even if it would block most of the actions that were allowed
+    /// recently.
     #[arg(long)]
     force: bool,
 }
 
 #[derive(Debug, Args)]
 pub struct ShowArgs {
-    /// SHA-256 digest of a stored bundle, or a unique prefix of the digest. Default: the active
-    /// bundle.
+    /// SHA-256 digest of an uploaded policy bundle, as shown by `nethical policy list`. A unique
+    /// prefix is enough. Default: the active bundle.
     #[arg(value_name = "DIGEST")]
     digest: Option<String>,
     #[command(flatten)]
@@ -98,8 +101,8 @@ pub struct ShowArgs {
 
 #[derive(Debug, Args)]
 pub struct ShadowArgs {
-    /// SHA-256 digest of a stored bundle, or a unique prefix of the digest. Pass `off` to stop
-    /// shadow mode.
+    /// SHA-256 digest of an uploaded policy bundle, as shown by `nethical policy list`. A unique
+    /// prefix is enough. Pass `off` to stop shadow mode.
     #[arg(value_name = "DIGEST|off")]
     digest: String,
     #[command(flatten)]
@@ -240,7 +243,13 @@ pub async fn kept(admin: &Admin, query: PolicyQuery, digest: &str) -> anyhow::Re
 pub async fn full(admin: &Admin, query: PolicyQuery, given: &str) -> anyhow::Result<String> {
     if !is_digest(given) {
         let hint = format!("give at least {PREFIX_DIGITS_MIN} hex digits of a digest from `nethical policy list`");
-        return Err(stop(Exit::Usage, format!("{given:?} is not a digest: {hint}")));
+        return Err(stop(
+            Exit::Usage,
+            format!(
+                "{given:?} is not a digest (the SHA-256 hash that identifies a policy \
+            bundle): {hint}"
+            ),
+        ));
     }
     let given = given.to_ascii_lowercase();
     if given.len() == 64 {
@@ -253,8 +262,20 @@ fn one_of(list: &PolicyList, given: &str) -> anyhow::Result<String> {
     let mut found = list.bundles.iter().map(|bundle| &bundle.digest).filter(|digest| digest.starts_with(given));
     match (found.next(), found.next()) {
         (Some(digest), None) => Ok(digest.clone()),
-        (None, _) => Err(stop(Exit::Failed, format!("no digest starts with {given}; see `nethical policy list`"))),
-        (Some(_), Some(_)) => Err(stop(Exit::Usage, format!("several digests start with {given}; use more digits"))),
+        (None, _) => Err(stop(
+            Exit::Failed,
+            format!(
+                "no digest starts with {given} among the stored policy bundles; \
+            see `nethical policy list`"
+            ),
+        )),
+        (Some(_), Some(_)) => Err(stop(
+            Exit::Usage,
+            format!(
+                "several digests start with {given}; give more digits to \
+            identify one policy bundle"
+            ),
+        )),
     }
 }
 

@@ -33,9 +33,9 @@ const FILE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// The text that follows the options in `nethical policy test --help`.
 pub const HELP: &str = "CASES is a TOML file if its name ends in .toml, and a JSON Lines file otherwise. In each \
-    case, `request` is a request body for POST /v1/decisions. Every rule listed in `rules` must be among the rules \
-    that determined the verdict. `name`, `rules` and `agent` are optional. If the bundle reads context.time, each \
-    case also needs `time`, in the tenant's local time.\n\n\
+    case, `request` is a request body for POST /v1/decisions. `expect` is the expected verdict. `rules` lists the ids \
+    of policy rules that must have contributed to that verdict. `name`, `rules` and `agent` are optional. If a policy \
+    rule reads context.time, each case also needs `time`, in the tenant's local time.\n\n\
     [[case]]\n\
     name = \"a secret in a message\"\n\
     expect = \"block\"\n\
@@ -129,7 +129,10 @@ pub fn run(args: &TestArgs, format: Format) -> anyhow::Result<()> {
     let cases = read(&text, is_toml).map_err(refuse)?;
     if let Some(case) = cases.iter().find(|case| case.time.is_none() && bundle.reads_time()) {
         let name = &case.name;
-        return Err(refuse(format!("{name}: the bundle reads context.time; add time = \"2026-12-24T09:30\"")));
+        return Err(refuse(format!(
+            "{name}: the policy reads context.time, so this test case needs a time; add time = \
+            \"2026-12-24T09:30\""
+        )));
     }
     let detectors = Detectors::default();
     let failures: Vec<Failure> = cases.iter().filter_map(|case| judge(&detectors, &bundle, case)).collect();
@@ -174,7 +177,7 @@ fn read(text: &str, is_toml: bool) -> Result<Vec<PreparedCase>, String> {
         lines.map(read).collect::<Result<_, _>>()?
     };
     if numbered.is_empty() {
-        return Err("the file contains no cases".to_owned());
+        return Err("the file contains no test cases".to_owned());
     }
     numbered.into_iter().map(|(place, case)| ready(&place, case).map_err(|why| format!("{place}: {why}"))).collect()
 }

@@ -12,10 +12,11 @@ use crate::output::{self, Format};
 
 #[derive(Debug, Args)]
 pub struct DiffArgs {
-    /// Old bundle: a file, the digest of a stored bundle, or `active` for the active bundle.
+    /// Old policies: a file, the digest of an uploaded policy bundle, or `active` for the policies
+    /// that are currently enforced.
     #[arg(value_name = "OLD")]
     old: String,
-    /// New bundle, specified in the same way as OLD.
+    /// New policies: a file, the digest of an uploaded policy bundle, or `active`.
     #[arg(value_name = "NEW")]
     new: String,
     #[command(flatten)]

@@ -40,7 +40,12 @@ fn render(found: &Explanation) -> String {
     for reason in &decision.reasons {
         lines.push(format!("  {}: {}", reason.code, reason.detail));
     }
-    lines.extend(found.incomplete_reason.iter().map(|why| format!("Rule inputs are unavailable: {why}.")));
+    lines.extend(found.incomplete_reason.iter().map(|why| {
+        format!(
+            "The values that the policy rules evaluated cannot \
+        be shown: {why}."
+        )
+    }));
     for rule in &found.rules {
         lines.push(String::new());
         lines.extend(rule_lines(rule));

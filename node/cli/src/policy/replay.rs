@@ -17,7 +17,8 @@ use crate::output::{self, Exit, Format, stop};
 use crate::when::{TimeArg, now_ns};
 
 /// The text that follows the options in `nethical policy replay --help`.
-pub const HELP: &str = "Only policy verdicts are compared. Holds, limits and risk scores are not replayed.\n\n\
+pub const HELP: &str = "Evaluates recorded actions with the given policy file, and compares the results with the \
+    original policy verdicts. Holds (kill switches), limits and risk scores are not evaluated again.\n\n\
     With -o json, the output is one JSON object per line: any number of verdict_change and skipped_decision \
     objects, followed by a summary.\n\n\
     Examples:\n  nethical policy replay --bundle airline.cedar --since 24h\n  \
@@ -25,7 +26,7 @@ pub const HELP: &str = "Only policy verdicts are compared. Holds, limits and ris
 
 #[derive(Debug, Args)]
 pub struct ReplayArgs {
-    /// File with the candidate Cedar policies.
+    /// File with the Cedar policies to try on past actions.
     #[arg(long, value_name = "FILE")]
     bundle: PathBuf,
     /// Replay decisions since this time, such as 24h (ago), 2026-01-31, 2026-01-31T09:00 or
@@ -35,8 +36,8 @@ pub struct ReplayArgs {
     /// Replay decisions up to this time, in the same formats as --since. Default: now.
     #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
     until: Option<TimeArg>,
-    /// Replay only this tenant's decisions, and treat the candidate policies as the tenant's
-    /// bundle.
+    /// Replay only this tenant's decisions, and treat the --bundle file as that tenant's policies
+    /// instead of the cluster-wide policies.
     #[arg(long, value_name = "NAME")]
     tenant: Option<String>,
     #[command(flatten)]

@@ -26,13 +26,14 @@ const FILE_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// Import tool schemas so that policies can use typed arguments.
 #[derive(Debug, Subcommand)]
 pub enum ToolCommand {
-    /// Import argument types from an MCP tools/list response or OpenAPI.
+    /// Import tool argument types from an MCP tool list or OpenAPI file.
     #[command(
-        after_help = "The file can be JSON or YAML. After the import, policies see each argument with its declared \
-        type, and see the tool's default value if a call omits the argument. A bundle is refused if it reads an \
-        argument that the tool does not have.\n\n\
-        The types become part of the policy bundle. With --bundle, they are written to that file. Otherwise the \
-        cluster stores a copy of the active bundle with the types added, which you must then activate.\n\n\
+        after_help = "The file is an MCP tools/list response or an OpenAPI document, in JSON or YAML. After the \
+        import, policies see each argument with its declared type, and see the tool's default value if a call omits \
+        the argument. A policy bundle is refused if one of its rules reads an argument that the tool does not have.\n\n\
+        The imported argument types become part of the policy bundle. With --bundle, they are written to that file. \
+        Otherwise the cluster stores a copy of the active bundle with the types added, which you must then \
+        activate.\n\n\
         The command reports each tool and argument whose type it cannot import. Exits with 1 if a whole tool was \
         skipped.\n\n\
         Examples:\n  nethical policy tool import tools.json --bundle shop.cedar\n  \
@@ -57,8 +58,9 @@ pub struct ImportArgs {
     /// names.
     #[arg(long, value_name = "NAME")]
     server: Option<String>,
-    /// Write the types to this policy file. By default, they are added to a copy of the cluster's
-    /// active bundle, and the copy is stored in the cluster.
+    /// Write the imported types of the tools' arguments to this Cedar policy file. By default, they
+    /// are added to a copy of the cluster's active policy bundle, and the copy is stored in the
+    /// cluster.
     #[arg(long, value_name = "FILE")]
     bundle: Option<PathBuf>,
     #[command(flatten)]
@@ -70,7 +72,8 @@ pub struct ListArgs {
     /// List only the tools of this tenant and the tools that all tenants share.
     #[arg(long, value_name = "NAME")]
     tenant: Option<String>,
-    /// Read this policy file instead of the cluster's active bundle.
+    /// List the tools declared in this policy file, instead of those in the cluster's active
+    /// policies.
     #[arg(long, value_name = "FILE")]
     bundle: Option<PathBuf>,
     #[command(flatten)]
@@ -141,7 +144,13 @@ fn declared(text: &str) -> anyhow::Result<Tools> {
 /// Returns the error for a bundle that does not type-check against its tools' argument types.
 fn type_error(problems: &[PolicyError]) -> anyhow::Error {
     let messages = problems.iter().map(|problem| format!("  {problem}")).join("\n");
-    stop(Exit::Failed, format!("the bundle is invalid with these types, so nothing was changed:\n{messages}"))
+    stop(
+        Exit::Failed,
+        format!(
+            "the policy bundle is invalid with the imported tool argument types, so nothing was \
+        changed:\n{messages}"
+        ),
+    )
 }
 
 /// Writes the updated bundle to `file`, or stores it in the cluster. Returns the file's path or the
@@ -161,10 +170,13 @@ fn print(report: &Report, is_file: bool, format: Format) -> anyhow::Result<()> {
     report.untyped.iter().for_each(|fault| output::remark(&format!("{}: {}", fault.tool, fault.why)));
     let count = report.imported.len();
     if is_file {
-        return output::print_line(&format!("wrote the types of {count} tools to {}", report.bundle));
+        return output::print_line(&format!("wrote the argument types of {count} tools to {}", report.bundle));
     }
     let digest = short(&report.bundle);
-    output::print_line(&format!("stored the types of {count} tools in bundle {digest}, which is not active yet"))?;
+    output::print_line(&format!(
+        "stored the argument types of {count} tools in policy bundle {digest}, which is not \
+        active yet"
+    ))?;
     output::remark(&format!("activate it with `nethical policy activate {digest}`"));
     output::remark(&format!("save it to a file with `nethical policy show {digest} > FILE`"));
     Ok(())
@@ -179,7 +191,7 @@ fn left_out(report: &Report) -> anyhow::Result<()> {
         !report.imported.iter().any(|imported| imported.ends_with(&name))
     };
     let left = named.iter().filter(is_left_out).collect_vec();
-    ensure!(left.is_empty(), "could not import types for {}", left.iter().join(", "));
+    ensure!(left.is_empty(), "could not import argument types for {}", left.iter().join(", "));
     Ok(())
 }
 
@@ -193,7 +205,13 @@ async fn list(args: ListArgs, format: Format) -> anyhow::Result<()> {
         row![tenant, tool.name, args]
     });
     let header = ["TENANT", "TOOL", "ARGUMENTS"];
-    format.list(&shown, &header, rows, "no types yet; import them with `nethical policy tool import FILE`")
+    format.list(
+        &shown,
+        &header,
+        rows,
+        "the policy has no tool argument types yet; import them with `nethical policy \
+        tool import FILE`",
+    )
 }
 
 /// Formats an argument for the table, such as `amount: number` or `visibility: text = "public"`.
@@ -235,6 +253,9 @@ mod tests {
             bundle: String::new(),
         };
         assert!(left_out(&report("pay")).is_ok(), "only an argument has no type");
-        assert_eq!(left_out(&report("refund")).expect_err("left out").to_string(), "could not import types for refund");
+        assert_eq!(
+            left_out(&report("refund")).expect_err("left out").to_string(),
+            "could not import argument types for refund"
+        );
     }
 }

@@ -37,7 +37,7 @@ pub fn run(args: &ValidateArgs, format: Format) -> anyhow::Result<()> {
     let report = report_of(&args.file, &super::read(&args.file)?);
     format.print(&report, || print(&report))?;
     let errors = output::counted(report.problems.len(), "error");
-    ensure!(report.valid, "{}: {errors}; nothing was sent to a cluster", report.file);
+    ensure!(report.valid, "{}: {errors}; the policy is invalid, and nothing was sent to a cluster", report.file);
     Ok(())
 }
 
@@ -74,7 +74,14 @@ pub fn line(file: &str, problem: &PolicyError) -> String {
 pub fn refusal(file: &str, problems: &[PolicyError]) -> anyhow::Error {
     let first = problems.first().map_or_else(String::new, |problem| line(file, problem));
     let rest = problems.len().saturating_sub(1);
-    let more = if rest == 0 { String::new() } else { format!("\n{rest} more: `nethical policy validate {file}`") };
+    let more = if rest == 0 {
+        String::new()
+    } else {
+        format!(
+            "\n{rest} more not shown; to see all errors, run \
+        `nethical policy validate {file}`"
+        )
+    };
     stop(Exit::Failed, format!("{first}{more}"))
 }
 

@@ -35,7 +35,11 @@ impl Imported {
         let left_out = format!("skipped {} models that have no token price, such as {names}", self.left_out.len());
         let frequent = self.ignored.iter().sorted_by_key(|(_, models)| std::cmp::Reverse(**models));
         let fields = frequent.take(NAMED_MAX).map(|(field, _)| field).join(", ");
-        let ignored = format!("ignored {} other cost types, such as {fields}", self.ignored.len());
+        let ignored = format!(
+            "ignored {} kinds of price that Nethical does not support, such as \
+            {fields}",
+            self.ignored.len()
+        );
         let remarks = [(self.left_out.len(), left_out), (self.ignored.len(), ignored)];
         remarks.into_iter().filter(|(count, _)| *count > 0).map(|(_, text)| text)
     }
@@ -69,7 +73,15 @@ pub fn read(text: &str) -> Result<Imported, String> {
             None => read.left_out.push(model),
         }
     }
-    if read.prices.is_empty() { Err(format!("no entry has a price for tokens ({})", RATES[0])) } else { Ok(read) }
+    if read.prices.is_empty() {
+        Err(format!(
+            "nothing to import: no entry has a price for tokens (a field such as \
+        {})",
+            RATES[0]
+        ))
+    } else {
+        Ok(read)
+    }
 }
 
 /// Removes the token price fields from `entry` and returns them as a [`Price`]. Returns `None` if

@@ -8,8 +8,8 @@ use crate::output::{self, Format};
 use crate::when::time;
 
 /// The text that follows the options in `nethical stats alarms --help`.
-pub const HELP: &str = "Queries every node. Alarms are advisory and never change a verdict. A node loses its alarms \
-    when it restarts.\n\n\
+pub const HELP: &str = "Collects the alarms of all nodes. Alarms only inform you; they never cause an action to be \
+    blocked. A node loses its alarms when it restarts.\n\n\
     Exits with 10 if a node did not respond. Alarms that only that node raised are missing from the list.\n\n\
     Examples:\n  nethical stats alarms\n  nethical stats alarms --tenant airline -o json";
 
@@ -18,7 +18,7 @@ pub async fn run(args: TenantArgs, format: Format) -> anyhow::Result<()> {
     let found = args.endpoint.call(ListAlarms { query: AlarmQuery { tenant: args.tenant } }).await?;
     let header = ["TENANT", "PATTERN", "SEVERITY", "AGENTS", "BASELINE", "FIRST", "LAST", "EXAMPLES", "REASON"];
     format.list(&found, &header, found.alarms.iter().map(row), "no alarms")?;
-    output::require_answers("nodes", &found.missing_nodes, "their alarms are missing")
+    output::require_answers("nodes", &found.missing_nodes, "their alarms are missing from this list")
 }
 
 fn row(view: &AlarmView) -> [String; 9] {

@@ -13,15 +13,15 @@ use crate::output::{self, Exit, Format, remark, stop};
 /// The differential privacy flags of `nethical stats`.
 #[derive(Debug, Args)]
 pub struct PrivacyArgs {
-    /// Add differential privacy noise with this privacy parameter (ε). A higher value adds less
-    /// noise. The value is deducted from the tenant's privacy budget.
+    /// Add random noise to the counts, using differential privacy with this value of ε. A higher
+    /// value adds less noise. The value is deducted from the tenant's privacy budget.
     #[arg(long, value_parser = micros)]
     epsilon: Option<u64>,
     /// With --epsilon: a tool, model, rule or region to count separately. May be repeated.
     #[arg(long = "group", value_name = "NAME", requires = "epsilon")]
     groups: Vec<String>,
-    /// With --epsilon: the maximum number of one agent's decisions that are counted, in total
-    /// across all counts. Default: 10.
+    /// With --epsilon: count at most this many decisions per agent, summed over all rows of the
+    /// result. Default: 10.
     #[arg(long, value_name = "N", requires = "epsilon")]
     per_agent: Option<u32>,
     /// With --epsilon: an idempotency key (UUIDv7 or ULID). Repeating the query with the same key
@@ -29,7 +29,8 @@ pub struct PrivacyArgs {
     /// past.
     #[arg(long, value_name = "ID", requires = "epsilon")]
     request_id: Option<String>,
-    /// With --epsilon: the approval id to use if a policy requires approval for this query.
+    /// With --epsilon: if a policy required human approval for this query, repeat the query with
+    /// the id of the granted approval.
     #[arg(long, value_name = "ID", requires = "epsilon")]
     approval: Option<DecisionId>,
 }
@@ -54,8 +55,8 @@ pub async fn run(endpoint: &EndpointArgs, query: StatsQuery, body: NoiseRequest,
     if view.is_pending() {
         let id = view.decision.approval.as_ref().map_or(view.decision.decision_id, |approval| approval.id);
         let message = format!(
-            "the export requires approval; after `nethical approval approve {id}`, repeat it with \
-             --approval {id} --since {} --until {}",
+            "the export requires approval; after `nethical approval approve {id}`, repeat this command with --approval \
+             {id} --since {} --until {}",
             view.from, view.to
         );
         return Err(stop(Exit::Refused, message));
@@ -81,7 +82,12 @@ fn print(view: &NoisyStats, heading: &str) -> anyhow::Result<()> {
         view.decision.decision_id,
     ));
     for quota in view.decision.quota.iter().filter(|quota| quota.unit == EPSILON_UNIT) {
-        remark(&format!("limit {}: ε {} of {} left", quota.limit, epsilon(quota.remaining), epsilon(quota.cap)));
+        remark(&format!(
+            "limit {}: ε {} of {} left in the privacy budget",
+            quota.limit,
+            epsilon(quota.remaining),
+            epsilon(quota.cap)
+        ));
     }
     Ok(())
 }

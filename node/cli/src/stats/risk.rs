@@ -7,11 +7,13 @@ use crate::connect::endpoint::TenantArgs;
 use crate::output::{self, Format, percent};
 
 /// The text that follows the options in `nethical stats scorers --help`.
-pub const HELP: &str = "Compares three scorers with the rule-based risk score. 'heuristic' is built into Nethical. \
-    'client' is the score that callers send in the action's context (model_score or features.ml_score). 'blended' \
-    combines the client score with the rule-based score when the latter is in the gray zone (400 to 600).\n\n\
-    A score of 700 or more is treated as a predicted denial, and a policy verdict of block or terminate is the \
-    ground truth. Each node's counts reset when it restarts. The comparison does not affect decisions.\n\n\
+pub const HELP: &str = "Nethical scores the risk of each action with fixed rules. This command compares that \
+    rule-based score with three alternatives. 'heuristic' is a second built-in score. 'client' is the score that \
+    callers send in the action's context (model_score or features.ml_score). 'blended' combines the client score with \
+    the rule-based score when the rule-based score is inconclusive (400 to 600).\n\n\
+    A score of 700 or more counts as a prediction that the action will be denied. The prediction is correct if the \
+    policy's verdict was block or terminate. Each node's counts reset when it restarts. The comparison does not \
+    affect decisions.\n\n\
     Exits with 10 if a node did not respond. The counts of that node are missing.\n\n\
     Examples:\n  nethical stats scorers\n  nethical stats scorers --tenant airline -o json";
 
@@ -19,12 +21,17 @@ pub const HELP: &str = "Compares three scorers with the rule-based risk score. '
 pub async fn run(args: TenantArgs, format: Format) -> anyhow::Result<()> {
     let found = args.endpoint.call(GetScores { query: ScoreQuery { tenant: args.tenant } }).await?;
     format.print(&found, || print(&found))?;
-    output::require_answers("nodes", &found.missing_nodes, "their counts are missing")
+    output::require_answers("nodes", &found.missing_nodes, "their counts are missing from this comparison")
 }
 
 fn print(report: &ScoreReport) -> anyhow::Result<()> {
     let header = ["SCORER", "SAMPLES", "AGREES", "GRAY", "TP/FP/FN/TN", "RULES", "ECE", "GATE"];
-    output::print_rows(&header, report.scorers.iter().map(row), "no samples yet")?;
+    output::print_rows(
+        &header,
+        report.scorers.iter().map(row),
+        "no samples yet: no risk scores have been compared \
+        since the nodes started",
+    )?;
     report.scorers.iter().filter(|scorer| scorer.samples > 0).try_for_each(print_scorer)
 }
 

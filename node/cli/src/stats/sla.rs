@@ -16,12 +16,12 @@ use crate::output::{self, Exit, Format, or_dash, stop};
 #[command(after_help = "Compares availability over the last 30 days, and latency over the last hour, with the \
     tenant's SLO targets. Set the targets with `nethical tenant put --sla`. Each node's measurements reset when it \
     restarts.\n\n\
-    Exits with 10 if an SLO is breached.\n\n\
+    Exits with 10 if availability or latency misses its target.\n\n\
     Examples:\n  nethical stats sla\n  nethical stats sla airline\n  nethical stats sla airline --local -o json")]
 pub struct SlaArgs {
     /// Show only this tenant, with details for each time window. Default: all tenants.
     tenant: Option<String>,
-    /// Count only the requests served by the contacted node.
+    /// Count only the requests served by the node at --endpoint, instead of the whole cluster.
     #[arg(long)]
     local: bool,
     #[command(flatten)]
@@ -43,7 +43,17 @@ pub async fn run(args: SlaArgs, format: Format) -> anyhow::Result<()> {
     }
     let broken =
         list.tenants.iter().filter(|view| view.status == SlaStatus::Breached).map(|view| &view.tenant).join(", ");
-    if broken.is_empty() { Ok(()) } else { Err(stop(Exit::Unhealthy, format!("SLO breached for {broken}"))) }
+    if broken.is_empty() {
+        Ok(())
+    } else {
+        Err(stop(
+            Exit::Unhealthy,
+            format!(
+                "SLO breached for {broken}: the \
+        availability or latency target was missed"
+            ),
+        ))
+    }
 }
 
 /// Fetches all pages and merges them.

@@ -24,11 +24,12 @@ use crate::when;
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The text that follows the options in `nethical status --help`.
-const HELP: &str = "The first line shows whether the cluster is making decisions for agents. The second line shows \
-    which failures it can tolerate. If you need to act, `next:` suggests a command.\n\n\
+const HELP: &str = "The first line of output shows whether the cluster is making decisions for agents. The second \
+    line shows which failures the cluster can survive. If you need to act, a line that starts with `next:` suggests a \
+    command.\n\n\
     If --endpoint is a comma-separated list, the first endpoint that responds is used.\n\n\
-    Exits with 10 if a node is unreachable or not ready, or if a partition cannot make decisions. Exits with 1 if \
-    no node responds.\n\n\
+    Exits with 10 if a node is unreachable or not ready, or if a partition (a shard of the cluster) cannot make \
+    decisions. Exits with 1 if no node responds.\n\n\
     Examples:\n  nethical status\n  nethical status --endpoint http://127.0.0.1:8002 -o json\n  \
     nethical status --wait=10m\n  nethical status --watch";
 
@@ -36,13 +37,13 @@ const HELP: &str = "The first line shows whether the cluster is making decisions
 #[derive(Debug, Args)]
 #[command(after_help = HELP)]
 pub struct StatusArgs {
-    /// Wait until the cluster is healthy and has finished rebalancing, for up to one hour or for
-    /// --wait=TIME. Exits with 10 on timeout.
+    /// Wait until the cluster is healthy and has finished moving data between nodes. The timeout is
+    /// one hour, unless you pass --wait=TIME. Exits with 10 on timeout.
     #[arg(long, value_name = "TIME", num_args = 0..=1, require_equals = true, default_missing_value = "1h",
         value_parser = when::seconds)]
     wait: Option<u64>,
-    /// Print a line whenever a node joins, leaves, restarts or fails, or a partition moves. Runs
-    /// until interrupted.
+    /// Print a line whenever a node joins, leaves, restarts or fails, or a partition (shard) moves
+    /// between nodes. Runs until interrupted.
     #[arg(long, conflicts_with = "wait")]
     watch: bool,
     #[command(flatten)]
