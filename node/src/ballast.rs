@@ -56,7 +56,10 @@ impl Ballast {
     /// Returns any I/O error from measuring the disk or shrinking the file.
     pub fn make_space(&self) -> io::Result<()> {
         while self.left() > 0 && self.free()? < self.bytes / 4 && shrink_reserve(&self.path)? {
-            tracing::error!("the disk is full; shrinking the ballast file so that the node can start");
+            tracing::error!(
+                "the disk is full; shrinking the ballast file (reserved disk space) so that the node can \
+                start"
+            );
         }
         Ok(())
     }
@@ -97,7 +100,8 @@ impl Ballast {
                 return Err(error.into());
             }
             self.is_refused = true;
-            tracing::warn!(%error, "the file system cannot preallocate space; running without a ballast file");
+            tracing::warn!(%error, "the file system cannot preallocate space; running without a ballast file, so no \
+                space is reserved for when the disk fills up");
             std::fs::remove_file(&self.path)?;
         }
         Ok(())

@@ -75,7 +75,10 @@ pub fn issue_node(ca: &CaFiles, node_id: u64, extra_names: &[String]) -> anyhow:
     let own = format!("node-{node_id}.nethical");
     let taken = |name: &&String| name.starts_with("node-") && name.ends_with(".nethical");
     if let Some(clash) = extra_names.iter().chain(&ca.aliases).filter(taken).find(|name| **name != own) {
-        bail!("the name {clash:?} identifies another node; remove it from the hosts and aliases");
+        bail!(
+            "cannot issue the node's certificate: the name {clash:?} identifies another node; remove it from the \
+            hosts and aliases"
+        );
     }
     let mut names = vec![own.clone(), "localhost".to_owned(), "127.0.0.1".to_owned()];
     for name in extra_names.iter().chain(&ca.aliases) {
@@ -86,7 +89,12 @@ pub fn issue_node(ca: &CaFiles, node_id: u64, extra_names: &[String]) -> anyhow:
     let ca_key = KeyPair::from_pem(&ca.key_pem).context("reading the CA key")?;
     let issuer = Issuer::from_ca_cert_pem(&ca.cert_pem, ca_key).context("reading the CA certificate")?;
     let key = KeyPair::generate().with_context(|| format!("generating a key for {own}"))?;
-    let mut params = CertificateParams::new(names).with_context(|| format!("invalid names for {own}"))?;
+    let mut params = CertificateParams::new(names).with_context(|| {
+        format!(
+            "invalid host names for the certificate of \
+        {own}"
+        )
+    })?;
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
     params.use_authority_key_identifier_extension = true;

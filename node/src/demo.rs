@@ -30,8 +30,8 @@ const READY_TIMEOUT_S: u64 = 40;
 #[derive(Debug, Args)]
 #[command(after_help = "Starts a three-node cluster in a temporary directory and sends it actions from several \
     agents. The demo shows an allowed action, a blocked command, a prompt injection, a payment that needs human \
-    approval, and a budget that runs out. It then kills a node under load. Finally, it stops the cluster and \
-    verifies the proof of one decision and the whole audit trail offline.\n\n\
+    approval, and a budget that runs out. It then kills a node while requests are running. Finally, it stops the \
+    cluster and verifies offline that one decision is in the audit trail, and that the whole trail is intact.\n\n\
     Exits with 1 if the cluster does not behave as expected.\n\n\
     Examples:\n  nethical demo\n  nethical demo --keep -o json")]
 pub struct DemoArgs {

@@ -74,25 +74,26 @@ pub struct DevOptions {
     /// Data directory of the cluster.
     #[arg(long, default_value = DATA_DEFAULT, value_name = "DIR")]
     pub data: PathBuf,
-    /// Base port: node k serves HTTP on this port plus k.
+    /// Base HTTP port. Node 1 listens on this port plus 1, node 2 on this port plus 2, and so on.
     #[arg(long, default_value_t = 8000, value_name = "PORT")]
     pub http_base: u16,
-    /// Base port: node k serves QUIC on this port plus k.
+    /// Base QUIC port. Node 1 listens on this port plus 1, node 2 on this port plus 2, and so on.
     #[arg(long, default_value_t = 9000, value_name = "PORT")]
     pub quic_base: u16,
-    /// Spread all nodes across three zones of this region, so that they share one home (set of
-    /// partitions).
+    /// Put all nodes in this region, spread across three availability zones. By default, each node
+    /// is in a different region.
     #[arg(long, value_name = "REGION", value_parser = host::region)]
     pub region: Option<String>,
-    /// Total number of partitions in the cluster, used only at the first start. Defaults to one per
-    /// node. Each region gets at least one partition.
+    /// Number of partitions (shards) that the cluster's agents are divided among, used only at the
+    /// first start. Defaults to one per node. Each region gets at least one partition.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=256))]
     pub partitions: Option<u32>,
-    /// Independent server that cosigns the cluster's audit checkpoints, written as `URL VKEY` (see
-    /// `nethical audit witness`). May be repeated.
+    /// Witness (an independent server) that checks and cosigns the audit trail. Give its URL and
+    /// public key as `URL VKEY` (see `nethical audit witness`). May be repeated.
     #[arg(long = "witness", value_name = "WITNESS")]
     pub witnesses: Vec<String>,
-    /// Log filter for the nodes, which write their logs to DIR/node-<k>/log.
+    /// Log level or filter for the nodes. Each node writes its log to node-ID/log in the --data
+    /// directory.
     #[arg(long, default_value = "info", value_name = "LEVEL")]
     pub log_level: String,
     /// Override a setting on every node, such as audit.warm_after_s=3600 (see
@@ -202,7 +203,15 @@ impl DevOptions {
     fn place(&self, id: u64, region: String) -> anyhow::Result<NodePlace> {
         let address = |base: u16, add: u64, what: &str| {
             let port = u16::try_from(add).ok().and_then(|add| base.checked_add(add));
-            let port = port.ok_or_else(|| stop(Exit::Usage, format!("{what} port {base} + {add} is out of range")));
+            let port = port.ok_or_else(|| {
+                stop(
+                    Exit::Usage,
+                    format!(
+                        "{what} port {base} + {add} is out of range; lower \
+                --http-base or --quic-base"
+                    ),
+                )
+            });
             port.map(|port| format!("127.0.0.1:{port}"))
         };
         let has_tls = self.settings.iter().any(|setting| setting == "tls.http=true");

@@ -52,9 +52,14 @@ impl EncryptedKeyringFile {
                 (output_of(command, &config.keyring_path)?, "the output of keys.kek_command".to_owned())
             }
             (None, Some(path)) => (read_text(path)?, path.display().to_string()),
-            (None, None) => anyhow::bail!("neither keys.kek nor keys.kek_command is set"),
+            (None, None) => anyhow::bail!("cannot decrypt the keyring: neither keys.kek nor keys.kek_command is set"),
         };
-        let kek = parse_kek(&text).with_context(|| format!("{source} must contain 64 hex digits"))?;
+        let kek = parse_kek(&text).with_context(|| {
+            format!(
+                "invalid key for decrypting the keyring: {source} must \
+            contain 64 hex digits"
+            )
+        })?;
         Ok(Self::new(config.keyring_path.clone(), kek))
     }
 

@@ -95,7 +95,7 @@ impl Files {
         roots.add_parsable_certificates(authorities);
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider).build()?;
-        let (leaf, rest) = chain.split_first().context("the file contains no certificate")?;
+        let (leaf, rest) = chain.split_first().context("the tls.cert file contains no certificate")?;
         verifier.verify_client_cert(leaf, rest, now).context("other nodes would reject the certificate")?;
         let ends_s = Identity { authorities: Vec::new(), ..self.http()? }.ends_s();
         let is_kept = self.http == old.http;
@@ -169,7 +169,10 @@ pub async fn watch_files(config: NodeConfig, mut files: Files, shown: TlsEndpoin
                     files = new;
                     warning = ExpiryWarning::default();
                 }
-                Err(error) => tracing::warn!("the new certificates cannot be used yet: {error:#}"),
+                Err(error) => tracing::warn!(
+                    "this node keeps its current TLS certificates, because the new \
+                    certificates cannot be used yet: {error:#}"
+                ),
             },
             Err(error) => tracing::warn!("cannot read the TLS certificates: {error:#}"),
         }
@@ -209,8 +212,15 @@ impl ExpiryWarning {
         }
         self.day = Some(day);
         match left_s > 0 {
-            true => tracing::warn!(days = day, "a TLS certificate of this node expires soon; renew it"),
-            false => tracing::error!("a TLS certificate of this node has expired, so connections will fail; renew it"),
+            true => tracing::warn!(
+                days = day,
+                "a TLS certificate of this node expires soon; renew it (see `nethical \
+                node renew-certificate --help`)"
+            ),
+            false => tracing::error!(
+                "a TLS certificate of this node has expired, so connections will fail; renew it \
+                (see `nethical node renew-certificate --help`)"
+            ),
         }
     }
 }

@@ -127,7 +127,7 @@ fn worker_threads() -> usize {
 async fn serve(config: &NodeConfig) -> anyhow::Result<Ended> {
     let scope = Scope::new(random()?);
     let data = config.data_dir.display();
-    let disk = RealDisk::new(&config.data_dir).with_context(|| format!("data directory {data}"))?;
+    let disk = RealDisk::new(&config.data_dir).with_context(|| format!("opening the data directory {data}"))?;
     let disk = disk.with_reserve(ballast::FILE);
     let _lock = disk.lock().map_err(|error| unlocked(&data.to_string(), error))?;
     let mut ballast = Ballast::new(&config.data_dir, config.ballast_bytes);
@@ -141,7 +141,15 @@ async fn serve(config: &NodeConfig) -> anyhow::Result<Ended> {
 /// Converts a failure to lock the data directory into an error that explains the cause.
 fn unlocked(data: &str, error: std::io::Error) -> anyhow::Error {
     let why = match error.kind() {
-        ErrorKind::ResourceBusy => return stop(Exit::Refused, format!("{data} is in use by another node")),
+        ErrorKind::ResourceBusy => {
+            return stop(
+                Exit::Refused,
+                format!(
+                    "{data} is in use by another node; stop that \
+            node, or change node.data_dir"
+                ),
+            );
+        }
         ErrorKind::ReadOnlyFilesystem => format!("the disk of {data} is read-only; check `dmesg` for the cause"),
         ErrorKind::StorageFull => format!("the disk of {data} is full"),
         _ => format!("cannot write to {data}"),
@@ -167,7 +175,10 @@ async fn serve_in(scope: &Scope, disk: RealDisk, ballast: Ballast, config: &Node
     let prepared = Arc::new(Prepared::default());
     let handles =
         scope.enter(nethical_cluster::start::start(env, prepared, options, keyring, Arc::new(end_process))).await;
-    let handles = handles.map_err(|fault| anyhow::anyhow!("{fault}")).context("starting the cluster layer")?;
+    let handles = handles.map_err(|fault| anyhow::anyhow!("{fault}")).context(
+        "starting this node's storage and \
+        replication",
+    )?;
     let (stopping, stop) = watch::channel(false);
     let bans = listeners::bans(config, &handles);
     let certificates = listeners::Certificates { files, transport: transport.clone() };
@@ -221,9 +232,9 @@ async fn refused_as_foreign(handles: &NodeHandles, transport: &QuicPeerTransport
     let peers = peers.iter().map(|peer| format!("node {peer}")).collect::<Vec<_>>().join(", ");
     let own = handles.membership.cluster_id.get().map(|id| format!(" (cluster {})", short(id))).unwrap_or_default();
     Some(Refusal::Differs(format!(
-        "most of its peers ({peers}) belong to another cluster than this node{own}. Either this node or those peers \
-         use a data directory, keyring or invitation from a different cluster, such as a test cluster. No \
-         data was exchanged or deleted"
+        "most of the other nodes ({peers}) belong to another cluster than this node{own}. Either this node or those \
+         nodes use a data directory, keyring or invitation from a different cluster, such as a test cluster. No data \
+         was exchanged or deleted"
     )))
 }
 
@@ -232,7 +243,7 @@ async fn refused_as_foreign(handles: &NodeHandles, transport: &QuicPeerTransport
 /// directory.
 async fn refuse_duplicate_node(config: &NodeConfig, disk: &RealDisk, identity: Identity) -> anyhow::Result<()> {
     let node = config.node;
-    let known = topology::load(disk).await.context("loading the stored topology")?;
+    let known = topology::load(disk).await.context("reading the list of cluster members from the data directory")?;
     let former = known.and_then(|known| Some(known.member(node)?.addresses.peer.clone()));
     let own = config.peers.iter().filter(|peer| peer.id == node).map(|peer| peer.peer.clone());
     let names: Vec<String> = own.chain(former).collect();
@@ -283,11 +294,14 @@ fn env(
     };
     let transport = QuicPeerTransport::bind(scope.clone(), clock.clone(), quic)?;
     let kv = SledKv::open(&config.data_dir.join("sled"), "directory")
-        .context("opening the local index (it is safe to delete)")?;
+        .context("opening the local index in sled/ under the data directory (that index is safe to delete)")?;
     let directory = Arc::new(PresenceTable::new(config.node, clock.clone()));
     let disk = Arc::new(disk);
     let kv = Arc::new(kv);
-    let http = Arc::new(RealHttpClient::new().context("creating the HTTP client for witnesses")?);
+    let http = Arc::new(RealHttpClient::new().context(
+        "creating the HTTP client for witnesses (external verifiers of \
+        the audit log)",
+    )?);
     let blocking_pool = Arc::new(nethical_os::disk::RealBlockingPool::default());
     let evaluation_pool = Arc::new(nethical_os::disk::RealBlockingPool::new(worker_threads()));
     let policy_sandbox = Arc::new(crate::policy_sandbox::new(clock.clone()));
@@ -362,7 +376,7 @@ fn keyring(config: &NodeConfig) -> anyhow::Result<(Keyring, EncryptedKeyringFile
     let keyring = file.open()?;
     anyhow::ensure!(
         keyring.cluster == config.cluster,
-        "the keyring belongs to cluster {:?}, not to the configured cluster",
+        "the keyring belongs to cluster {:?}, not to the configured cluster; check cluster.name and keys.keyring",
         keyring.cluster
     );
     Ok((keyring, file))
@@ -386,11 +400,17 @@ async fn finish(handles: &NodeHandles) {
     let partitions = handles.replicas.partitions();
     let snapshots = partitions.iter().map(|replica| replica.group.snapshot_long_log(&*handles.env.clock));
     if tokio::time::timeout(SNAPSHOT_WAIT, futures::future::join_all(snapshots)).await.is_err() {
-        tracing::warn!("timed out writing snapshots; the next start will replay the log instead");
+        tracing::warn!(
+            "timed out writing snapshots at shutdown; the next start will replay the write-ahead log \
+            instead"
+        );
     }
     let stores = handles.replicas.audits();
     let sealing = futures::future::join_all(stores.iter().map(|store| store.finish()));
     if tokio::time::timeout(SEAL_WAIT, sealing).await.is_err() {
-        tracing::warn!("timed out writing audit segments; the next start will complete them from the log");
+        tracing::warn!(
+            "timed out writing audit files at shutdown; the next start will complete them from the \
+            write-ahead log"
+        );
     }
 }

@@ -58,7 +58,14 @@ impl TaskSupervisor {
     /// Restarts a background task on a member. `by` identifies the caller.
     pub async fn restart(&self, node: NodeId, task: String, by: String) -> Result<TaskView, Problem> {
         let reply = self.ask(node, Request::Restart { task, by }).await;
-        let task = reply.and_then(|mut tasks| tasks.pop().ok_or_else(|| format!("node {node} has no such task")));
+        let task = reply.and_then(|mut tasks| {
+            tasks.pop().ok_or_else(|| {
+                format!(
+                    "node {node} has no such task running \
+            in the background"
+                )
+            })
+        });
         task.map_err(|why| Problem::new(Code::InvalidChange, why))
     }
 

@@ -30,8 +30,9 @@ pub async fn undrain_when_ready(service: Arc<dyn Service>, node: NodeId) {
         match is_drained(order(true).await, node) {
             Some(false) => return,
             Some(true) => match order(false).await {
-                Ok(_) => tracing::info!("undrained this node"),
-                Err(problem) => tracing::warn!(%problem, "failed to undrain this node; retrying"),
+                Ok(_) => tracing::info!("undrained this node: it is back in service after maintenance"),
+                Err(problem) => tracing::warn!(%problem, "failed to undrain this node (return it to service after \
+                    maintenance); retrying"),
             },
             None => {}
         }

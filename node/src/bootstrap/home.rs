@@ -50,7 +50,7 @@ impl ClusterDirectory {
         let dirs = std::fs::read_dir(".")?.filter_map(|entry| Some(entry.ok()?.path()));
         let homes: Vec<Self> = dirs.filter_map(|dir| Self::open(&dir).ok()).collect();
         if homes.is_empty() {
-            Err(stop(Exit::Usage, format!("no cluster directory was found here; {HINT}")))
+            Err(stop(Exit::Usage, format!("no cluster directory was found in the current directory; {HINT}")))
         } else {
             Ok(homes)
         }
@@ -66,7 +66,12 @@ impl ClusterDirectory {
         for node in nodes(dir)? {
             if let Some(cluster_keys) = keys::read_keyring(&node)? {
                 let shared = shared(&node.join("config.toml"));
-                anyhow::ensure!(shared.contains_key("cluster.name"), "{} has no usable config.toml", node.display());
+                anyhow::ensure!(
+                    shared.contains_key("cluster.name"),
+                    "{} has no usable config.toml: the file is \
+                    unreadable or does not set cluster.name",
+                    node.display()
+                );
                 return Ok(Self { dir: dir.to_owned(), authority, cluster_keys, shared });
             }
         }

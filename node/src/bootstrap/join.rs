@@ -26,9 +26,17 @@ pub fn write(dir: &Path, invitation: &JoinFile) -> anyhow::Result<PathBuf> {
         true => format!("to start the existing node, run: nethical node --config {}", config.display()),
         false => "choose another directory with --data".to_owned(),
     };
-    let keyring = hex::decode(&invitation.keyring).context("the invitation's keyring is corrupt")?;
-    let sealed =
-        EncryptedKeyring { keyring, kek: parse_kek(&invitation.kek).context("the invitation's kek is corrupt")? };
+    let keyring = hex::decode(&invitation.keyring).context(
+        "the invitation's keyring is corrupt; copy the file from \
+        `nethical node invite` again",
+    )?;
+    let sealed = EncryptedKeyring {
+        keyring,
+        kek: parse_kek(&invitation.kek).context(
+            "the invitation's kek (the key that \
+            decrypts the keyring) is corrupt; copy the file from `nethical node invite` again",
+        )?,
+    };
     let dir = take_empty(dir, &instead)?;
     make(dir.join("data"))?;
     keys::write(&dir, &sealed)?;

@@ -45,8 +45,8 @@ pub struct Plan {
     /// later.
     #[arg(long, value_name = "NAME", value_parser = name, required_unless_present = "restore")]
     pub name: Option<String>,
-    /// Comma-separated regions of the nodes. Each region gets a home (a set of partitions) with the
-    /// same name.
+    /// Comma-separated regions in which the nodes run. Each region gets a home with the same name,
+    /// which is the set of partitions whose leaders run in that region.
     #[arg(long = "region", value_name = "REGIONS", required = true, value_delimiter = ',',
         value_parser = host::region)]
     pub regions: Vec<String>,
@@ -59,19 +59,20 @@ pub struct Plan {
     /// Number of nodes. Defaults to one per host.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=INITIAL_MEMBERS_MAX))]
     pub nodes: Option<u64>,
-    /// Total number of partitions across all homes. Defaults to one per node. Each home starts with
-    /// at least one partition, and gains more as nodes join.
+    /// Number of partitions (shards) that the cluster's agents are divided among. Defaults to one
+    /// per node. Each region starts with at least one partition, and gains more as nodes join.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1024))]
     pub partitions: Option<u32>,
-    /// The kind of outage that each home must survive. Defaults to a region outage. If the nodes
-    /// cannot survive that, the default is the strongest goal that they can meet.
+    /// Whether the cluster must survive the outage of a whole region or only of an availability
+    /// zone. Defaults to region if the nodes' locations allow it, or else to the largest outage
+    /// that the nodes can survive.
     #[arg(long, value_name = "GOAL", value_parser = one_of(SurvivalGoal::ALL, SurvivalGoal::as_str))]
     pub survive: Option<SurvivalGoal>,
     /// Comma-separated regions, or presets such as EU_GDPR, that records must stay in (data
     /// residency).
     #[arg(long, value_name = "REGIONS", default_value = ANYWHERE)]
     pub residency: Residency,
-    /// Bearer token for administrators.
+    /// Bearer token for administrators. By default, a random token is generated.
     #[arg(long, value_name = "TOKEN", default_value = GENERATED, value_parser = admin_token)]
     pub admin_token: String,
     /// Comma-separated extra host names that clients use to reach any node, such as the name of a
@@ -86,7 +87,8 @@ pub struct Plan {
     /// nodes share.
     #[arg(long, value_name = "URL", value_parser = StoreLocation::parse)]
     pub backup: Option<StoreLocation>,
-    /// Region of the backup store. Required with --residency, which must allow this region.
+    /// Region in which the --backup store is located. Required with --residency, which must allow
+    /// this region.
     #[arg(long, value_name = "REGION", requires = "backup", value_parser = host::region)]
     pub backup_region: Option<String>,
 }

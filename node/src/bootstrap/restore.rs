@@ -45,23 +45,26 @@ const CLOCK_JUMP_MAX_NS: u64 = 2 * 24 * 3_600 * 1_000_000_000;
 /// The options of `nethical init` that restore a cluster.
 #[derive(Debug, Args)]
 pub struct RestoreArgs {
-    /// Restore a cluster from the backup in this object store. The cluster keeps its homes,
-    /// partitions and admin token.
+    /// Restore a cluster from the backup in this object store. The restored cluster has the same
+    /// partitions, homes (named sets of partitions) and admin token as the original.
     #[arg(long, value_name = "URL", requires = "cluster", value_parser = StoreLocation::parse,
         conflicts_with_all = ["partitions", "survive", "residency", "admin_token", "backup"])]
     pub restore: Option<StoreLocation>,
-    /// Directory that `nethical init` created for the former cluster. Its keys decrypt the backup.
+    /// Directory that `nethical init` created for the cluster that was backed up. The keys in this
+    /// directory decrypt the backup.
     #[arg(long, value_name = "DIR", requires = "restore")]
     pub cluster: Option<PathBuf>,
-    /// Comma-separated ids of partitions whose backup is lost. All their audit records, limit
-    /// counters and holds (kill switches) are discarded.
+    /// Restore without the data of the partitions with these comma-separated ids, because their
+    /// backup is lost. All their audit records, usage counted against limits, and holds (kill
+    /// switches) are discarded.
     #[arg(long = "without-partition", value_name = "IDS", requires = "restore", value_delimiter = ',')]
     pub without: Vec<u32>,
-    /// Accept the loss of old audit records whose files are missing from the backup.
+    /// Restore even if some old audit log files are missing from the backup. The records in those
+    /// files are lost.
     #[arg(long, requires = "restore")]
     pub without_missing_records: bool,
-    /// Confirm that this machine's clock is correct, although by this clock the backup's last
-    /// timestamp is in the future or more than two days old.
+    /// Restore even if the backup's last timestamp is in the future or more than two days old.
+    /// Check that this machine's clock is correct first.
     #[arg(long, requires = "restore")]
     pub confirm_clock: bool,
 }
@@ -128,7 +131,7 @@ fn check_confirmed(report: &RestoreReport, args: &RestoreArgs, now_ns: u64) -> a
     let lacking = report.partitions.iter().find(|gap| gap.records_missing > 0);
     if let Some(Gap { partition, records_missing, .. }) = lacking.filter(|_| !args.without_missing_records) {
         let why = format!(
-            "the backup of partition {partition} is missing segments with {records_missing} old records; run \
+            "the backup of partition {partition} is missing files with {records_missing} old audit records; run \
              `nethical backup verify` to list them, or add --without-missing-records to restore without them"
         );
         return Err(stop(Exit::Refused, why));
@@ -136,8 +139,8 @@ fn check_confirmed(report: &RestoreReport, args: &RestoreArgs, now_ns: u64) -> a
     if let Some(wrong_ns) = report.rewound_from_ns.filter(|_| !args.confirm_clock) {
         let [now, wrong] = [now_ns, wrong_ns].map(second);
         let why = format!(
-            "this machine's clock reads {now}, but the backup's log time (its last timestamp) is later: {wrong}. If \
-             the clock is correct, add --confirm-clock to set log time back"
+            "this machine's clock reads {now}, but the last timestamp in the backup is later: {wrong}. If the clock is \
+             correct, add --confirm-clock to set log time back (log time is the cluster's internal clock)"
         );
         return Err(stop(Exit::Refused, why));
     }
@@ -183,7 +186,10 @@ async fn check_gone(member: &Member, former: &ClusterDirectory, clock: &Arc<dyn 
         listed.chain([member.addresses.peer.clone()]).filter(|one| !one.is_empty()).collect();
     addresses.dedup();
     if addresses.is_empty() {
-        output::remark(&format!("warning: the address of former node {node} is unknown; make sure that it is stopped"));
+        output::remark(&format!(
+            "warning: cannot check whether former node {node} is still running, because its \
+            address is unknown; make sure that it is stopped"
+        ));
     }
     match find_duplicate(clock, node, &addresses, load_certificates(&cert)?, certs::load_key(&key)?, authorities)
         .await?

@@ -24,24 +24,25 @@ use crate::keyring::EncryptedKeyringFile;
 pub enum BackupCommand {
     /// Show how up to date the backup of each partition is.
     Status(StatusArgs),
-    /// Verify the backup by replaying it and reading every object.
+    /// Check that the backup can be restored, by reading all of it.
     #[command(
-        after_help = "The backup is replayed in a temporary directory, so no running node is needed. The only change \
-        to the backup is the recorded time of its last verification.\n\n\
+        after_help = "The command rebuilds the cluster's state from the backup in a temporary directory, so no running \
+        node is needed. It writes the time of this verification to the backup, and changes nothing else there.\n\n\
         Exits with 10 if a partition cannot be fully restored.\n\n\
         Example:\n  nethical backup verify --config zoo/node-1/config.toml"
     )]
     Verify(NodeFile),
     /// Copy a stopped node's data to the backup, before a restore.
     #[command(
-        after_help = "Run this command on every surviving node. It works even if the cluster never had a backup.\n\n\
-        Exits with 10 if a replica could not be saved.\n\n\
+        after_help = "Before you restore a cluster, run this command on every node whose data is still available. It \
+        works even if the cluster never had a backup.\n\n\
+        Exits with 10 if the node's copy of a partition or of other cluster data could not be saved.\n\n\
         Example:\n  nethical backup save --config node-1/config.toml --to /mnt/shared/zoo"
     )]
     Save {
         #[command(flatten)]
         node: NodeFile,
-        /// Object store to save to. Defaults to the backup.url setting.
+        /// URL of the object store to copy the node's data to. Defaults to the backup.url setting.
         #[arg(long, value_name = "URL", value_parser = StoreLocation::parse)]
         to: Option<StoreLocation>,
     },
@@ -50,7 +51,7 @@ pub enum BackupCommand {
 /// Selects the node whose settings and keyring a backup command uses.
 #[derive(Debug, Args)]
 pub struct NodeFile {
-    /// The node's configuration file.
+    /// Configuration file of the node whose backup settings and encryption keys to use.
     #[arg(long, value_name = "FILE")]
     config: PathBuf,
 }
@@ -83,7 +84,7 @@ pub async fn run(command: BackupCommand, format: Format) -> anyhow::Result<()> {
     let report = Report { ok: partitions.iter().all(|report| report.ok), partitions };
     let rows = report.partitions.iter().map(|of| [of.partition.to_string(), of.entries.to_string(), of.result.clone()]);
     format.print(&report, || {
-        output::print_rows(&["PARTITION", "ENTRIES", "RESULT"], rows, "the node has no replicas")?;
+        output::print_rows(&["PARTITION", "ENTRIES", "RESULT"], rows, "this node stores no partitions")?;
         if report.ok { output::print_line(done) } else { Ok(()) }
     })?;
     match report.partitions.iter().find(|of| !of.ok) {
@@ -95,7 +96,13 @@ pub async fn run(command: BackupCommand, format: Format) -> anyhow::Result<()> {
 }
 
 async fn verify(config: &NodeConfig) -> anyhow::Result<Vec<GroupReport>> {
-    let location = config.backup_location().ok_or_else(|| stop(Exit::Usage, "backup.url is not set"))?;
+    let location = config.backup_location().ok_or_else(|| {
+        stop(
+            Exit::Usage,
+            "backup.url is not set, so there is no \
+        backup to verify",
+        )
+    })?;
     let scratch = tempfile::tempdir().context("creating a temporary directory")?;
     let offline = offline(location, EncryptedKeyringFile::of(config)?.read()?, scratch.path())?;
     let began_ns = offline.clock.wall_ns();
@@ -117,7 +124,7 @@ async fn save(config: &NodeConfig, to: Option<StoreLocation>) -> anyhow::Result<
         .ok_or_else(|| stop(Exit::Usage, "backup.url is not set; specify an object store with --to"))?;
     let keyring = EncryptedKeyringFile::of(config)?.read()?;
     let data = config.data_dir.display();
-    let disk = RealDisk::new(&config.data_dir).with_context(|| format!("data directory {data}"))?;
+    let disk = RealDisk::new(&config.data_dir).with_context(|| format!("opening the data directory {data}"))?;
     let _lock = disk.lock().map_err(|error| match error.kind() {
         ErrorKind::ResourceBusy => stop(Exit::Refused, format!("{data} is in use: stop the node first")),
         _ => anyhow::Error::new(error).context(format!("locking {data}")),

@@ -15,9 +15,9 @@ use crate::config::{ConfigProblem, Layers, Severity, UNREAD};
 #[allow(clippy::large_enum_variant, reason = "parsed once a process")]
 #[derive(Debug, Subcommand)]
 pub enum ConfigCommand {
-    /// Check TOML and env files, and report every problem found.
+    /// Check node configuration files, and report every problem found.
     Check(CheckArgs),
-    /// Show the effective settings, and the source of each value.
+    /// Show the settings that a node would use, and where each is set.
     #[command(after_help = "Accepts the same options as `nethical node`, but does not start a node.\n\n\
         Examples:\n  nethical config print --config /etc/nethical/node.toml\n  nethical config print --config node.toml -o json")]
     Print(NodeArgs),
@@ -37,11 +37,12 @@ pub enum ConfigCommand {
 #[command(
     after_help = "A file whose name ends in .env may contain any subset of the settings. Any other file must be a \
     complete node configuration in TOML.\n\n\
-    Exits with 0 if there are no errors, 3 if a data residency check fails, and 1 for other errors.\n\n\
+    Exits with 0 if there are no errors, 3 if the settings conflict with the regions that data must stay in (data \
+    residency), and 1 for other errors.\n\n\
         Examples:\n  nethical config check /etc/nethical/node.toml\n  nethical config check zoo/node-*/config.toml config/*.env -o json"
 )]
 pub struct CheckArgs {
-    /// TOML or env files to check.
+    /// Configuration files to check: TOML files, or .env files of environment variables.
     #[arg(required = true, value_name = "FILE")]
     pub files: Vec<PathBuf>,
 }
@@ -97,7 +98,11 @@ fn check(args: &CheckArgs, format: Format) -> anyhow::Result<()> {
 /// Fails if the worst problem is severe enough to prevent a node from starting.
 fn require_usable(worst: Option<Severity>) -> anyhow::Result<()> {
     match worst {
-        Some(Severity::Refusal) => Err(stop(Exit::Refused, "this configuration fails a safety check")),
+        Some(Severity::Refusal) => Err(stop(
+            Exit::Refused,
+            "this configuration fails a safety check on data residency, \
+            so a node would not start",
+        )),
         Some(Severity::Error) => Err(stop(Exit::Failed, "a node would not start with this configuration")),
         _ => Ok(()),
     }
@@ -127,7 +132,7 @@ fn print(args: &NodeArgs, format: Format) -> anyhow::Result<()> {
     }
     let report = serde_json::json!({ "settings": rows, "problems": loaded.problems });
     let cells = rows.iter().map(|row| [row.path, row.value.as_str(), row.from.as_str()]);
-    format.list(&report, &["SETTING", "VALUE", "FROM"], cells, "nothing is set")?;
+    format.list(&report, &["SETTING", "VALUE", "FROM"], cells, "no settings are configured")?;
     for problem in &loaded.problems {
         output::remark(&format!("{:?}: {problem}", problem.severity).to_lowercase());
     }

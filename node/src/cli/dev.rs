@@ -26,12 +26,12 @@ use nodes::DevCommand;
 #[command(
     args_conflicts_with_subcommands = true,
     after_help = "Node k listens on port --http-base + k for HTTP, --quic-base + k for QUIC, and --quic-base + \
-    100 + k for other nodes. By default, each node is in a different region, with a home of the same name. Use \
-    --region to put all nodes in one region.\n\n\
+    100 + k for connections from other nodes. By default, each node is in a different region, and each region has its \
+    own set of partitions (a home). Use --region to put all nodes in one region.\n\n\
     Programs on this machine can request decisions without a credential. All other requests need the token in \
     DIR/admin-token, which `nethical` commands run by the same user find automatically.\n\n\
     --sample creates three tenants and does not touch other tenants. It sets prices for the models that it uses, \
-    unless they already have one. Its records stay in the audit trail, so use a separate --data directory.\n\n\
+    unless they already have one. The sample's records stay in the audit trail, so use a separate --data directory.\n\n\
     Ctrl-C stops all nodes. To resume the cluster, run the command again with the same --data directory.\n\n\
     Examples:\n  nethical dev\n  nethical dev --nodes 5 --data /tmp/five --http-base 8100 --quic-base 9100\n  \
     nethical dev --sample --data /tmp/sample\n  \
@@ -44,7 +44,8 @@ pub struct DevCommandArgs {
     pub command: Option<DevCommand>,
     #[command(flatten)]
     pub run: DevOptions,
-    /// Run a fleet of simulated agents that send about five actions per second.
+    /// Fill the cluster with sample activity, by running simulated agents that send about five
+    /// actions per second.
     #[arg(long)]
     pub sample: bool,
 }

@@ -24,20 +24,22 @@ use crate::config::check::token_weakness;
 #[command(after_help = "Creates a certificate authority, the cluster keys and one directory per node: DIR/node-1, \
     DIR/node-2 and so on. Copy each node directory to its host and start the node there. Keep DIR, because \
     `nethical node invite` needs it to add nodes.\n\n\
-    You can start with a single node. Each partition gets three replicas once the cluster has three nodes.\n\n\
+    You can start with a single node. Each partition (shard of the data) is stored on three nodes once the cluster has \
+    three nodes.\n\n\
     Hosts, regions and zones are assigned to nodes round-robin. If each region is listed only once, the nodes of \
     each region are spread across all zones. Each region gets a home, which is a set of partitions \
     (docs/concepts/regions.md).\n\n\
-    Exits with 3 if the nodes cannot meet --survive or --residency.\n\n\
+    Exits with 3 if the nodes' regions and zones cannot satisfy --survive or --residency.\n\n\
     The first node on a host uses TCP port 8000 for HTTP, UDP port 9000 for QUIC clients, and UDP port 9100 for \
-    other nodes.\n\n\
-    HTTP uses TLS unless all hosts are loopback. Clients must trust DIR/ca/ca.pem.\n\n\
+    connections from other nodes.\n\n\
+    HTTP uses TLS unless every --host is a loopback address. Clients must trust DIR/ca/ca.pem.\n\n\
     Examples:\n  nethical init zoo --name zoo --region eu-west-1 --host n1.example.org\n  \
     nethical init zoo --name zoo --region eu-west-1 --zone a,b,c --survive zone --host 10.0.0.1,10.0.0.2,10.0.0.3\n  \
     nethical init zoo --name zoo --residency EU_GDPR --region eu-west-1,eu-west-3,eu-central-1 --host 10.0.0.1,10.0.0.2,10.0.0.3\n  \
     nethical init zoo2 --restore s3://backups/zoo --cluster zoo --region eu-west-1 --host 10.0.1.1,10.0.1.2,10.0.1.3")]
 pub struct InitArgs {
-    /// New or empty directory for the cluster.
+    /// New or empty directory in which to create the cluster's keys, certificates and node
+    /// directories.
     #[arg(value_name = "DIR")]
     pub dir: PathBuf,
     #[command(flatten)]
@@ -132,7 +134,7 @@ fn print_gaps(report: &RestoreReport, file: &Path) -> anyhow::Result<()> {
     output::print_rows(&header, rows, "")?;
     if !report.limits.is_empty() {
         output::print_line(
-            "\nUsage that was charged in the lost records no longer counts, so these limits may be exceeded:\n",
+            "\nThe restore lost some records of what agents had used or spent, so these limits may be exceeded:\n",
         )?;
         let rows =
             report.limits.iter().map(|limit| [output::text_or_dash(&limit.tenant), &limit.id, &limit.excess_max]);
@@ -141,17 +143,22 @@ fn print_gaps(report: &RestoreReport, file: &Path) -> anyhow::Result<()> {
     if report.slots_interrupted > 0 {
         let slots = report.slots_interrupted;
         output::print_line(&format!(
-            "\n{slots} hash slots were migrating between partitions. The agents in those slots may be missing \
-                counters and holds."
+            "\n{slots} hash slots (groups of agents) were moving between partitions when the backup ended. Those \
+             agents may have lost their quarantines and their recorded usage of limits."
         ))?;
     }
     for gap in report.partitions.iter().filter(|gap| gap.records_missing > 0) {
-        output::print_line(&format!("\nPartition {} has lost {} older records.", gap.partition, gap.records_missing))?;
+        output::print_line(&format!(
+            "\nPartition {} has lost {} older audit records, which were missing from the \
+            backup.",
+            gap.partition, gap.records_missing
+        ))?;
     }
     if let Some(wrong_ns) = report.rewound_from_ns {
         output::print_line(&format!(
-            "\nLog time was set back from {}. Holds and API keys created while the clocks were wrong will expire \
-             correspondingly later than intended. Review `nethical hold list` and `nethical key list`.",
+            "\nLog time was set back from {} (log time is the cluster's internal clock). Holds (kill switches) and API \
+             keys created while the clocks were wrong will expire correspondingly later than intended. Review \
+             `nethical hold list` and `nethical key list`.",
             second(wrong_ns)
         ))?;
     }
@@ -162,7 +169,8 @@ fn print_gaps(report: &RestoreReport, file: &Path) -> anyhow::Result<()> {
         ))?;
     }
     output::print_line(&format!(
-        "\nThis report is saved in {}. A hold blocks all agents until you run:\n  nethical hold lift --all",
+        "\nThis report is saved in {}. A hold (kill switch) blocks all agents until you run:\n  nethical hold lift \
+         --all",
         file.display()
     ))
 }

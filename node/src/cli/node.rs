@@ -43,11 +43,11 @@ pub struct NodeCommandArgs {
 pub enum NodeCommand {
     #[command(flatten)]
     Member(MemberCommand),
-    /// Invite a new node and write its invitation file.
+    /// Write an invitation file that lets a new node join the cluster.
     Invite(invite::InviteArgs),
-    /// Create a node directory from an invitation and run the node.
+    /// Set up a new node from an invitation file, and run the node.
     Join(join::JoinArgs),
-    /// Issue new certificates for the nodes in a cluster directory.
+    /// Issue new TLS certificates for the cluster's nodes.
     RenewCertificate(renew::RenewArgs),
 }
 
@@ -80,28 +80,30 @@ pub struct OverrideArgs {
     /// Region of this node [node.region].
     #[arg(long, value_name = "REGION")]
     pub region: Option<String>,
-    /// Data directory [node.data_dir].
+    /// Directory in which this node stores its data [node.data_dir].
     #[arg(long = "data", value_name = "DIR")]
     pub data_dir: Option<String>,
-    /// Address of the HTTP listener [listen.http].
+    /// Address on which this node accepts HTTP clients [listen.http].
     #[arg(long, value_name = "IP:PORT")]
     pub http: Option<String>,
-    /// Address of the QUIC listener for clients [listen.quic].
+    /// UDP address on which this node accepts QUIC clients [listen.quic].
     #[arg(long, value_name = "IP:PORT")]
     pub quic: Option<String>,
-    /// Address of the QUIC endpoint for other nodes [listen.peer].
+    /// UDP address on which this node accepts connections from other nodes [listen.peer].
     #[arg(long, value_name = "IP:PORT")]
     pub peer: Option<String>,
-    /// Log filter [log.level].
+    /// Log level, such as info, or a filter such as info,nethical_cluster=debug [log.level].
     #[arg(long, value_name = "LEVEL")]
     pub log_level: Option<String>,
     /// Log format, text or json [log.format].
     #[arg(long, value_name = "FORMAT")]
     pub log_format: Option<String>,
-    /// Bootstrap the cluster if the data directory is empty [cluster.bootstrap].
+    /// Form a new cluster with the nodes listed in the configuration file, if the data directory is
+    /// empty [cluster.bootstrap].
     #[arg(long)]
     pub bootstrap: bool,
-    /// Override any setting by its path, such as raft.heartbeat_ms=100. May be repeated.
+    /// Override any setting by its name in config/reference.toml, such as raft.heartbeat_ms=100.
+    /// May be repeated.
     #[arg(long, value_name = "PATH=VALUE", value_parser = path_and_value)]
     pub set: Vec<(String, String)>,
 }
@@ -163,10 +165,13 @@ fn run_joined(config: PathBuf) -> anyhow::Result<()> {
 fn run_node(args: NodeArgs) -> anyhow::Result<()> {
     warn_if_unoptimised();
     if args.die_with_parent {
-        set_parent_process_death_signal(Some(Signal::TERM)).context("setting the parent-death signal")?;
+        set_parent_process_death_signal(Some(Signal::TERM)).context(
+            "arranging for the node to stop when its parent \
+            process exits",
+        )?;
     }
     if let Some(list) = &args.watch_hooks {
-        nethical_cli::govern::hook::watch(list.clone()).context("watching the hooks")?;
+        nethical_cli::govern::hook::watch(list.clone()).context("starting to monitor the installed agent hooks")?;
     }
     let loaded = args.layers().load();
     for problem in &loaded.problems {

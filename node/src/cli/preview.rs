@@ -39,12 +39,12 @@ const DESCRIPTIVE_ARGUMENTS: [&str; 5] = ["command", "file_path", "url", "path",
 #[command(after_help = "Examples:\n  nethical hook preview\n  \
     nethical hook preview ~/.claude/projects/shop --bundle mine.cedar")]
 pub struct PreviewArgs {
-    /// Claude Code or Codex transcripts, or directories that contain them. Defaults to all your
-    /// transcripts.
+    /// Transcript files of past Claude Code or Codex sessions, or directories that contain them.
+    /// Defaults to all your transcripts.
     #[arg(value_name = "PATH")]
     paths: Vec<PathBuf>,
-    /// Cedar policy file to evaluate. Defaults to the policy that `nethical hook install`
-    /// activates.
+    /// Cedar policy file to check the past tool calls against. Defaults to the policy that
+    /// `nethical hook install` activates.
     #[arg(long, value_name = "FILE")]
     bundle: Option<PathBuf>,
 }
@@ -182,9 +182,9 @@ impl Report {
         let count = |outcome: &str| self.interruptions.iter().filter(|one| one.outcome == outcome).count();
         let Self { sessions, sessions_interrupted, calls, results, .. } = self;
         output::print_line(&format!(
-            "{sessions_interrupted} of {sessions} sessions would have been interrupted.\n\
-             Of {calls} tool calls, {} would have needed your approval and {} would have been denied. \
-            Of {results} results, {} would have been withheld.",
+            "{sessions_interrupted} of {sessions} sessions would have been interrupted.\nOf {calls} tool calls, {} \
+             would have needed your approval and {} would have been denied. Of {results} tool results, {} would have \
+             been withheld from the model.",
             count("asked"),
             count("denied"),
             count("withheld"),

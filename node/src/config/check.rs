@@ -29,7 +29,8 @@ pub fn build(effective: &[Setting], raw: &[RawPeer], problems: &mut Vec<ConfigPr
     let peers = members(raw, problems);
     region_fits_residency(effective, problems);
     if ["keys.kek", "keys.kek_command"].iter().all(|path| find(effective, path).is_none()) {
-        let message = "keys.kek is missing: set it to the file with the keyring's key, or set keys.kek_command";
+        let message = "keys.kek is missing: set it to the file with the key that decrypts the keyring, or set \
+            keys.kek_command";
         problems.push(ConfigProblem::at(Severity::Error, &Origin::named(""), message));
     }
     let config = NodeConfig::parse(|path| text_or_substitute(effective, path), peers)?;
@@ -108,7 +109,10 @@ fn contradictions(config: &NodeConfig, effective: &[Setting], problems: &mut Vec
         Some(listed) if listed != configured => {
             let configured = configured.place();
             let listed = listed.place();
-            let message = format!("node.region and node.zone are {configured}, but [[peers]] has {listed}");
+            let message = format!(
+                "node.region and node.zone are {configured}, but [[peers]] has {listed} for this \
+                node; make them match"
+            );
             add_problem(Severity::Error, "node.region", &message);
         }
         Some(_) => {}

@@ -130,32 +130,36 @@ macro_rules! declare_settings {
 
 declare_settings! {
     cluster: String = "cluster.name", Text, REQUIRED,
-        "Name of the cluster, which is part of the origin of every audit log. It cannot be changed.";
+        "Name of the cluster, which is part of the identifier of every audit log. It cannot be changed.";
     partitions: Option<u32> = "cluster.partitions", Integer(1, 1024), OPTIONAL,
-        "Total number of partitions across all homes when the cluster is bootstrapped. Defaults to one per node.";
+        "Number of partitions (shards of the agents) that a new cluster starts with. Defaults to one per node.";
     replicas: u32 = "cluster.replicas", Integer(1, 7), default("3"),
-        "Number of voting replicas per partition, once the cluster has that many members.";
+        "Number of nodes that store each partition and vote in its Raft group, once the cluster has that many nodes.";
     replace_after_s: u64 = "cluster.replace_after_s", Integer(0, 1 << 32), default("300"),
-        "Seconds for which a member may be unreachable before its replicas move to other nodes, or 0 to never move \
-        them. Must be the same on every node.";
+        "Seconds for which a node may be unreachable before other nodes take over its copies of the data, or 0 to \
+        never replace those copies. Must be the same on every node.";
     bootstrap: bool = "cluster.bootstrap", Flag, default("false"),
-        "Whether the listed peers may bootstrap a new cluster when their data directories are empty.";
+        "Whether the nodes listed under `[[peers]]` may form a new cluster when their data directories are empty.";
     joined: bool = "cluster.joined", Flag, default("false"),
-        "Whether this node was invited to join an existing cluster.";
+        "Whether this node was invited to join an existing cluster. Set by `nethical node join`.";
     restored: Option<[u8; 32]> = "cluster.restored", Id, OPTIONAL,
         "Id of a cluster created by `nethical init --restore`. Its nodes load their initial state from the backup.";
     clock_jump_max_s: u64 = "cluster.clock_jump_max_s", Integer(0, 1 << 32), default("172800"),
-        "Maximum number of seconds by which the clocks may be ahead of the last log time before an operator must \
-        confirm the jump. Must be above 86400, or 0 for no limit.";
+        "If the nodes' clocks are more than this many seconds ahead of the last timestamp in the Raft log, the cluster \
+        waits until an operator runs `nethical cluster confirm clock`. Must be above 86400, or 0 for no limit.";
     survive: Option<SurvivalGoal> = "home.survive", Word(&["region", "zone"]), OPTIONAL,
-        "The kind of outage that the home of this node's region must survive. Defaults to a region outage, or to the \
-        strongest goal that the nodes can meet.";
+        "Whether this region's home (its set of partitions) must survive the outage of a whole region or only of a \
+        zone. Defaults to region if the nodes' locations allow it, or else to the largest outage that the nodes can \
+        survive.";
     residency: Residency = "home.residency", Regions, REQUIRED,
-        "Regions, or presets such as EU_GDPR, that the home's records must stay in. ANYWHERE allows all regions.";
+        "Regions, or presets such as EU_GDPR, that the records of this region's home (its set of partitions) must stay \
+        in. ANYWHERE allows all regions.";
     storage_redaction: Redaction = "home.storage_redaction", Word(&["none", "minimal", "standard", "aggressive"]), default("none"),
-        "Minimum redaction level for the actions that the home stores.";
+        "Minimum level at which personal data and secrets are masked in actions before this region's home (its set of \
+        partitions) stores them.";
     privacy_mode: PrivacyMode = "home.privacy_mode", Word(&["standard", "differential"]), default("standard"),
-        "Default privacy mode for tenants that are created in the home.";
+        "Whether statistics show exact counts (standard) or counts with random noise (differential). This is the \
+        default for new tenants in this region's home (its set of partitions).";
     node: NodeId = "node.id", Integer(1, u64::MAX), REQUIRED,
         "Id of this node. It must never be reused for another node.";
     region: String = "node.region", Region, REQUIRED,
@@ -163,27 +167,28 @@ declare_settings! {
     zone: String = "node.zone", Zone, default(""),
         "Availability zone of this node, or empty if unknown. It cannot be changed.";
     data_dir: PathBuf = "node.data_dir", Path, REQUIRED,
-        "Directory for the write-ahead log, snapshots and audit segments.";
+        "Directory for the write-ahead log, snapshots and audit log files.";
     ballast_bytes: u64 = "node.ballast_bytes", Integer(0, 1 << 40), default("67108864"),
-        "Size in bytes of the ballast file that reserves disk space, or 0 for no ballast. A partition stops making \
-        decisions while most of its nodes have less than four times this amount free.";
+        "Size in bytes of a placeholder file that reserves disk space for when the disk is full, or 0 for no such \
+        file. A partition stops making decisions while most of its nodes have less than four times this amount free.";
     undrain_on_start: bool = "node.undrain_on_start", Flag, default("false"),
-        "Whether this node undrains itself every time it starts.";
+        "Whether this node returns to service every time it starts, undoing an earlier `nethical node drain`.";
     http_listen: SocketAddr = "listen.http", Listen, default("127.0.0.1:8000"),
-        "Address of the HTTP listener.";
+        "Address on which this node accepts HTTP clients.";
     quic_listen: SocketAddr = "listen.quic", Listen, default("127.0.0.1:9000"),
-        "Address of the QUIC listener for clients (UDP).";
+        "UDP address on which this node accepts QUIC clients.";
     peer_listen: SocketAddr = "listen.peer", Listen, default("127.0.0.1:9100"),
-        "Address of the QUIC endpoint for other nodes (UDP, mutual TLS).";
+        "UDP address on which this node accepts connections from other nodes (QUIC with mutual TLS).";
     health_listen: Option<SocketAddr> = "listen.health", Listen, OPTIONAL,
-        "Address of an optional listener that serves only /livez, /readyz and /metrics, so that probes do not queue \
-        behind client traffic.";
+        "Address of an optional listener that serves only /livez, /readyz and /metrics, so that health checks do not \
+        queue behind client traffic.";
     heartbeat_ms: u64 = "raft.heartbeat_ms", Integer(20, 10_000), default("200"),
         "Interval between Raft heartbeats, in milliseconds.";
     election_min_ms: u64 = "raft.election_min_ms", Integer(50, 60_000), default("600"),
-        "Minimum election timeout, in milliseconds.";
+        "Minimum Raft election timeout, in milliseconds.";
     election_max_ms: u64 = "raft.election_max_ms", Integer(60, 60_000), default("900"),
-        "Maximum election timeout, in milliseconds. This is also the duration of the leader lease.";
+        "Maximum Raft election timeout, in milliseconds. This is also the duration of the leader lease, during which \
+        no other leader can be elected.";
     body_bytes_max: usize = "listener.body_bytes_max", Integer(1_024, 2_097_152), default("1048576"),
         "Maximum size of an HTTP request body, in bytes.";
     actions_per_second: u32 = "listener.actions_per_second", Integer(0, 10_000_000), default("0"),
@@ -191,19 +196,21 @@ declare_settings! {
     requests_per_second: u32 = "listener.requests_per_second", Integer(0, 10_000_000), default("0"),
         "Maximum number of requests per second that this node accepts from each client address, or 0 for no limit.";
     overload_throttle_percent: u64 = "listener.overload_throttle_percent", Integer(1, 100), default("5"),
-        "A tenant that overloads the node while other tenants are active is throttled to this percentage of its rate.";
+        "A tenant that overloads the node while other tenants are active is throttled to this percentage of its \
+        request rate.";
     admin_token: Option<String> = "listener.admin_token", Text, SECRET,
         "Bearer token for administrators. If unset, local callers can request decisions without a credential.";
     developer_token: Option<String> = "listener.developer_token", Text, SECRET,
         "Bearer token for a developer who runs a cluster on their own machine. Set by `nethical dev`.";
     proxies: Vec<Network> = "listener.proxies", Networks, default(""),
-        "Comma-separated addresses or CIDR ranges of the proxies in front of the listeners, such as 10.0.0.7 or \
-        10.0.0.0/8. These addresses are never banned or blocked.";
+        "Comma-separated addresses or CIDR ranges of the proxies that forward client requests to this node, such as \
+        10.0.0.7 or 10.0.0.0/8. These addresses are never banned or blocked.";
     public_url: Option<String> = "listener.public_url", Url, default(""),
-        "Public URL of the cluster, used for links in notifications. If empty, links point to this node's listener.";
+        "Public URL of the cluster, used for links in notifications. If empty, links point to this node's HTTP \
+        address.";
     private_networks: Vec<Network> = "notifications.private_networks", Networks, default(""),
-        "Comma-separated private addresses or CIDR ranges that notification channels may deliver to, such as 10.0.0.7 \
-        or 10.0.0.0/8.";
+        "Comma-separated private addresses or CIDR ranges that webhooks and other notifications may be sent to, such \
+        as 10.0.0.7 or 10.0.0.0/8.";
     ca_path: PathBuf = "tls.ca", Path, REQUIRED,
         "PEM file with the certificate of the cluster's certificate authority (CA).";
     cert_path: PathBuf = "tls.cert", Path, REQUIRED,
@@ -219,35 +226,41 @@ declare_settings! {
     client_ca_path: Option<PathBuf> = "tls.client_ca", Path, OPTIONAL,
         "Optional PEM file with a CA that is trusted for client certificates, in addition to tls.ca.";
     keyring_path: PathBuf = "keys.keyring", Path, REQUIRED,
-        "Encrypted file with the key-encryption keys. The node rewrites it. Back it up separately from the data.";
+        "Path of the keyring, an encrypted file with the keys that protect all other encryption keys. The node must be \
+        able to write to it. Back it up separately from the data.";
     kek_path: Option<PathBuf> = "keys.kek", Path, OPTIONAL,
-        "File with the key that decrypts the keyring, as 64 hex digits. Store it separately from the keyring.";
+        "File with the key that decrypts the keyring (keys.keyring), as 64 hex digits. Store it separately from the \
+        keyring.";
     kek_command: Option<String> = "keys.kek_command", Text, OPTIONAL,
-        "Shell command that prints the keyring's decryption key, for example by calling a KMS. Overrides keys.kek.";
+        "Shell command that prints the key that decrypts the keyring (keys.keyring), for example by calling a key \
+        management service. Overrides keys.kek.";
     witnesses: Vec<Witness> = "audit.witnesses", Witnesses, default(""),
-        "Comma-separated witnesses that receive the checkpoints of the cluster log, each written as `URL VKEY`. Must \
-        be the same on every node.";
+        "Comma-separated witnesses, which are independent servers that check and cosign the audit trail. Give each \
+        one's URL and public key as `URL VKEY`. Must be the same on every node.";
     warm_after_s: u64 = "audit.warm_after_s", Integer(0, 1 << 40), default("604800"),
-        "An audit segment moves to the warm tier when its newest record is older than this many seconds. 0 disables \
-        the warm tier.";
+        "An audit log file is compressed further (moved to the warm tier) when its newest record is older than this \
+        many seconds. 0 disables the warm tier.";
     cold_after_s: u64 = "audit.cold_after_s", Integer(0, 1 << 40), default("2592000"),
-        "A warm segment is removed from the local disk and read from the backup when its newest record is older than \
-        this many seconds. 0 disables the cold tier.";
+        "An audit log file in the warm tier is removed from the local disk and read from the backup instead (the cold \
+        tier) when its newest record is older than this many seconds. 0 disables the cold tier.";
     archive_after_s: u64 = "audit.archive_after_s", Integer(0, 1 << 40), default("34560000"),
-        "Segments older than this many seconds are stored only in the backup and have no text index. 0 disables the \
-        archive tier.";
+        "Audit log files older than this many seconds are stored only in the backup, without an index for text search \
+        (the archive tier). 0 disables the archive tier.";
     copy_bytes_per_s: u64 = "audit.copy_bytes_per_s", Integer(1, 1 << 40), default("67108864"),
-        "Maximum rate, in bytes per second, at which this node copies audit segments from its peers for new replicas.";
+        "Maximum rate, in bytes per second, at which this node copies audit log files from other nodes when it starts \
+        to store a partition.";
     backup: Option<StoreLocation> = "backup.url", Objects, default(""),
-        "Object store for the backup and for the cold and archive tiers: file:///DIRECTORY, s3://, gs:// or \
-        az://BUCKET/PREFIX. If empty, there is no backup. Must be the same on every node.";
+        "Object store for the backup and for old audit log files (the cold and archive tiers): file:///DIRECTORY, \
+        s3://, gs:// or az://BUCKET/PREFIX. If empty, there is no backup. Must be the same on every node.";
     backup_region: String = "backup.region", Text, default("unknown"),
-        "Region of the object store at backup.url. A home uses the store only if its residency allows this region.";
+        "Region of the object store at backup.url. A home (a set of partitions) uses the store only if the home's data \
+        may be stored in this region.";
     backup_keys: Option<StoreLocation> = "backup.keys_url", Objects, default(""),
-        "Separate object store for the backup's key-encryption keys. It must not retain deleted objects. If empty, the \
-        keys are stored with the data.";
+        "Separate object store for the keys that protect the backup's encryption keys. It must not retain deleted \
+        objects, so that destroyed keys cannot be recovered. If empty, the keys are stored with the data.";
     backup_homes: HomeStores = "backup.home_urls", ObjectsByHome, default(""),
-        "Comma-separated `HOME=URL` pairs that give a home its own backup store within its residency.";
+        "Comma-separated `HOME=URL` pairs that each give a home (a set of partitions) its own backup store, in a \
+        region where the home's data may be stored.";
     otlp_url: Option<String> = "traces.otlp_url", Url, default(""),
         "URL of an OpenTelemetry collector that receives a span for each decision, such as \
         http://127.0.0.1:4318/v1/traces. If empty, tracing is disabled.";

@@ -45,7 +45,7 @@ impl Evidence {
         story.check(is_same, "the proof does not match the decision that the agent received")?;
         match proof.verify(leaf, log, &keys.in_force) {
             Ok(signed) => {
-                let place = format!("record {} of {} in the signed log {log}", proof.index, signed.size);
+                let place = format!("record {} of {} in the signed audit log {log}", proof.index, signed.size);
                 story.show("VERIFIED", &place)?;
             }
             Err(error) => story.check(false, &format!("the proof is invalid: {error}"))?,
@@ -72,6 +72,10 @@ pub fn verify_files(dir: &Path, story: &mut Story) -> anyhow::Result<()> {
     if !report.ok {
         return story.check(false, "the audit trail failed verification");
     }
-    let counts = format!("{} records in {} logs; {} replicas agree", report.entries, report.groups, report.replicas);
+    let counts = format!(
+        "{} records in {} audit logs; {} replicas \
+        agree",
+        report.entries, report.groups, report.replicas
+    );
     story.show("VERIFIED", &counts)
 }

@@ -273,9 +273,24 @@ impl Demo<'_> {
             let decision = self.act(1, &call, ALLOWED).await?;
             let used = vec![(INPUT.to_owned(), INPUT_TOKENS), (OUTPUT.to_owned(), OUTPUT_TOKENS_USED)];
             let settled = self.client(1)?.settle(decision.decision_id, ActionOutcome::Used(used)).await?;
-            let unreserved = decision.quota.first().context("the budget did not count the call")?.remaining;
-            let left = settled.quota.first().context("the budget was not settled")?.quota.remaining;
-            let charged = *settled.charged.get(USD_MICROS).context("the call was not priced")?;
+            let unreserved = decision
+                .quota
+                .first()
+                .context(
+                    "the model call was not counted against the \
+                budget",
+                )?
+                .remaining;
+            let left = settled
+                .quota
+                .first()
+                .context(
+                    "reporting the model call's actual usage did not update the \
+                budget",
+                )?
+                .quota
+                .remaining;
+            let charged = *settled.charged.get(USD_MICROS).context("the model call was not charged in dollars")?;
             let reserved = BUDGET_MICROS.saturating_sub(spent + unreserved);
             spent += charged;
             let [shown_reserved, shown_charged, shown_left] = [reserved, charged, left].map(dollars);

@@ -115,8 +115,13 @@ pub async fn send_command(dir: &Path, order: &ControlRequest) -> anyhow::Result<
     stream.write_all(format!("{}\n", serde_json::to_string(order)?).as_bytes()).await?;
     let mut answer = String::new();
     stream.read_to_string(&mut answer).await?;
-    let answer: Answer =
-        serde_json::from_str(&answer).map_err(|_| stop(Exit::Unknown, "the cluster stopped before it responded"))?;
+    let answer: Answer = serde_json::from_str(&answer).map_err(|_| {
+        stop(
+            Exit::Unknown,
+            "the cluster stopped before it responded, so the \
+            command may or may not have taken effect",
+        )
+    })?;
     answer.map_err(|(exit, why)| stop(exit_of(exit), why))
 }
 

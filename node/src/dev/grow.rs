@@ -82,7 +82,11 @@ impl DevCluster {
                 return Ok((admin, found));
             }
         }
-        Err(stop(Exit::Unhealthy, "no other node of this cluster is available"))
+        Err(stop(
+            Exit::Unhealthy,
+            "no other node of this cluster is available to handle the request; check `nethical \
+            status`",
+        ))
     }
 }
 

@@ -178,7 +178,10 @@ impl Sample {
             if let Some((input, output_max)) = step.tokens {
                 let output = output_max * (40 + random_below(61)) / 100;
                 let used = ActionOutcome::Used(vec![(INPUT.to_owned(), input), (OUTPUT.to_owned(), output)]);
-                self.or_remark(self.client.settle(decision_id, used).await.context("settling a model call"))?;
+                self.or_remark(self.client.settle(decision_id, used).await.context(
+                    "reporting the actual usage of a \
+                    model call",
+                ))?;
             }
         }
         Some(())
@@ -233,7 +236,10 @@ impl Sample {
         if let Err(error) = &result
             && !self.has_remarked.replace(true)
         {
-            output::remark(&format!("sample: {error:#}\nThe sample keeps running. Further failures are not reported."));
+            output::remark(&format!(
+                "a sample agent failed: {error:#}\nThe sample agents keep running. Further \
+                failures are not reported."
+            ));
         }
         result.ok()
     }

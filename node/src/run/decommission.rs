@@ -34,6 +34,12 @@ pub fn clear(config: &NodeConfig) -> anyhow::Result<()> {
 fn remove_if_exists(path: &Path, remove: impl Fn(&Path) -> io::Result<()>) -> anyhow::Result<()> {
     match remove(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-        removed => removed.with_context(|| format!("cannot delete {}; delete it manually", path.display())),
+        removed => removed.with_context(|| {
+            format!(
+                "this node has left the cluster, but cannot delete {}; delete it \
+            manually",
+                path.display()
+            )
+        }),
     }
 }

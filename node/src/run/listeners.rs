@@ -76,7 +76,12 @@ fn allow_connections() -> usize {
     let files = getrlimit(Resource::Nofile).current.map_or(usize::MAX, |files| files as usize);
     let fit = files.saturating_sub(FILES_RESERVED).max(files / 2).min(listen::CONNECTIONS_MAX);
     if fit < listen::CONNECTIONS_MAX {
-        tracing::warn!(files, connections_max = fit, "the open file limit restricts connections; raise `ulimit -Hn`");
+        tracing::warn!(
+            files,
+            connections_max = fit,
+            "the open file limit restricts connections to fewer than this \
+            node could otherwise accept; raise `ulimit -Hn`"
+        );
     }
     fit
 }
@@ -99,7 +104,10 @@ pub async fn open(
         public_url: config.public_url.clone(),
         ..Default::default()
     };
-    let cookies = http::Cookies::of(&handles.keyring).context("the keyring has no key-encryption key")?;
+    let cookies = http::Cookies::of(&handles.keyring).context(
+        "cannot set up the web console's login cookies: the \
+        keyring has no key-encryption key",
+    )?;
     let http = http::HttpServer::new(service.clone(), admission.clone(), cookies, options);
     let endpoint = quic::bind(config.quic_listen, &files.quic()?)?;
     let tls = if config.has_http_tls { Some(watch::channel(renewal::http_tls(&files)?)) } else { None };

@@ -114,7 +114,10 @@ impl Admission {
 
         let cost = cost_of(1, rate.into());
         self.addresses.try_charge(client_of(address), cost, self.clock.now()).map_err(|delay| {
-            let detail = format!("rate limit exceeded: this node allows {rate} requests per second per address");
+            let detail = format!(
+                "rate limit exceeded: this node allows {rate} requests per second per address; slow \
+                down and retry"
+            );
             Problem::new(Code::Overloaded, detail).retry_after_ms(delay.as_millis() as u64 + 1)
         })
     }
@@ -147,7 +150,8 @@ impl Admission {
     /// # Errors
     /// Returns `overloaded` if the caller's other batches have used up its fair share.
     pub fn admit_batch(&self, caller: &Caller, items: usize) -> Result<Option<Permit>, Problem> {
-        let detail = "this caller's in-flight batches have used up its share of the node's memory";
+        let detail = "your unfinished batch requests have used up your share of the node's memory; retry when they \
+            have finished";
         let crowded = || Problem::new(Code::Overloaded, detail).retry_after_ms(200);
         (items > 1).then(|| self.batched_actions.take(&holder_of(caller, None), items).ok_or_else(crowded)).transpose()
     }
@@ -165,7 +169,14 @@ impl Admission {
             let open = if caller.tenant.is_some() { Some(self.rates.read(&holder).await) } else { None };
             (open, self.reads.wait(&holder, 1).await)
         };
-        let crowded = |_| Problem::new(Code::Overloaded, "this node has too many queued queries").retry_after_ms(1_000);
+        let crowded = |_| {
+            Problem::new(
+                Code::Overloaded,
+                "this node has too many queued queries; retry \
+            shortly",
+            )
+            .retry_after_ms(1_000)
+        };
         tokio::time::timeout(READ_TIMEOUT, turn).await.map_err(crowded)
     }
 }

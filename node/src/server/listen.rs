@@ -150,7 +150,7 @@ pub async fn serve(listener: TcpListener, router: Router, options: Options, scop
 /// would cause a busy loop.
 #[allow(clippy::disallowed_methods, reason = "the node's outermost layer waits for the operating system")]
 async fn pause_after(error: std::io::Error) {
-    tracing::warn!(%error, "http accept failed");
+    tracing::warn!(%error, "failed to accept an HTTP connection; retrying");
     tokio::time::sleep(Duration::from_millis(50)).await;
 }
 

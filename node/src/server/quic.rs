@@ -227,7 +227,8 @@ async fn handshake(server: QuicServer, incoming: Incoming, permit: Arc<Connectio
     let stop = server.stop;
     tokio::select! {
         () = run(for_client, &client) => {}
-        () = permit.taken() => return connection.close(CLOSED_FOR_OTHERS, b"evicted to admit other clients"),
+        () = permit.taken() => return connection.close(CLOSED_FOR_OTHERS, b"closed to make room for other clients: the \
+            node is at its connection limit"),
         () = watch_activity(&client, &bans) => return connection.close(CLOSED_FOR_OTHERS, b"too many errors"),
     }
     // Evicted and banned clients have been handled above. If this node closed the connection and is

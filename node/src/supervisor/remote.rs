@@ -49,7 +49,12 @@ impl Actor for TaskSupervisor {
         Message::Ask(request, back): Message,
         (): &mut (),
     ) -> Result<(), ActorProcessingErr> {
-        let request = serde_json::from_slice(&request).map_err(|error| format!("unknown request: {error}"));
+        let request = serde_json::from_slice(&request).map_err(|error| {
+            format!(
+                "the node did not understand the \
+            request about its background tasks: {error}"
+            )
+        });
         let reply: Reply = request.and_then(|request| self.answer(request));
         let _ = back.send(serde_json::to_vec(&reply)?);
         Ok(())
@@ -106,20 +111,32 @@ async fn run(supervisor: TaskSupervisor, tunnels: Arc<Tunnels>) -> Result<(), Ac
         () = tunnels.maintain(supervision, Arc::new(opened)) => {}
         _ = running => {}
     }
-    Err("a ractor_cluster actor has stopped".into())
+    Err("the service for managing background tasks on other nodes (ractor_cluster) has stopped".into())
 }
 
 /// Sends a request to the task supervisor of another node.
 pub(super) async fn ask(node: NodeId, request: &Request) -> Reply {
     let supervisor = pg::get_members(&name(node)).into_iter().max_by_key(|cell| cell.get_id().node());
-    let supervisor: ActorRef<Message> =
-        supervisor.ok_or_else(|| format!("the task supervisor of node {node} is not connected"))?.into();
+    let supervisor: ActorRef<Message> = supervisor
+        .ok_or_else(|| {
+            format!(
+                "cannot reach the background tasks of node {node}: its task supervisor is not \
+            connected to this node"
+            )
+        })?
+        .into();
     let request = serde_json::to_vec(request).map_err(|error| error.to_string())?;
     match supervisor.call(|back| Message::Ask(request, back), Some(CALL_TIMEOUT)).await {
-        Ok(CallResult::Success(reply)) => {
-            serde_json::from_slice(&reply).map_err(|error| format!("node {node}: {error}"))?
-        }
-        _ => Err(format!("the task supervisor of node {node} did not respond; it may have received the request")),
+        Ok(CallResult::Success(reply)) => serde_json::from_slice(&reply).map_err(|error| {
+            format!(
+                "cannot decode the response of node {node} about \
+                its background tasks: {error}"
+            )
+        })?,
+        _ => Err(format!(
+            "node {node} did not respond to the request about its background tasks; it may still have \
+            carried out the request"
+        )),
     }
 }
 

@@ -36,11 +36,12 @@ pub enum DevCommand {
         of: ClusterArgs,
     },
     /// Permanently remove a node from a running development cluster.
-    #[command(after_help = "The node's replicas move to the other nodes, and then its process exits.\n\n\
+    #[command(after_help = "The node's replicas (its copies of the cluster's data) move to the other nodes, and then \
+        its process exits.\n\n\
         Exits with 3 if the remaining nodes cannot host all replicas.\n\n\
         Example:\n  nethical dev remove-node 4")]
     RemoveNode {
-        /// Id of the node.
+        /// Id of the node to remove.
         #[arg(value_name = "ID")]
         id: u64,
         #[command(flatten)]
@@ -50,11 +51,11 @@ pub enum DevCommand {
 
 #[derive(Debug, Args)]
 pub struct ClusterArgs {
-    /// Data directory of the cluster.
+    /// Data directory of the running development cluster, as given to `nethical dev --data`.
     #[arg(long, default_value = "nethical-data", value_name = "DIR")]
     pub data: PathBuf,
-    /// How long to wait for the change to finish, such as 60 (seconds) or 2m. The change continues
-    /// in the cluster after a timeout.
+    /// How long to wait for the node to be added or removed, such as 60 (seconds) or 2m. After a
+    /// timeout, the cluster continues to add or remove the node.
     #[arg(long, default_value = "10m", value_name = "TIME", value_parser = when::seconds)]
     pub wait: u64,
     /// Admin bearer token, if the nodes require one.

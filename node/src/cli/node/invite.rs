@@ -21,14 +21,15 @@ use crate::bootstrap::invitation::{JoinFile, Ports, ports};
 /// See `nethical node invite --help`.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Run this command on the machine that has the cluster directory. The directory must contain the CA \
-    key (ca/ca-key.pem) and at least one node directory, such as node-1. The CA key is not needed on any node's \
-    host.\n\n\
+    after_help = "Run this command on the machine that has the cluster directory, which `nethical init` or `nethical \
+    dev` created. The directory must contain the key of the certificate authority, or CA (ca/ca-key.pem) and at least \
+    one node directory, such as node-1. The CA key is not needed on any node's host.\n\n\
     The invitation file contains secrets and is valid for one node. Copy it to the new node's host, run \
     `nethical node join` there, and then delete the file. To revoke an unused invitation, run \
     `nethical node leave ID`.\n\n\
-    The new node stores records only for homes whose data residency allows its region. The first node in a region \
-    also creates a home for that region. The output lists these homes.\n\n\
+    A home is a named set of partitions, and can restrict the regions that its data is stored in. The new node stores \
+    records only for homes that allow the node's region. The first node in a region also creates a home for that \
+    region. The output lists these homes.\n\n\
     A node on a new host uses the same ports as the existing nodes. A node that shares its host with other nodes \
     gets the next free ports.\n\n\
     Examples:\n  nethical node invite --region eu-west-1\n  \
@@ -49,16 +50,16 @@ pub struct InviteArgs {
     /// searches the current directory for it.
     #[arg(long, value_name = "DIR")]
     pub cluster: Option<PathBuf>,
-    /// Path of the invitation file. Defaults to node-ID.join.
+    /// Where to write the invitation file. Defaults to node-ID.join, where ID is the new node's id.
     #[arg(long, value_name = "FILE")]
     pub out: Option<PathBuf>,
-    /// Port of the new node's HTTP listener.
+    /// TCP port on which the new node accepts HTTP clients.
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     pub http_port: Option<u16>,
-    /// Port of the new node's QUIC listener for clients (UDP).
+    /// UDP port on which the new node accepts QUIC clients.
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     pub quic_port: Option<u16>,
-    /// Port of the new node's endpoint for other nodes (UDP).
+    /// UDP port on which the new node accepts connections from the other nodes.
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     pub peer_port: Option<u16>,
     #[command(flatten)]
@@ -82,7 +83,16 @@ pub async fn run(args: InviteArgs, format: Format) -> anyhow::Result<()> {
     // Clusters that were started from the same cluster directory share their keys and CA. Record
     // the cluster id in the new node's keyring, so that the node can join only this cluster.
     let cluster_id = hex::decode(&found.cluster_id).ok().and_then(|id| id.try_into().ok());
-    let unknown = || stop(Exit::Unhealthy, format!("the node at {} has no cluster id yet", admin.address()));
+    let unknown = || {
+        stop(
+            Exit::Unhealthy,
+            format!(
+                "the node at {} has no cluster id yet; wait until the cluster has \
+        started, and try again",
+                admin.address()
+            ),
+        )
+    };
     home.cluster_keys.cluster_id = Some(cluster_id.ok_or_else(unknown)?);
     let host = args.host.map_or_else(|| only_host(&found), Ok)?;
     refuse_taken(&found, &host, [args.http_port, args.quic_port, args.peer_port])?;
@@ -112,7 +122,10 @@ pub async fn run(args: InviteArgs, format: Format) -> anyhow::Result<()> {
     replace(&path, &serde_json::to_vec_pretty(&file)?)?;
     let noted = home.dir.join(INVITED).join(format!("node-{}", file.id));
     if let Err(error) = make(&noted).and_then(|()| replace(&noted.join("host"), file.host.as_bytes())) {
-        output::remark(&format!("`nethical node renew-certificate` will skip this node: {error:#}"));
+        output::remark(&format!(
+            "cannot record the invited node in the cluster directory, so `nethical node \
+            renew-certificate` will skip this node: {error:#}"
+        ));
     }
     report(&file, &invited, &path, format)
 }
@@ -123,7 +136,14 @@ fn refuse_taken(found: &MemberList, host: &str, ports: [Option<u16>; 3]) -> anyh
         let mut own = [&member.addresses.http, &member.addresses.quic, &member.addresses.peer].into_iter().zip(ports);
         if let Some((taken, _)) = own.find(|(own, port)| port.is_some_and(|port| **own == host::with_port(host, port)))
         {
-            return Err(stop(Exit::Refused, format!("node {} already uses the address {taken}", member.node)));
+            return Err(stop(
+                Exit::Refused,
+                format!(
+                    "node {} already uses the address {taken}; choose another host or \
+                port for the new node",
+                    member.node
+                ),
+            ));
         }
     }
     Ok(())
@@ -156,9 +176,10 @@ fn only_host(found: &MemberList) -> anyhow::Result<String> {
 fn describe_homes(Invitation { region, home, homes, .. }: &Invitation) -> String {
     let users = match homes.is_empty() {
         true => format!(
-            "No existing home may store records in {region}. The node receives only configuration and tenant names."
+            "No existing home (set of partitions) may store records in {region}, because of data residency. The node \
+             receives only configuration and tenant names."
         ),
-        false => format!("These homes may store records on the node: {}.", homes.join(", ")),
+        false => format!("These homes (sets of partitions) may store records on the node: {}.", homes.join(", ")),
     };
     if homes.contains(&home.name) {
         return users;

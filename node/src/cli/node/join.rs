@@ -14,8 +14,8 @@ use crate::bootstrap::join;
 #[command(
     after_help = "Writes the configuration, certificates and keys to an empty directory, and runs the node until \
     Ctrl-C. To restart the node later, run `nethical node --config DIR/config.toml`.\n\n\
-    The node immediately accepts and forwards requests, and the cluster starts moving partitions to it. To follow \
-    the progress, run `nethical node list`.\n\n\
+    The node immediately accepts requests and forwards them to the other nodes, while the cluster starts moving \
+    partitions to the new node. To follow the progress, run `nethical node list`.\n\n\
     Examples:\n  nethical node join node-4.join --data /var/lib/nethical\n  \
     nethical node join node-4.join --data zoo/node-4 --no-start"
 )]
@@ -23,11 +23,11 @@ pub struct JoinArgs {
     /// Invitation file written by `nethical node invite`.
     #[arg(value_name = "FILE")]
     pub file: PathBuf,
-    /// Empty or new directory for the node.
+    /// Empty or new directory for the node's configuration, keys and data.
     #[arg(long, value_name = "DIR")]
     pub data: PathBuf,
-    /// Create the directory without starting the node, so that it can be started another way or on
-    /// another host.
+    /// Set up the --data directory without starting the node, so that the node can be started
+    /// another way or on another host.
     #[arg(long)]
     pub no_start: bool,
 }

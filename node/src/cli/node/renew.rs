@@ -17,13 +17,15 @@ use crate::config::Layers;
 /// See `nethical node renew-certificate --help`.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Run this command on the machine that has the cluster directory with the CA key (ca/ca-key.pem). Then \
-    copy each node's cert.pem and key.pem to its host, replacing the old files. A running node reloads them within \
-    ten seconds. The nodes of `nethical dev` read the files in place, so there is nothing to copy.\n\n\
+    after_help = "Run this command on the machine that has the directory that `nethical init` or `nethical dev` \
+    created, including the key of the certificate authority (ca/ca-key.pem). Then copy each node's cert.pem and \
+    key.pem to its host, replacing the old files. A running node reloads them within ten seconds. The nodes of \
+    `nethical dev` read the files in place, so there is nothing to copy.\n\n\
     Examples:\n  nethical node renew-certificate --cluster zoo\n  nethical node renew-certificate 2 --cluster zoo"
 )]
 pub struct RenewArgs {
-    /// Ids of the nodes to renew. Defaults to all nodes in the cluster directory.
+    /// Ids of the nodes whose certificates to renew. Defaults to all nodes in the --cluster
+    /// directory.
     #[arg(value_name = "ID")]
     pub ids: Vec<u64>,
     /// Cluster directory created by `nethical init` or `nethical dev`.
@@ -46,7 +48,13 @@ pub fn run(args: &RenewArgs, format: Format) -> anyhow::Result<()> {
     let all = renew(&args.cluster, &args.ids)?;
     let rows =
         all.iter().map(|node| [node.id.to_string(), node.cert.display().to_string(), node.key.display().to_string()]);
-    format.list(&all, &["NODE", "CERTIFICATE", "KEY"], rows, "no node directories found")
+    format.list(
+        &all,
+        &["NODE", "CERTIFICATE", "KEY"],
+        rows,
+        "no node directories found in the cluster directory, so \
+        no certificates were renewed",
+    )
 }
 
 fn renew(cluster: &Path, ids: &[u64]) -> anyhow::Result<Vec<Renewed>> {

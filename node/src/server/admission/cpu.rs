@@ -144,7 +144,7 @@ impl CpuLimiter {
         while let Some(delay) = self.delay(account) {
             let Some(left) = until.checked_sub(self.clock.now()) else {
                 metrics::counter!(THROTTLED_TOTAL).increment(1);
-                let detail = "this caller's recent requests have used up its share of the node's CPU time";
+                let detail = "your recent requests have used up your share of the node's CPU time; slow down and retry";
                 return Err(Problem::new(Code::Overloaded, detail).retry_after_ms(delay.as_millis() as u64 + 1));
             };
             self.clock.sleep(delay.min(left).clamp(Duration::from_millis(1), POLL_INTERVAL)).await;

@@ -212,7 +212,10 @@ impl Rates {
     fn overloaded(&self, holder: &str) -> Problem {
         let detail = match (self.floods.rate(holder), self.per_second) {
             (None, Some(rate)) => format!("rate limit exceeded: this node allows {rate} actions per second per tenant"),
-            _ => format!("{holder} is overloading the cluster and is throttled while other tenants are active"),
+            _ => format!(
+                "{holder} is overloading the cluster and is throttled while other tenants are active; slow \
+                down and retry"
+            ),
         };
         Problem::new(Code::Overloaded, detail).retry_after_ms(1_000)
     }

@@ -180,7 +180,7 @@ impl Authorized {
         let detail = match tokio::time::timeout(deadline + DEADLINE_GRACE, passed).await {
             Ok(answers) if answers.len() == own.slots.len() => return answers,
             Ok(_) => "the cluster did not return a result for every action in the batch",
-            Err(_) => "the cluster did not respond before the deadline",
+            Err(_) => "the cluster did not respond before the deadline; retry with the same request ids",
         };
         let problem = Problem::new(if mode == Mode::DryRun { Code::NoQuorum } else { Code::OutcomeUnknown }, detail);
         tracing::error!(%problem, actions = own.slots.len(), "failed to get decisions from the cluster");

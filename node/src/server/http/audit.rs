@@ -62,7 +62,7 @@ fn log_of(call: &Call) -> Result<GroupId, Problem> {
     if call.param("partition") == CLUSTER_LOG {
         return Ok(GroupId::CONTROL);
     }
-    let none = || Problem::new(Code::NotFound, "unknown log: specify a partition number or `cluster`");
+    let none = || Problem::new(Code::NotFound, "unknown audit log in the URL: specify a partition number or `cluster`");
     call.parsed("partition").ok().filter(|group: &GroupId| group.is_partition()).ok_or_else(none)
 }
 
@@ -76,7 +76,11 @@ pub async fn log_checkpoint(call: Call) -> Handled {
 pub async fn log_tile(call: Call) -> Handled {
     let path = format!("tile/{}", call.param("path"));
     let none = || {
-        Problem::new(Code::NotFound, "a tile path must be <level>/<index>[.p/<width>] or entries/<index>[.p/<width>]")
+        Problem::new(
+            Code::NotFound,
+            "invalid path for a tile (a block of the audit log): a tile path must be \
+            <level>/<index>[.p/<width>] or entries/<index>[.p/<width>]",
+        )
     };
     let resource = Resource::parse(&path).ok_or_else(none)?;
     let cache = match resource {

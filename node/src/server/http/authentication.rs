@@ -148,7 +148,13 @@ fn looks_like_credential(server: &HttpServer, given: &str) -> bool {
 pub fn presented(headers: &HeaderMap) -> Result<Option<&str>, Problem> {
     let Some(given) = headers.get(AUTHORIZATION).map(|value| value.to_str().unwrap_or("?")) else { return Ok(None) };
     let bearer = given.split_once(' ').filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"));
-    let refuse = || Problem::new(Code::Unauthenticated, "send the credential as `Authorization: Bearer KEY`");
+    let refuse = || {
+        Problem::new(
+            Code::Unauthenticated,
+            "the Authorization header has an unsupported format; send the \
+        credential as `Authorization: Bearer KEY`",
+        )
+    };
     Ok(Some(bearer.ok_or_else(refuse)?.1.trim()))
 }
 

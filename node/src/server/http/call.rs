@@ -257,7 +257,11 @@ impl Call {
     pub fn check_size(&self) -> Result<(), Problem> {
         let cost = |byte| usize::from(matches!(byte, b',' | b':' | b'[')) + 8 * usize::from(byte == b'{');
         match self.body.bytes().map(cost).sum::<usize>() > VALUES_MAX + self.body.len() / 8 {
-            true => Err(Problem::new(Code::TooLarge, "the request body contains too many JSON values")),
+            true => Err(Problem::new(
+                Code::TooLarge,
+                "the request body contains too many JSON values; send fewer array \
+                items or object fields",
+            )),
             false => Ok(()),
         }
     }

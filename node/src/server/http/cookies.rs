@@ -79,7 +79,8 @@ impl Cookies {
     pub fn set(&self, purpose: Purpose, value: &impl Serialize, request: &HeaderMap) -> Result<String, Problem> {
         let sealed = self.seal(purpose, value, now_s())?;
         if self.name(purpose).len() + sealed.len() > COOKIE_BYTES_MAX {
-            let detail = "the token is too large for a cookie; configure the identity provider to send fewer claims";
+            let detail = "cannot log in: the token is too large for a cookie; configure the identity provider to send \
+                fewer claims";
             return Err(Problem::new(Code::TooLarge, detail));
         }
         // Detect HTTPS from the `Origin` header, which also works when a proxy terminates TLS.

@@ -189,7 +189,13 @@ pub async fn outcome(call: Call) -> Handled {
             };
             ActionOutcome::used(used.into_iter().map(counted).collect::<Result<_, _>>()?)?
         }
-        _ => return Err(Problem::new(Code::MalformedRequest, "send exactly one of `used`, `release` and `content`")),
+        _ => {
+            return Err(Problem::new(
+                Code::MalformedRequest,
+                "invalid report of the action's outcome: send exactly one \
+            of `used`, `release` and `content`",
+            ));
+        }
     };
     Reply::json(&call.api.settle(decision, outcome).await?)
 }

@@ -263,7 +263,8 @@ async fn collect(
             return Err(too_large(bytes_max));
         }
         let more = server.admission.request_bytes.take(&holder, chunk.len()).ok_or_else(|| {
-            let detail = "this caller's in-flight request bodies have used up its share of the node's memory";
+            let detail = "your unfinished requests have used up your share of the node's memory; retry when they have \
+                finished";
             Problem::new(Code::Overloaded, detail).retry_after_ms(200)
         })?;
         match memory {

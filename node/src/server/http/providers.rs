@@ -42,7 +42,14 @@ impl Providers {
     /// # Errors
     /// Returns `overloaded` if `holder` has used up its fair share of concurrent calls.
     pub fn admit(&self, holder: &Arc<str>) -> Result<Permit, Problem> {
-        let busy = || Problem::new(Code::Overloaded, "too many logins are in progress").retry_after_ms(1_000);
+        let busy = || {
+            Problem::new(
+                Code::Overloaded,
+                "too many logins are in progress; retry \
+            shortly",
+            )
+            .retry_after_ms(1_000)
+        };
         self.calls.take(holder, 1).ok_or_else(busy)
     }
 

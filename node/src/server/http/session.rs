@@ -114,13 +114,23 @@ async fn ticket(call: Call) -> Handled {
 
 fn presented(call: &Call) -> Result<String, Problem> {
     let given = authentication::presented(&call.headers)?;
-    given.map(str::to_owned).ok_or_else(|| refused("send an API key or a token as `Authorization: Bearer KEY`"))
+    given.map(str::to_owned).ok_or_else(|| {
+        refused(
+            "the request has no credential; send an API key or a token as \
+        `Authorization: Bearer KEY`",
+        )
+    })
 }
 
 async fn begin(call: Call) -> Handled {
     let LoginRequest { issuer } = call.json()?;
-    let origin =
-        call.header("origin").ok_or_else(|| Problem::new(Code::MalformedRequest, "missing `Origin` header"))?;
+    let origin = call.header("origin").ok_or_else(|| {
+        Problem::new(
+            Code::MalformedRequest,
+            "cannot start the login: missing \
+            `Origin` header; log in from the web console",
+        )
+    })?;
     let _permit = admit(&call)?;
     let (url, pending) =
         call.server.providers.begin(offer(&call, &issuer).await?, format!("{origin}{CALLBACK}")).await?;
@@ -133,7 +143,12 @@ async fn begin(call: Call) -> Handled {
 async fn token_for(call: &Call, code: String, state: Option<String>) -> Result<String, Problem> {
     let begun: Option<(String, PendingLogin)> = call.server.cookies.get(LOGIN, &call.headers);
     let begun = begun.filter(|(_, pending)| Some(&pending.state) == state.as_ref());
-    let (issuer, pending) = begun.ok_or_else(|| refused("the login has expired or was started in another browser"))?;
+    let (issuer, pending) = begun.ok_or_else(|| {
+        refused(
+            "the login has expired or was started in another browser; log \
+        in again",
+        )
+    })?;
     let _permit = admit(call)?;
     let token = call.server.providers.finish(offer(call, &issuer).await?, pending, code).await;
     if token.as_ref().is_err_and(|problem| problem.code == Code::Unauthenticated) {

@@ -28,8 +28,11 @@ pub async fn entries(call: Call) -> Handled {
     let query: EntryQuery = call.query()?;
     let mut page = call.api.call(ListEntries { query }).await?;
     if !page.missing_partitions.is_empty() {
-        let detail =
-            format!("partitions {:?} cannot be read from this node, so nothing was exported", page.missing_partitions);
+        let detail = format!(
+            "the audit records of partitions {:?} cannot be read from this node, so nothing was exported; \
+                retry, or use another node",
+            page.missing_partitions
+        );
         return Err(Problem::new(Code::NotReady, detail));
     }
     if call.server.cookies.session(&call.headers).is_some() {

@@ -72,7 +72,7 @@ fn question(call: &Call) -> Result<EntryQuery, Problem> {
     if asked.order.is_some() || asked.limit.is_some() {
         return Err(Problem::new(
             Code::MalformedRequest,
-            "a live tail does not accept `order` or `limit`: it streams entries indefinitely, oldest first",
+            "a live audit stream does not accept `order` or `limit`: it streams records indefinitely, oldest first",
         ));
     }
     let last = call.headers.get("last-event-id").map(|id| id.to_str().unwrap_or("?").trim().to_owned());
@@ -82,7 +82,11 @@ fn question(call: &Call) -> Result<EntryQuery, Problem> {
 }
 
 fn full() -> Problem {
-    Problem::new(Code::Overloaded, "you have too many live tails open on this node; close one or use another node")
+    Problem::new(
+        Code::Overloaded,
+        "you have too many live audit streams open on this node; close one or use another \
+        node",
+    )
 }
 
 /// Streams the tail as server-sent events. Events are produced on demand, so a client that stops

@@ -127,7 +127,13 @@ impl Topics {
         if let Some(sender) = open.get(&tenant) {
             return Ok(sender.subscribe());
         }
-        let full = || Problem::new(Code::Overloaded, "this node serves too many live feeds; try another node");
+        let full = || {
+            Problem::new(
+                Code::Overloaded,
+                "this node has too many subscribers to live updates; try another \
+            node",
+            )
+        };
         let permit = self.permits.take(&holder_of(caller, None), 1).ok_or_else(full)?;
         let (sender, receiver) = watch::channel(None);
         let topics = self.open.clone();

@@ -83,7 +83,13 @@ async fn read(receive: &mut RecvStream, user: &Mutex<User>) -> Result<Option<Fra
         Ok(Ok(())) => {}
         Ok(Err(ReadExactError::ReadError(_))) => return Ok(None),
         Ok(Err(ReadExactError::FinishedEarly(_))) => return Err(problem_of(FrameError::Truncated)),
-        Err(_) => return Err(Problem::new(Code::MalformedFrame, "timed out waiting for the rest of the frame")),
+        Err(_) => {
+            return Err(Problem::new(
+                Code::MalformedFrame,
+                "timed out waiting for the rest of the frame (request \
+            message) from the client",
+            ));
+        }
     }
     // Wait for CPU time again. Otherwise frames that were admitted together on several streams
     // would all be decoded at once. This wait has a timeout, because the frame already occupies

@@ -151,7 +151,8 @@ fn identify(server: &QuicServer, client: &Client, frame: &Frame, user: &Mutex<Us
     let key = IdentifyV1::from_bytes(&frame.body).map_err(|error| malformed_body("an IdentifyV1", error));
     let mut caller = key.and_then(|IdentifyV1 { key }| token::caller_of(&server.service, &admission.settings, &key));
     if admission.bans.is_banned(address) && !caller.as_ref().is_ok_and(|caller| admission.is_exempt_from_bans(caller)) {
-        let detail = "this address is temporarily banned; present a valid API key, token or certificate";
+        let detail = "your IP address is temporarily banned after too many bad requests; present a valid API key, \
+            token or certificate";
         caller = Err(Problem::new(Code::Unauthenticated, detail));
     }
     admission.bans.judge(address, true, caller.as_ref().map(drop).map_err(|problem| problem.code));
@@ -169,9 +170,13 @@ async fn answer(api: Authorized, frame: Frame, early: Option<Result<Vec<u8>, Pro
             (Some(answered), _) => answered.map(|body| (KIND_IDENTIFIED, body)),
             (None, KIND_DECIDE) => decide(&api, &frame).await.map(|body| (KIND_DECIDED, body)),
             (None, KIND_SETTLE) => settle(&api, &frame).await.map(|body| (KIND_SETTLED, body)),
-            (None, kind) => {
-                Err(Problem::new(Code::MalformedFrame, format!("frame kind {kind} is not a valid request")))
-            }
+            (None, kind) => Err(Problem::new(
+                Code::MalformedFrame,
+                format!(
+                    "frame kind {kind} is not a valid request type in \
+                    Nethical's QUIC protocol"
+                ),
+            )),
         }
     };
     let span = if frame.kind == KIND_DECIDE { traces::request(&Default::default()) } else { Span::none() };
@@ -189,8 +194,13 @@ async fn settle(api: &Authorized, frame: &Frame) -> Result<Vec<u8>, Problem> {
         SettleV1::from_bytes(&frame.body).map_err(|error| malformed_body("a SettleV1", error))?;
     let deadline = submit::deadline(Some(deadline_ms).filter(|ms| *ms > 0));
     let settled = tokio::time::timeout(deadline, api.settle(decision, outcome.checked()?)).await;
-    let late =
-        |_| Problem::new(Code::OutcomeUnknown, "the settlement timed out but may be applied; resend it unchanged");
+    let late = |_| {
+        Problem::new(
+            Code::OutcomeUnknown,
+            "the report of the action's actual usage timed out, but may still be \
+            applied; resend it unchanged",
+        )
+    };
     Ok(SettledV1 { settlement: settled.map_err(late)?? }.to_bytes())
 }
 
@@ -199,7 +209,7 @@ async fn decide(api: &Authorized, frame: &Frame) -> Result<Vec<u8>, Problem> {
     let DecideV1 { deadline_ms, actions } =
         DecideV1::from_bytes(&frame.body).map_err(|error| malformed_body("a DecideV1", error))?;
     if actions.len() > BATCH_ACTIONS_MAX {
-        let detail = format!("the frame has {} actions; at most {BATCH_ACTIONS_MAX} are accepted", actions.len());
+        let detail = format!("the request has {} actions; at most {BATCH_ACTIONS_MAX} are accepted", actions.len());
         return Err(Problem::new(Code::TooLarge, detail));
     }
     let items = actions.into_iter().map(|action| Ok(identified(action))).collect();
@@ -208,7 +218,7 @@ async fn decide(api: &Authorized, frame: &Frame) -> Result<Vec<u8>, Problem> {
     let leaders = api.leaders(&answers, |addresses| addresses.quic);
     let body = DecidedV1 { answers, leaders }.to_bytes();
     if body.len() > FRAME_BYTES_MAX {
-        let detail = "the response is too large for one frame; resend in smaller batches with the same request ids";
+        let detail = "the response is too large for one message; resend in smaller batches with the same request ids";
         return Err(Problem::new(Code::OutcomeUnknown, detail));
     }
     Ok(body)

@@ -107,7 +107,8 @@ fn host_of<'a>(headers: &'a HeaderMap, target: &'a str) -> Result<&'a str, Probl
     let [original_uri, forwarded_uri, original_url] = TARGET.map(|name| headers.contains_key(name));
     if forwarded_uri && headers.contains_key(FORWARDED_HOST) {
         if original_uri || original_url {
-            let detail = "the host is ambiguous: send either X-Forwarded-Uri or an X-Original-URI/URL header, not both";
+            let detail = "the host of the proxied request is ambiguous: send either X-Forwarded-Uri or an \
+                X-Original-URI/URL header, not both";
             return Err(Problem::new(Code::MalformedRequest, detail));
         }
         return agreed(headers, &[FORWARDED_HOST]);

@@ -81,9 +81,9 @@ impl Layout {
 fn decode<Q: Message + Default>(bytes: &[u8], layout: &Layout) -> Result<Q, Problem> {
     let malformed = |detail: String| Problem::new(Code::MalformedRequest, detail);
     let fields = layout.count_fields(bytes, DEPTH_MAX);
-    let fields = fields.ok_or_else(|| malformed("the message is not valid protobuf".to_owned()))?;
+    let fields = fields.ok_or_else(|| malformed("the gRPC request is not valid protobuf".to_owned()))?;
     if fields > FIELDS_MAX + bytes.len() / BYTES_PER_FIELD {
-        return Err(Problem::new(Code::TooLarge, "the message has too many fields"));
+        return Err(Problem::new(Code::TooLarge, "the gRPC request has too many fields for its size"));
     }
     Q::decode(bytes).map_err(|error| malformed(error.to_string()))
 }
@@ -166,7 +166,13 @@ where
 /// by which decompression has enlarged the message.
 fn reserve(call: &Call, bytes: usize) -> Result<Option<Permit>, Problem> {
     let take = || call.server.admission.request_bytes.take(&holder_of(&call.caller, None), bytes);
-    let refuse = || Problem::new(Code::Overloaded, "this caller has used up its share of the node's memory");
+    let refuse = || {
+        Problem::new(
+            Code::Overloaded,
+            "your unfinished requests have used up your share of the node's \
+        memory; retry when they have finished",
+        )
+    };
     if bytes == 0 { Ok(None) } else { take().map(Some).ok_or_else(refuse) }
 }
 

@@ -128,7 +128,11 @@ async fn judge(call: &Call, inputs: &[&RawValue]) -> Vec<ItemAnswer> {
 /// the action name.
 fn item(input: &RawValue, path: &str, own: Option<&str>) -> Result<Item, Problem> {
     if is_rule_of(path, &NO) {
-        return Err(Problem::new(Code::MalformedRequest, "deny rules are not supported: query …/allow instead"));
+        return Err(Problem::new(
+            Code::MalformedRequest,
+            "deny rules are not supported by Nethical's Open Policy Agent \
+            API: query …/allow instead",
+        ));
     }
     let fields = JsonFields::of("input", input.get())?;
     let name = |names: &[&str], key: &str| -> Result<Option<String>, Problem> {

@@ -122,7 +122,11 @@ fn plain_path(given: &str) -> Result<String, Problem> {
     bytes.dedup_by(|next, last| *next == b'/' && *last == b'/');
     let path = String::from_utf8_lossy(&bytes).into_owned();
     match given.contains('#') || path.split(['/', '\\', ';']).any(|part| part == "." || part == "..") {
-        true => Err(Problem::new(Code::MalformedRequest, "the path must not contain `#`, or `.` or `..` segments")),
+        true => Err(Problem::new(
+            Code::MalformedRequest,
+            "the path of the proxied request must not contain `#` or the \
+            segments `.` and `..`",
+        )),
         false => Ok(path),
     }
 }

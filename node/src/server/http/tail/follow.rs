@@ -131,7 +131,11 @@ impl TailFollower {
     fn take(&mut self, answer: Result<EntryPage, Problem>) {
         let whole = answer.and_then(|page| match page.cursors.len() == page.entries.len() {
             true => Ok(page),
-            false => Err(Problem::new(Code::Internal, "an audit page contains entries without cursors")),
+            false => Err(Problem::new(
+                Code::Internal,
+                "internal error: cannot continue the live audit stream, because \
+                some records have no cursor to resume from",
+            )),
         });
         let page = match whole {
             Ok(page) => page,

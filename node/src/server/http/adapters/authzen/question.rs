@@ -203,8 +203,8 @@ pub fn check_expansion(call: &Call, count: usize, shared: &[JsonField<'_>]) -> R
         return Ok(());
     }
     let detail = format!(
-        "{count} evaluations share {shared_bytes} bytes of fields, which is too much when copied \
-        into each evaluation; send at most {fit} evaluations per request"
+        "{count} evaluations share {shared_bytes} bytes of fields, which makes the request too large once those fields \
+         are copied into each evaluation; send at most {fit} evaluations per request"
     );
     Err(Problem::new(Code::TooLarge, detail))
 }

@@ -46,7 +46,11 @@ static METADATA_ENTRY: Layout = Layout(&[(2, &STRUCT)]);
 pub async fn check(call: Call, request: CheckRequest) -> Result<CheckResponse, Problem> {
     let attributes = request.attributes.unwrap_or_default();
     let Some(http) = attributes.request.as_ref().and_then(|request| request.http.as_ref()) else {
-        return Err(Problem::new(Code::MalformedRequest, "attributes.request.http is missing"));
+        return Err(Problem::new(
+            Code::MalformedRequest,
+            "attributes.request.http is missing from Envoy's authorization \
+            request; only HTTP requests can be checked",
+        ));
     };
     let body = if http.raw_body.is_empty() { http.body.as_bytes() } else { &http.raw_body };
     if is_unread(http, body) {

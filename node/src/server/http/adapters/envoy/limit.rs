@@ -68,15 +68,26 @@ pub async fn should_rate_limit(call: Call, request: RateLimitRequest) -> Result<
 /// any hits are charged.
 fn check(request: &RateLimitRequest) -> Result<(), Problem> {
     if request.descriptors.len() > DESCRIPTORS_MAX {
-        return Err(Problem::new(Code::TooLarge, format!("at most {DESCRIPTORS_MAX} descriptors are allowed")));
+        return Err(Problem::new(
+            Code::TooLarge,
+            format!(
+                "the Envoy rate limit request is too large: at most \
+            {DESCRIPTORS_MAX} descriptors are allowed"
+            ),
+        ));
     }
     if request.descriptors.iter().any(|descriptor| descriptor.is_negative_hits) {
-        return Err(Problem::new(Code::MalformedRequest, "is_negative_hits is not supported: hits are never refunded"));
+        return Err(Problem::new(
+            Code::MalformedRequest,
+            "Envoy's is_negative_hits is not supported: Nethical never \
+            refunds requests that a rate limit has counted",
+        ));
     }
     if request.descriptors.iter().any(|descriptor| descriptor.limit.is_some()) {
         return Err(Problem::new(
             Code::MalformedRequest,
-            "a descriptor cannot override its limit: set the limit in Nethical",
+            "an Envoy rate limit descriptor cannot override its limit: remove its `limit` field, and use `nethical \
+             limit set`",
         ));
     }
     Ok(())
@@ -137,7 +148,13 @@ async fn take(call: &Arc<Call>, counted: LimitDescriptor, hits: u64) -> Result<T
         }
         return Ok(taken);
     }
-    let refuse = || Problem::new(Code::Overloaded, "too many rate limit requests are waiting for the cluster");
+    let refuse = || {
+        Problem::new(
+            Code::Overloaded,
+            "too many rate limit requests are waiting for the cluster; retry \
+        shortly",
+        )
+    };
     begin(call, counted, counter, hits).ok_or_else(refuse)?.await.unwrap_or_else(|_| Err(refuse()))
 }
 

@@ -73,7 +73,8 @@ impl<'a> FollowUp<'a> {
         // denied is left unchanged, and a pending approval that cannot be closed now will expire.
         let closing: Vec<_> = moot.into_iter().map(|id| self.call.api.service.close_approval(id)).collect();
         for problem in join_all(closing).await.into_iter().filter_map(Result::err) {
-            tracing::debug!(%problem, "failed to close an obsolete approval");
+            tracing::debug!(%problem, "failed to close an approval request that is no longer needed; it will expire \
+                instead");
         }
     }
 
