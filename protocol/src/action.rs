@@ -181,12 +181,15 @@ impl Action {
             }
         }
         if self.cost.len() > limits::COSTS_PER_ACTION_MAX {
-            let detail =
-                format!("cost has {} units; at most {} are accepted", self.cost.len(), limits::COSTS_PER_ACTION_MAX);
+            let detail = format!(
+                "`cost` has {} different units; at most {} are accepted",
+                self.cost.len(),
+                limits::COSTS_PER_ACTION_MAX
+            );
             return Err(Problem::new(Code::TooLarge, detail));
         }
         if self.cost.iter().any(|cost| cost.unit.is_empty() || cost.unit.len() > limits::NAME_BYTES_MAX) {
-            return Err(Problem::new(Code::MalformedRequest, "a cost unit is empty or too long"));
+            return Err(Problem::new(Code::MalformedRequest, "the name of a cost unit is empty or too long"));
         }
         self.check_reserved()?;
         if !self.approval.is_empty() {

@@ -347,7 +347,11 @@ impl HoldSpec {
             return refuse(format!("approver_names: names must be unique and 1 to {NAME_BYTES_MAX} bytes long"));
         }
         if !names.is_empty() && names.len() < usize::from(self.approvers) {
-            return refuse(format!("approvers: {} are needed, but only {} are named", self.approvers, names.len()));
+            return refuse(format!(
+                "approvers: {} are needed, but only {} are named in approver_names",
+                self.approvers,
+                names.len()
+            ));
         }
         if self.approver.len() > NAME_BYTES_MAX {
             return refuse(format!("approver: must be at most {NAME_BYTES_MAX} bytes"));

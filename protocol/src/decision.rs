@@ -264,14 +264,16 @@ impl ActionOutcome {
     /// if there are more units than an action can reserve.
     pub fn used(amounts: Vec<(String, u64)>) -> Result<Self, Problem> {
         if amounts.len() > COSTS_PER_ACTION_MAX + 1 {
-            let detail = "the reported usage has more cost units than an action can reserve";
+            let detail = "the reported usage lists more different cost units than an action can reserve";
             return Err(Problem::new(Code::TooLarge, detail));
         }
         let counted = |(unit, amount)| Cost::charged(unit, amount).counted().map(|cost| (cost.unit, cost.amount));
         let mut amounts: Vec<(String, u64)> = amounts.into_iter().map(counted).collect::<Result<_, _>>()?;
         amounts.sort();
         match amounts.windows(2).find(|pair| pair[0].0 == pair[1].0) {
-            Some(pair) => Err(Problem::new(Code::MalformedRequest, format!("unit {:?} is named twice", pair[0].0))),
+            Some(pair) => {
+                Err(Problem::new(Code::MalformedRequest, format!("the cost unit {:?} is named twice", pair[0].0)))
+            }
             None => Ok(Self::Used(amounts)),
         }
     }

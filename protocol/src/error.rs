@@ -86,7 +86,8 @@ codes! {
     /// A rate limit would be shared by several partitions, but its burst is too small to divide
     /// between them.
     BurstTooSmall = "burst-too-small", Refused, 422,
-        "Increase the burst, add `agent` to the limit's key, or create the tenant with `--placement single`.";
+        "Increase the rate limit's burst, count it per agent by adding `agent` to the limit's key, or keep the \
+         tenant on one partition by creating it with `--placement single`.";
     /// The limit definition is invalid.
     InvalidLimit = "invalid-limit", Refused, 422, "Correct the field named in the error.";
     /// A policy has a syntax error or does not match the schema.
@@ -94,16 +95,18 @@ codes! {
     /// A change to a hold, a tenant or another part of the cluster's configuration is invalid.
     InvalidChange = "invalid-change", Refused, 422, "Correct the field named in the error.";
     /// The action costs more than the limit's cap, so it can never be allowed.
-    CostAboveCap = "cost-above-cap", Refused, 422, "Split the action or raise the limit; waiting will not help.";
+    CostAboveCap = "cost-above-cap", Refused, 422,
+        "Split the action into cheaper ones, or raise the limit; waiting will not help.";
     /// The decision has no reservation to settle.
     NoReservation = "no-reservation", Refused, 404,
-        "Check the decision id; only an allowed action with reserved costs can be settled.";
+        "Check the decision id; usage can be reported only for an allowed action that reserved costs.";
     /// The reservation was already settled with a different outcome.
     ReservationConflict = "reservation-conflict", Refused, 409,
-        "The first settlement is final; look up its record in the audit trail.";
+        "Usage can be reported only once for each decision; look up the first report in the audit trail.";
     /// The reservation expired before it was settled.
     ReservationExpired = "reservation-expired", Refused, 409,
-        "Reserve with a longer ttl_s; on expiry, reserved money stays charged and other units are released.";
+        "Next time, reserve with a longer ttl_s. When a reservation expires, reserved money stays charged and \
+         other reserved amounts are released.";
     /// Too many actions are queued. The node rejected this action before submitting it to the Raft
     /// log.
     Overloaded = "overloaded", Retry, 503, "Wait for Retry-After, then retry with the same request id.";
@@ -116,7 +119,8 @@ codes! {
     /// For more than ten seconds, the partition's leader has had no contact with the control group,
     /// which is the Raft group that stores the cluster's configuration.
     ControlGroupUnreachable = "control-group-unreachable", Retry, 503,
-        "Wait for Retry-After, then retry; decisions resume when the control group is reachable again.";
+        "Wait for Retry-After, then retry; decisions resume when the nodes that store the cluster's \
+         configuration are reachable again.";
     /// The agent's state changed repeatedly while its action was being evaluated.
     StaleEvaluation = "stale-evaluation", Retry, 503,
         "Retry with the same request id, and send fewer concurrent actions for this agent.";
@@ -150,10 +154,12 @@ codes! {
         "Use a credential with the required role and tenant; \
          `nethical key list` shows the role and tenant of each key.";
     /// The record's content was erased, or its encryption key was destroyed.
-    Erased = "erased", Refused, 410, "The content cannot be recovered, but the record's proof can still be verified.";
+    Erased = "erased", Refused, 410,
+        "The audit record's content cannot be recovered, but you can still verify the proof that the record \
+         exists.";
     /// This node's replica of the partition detected a fault and stopped.
     PartitionStopped = "partition-stopped", Internal, 500,
-        "Ask an operator to check the node's log; the other replicas continue to serve.";
+        "Ask an operator to check this node's log; other nodes with a copy of the data continue to serve requests.";
     /// An unexpected error occurred because of a bug in this release.
     Internal = "internal", Internal, 500, "Report this bug and include the request id.";
     /// The partition has used up its share of a limit, and could not request more from the
@@ -163,7 +169,8 @@ codes! {
          other partitions may have unused capacity for this limit.";
     /// The cluster already stores the maximum number of policy bundles.
     PolicyStoreFull = "policy-store-full", Refused, 422,
-        "Find an unused bundle with `nethical policy list`, then remove it with `nethical policy remove DIGEST`.";
+        "Find an unused policy bundle with `nethical policy list`, then remove it with `nethical policy remove \
+         DIGEST`.";
     /// The action repeats a recently denied action, so the node denied it from a cache instead of
     /// deciding it again.
     DenialRepeated = "denial-repeated", Refused, 429,
@@ -176,11 +183,12 @@ codes! {
         "Have the agent resubmit the action; to give approvers more time, set @approval_ttl on the rule.";
     /// Differentially private counts were requested, but the tenant has no privacy budget.
     NoPrivacyBudget = "no-privacy-budget", Refused, 422,
-        "Create an enforced limit in the unit epsilon_micros that covers all of the tenant's exports; \
-         see docs/concepts/differential-privacy.md.";
+        "Give the tenant a privacy budget: create an enforced limit that covers all of its exports and counts \
+         epsilon_micros (privacy loss, in millionths of epsilon); see docs/concepts/differential-privacy.md.";
     /// A policy, hold or limit denied an export of differentially private counts.
     ExportDenied = "export-denied", Refused, 403,
-        "If the privacy budget is exhausted, request a smaller epsilon or wait for it to reset.";
+        "If the tenant's differential privacy budget is exhausted, request a smaller epsilon or wait for the \
+         budget to reset.";
     /// A legal hold covers data that the request would erase.
     LegalHold = "legal-hold", Refused, 409,
         "Retry the erasure after the legal hold is lifted; `nethical audit legal-hold list` shows the active holds.";
@@ -191,10 +199,10 @@ codes! {
     NotHeld = "not-held", Refused, 409, "Run `nethical hold list` to see the active holds.";
     /// The disks of most of the partition's nodes are nearly full.
     StorageFull = "storage-full", Retry, 503,
-        "Free disk space on the nodes; holds, releases, settlements and reads still work.";
+        "Free disk space on the nodes. Until then, you can still read data, report usage, and place or lift holds.";
     /// The bundle would block most of the actions that were recently allowed.
     PolicyTooRestrictive = "policy-too-restrictive", Refused, 409,
-        "Correct the rule named in the error, or activate the bundle anyway with `--force` or `force=true`.";
+        "Correct the rule named in the error, or activate the policy bundle anyway with `--force` or `force=true`.";
 }
 
 impl std::fmt::Display for Code {

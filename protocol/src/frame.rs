@@ -41,7 +41,7 @@ pub struct FrameHeader {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
     /// The bytes do not start with [`MAGIC`].
-    #[error("the bytes do not start with a nethical frame")]
+    #[error("the data is not a message of Nethical's binary protocol")]
     Magic,
     /// This release does not support the frame's version.
     #[error("unsupported frame version {0}; this release supports version {VERSION}")]
@@ -50,7 +50,7 @@ pub enum FrameError {
     #[error("the frame's body has {0} bytes; at most {FRAME_BYTES_MAX} are accepted")]
     Length(usize),
     /// The frame is corrupt.
-    #[error("the frame's checksum does not match its bytes")]
+    #[error("the frame is corrupt: its checksum does not match its bytes")]
     Checksum,
     /// The input is shorter than the header specifies.
     #[error("the frame is truncated")]

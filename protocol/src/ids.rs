@@ -169,7 +169,7 @@ impl fmt::Display for DecisionId {
 
 /// Error returned when a string does not have the form `<partition>.<era>.<leaf index>`.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("a decision id looks like 3.1.42 (partition, era, leaf index); got {0:?}")]
+#[error("a decision id looks like 3.1.42 (three numbers separated by dots); got {0:?}")]
 pub struct DecisionIdError(pub String);
 
 impl FromStr for DecisionId {

@@ -268,7 +268,10 @@ fn amount(place: &str, unit: &str, raw: &RawValue) -> Result<Cost, Problem> {
     reserved.end()?;
     match (reserve, ttl_s) {
         (Some(reserve), Some(ttl_s @ 1..)) => counted(reserve).map(|amount| of(amount, ttl_s)),
-        _ => Err(Problem::new(Code::MalformedRequest, format!("{place} needs `reserve` and a `ttl_s` of at least 1"))),
+        _ => Err(Problem::new(
+            Code::MalformedRequest,
+            format!("to reserve a cost, {place} needs `reserve` and a `ttl_s` of at least 1 second"),
+        )),
     }
 }
 

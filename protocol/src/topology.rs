@@ -449,7 +449,10 @@ impl Topology {
             Change::Placed { group, wanted } => self.check_placed(self.expect_placement(*group)?, wanted),
             Change::Settled { group, nodes } => match self.expect_placement(*group)? {
                 placement if placement.has_exactly(nodes) => Ok(!placement.is_settled),
-                placement => Err(format!("partition {group} is now assigned to nodes {:?}", placement.wanted)),
+                placement => Err(format!(
+                    "the placement changed concurrently: partition {group} is now assigned to nodes {:?}",
+                    placement.wanted
+                )),
             },
             Change::Wiped { group, node } => Ok(self.expect_placement(*group)?.former.contains(node)),
             Change::Pinned { group, wanted } => self.check_pinned(self.expect_placement(*group)?, wanted),
@@ -478,12 +481,14 @@ impl Topology {
                 placement => Ok(!placement.is_open),
             },
             Change::PartitionDropped { group } => match self.placement(*group) {
-                Some(placement) if placement.is_open => Err(format!("partition {group} is open")),
+                Some(placement) if placement.is_open => {
+                    Err(format!("partition {group} cannot be removed, because it is already serving requests"))
+                }
                 placement => Ok(placement.is_some()),
             },
             Change::HandoffBegun(handoff) => self.check_handoff_begun(handoff),
             Change::HandoffEnded { id, moved } => self.check_handoff_ended(*id, moved),
-            Change::Restored(_) => Err("a running cluster cannot be restored".to_owned()),
+            Change::Restored(_) => Err("a running cluster cannot be restored from a backup".to_owned()),
         }
     }
 
@@ -500,14 +505,17 @@ impl Topology {
             let home = &placement.home;
             let region = self.region(*node);
             return Err(format!(
-                "node {node} is in {region}, outside the residency of home {home}, which contains partition {group}"
+                "node {node} is in {region}, outside the residency (allowed regions) of home {home}, the set of \
+                 partitions that contains partition {group}"
             ));
         }
         if !placement.is_open {
             return Err(format!("partition {group} is being set up, and cannot move yet"));
         }
         if placement.moves >= MOVES_MAX && !placement.has_exactly(wanted) {
-            return Err(format!("partition {group} has moved {MOVES_MAX} times, and cannot move again"));
+            return Err(format!(
+                "partition {group} has moved {MOVES_MAX} times, which is the maximum, and cannot move again"
+            ));
         }
         Ok(placement.wanted != wanted)
     }
@@ -528,7 +536,9 @@ impl Topology {
             // The removal has already progressed past this state. The request may be a retry after
             // a lost response.
             (Lost | Left, Leaving) | (Left, Lost) => Ok(false),
-            (Leaving | Lost, Left) if self.holds_data(node) => Err(format!("node {node} still holds data")),
+            (Leaving | Lost, Left) if self.holds_data(node) => {
+                Err(format!("node {node} cannot leave the cluster yet, because it still holds data"))
+            }
             (Leaving, Lost) | (Draining | Leaving, Up) | (Invited | Leaving | Lost, Left) => Ok(true),
             _ => Err(format!("the state of node {node} is `{}`, and cannot become `{}`", now.as_str(), state.as_str())),
         }

@@ -191,7 +191,7 @@ impl ApprovalScope {
     pub fn check(&self) -> Result<(), Problem> {
         let is_named = |name: &String| (1..=NAME_BYTES_MAX).contains(&name.len());
         let wrong = if !(1..=APPROVAL_USES_MAX).contains(&self.uses) {
-            format!("uses is {}; it must be from 1 to {APPROVAL_USES_MAX}", self.uses)
+            format!("`uses` is {}; it must be from 1 to {APPROVAL_USES_MAX}", self.uses)
         } else if self.ttl_s > APPROVAL_TTL_S_MAX {
             format!("ttl_s is {}; it must be at most {APPROVAL_TTL_S_MAX} seconds", self.ttl_s)
         } else if self.for_session && !self.variable_args.is_empty() {

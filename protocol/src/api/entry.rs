@@ -129,9 +129,10 @@ impl EntryQuery {
         match self.tenant.is_none()
             && [&self.agent, &self.session, &self.tool, &self.text].iter().any(|one| one.is_some())
         {
-            true => {
-                Err(Problem::new(Code::MalformedRequest, "the filters agent, session, tool and text require a tenant"))
-            }
+            true => Err(Problem::new(
+                Code::MalformedRequest,
+                "the filters `agent`, `session`, `tool` and `text` require a tenant; specify one",
+            )),
             false => Ok(()),
         }
     }

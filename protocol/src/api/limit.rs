@@ -165,13 +165,20 @@ impl LimitRequest {
         }
         if let Some(plan) = body.remove("plan") {
             let known = PLANS.iter().find(|(name, _)| plan == *name);
-            let (_, kind) =
-                known.ok_or_else(|| malformed(format!("unknown plan {plan}; use standard or premium, or set kind")))?;
+            let (_, kind) = known.ok_or_else(|| {
+                malformed(format!(
+                    "unknown plan {plan} for the limit; use standard or premium, or define the limit yourself in \
+                     `kind`"
+                ))
+            })?;
             let serde_json::Value::Object(kind) = serde_json::to_value(kind).expect("numbers serialise") else {
-                return Err(malformed("the limit kind must be an object".to_owned()));
+                return Err(malformed("the limit's `kind` must be an object".to_owned()));
             };
             if kind.keys().any(|name| body.contains_key(name)) {
-                return Err(malformed("specify either a plan or explicit amounts, not both".to_owned()));
+                return Err(malformed(
+                    "specify either a plan (standard or premium) or explicit amounts for the limit, not both"
+                        .to_owned(),
+                ));
             }
             body.extend(kind);
         }

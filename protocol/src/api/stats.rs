@@ -245,7 +245,10 @@ impl NoiseRequest {
     pub fn check(&self) -> Result<(), Problem> {
         let malformed = |detail: String| Err(Problem::new(Code::MalformedRequest, detail));
         if !(EPSILON_MICROS_MIN..=EPSILON_MICROS_MAX).contains(&self.epsilon_micros) {
-            return malformed(format!("epsilon_micros must be {EPSILON_MICROS_MIN} to {EPSILON_MICROS_MAX}"));
+            return malformed(format!(
+                "epsilon_micros (the differential privacy parameter epsilon, in millionths) must be \
+                 {EPSILON_MICROS_MIN} to {EPSILON_MICROS_MAX}"
+            ));
         }
         if !(1..=PER_AGENT_MAX).contains(&self.per_agent_max) {
             return malformed(format!("per_agent_max must be 1 to {PER_AGENT_MAX}"));
@@ -254,7 +257,7 @@ impl NoiseRequest {
             return malformed("request_id must be a UUIDv7 or a ULID".to_owned());
         }
         if self.groups.len() > NOISY_GROUPS_MAX {
-            let detail = format!("groups has {} names; the maximum is {NOISY_GROUPS_MAX}", self.groups.len());
+            let detail = format!("`groups` has {} names; the maximum is {NOISY_GROUPS_MAX}", self.groups.len());
             return Err(Problem::new(Code::TooLarge, detail));
         }
         if self.groups.iter().any(|name| name == OTHER_GROUP) {

@@ -189,7 +189,7 @@ impl Caller {
     /// Returns `unauthenticated` if it did not.
     pub fn check_known(&self) -> Result<(), Problem> {
         match self.role == Role::Public || self.is_anonymous() {
-            true => Err(Problem::new(Code::Unauthenticated, "this request needs a credential")),
+            true => Err(Problem::new(Code::Unauthenticated, "this request needs a credential, such as an API key")),
             false => Ok(()),
         }
     }
@@ -222,9 +222,9 @@ impl Caller {
             (None, _) => Ok(()),
             (Some(own), Some(asked)) if own == asked => Ok(()),
             (Some(own), Some(_)) => Err(forbidden(format!("this credential is limited to tenant {own:?}"))),
-            (Some(own), None) => {
-                Err(forbidden(format!("this request is cluster-wide; the credential is limited to tenant {own:?}")))
-            }
+            (Some(own), None) => Err(forbidden(format!(
+                "this request applies to the whole cluster, but the credential is limited to tenant {own:?}"
+            ))),
         }
     }
 

@@ -138,7 +138,7 @@ impl Call {
         self.depth += 1;
         let text = raw.get();
         if self.depth > WRAPPER_DEPTH_MAX {
-            return Err(refusal(format!("{path}: the call is nested too deeply")));
+            return Err(refusal(format!("{path}: the tool call is nested too deeply")));
         }
         if text.starts_with('"') {
             return self.named(read(path, raw)?);
@@ -148,7 +148,7 @@ impl Call {
             false => vec![raw],
         };
         if calls.len() > 1 {
-            let how = "send one request per call, or use /v1/decisions:batch";
+            let how = "send one request per tool call, or use /v1/decisions:batch";
             return Err(refusal(format!("{path} has {} calls: {how}", calls.len())));
         }
         calls.into_iter().try_for_each(|call| {

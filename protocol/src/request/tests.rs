@@ -159,5 +159,5 @@ fn the_mcp_authzen_binding_takes_the_tool_name_from_the_resource() {
 #[test]
 fn deeply_nested_wrappers_are_rejected() {
     let deep = format!(r#"{{{WHO},{}"name":"n"{}}}"#, r#""function":{"#.repeat(60), "}".repeat(60));
-    assert!(error_of(&deep).ends_with("the call is nested too deeply"));
+    assert!(error_of(&deep).ends_with("the tool call is nested too deeply"));
 }

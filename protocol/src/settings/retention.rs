@@ -276,7 +276,7 @@ impl LegalHoldSpec {
             return refuse("specify an agent or a person, not both; omit both for the whole tenant".to_owned());
         }
         if self.to_ns != 0 && self.to_ns <= self.from_ns {
-            return refuse("to: must be later than `from`".to_owned());
+            return refuse("`to` must be later than `from`".to_owned());
         }
         check_text("reason", &self.reason)?;
         check_text("by", &self.by)

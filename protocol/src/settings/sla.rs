@@ -52,7 +52,10 @@ impl SlaTargets {
     pub fn check(&self) -> Result<(), Problem> {
         let wrong = |detail: &str| Err(Problem::new(Code::InvalidChange, format!("sla: {detail}")));
         if !(1..1_000_000).contains(&self.availability_ppm) {
-            return wrong("availability_ppm must be 1 to 999999; a target of 100% leaves no error budget");
+            return wrong(
+                "availability_ppm must be 1 to 999999 (parts per million); a target of 100% leaves no error \
+                 budget",
+            );
         }
         if self.p95_ms == 0 || self.p95_ms > self.p99_ms || self.p99_ms > SLA_LATENCY_MS_MAX {
             return wrong("p95_ms and p99_ms must be 1 to 30000, and p95_ms must not exceed p99_ms");

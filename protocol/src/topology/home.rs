@@ -174,7 +174,7 @@ impl Topology {
     pub fn expect_home(&self, name: &str) -> Result<&Home, String> {
         self.home(name).ok_or_else(|| {
             let names: Vec<&str> = self.homes.iter().map(|home| home.spec.name.as_str()).collect();
-            format!("there is no home {name:?}; the homes are {}", names.join(", "))
+            format!("there is no home {name:?}; the homes (named sets of partitions) are {}", names.join(", "))
         })
     }
 
@@ -231,8 +231,15 @@ impl Topology {
     pub(super) fn check_home_created(&self, spec: &HomeSpec) -> Result<bool, String> {
         match self.home(&spec.name) {
             Some(home) if home.spec == *spec => return Ok(false),
-            Some(_) => return Err(format!("home {} exists with other settings", spec.name)),
-            None if self.homes.len() >= HOMES_MAX => return Err(format!("a cluster has at most {HOMES_MAX} homes")),
+            Some(_) => {
+                return Err(format!(
+                    "home {} exists with other settings; choose a different name for the new set of partitions",
+                    spec.name
+                ));
+            }
+            None if self.homes.len() >= HOMES_MAX => {
+                return Err(format!("a cluster can have at most {HOMES_MAX} homes (named sets of partitions)"));
+            }
             None => {}
         }
         check_place_name("home", &spec.name)?;
@@ -263,8 +270,8 @@ impl Topology {
         };
         if is_narrower {
             return Err(format!(
-                "the residency of home {} can only be widened, because its records may already be in any of its \
-                 regions: create a new home instead",
+                "the residency (allowed regions) of home {} can only be widened, because its records may already \
+                 be in any of its regions: create a new home instead",
                 old.name
             ));
         }
@@ -278,11 +285,14 @@ impl Topology {
     pub(super) fn check_home_settings(&self, spec: &HomeSpec) -> Result<(), String> {
         let HomeSpec { name, region, residency, .. } = spec;
         if residency.len() > RESIDENCY_REGIONS_MAX {
-            return Err(format!("a residency has at most {RESIDENCY_REGIONS_MAX} regions"));
+            return Err(format!("a data residency setting can list at most {RESIDENCY_REGIONS_MAX} regions"));
         }
         residency.iter().try_for_each(|region| check_place_name("region", region))?;
         if !spec.allows(region) {
-            return Err(format!("home {name} is in {region}, but its residency allows only {}", residency.join(", ")));
+            return Err(format!(
+                "home {name} is in {region}, but its residency allows only {} as the location of its data",
+                residency.join(", ")
+            ));
         }
         self.check_survival_goal(spec, None)
     }
@@ -349,7 +359,9 @@ impl Topology {
             && slots.iter().all(|slot| home.partition_of(*slot) == Some(*from));
         match *id == self.epoch && home.handoff.is_none() && is_sibling && is_offered {
             true => Ok(true),
-            false => Err(format!("partition {from} cannot hand off these hash slots to partition {to} now")),
+            false => {
+                Err(format!("partition {from} cannot transfer the agents in these hash slots to partition {to} now"))
+            }
         }
     }
 
@@ -357,7 +369,10 @@ impl Topology {
     pub(super) fn check_handoff_ended(&self, id: u64, moved: &[Slot]) -> Result<bool, String> {
         match self.handoffs().find(|handoff| handoff.id == id) {
             Some(handoff) if moved.iter().all(|slot| handoff.slots.binary_search(slot).is_ok()) => Ok(true),
-            Some(_) => Err(format!("some of the moved hash slots are not part of handoff {id}")),
+            Some(_) => Err(format!(
+                "some of the hash slots reported as moved are not part of handoff {id} (a transfer of agents \
+                 between partitions)"
+            )),
             None => Ok(false),
         }
     }

@@ -39,7 +39,8 @@ impl Topology {
                 let residency = self.spec_of(home).map(|spec| spec.residency.join(" or ")).unwrap_or_default();
                 let place = if residency.is_empty() { residency } else { format!(" in {residency}") };
                 return Err(format!(
-                    "without node {node}, partition {group} would have {left} of {needed} replicas: add a node{place} first"
+                    "without node {node}, partition {group} would have {left} of {needed} replicas: add a \
+                     node{place} first"
                 ));
             }
         }
@@ -148,7 +149,10 @@ impl Topology {
             }
         }
         if wanted.len() < placement.wanted.len() {
-            return Err(format!("partition {group} needs {} replicas", placement.wanted.len()));
+            return Err(format!(
+                "too few nodes were given: partition {group} needs {} replicas",
+                placement.wanted.len()
+            ));
         }
         self.check_placed(placement, wanted)
     }
@@ -197,10 +201,11 @@ impl Topology {
     fn harm(&self, placement: &Placement, wanted: &[NodeId]) -> Option<String> {
         let home = &placement.home;
         if !wanted.iter().all(|node| self.may_hold(home, *node)) {
-            return Some(format!("leave the residency of home {home}"));
+            return Some(format!("leave the residency of home {home} (the regions that its data must stay in)"));
         }
         let is_worse = self.penalty(home, wanted).is_less_diverse_than(self.penalty(home, &placement.wanted));
-        is_worse.then(|| "be in fewer regions or zones, or leave its home's region".to_owned())
+        is_worse
+            .then(|| "be in fewer regions or zones, or leave the region that is configured for its leader".to_owned())
     }
 
     /// Returns the partitions that `change` would cause to move, each with its final nodes. The

@@ -61,7 +61,11 @@ impl Topology {
         round_trips: RoundTrips,
     ) -> Result<Self, String> {
         if homes.len() > HOMES_MAX {
-            return Err(format!("{} regions would each get a home; a cluster has at most {HOMES_MAX}", homes.len()));
+            return Err(format!(
+                "too many regions: {} regions would each get a home (a set of partitions), but a cluster has at \
+                 most {HOMES_MAX} homes",
+                homes.len()
+            ));
         }
         homes.iter().try_for_each(|spec| self.check_home_settings(spec))?;
         self.round_trips = round_trips;

@@ -76,7 +76,10 @@ impl FromStr for Residency {
         for word in text.split(',').map(str::trim) {
             match PRESETS.iter().find(|(name, _)| *name == word) {
                 Some((_, [])) if text.contains(',') => {
-                    return Err(format!("the preset {word} cannot be combined with regions"));
+                    return Err(format!(
+                        "the data residency preset {word} cannot be combined with regions; give either the \
+                         preset or a list of regions"
+                    ));
                 }
                 Some((_, preset)) => regions.extend(preset.iter().copied()),
                 None => {
@@ -100,7 +103,10 @@ impl Residency {
         if self.regions.is_empty() || self.regions.iter().any(|allowed| allowed == region) {
             return Ok(());
         }
-        let why = format!("{region} is outside the residency {}", residency_text(&self.regions));
+        let why = format!(
+            "{region} is outside the residency {}, which limits where the data may be stored",
+            residency_text(&self.regions)
+        );
         match self.written.is_empty() {
             true => Err(why),
             false => Err(format!("{why}; the presets are {}", PRESETS.map(|(name, _)| name).join(", "))),
@@ -110,7 +116,9 @@ impl Residency {
     /// Returns a warning if any explicitly named region has no nodes, which suggests a typo.
     pub fn warning(&self, has_nodes: impl Fn(&str) -> bool) -> Option<String> {
         let empty: Vec<&str> = self.written.iter().map(String::as_str).filter(|region| !has_nodes(region)).collect();
-        (!empty.is_empty()).then(|| format!("residency region {} has no nodes: check the spelling", empty.join(", ")))
+        (!empty.is_empty()).then(|| {
+            format!("the data residency lists region {}, which has no nodes: check the spelling", empty.join(", "))
+        })
     }
 }
 

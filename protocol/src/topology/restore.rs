@@ -79,7 +79,9 @@ impl Topology {
             if !nodes.iter().any(|node| spec.allows(&node.region)) {
                 let name = &spec.name;
                 let regions = spec.residency.join(", ");
-                return Err(format!("home {name} must stay within {regions}, but none of the new nodes is there"));
+                return Err(format!(
+                    "the data of home {name} must stay within {regions}, but none of the new nodes is there"
+                ));
             }
             next.check_home_settings(spec)?;
         }
