@@ -41,41 +41,44 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Run one seed or one named scenario.
+    /// Run one simulation, from a random seed or a predefined scenario.
     Run(RunArguments),
-    /// Run many seeds and print a replay command for each failure.
+    /// Run many random simulations, and show how to repeat each failure.
     Fuzz(FuzzArguments),
-    /// Run a plan from a file.
+    /// Repeat a simulation from a plan file, which lists its faults.
     Replay {
-        /// Plan file written by `run --plan` or `shrink`.
+        /// File that describes the simulation's machines, workload and faults, written by `run
+        /// --plan` or `shrink`.
         plan: PathBuf,
         #[command(flatten)]
         show: Show,
     },
-    /// Reduce a failing plan to the fewest faults that still make it fail.
+    /// Reduce a failing simulation to the fewest faults that still fail.
     Shrink {
-        /// Plan file to shrink. If omitted, the plan is generated from the seed.
+        /// File that describes the failing simulation, written by `run --plan`. If omitted, the
+        /// simulation is generated from --seed.
         plan: Option<PathBuf>,
         #[command(flatten)]
         run: RunArguments,
-        /// File to write the reduced plan to.
+        /// Save the reduced simulation to this file, which `replay` can run.
         #[arg(long, value_name = "FILE")]
         out: Option<PathBuf>,
-        /// Stop after this many minutes and write the smallest failing plan found so far.
+        /// Stop after this many minutes, and keep the failing simulation with the fewest faults
+        /// found so far.
         #[arg(long, default_value_t = 10)]
         minutes: u64,
     },
-    /// Check that each seed produces the same trace in two processes.
+    /// Check that each seed produces the same events in two processes.
     ///
-    /// If the trace digests differ, the first differing event is printed.
+    /// If the two runs of a seed differ, the first differing event is printed.
     VerifyDeterminism(FuzzArguments),
-    /// Check that every injected bug is detected (mutation testing).
+    /// Check that the simulation detects deliberately injected bugs.
     ///
-    /// A detection counts only if the same seed passes all checks without the bug.
+    /// A bug counts as detected only if a seed fails with the bug and passes without it.
     Mutants(MutantArguments),
-    /// Count how many runs reach each coverage goal.
+    /// Count how many runs reach each situation that tests should cover.
     Coverage(FuzzArguments),
-    /// Run the named scenarios and check their expected results.
+    /// Run the predefined tests (scenarios) and check their results.
     Scenarios(command::scenarios::Arguments),
     /// Measure simulation speed on one thread under fixed conditions.
     Bench(command::bench::BenchArguments),
@@ -98,13 +101,13 @@ enum Command {
 /// Options of the `mutants` command.
 #[derive(Args, Clone)]
 struct MutantArguments {
-    /// Test only this injected bug.
+    /// Test only the deliberately injected bug with this name. Use --list to see the names.
     #[arg(long, value_name = "BUG")]
     bug: Option<String>,
-    /// List all injected bugs and exit.
+    /// List the bugs that the simulator can deliberately inject, and exit.
     #[arg(long)]
     list: bool,
-    /// First seed to run.
+    /// First random seed to try for each bug. Each seed determines one simulated run.
     #[arg(long, default_value_t = 1)]
     from: u64,
     /// Maximum number of seeds to try for each bug.
@@ -124,7 +127,8 @@ struct MutantArguments {
 /// Options of the commands that run a range of seeds (a campaign).
 #[derive(Args, Clone)]
 struct FuzzArguments {
-    /// First seed to run. If omitted, a random seed is chosen and printed.
+    /// First random seed to run. Each seed determines one simulated run. If omitted, a seed is
+    /// chosen at random and printed.
     #[arg(long)]
     from: Option<u64>,
     /// Number of consecutive seeds to run.
@@ -139,10 +143,11 @@ struct FuzzArguments {
     /// Length of each run, in simulated seconds.
     #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(SECONDS_MIN..=SECONDS_MAX))]
     seconds: u64,
-    /// Transport for calls between nodes.
+    /// How simulated nodes send messages to each other.
     #[arg(long, value_enum, default_value_t = Net::Message)]
     net: Net,
-    /// Whether all nodes share one Tokio runtime, or each node gets its own as a cross-check.
+    /// Whether all simulated nodes share one Tokio runtime, or each gets its own. Use per-node to
+    /// check that a result does not depend on the shared runtime.
     #[arg(long, value_enum, default_value_t = Runtime::One)]
     runtime: Runtime,
     /// Output format.
@@ -164,23 +169,25 @@ impl FuzzArguments {
 /// Options that select a single run.
 #[derive(Args, Clone)]
 struct RunArguments {
-    /// Seed that determines the whole run.
+    /// Random seed that determines the whole simulation, including its workload and faults.
     #[arg(long, default_value_t = 1)]
     seed: u64,
     /// Length of the run, in simulated seconds.
     #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(SECONDS_MIN..=SECONDS_MAX))]
     seconds: u64,
-    /// Transport for calls between nodes.
+    /// How simulated nodes send messages to each other.
     #[arg(long, value_enum, default_value_t = Net::Message)]
     net: Net,
-    /// Whether all nodes share one Tokio runtime, or each node gets its own as a cross-check.
+    /// Whether all simulated nodes share one Tokio runtime, or each gets its own. Use per-node to
+    /// check that a result does not depend on the shared runtime.
     #[arg(long, value_enum, default_value_t = Runtime::One)]
     runtime: Runtime,
-    /// Injected bug to enable. Use `mutants --list` to see the available bugs.
+    /// Deliberately inject the bug with this name into the nodes. Use `mutants --list` to see the
+    /// available bugs.
     #[arg(long, value_name = "BUG")]
     planted: Option<String>,
-    /// Run this scenario instead of a plan generated from the seed. Use `scenarios --list` to see
-    /// the available scenarios.
+    /// Run this predefined test (scenario) instead of generating the workload and faults from the
+    /// seed. Use `scenarios --list` to see the available scenarios.
     #[arg(long, value_name = "NAME", conflicts_with = "seconds")]
     scenario: Option<String>,
     #[command(flatten)]
@@ -190,13 +197,14 @@ struct RunArguments {
 /// Options that control the output of a run.
 #[derive(Args, Clone)]
 struct Show {
-    /// Write the trace to this file, with one JSON event per line.
+    /// Write the events of the simulation to this file, as one JSON object per line.
     #[arg(long, value_name = "FILE")]
     trace: Option<PathBuf>,
     /// Write a timeline of the run to this HTML file.
     #[arg(long, value_name = "FILE")]
     html: Option<PathBuf>,
-    /// Write the plan to this file.
+    /// Write the simulation's plan (its machines, workload and faults) to this file, for use with
+    /// `replay` or `shrink`.
     #[arg(long = "plan", id = "plan-file", value_name = "FILE")]
     plan: Option<PathBuf>,
     /// Output format.

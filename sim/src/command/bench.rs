@@ -41,14 +41,14 @@ const SHAPE: Shape = Shape {
 /// Options of the `bench` command.
 #[derive(Args, Clone)]
 pub struct BenchArguments {
-    /// First seed to run.
+    /// First random seed to run. Each seed determines one simulated run.
     #[arg(long, default_value_t = 1)]
     from: u64,
-    /// Number of seeds to run.
+    /// Number of consecutive seeds to run, starting at --from.
     #[arg(long, default_value_t = 20)]
     seeds: u64,
-    /// Number of times to run each seed. The run with the lowest CPU time is used, because other
-    /// programs disturbed it least.
+    /// Number of times to run each seed. Only the run with the lowest CPU time is reported, because
+    /// other programs disturbed it least.
     #[arg(long, default_value_t = 1)]
     repeat: u32,
     /// Output format.

@@ -22,13 +22,13 @@ const REASONS_SHOWN: usize = 3;
 /// Options of the `scenarios` command.
 #[derive(Args, Clone)]
 pub struct Arguments {
-    /// Run only scenarios whose names contain one of these words.
+    /// Run only the scenarios (predefined tests) whose names contain one of these words.
     #[arg(value_name = "NAME")]
     names: Vec<String>,
     /// List the scenarios without running them.
     #[arg(long)]
     list: bool,
-    /// First seed to run.
+    /// First random seed to run each scenario with.
     #[arg(long, default_value_t = 1)]
     from: u64,
     /// Number of seeds to run for each scenario.

@@ -30,12 +30,12 @@ const TICK: Duration = Duration::from_millis(1);
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub enum Runtime {
-    /// All nodes share one runtime. This mode is fast, and it adds no artificial delay between
-    /// nodes.
+    /// All simulated nodes share one Tokio runtime. This mode is fast, and it adds no artificial
+    /// delay between nodes.
     #[default]
     One,
-    /// Each node has its own runtime, which is dropped when the node crashes. All runtimes advance
-    /// in lockstep.
+    /// Each simulated node has its own Tokio runtime, which is dropped when the node crashes.
+    /// Simulated time advances in all runtimes together.
     PerNode,
 }
 

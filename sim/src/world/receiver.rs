@@ -59,14 +59,14 @@ impl NotificationSender for SimNotificationSender {
             clock.sleep(ROUND_TRIP).await;
             let OutboundMessage::Post { headers, body } = parcel else { return Ok(()) };
             if DOWN_S.contains(&clock.now().as_secs()) {
-                return Err(DeliveryError::transient("the receiver is down"));
+                return Err(DeliveryError::transient("the simulated notification receiver is down"));
             }
             let mut arrived = receiver.0.lock();
             let id = headers.into_iter().find(|(name, _)| *name == "webhook-id").unwrap_or_default().1;
             arrived.events.insert(id, body);
             arrived.requests += 1;
             if arrived.requests.is_multiple_of(LOST_EVERY) {
-                Err(DeliveryError::transient("no answer"))
+                Err(DeliveryError::transient("no answer from the simulated notification receiver"))
             } else {
                 Ok(())
             }

@@ -150,10 +150,10 @@ impl Network {
         let now = self.inner.clock.real();
         let mut state = self.inner.state.lock();
         if !state.is_alive(transport.node, transport.incarnation) {
-            return Err("this node has died");
+            return Err("the sending node has crashed in the simulation");
         }
         if !state.knows(path.from, to) {
-            return Err("no such peer");
+            return Err("no such peer is known to this node");
         }
         if !state.knows(to, path.from) {
             return Err("the peer does not list this node as a member");
@@ -188,7 +188,7 @@ impl Network {
         };
         match carrier.queue.try_send(packet) {
             Ok(()) => Ok(answer),
-            Err(_) => Err("the lane's queue is full"),
+            Err(_) => Err("too many messages are already waiting to be sent to that node"),
         }
     }
 
@@ -385,7 +385,7 @@ impl SimTransport {
         let clock = self.network.inner.clock.clone();
         async move {
             let answer = nethical_env::timeout(&clock, deadline, work).await;
-            answer.ok_or_else(|| TransportError::Lost { to, why: "the deadline ran out".to_owned() })
+            answer.ok_or_else(|| TransportError::Lost { to, why: "the request's deadline expired".to_owned() })
         }
         .boxed()
     }
