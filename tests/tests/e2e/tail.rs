@@ -37,7 +37,7 @@ impl Tail {
         let entries = BufReader::new(child.stdout.take().expect("piped")).lines();
         let remarks = BufReader::new(child.stderr.take().expect("piped")).lines();
         let mut tail = Self { child, entries, remarks };
-        tail.remark("following at").await;
+        tail.remark("following the audit trail at").await;
         tail
     }
 
@@ -104,7 +104,7 @@ async fn slow_a_tail_streams_every_decision_once_across_a_node_crash_and_resumes
     tail.remark("trying again").await;
     responses = decide(&client, 40).await;
     cluster.restart(1).expect("restart");
-    tail.remark("following at").await;
+    tail.remark("following the audit trail at").await;
     responses.extend(decide(&client, 40).await);
     tail.expect(responses).await;
     let cursor = tail.interrupt().await;
