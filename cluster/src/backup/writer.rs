@@ -477,7 +477,7 @@ mod tests {
         let segment = |next, file| SegmentV1 { next, rank: 1, seal: blob(), file };
         let manifest = ManifestV1 { segments: [(0, segment(256, Some(blob()))), (256, segment(512, None))].into() };
 
-        assert!(describe_loss(&manifest, |_| true).is_some_and(|why| why.contains("entries 256 to 511")));
+        assert!(describe_loss(&manifest, |_| true).is_some_and(|why| why.contains("audit records 256 to 511")));
         assert_eq!(describe_loss(&manifest, |first| first == 0), None, "a local segment is repaired and uploaded");
     }
 

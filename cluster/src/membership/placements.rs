@@ -413,9 +413,9 @@ mod tests {
             (with(old.clone(), None), MoveStep::Copy, "node 4 has not started its replica"),
             (with(behind, Some(fetches.clone())), MoveStep::Copy, "node 4 is fetching the log"),
             (with(old.clone(), Some(fetches)), MoveStep::Copy, "node 4 has fetched 3 of 9 audit records"),
-            (with(old, Some(replica(false, &[], ""))), MoveStep::Vote, "changing the voters"),
-            (with(joint, Some(replica(false, &[], ""))), MoveStep::Vote, "changing the voters"),
-            (with(replica(true, &[1, 2, 4], ""), None), MoveStep::Confirm, "confirm the new voters"),
+            (with(old, Some(replica(false, &[], ""))), MoveStep::Vote, "changing the set of voting replicas"),
+            (with(joint, Some(replica(false, &[], ""))), MoveStep::Vote, "changing the set of voting replicas"),
+            (with(replica(true, &[1, 2, 4], ""), None), MoveStep::Confirm, "confirm the new set"),
         ] {
             let view = reports_given.open_move(&moving, &all);
             assert!(view.step == step && view.waiting_for.contains(words), "{view:?} instead of {words}");

@@ -64,7 +64,7 @@ fn a_home_is_created_used_and_widened_and_invalid_settings_are_refused_with_a_re
         ("cluster home create x --region eu-west-1 --survive region --residency EU_GDPR", "the loss of a region"),
         ("cluster home create eu-west-1 --region eu-west-1 --residency EU_GDPR", "exists with other settings"),
         ("cluster home set eu-west-1 --residency EU_GDPR", "can only be widened"),
-        ("cluster home set x --survive region", "the homes are us-east-1, eu-west-1, ap-south-1"),
+        ("cluster home set x --survive region", "are us-east-1, eu-west-1, ap-south-1"),
     ] {
         let (code, _, remarks) = run(&cluster, line);
         assert!(code == 3 && remarks.contains(words), "{line}: {code}: {remarks}");
