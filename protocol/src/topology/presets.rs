@@ -147,7 +147,8 @@ mod tests {
             assert_eq!(read("EU_GDPR").check_region(region), Ok(()));
         }
         for region in ["eu-west-2", "eu-central-2", "europe-west2", "europe-west6", "uksouth", "switzerlandnorth"] {
-            assert_eq!(read("EU_GDPR").check_region(region), Err(format!("{region} is outside the residency EU_GDPR")));
+            let error = read("EU_GDPR").check_region(region).expect_err("outside the EU");
+            assert!(error.starts_with(&format!("{region} is outside the residency EU_GDPR")), "{error}");
         }
     }
 
@@ -171,6 +172,6 @@ mod tests {
     fn only_explicitly_named_regions_trigger_a_spelling_warning() {
         let warning = |text| read(text).warning(|region| region == "eu-west-1");
         assert_eq!(warning("EU_GDPR,eu-west-1"), None);
-        assert!(warning("eu-west-1,eu-wset-3").is_some_and(|warning| warning.contains("region eu-wset-3 has no")));
+        assert!(warning("eu-west-1,eu-wset-3").is_some_and(|warning| warning.contains("eu-wset-3, which has no")));
     }
 }

@@ -141,6 +141,6 @@ mod tests {
     #[test]
     fn a_home_is_not_restored_outside_its_residency() {
         let why = cluster(&["a"]).restored(&nodes(3, "b"), keeping(1)).expect_err("abroad");
-        assert_eq!(why, "home a must stay within a, but none of the new nodes is there");
+        assert_eq!(why, "the data of home a must stay within a, but none of the new nodes is there");
     }
 }

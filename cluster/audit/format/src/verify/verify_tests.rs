@@ -164,7 +164,7 @@ fn without_keys_only_plaintext_bodies_are_checked() {
 fn a_removed_leaf_is_reported() {
     let bad = sabotage(|stored| drop(stored.remove(300)));
     assert_eq!((bad.leaf_index, bad.segment.as_str()), (300, "3/256"));
-    assert!(bad.reason.contains("number 301"), "{}", bad.reason);
+    assert!(bad.reason.contains("wrong index (301)"), "{}", bad.reason);
 }
 
 #[test]
