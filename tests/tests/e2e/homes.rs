@@ -73,7 +73,7 @@ fn a_home_is_created_used_and_widened_and_invalid_settings_are_refused_with_a_re
 
     let (code, home, remarks) =
         run(&cluster, "cluster home create us --region us-east-1 --residency us-east-1,us-wset-2");
-    assert!(code == 0 && remarks.contains("region us-wset-2 has no nodes"), "{code}: {remarks}");
+    assert!(code == 0 && remarks.contains("region us-wset-2, which has no nodes"), "{code}: {remarks}");
     assert_eq!((nodes_of(&cluster, "us"), &home["survival"]), (vec![json!([1])], &json!("does not survive node 1")));
     succeed(&cluster, "tenant put shop --home us --agent-home in-*=ap-south-1");
     assert_eq!(decided_by(&cluster, "clerk"), home["partitions"][0].as_u64());
