@@ -102,7 +102,7 @@ impl FactSet {
         FactSet(1 << (FOUND_AT + index))
     }
 
-    /// Returns the fact for the effect at `index` in `Effects::NAMES`.
+    /// Returns the set that contains only the policy attribute for the effect `Effects::NAMES[index]`.
     pub(super) const fn effect(index: usize) -> FactSet {
         FactSet(1 << (EFFECTS_AT + index))
     }

@@ -13,7 +13,7 @@ use crate::{Effects, Footprint, hosts, run_text, sql};
 const OPEN_FILE: &str = "<file>";
 /// Cost of classifying a call, in units of fuel (the work budget of the analysis).
 const CALL_COST: usize = 32;
-/// Shells that give a remote host control when they are attached to a connection.
+/// Shell programs. Attaching one to a network connection creates a reverse shell.
 const SHELLS: [&str; 8] = ["sh", "bash", "zsh", "dash", "ksh", "cmd", "cmd.exe", "powershell"];
 
 impl CallKind {
