@@ -27,5 +27,6 @@ pub mod findings;
 pub mod history;
 pub mod html;
 pub mod monitor;
+pub mod regressions;
 pub mod trace;
 pub mod watch;

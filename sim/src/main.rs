@@ -74,7 +74,9 @@ enum Command {
     VerifyDeterminism(FuzzArguments),
     /// Check that the simulation detects deliberately injected bugs.
     ///
-    /// A bug counts as detected only if a seed fails with the bug and passes without it.
+    /// A bug counts as detected only if a seed fails with the bug and passes without it. Bugs that
+    /// random plans rarely trigger are tested with a scenario, which ignores --from, --seeds and
+    /// --seconds.
     Mutants(MutantArguments),
     /// Count how many runs reach each situation that tests should cover.
     Coverage(FuzzArguments),

@@ -21,14 +21,14 @@ fn run(arguments: &[&str]) -> Output {
     Command::new(simulator).current_dir(workspace()).args(arguments).output().expect("the simulator runs")
 }
 
-fn said(output: &Output) -> String {
+fn printed(output: &Output) -> String {
     format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr))
 }
 
 fn succeeds(arguments: &[&str]) -> String {
     let output = run(arguments);
-    assert!(output.status.success(), "`nethical-sim {}` failed:\n{}", arguments.join(" "), said(&output));
-    said(&output)
+    assert!(output.status.success(), "`nethical-sim {}` failed:\n{}", arguments.join(" "), printed(&output));
+    printed(&output)
 }
 
 #[test]
@@ -60,9 +60,9 @@ fn slow_runs_with_a_runtime_per_node_find_no_violation_and_are_deterministic() {
     // Tokio's task ids keep increasing across the runs in one process, so the run of seed 1 changes
     // the task ids in the run of seed 2. This must not change the order in which a node's tasks are
     // cancelled.
-    let said =
+    let output =
         succeeds(&["verify-determinism", "--runtime", "per-node", "--from", "1", "--seeds", "3", "--seconds", "40"]);
-    assert!(said.contains("3 of 3 seeds"), "{said}");
+    assert!(output.contains("3 of 3 seeds"), "{output}");
 }
 
 #[test]
@@ -98,47 +98,11 @@ fn slow_some_injected_bugs_are_detected_within_a_few_seeds() {
     }
 }
 
-/// Random plans rarely create the conditions that trigger these injected bugs, so each bug is
-/// paired with a scenario that does. [`slow_every_scenario_ends_as_expected`] verifies that the
-/// scenarios pass without the bugs.
 #[test]
 #[ignore = "slow: simulates a scenario for each bug"]
 fn slow_scenarios_detect_injected_bugs_that_random_plans_rarely_trigger() {
-    for (bug, scenario, words) in [
-        ("repair-believes-peers", "a-peer-repairs-with-other-bytes", "repaired-is-what-was-sealed"),
-        ("source-goes-before-its-copy-is-durable", "power-goes-behind-each-move", ".warm is damaged"),
-        ("tier-ages-ignored", "tenants-keep-bodies-at-home", "against its tenant's settings"),
-        ("erased-words-kept", "erased-words-leave-indexes", "has words of"),
-        ("vote-without-audit-trail", "a-group-is-moved-by-hand", "new-voter"),
-        ("vote-without-log", "a-group-is-moved-by-hand", "new-voter"),
-        ("former-holders-not-asked", "a-node-leaves", "remembers key-encryption key"),
-        ("silent-node-forgotten", "a-silent-node-is-replaced", "remembers key-encryption key"),
-        ("residency-ignored", "records-stay-at-home", "is outside of home"),
-        ("forward-outside-residency", "records-stay-at-home", "is outside of home"),
-        ("query-outside-residency", "records-stay-at-home", "is outside of home"),
-        ("zones-ignored", "a-zone-dies", "could be in more zones"),
-        ("revocation-counts-partitions", "quarantine-during-a-split", "callers: node"),
-        ("contact-of-the-node-counts", "a-hold-on-a-silent-partition", "during a hold"),
-        ("partition-opens-without-rules", "a-partition-splits", "was allowed more than"),
-        ("holds-not-handed-over", "a-partition-splits", "during a hold"),
-        ("source-keeps-deciding", "slow-handoffs", "was allowed more than"),
-        ("requests-not-handed-over", "slow-handoffs", "has 2 leaves"),
-        ("failed-delivery-forgotten", "events-outlive-leader-kill", "never arrived"),
-        ("veto-judges-alone", "orders-that-would-stop-groups", "are drained at the same time"),
-        ("repair-forgets-the-end", "rot-on-every-node", "log time goes back"),
-        ("names-not-settled", "kill-before-a-name-is-synced", "Cannot re-apply logs"),
-        ("era-not-raised", "all-disks-are-lost", "it belongs to partition 2 era 1"),
-        ("approvals-survive-restore", "all-disks-are-lost", "is still open"),
-        ("ring-key-stays-in-backup", "the-backup-is-away", "has a destroyed key-encryption key"),
-        ("old-disks-unnoticed", "disks-from-the-past", "rolled-back disks made decision"),
-        ("only-copy-forgotten", "old-segments-leave-the-disks", "the backup is missing the segment"),
-    ] {
-        // Some of these bugs depend on a race that occurs only with some seeds.
-        let is_found = |seed: u64| {
-            let planted = run(&["run", "--scenario", scenario, "--seed", &seed.to_string(), "--planted", bug]);
-            !planted.status.success() && said(&planted).contains(words)
-        };
-        assert!((1..=8).any(is_found), "{bug} is not found by eight seeds of {scenario}");
+    for regression in nethical_sim::regressions::ALL {
+        succeeds(&["mutants", "--bug", regression.bug]);
     }
 }
 
@@ -153,10 +117,10 @@ fn the_simulator_binary_contains_its_marker_string() {
 
 #[test]
 fn invalid_plans_and_arguments_are_rejected_with_a_reason() {
-    let refused = |arguments: &[&str], words: &str| {
+    let refused = |arguments: &[&str], expected: &str| {
         let output = run(arguments);
         assert!(!output.status.success(), "{arguments:?} was accepted");
-        assert!(said(&output).contains(words), "{arguments:?} printed: {}", said(&output));
+        assert!(printed(&output).contains(expected), "{arguments:?} printed: {}", printed(&output));
     };
     let directory = tempfile::tempdir().expect("a temporary directory");
     let other = directory.path().join("other.json");

@@ -2,8 +2,10 @@
 //! injected bug within a given number of seeds. It also verifies that the seed that revealed a bug
 //! passes all checks without that bug.
 //!
-//! A bug counts as detected only if it violates an invariant or a check of the client history. It
-//! does not count as detected if it merely makes a node exit, panic or fail to recover.
+//! A bug that is listed in [`regressions`] must cause the listed failure of its scenario. All other
+//! bugs are tested with random plans, where a bug counts as detected only if it violates an
+//! invariant or a check of the client history. It does not count as detected if it merely makes a
+//! node exit, panic or fail to recover.
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
@@ -15,6 +17,7 @@ use serde::Serialize;
 
 use nethical_sim::catalog::PLANTED;
 use nethical_sim::plan::Plan;
+use nethical_sim::regressions::{self, Regression};
 use nethical_sim::run::Report;
 use nethical_sim::runner;
 
@@ -26,14 +29,15 @@ use crate::{MutantArguments, Output};
 const NOT_COUNTED: [&str; 7] = ["no-panic", "no-exit", "no-leak", "liveness", "convergence", "restart", "furnish"];
 
 /// The result for one injected bug.
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone, Default, Serialize)]
 struct Verdict {
     bug: &'static str,
+    /// Scenario that was run, or `None` for random plans.
+    scenario: Option<&'static str>,
     /// Seed that revealed the bug.
     seed: Option<u64>,
-    /// Check that found the bug, and its message.
-    check: Option<String>,
-    what: Option<String>,
+    /// The failure that the bug caused, starting with the name of the violated check.
+    failure: Option<String>,
     /// Number of seeds that were run.
     runs: u64,
     /// Seeds that also failed without the bug, and therefore do not count as detections.
@@ -44,7 +48,7 @@ struct Verdict {
 /// Tests every selected injected bug. The exit code is 1 if any bug is not detected.
 pub fn mutants(arguments: &MutantArguments) -> anyhow::Result<ExitCode> {
     if arguments.list {
-        PLANTED.iter().for_each(|(bug, what)| println!("{bug:<30} {what}"));
+        PLANTED.iter().for_each(|(bug, what)| println!("{bug:<40} {what}"));
         return Ok(ExitCode::SUCCESS);
     }
     if let Some(bug) = &arguments.bug {
@@ -59,7 +63,10 @@ pub fn mutants(arguments: &MutantArguments) -> anyhow::Result<ExitCode> {
     let mut verdicts = Vec::new();
     for bug in bugs {
         bar.set_message(bug);
-        verdicts.push(find_planted_bug(bug, arguments, &clean)?);
+        verdicts.push(match regressions::of(bug) {
+            Some(regression) => run_scenario(regression)?,
+            None => run_random_plans(bug, arguments, &clean),
+        });
         bar.inc(1);
     }
     bar.finish_and_clear();
@@ -89,12 +96,41 @@ impl Clean {
     }
 }
 
-fn find_planted_bug(bug: &'static str, arguments: &MutantArguments, clean: &Clean) -> anyhow::Result<Verdict> {
+/// Finds the first seed with which the scenario fails because of the bug.
+fn run_scenario(regression: &Regression) -> anyhow::Result<Verdict> {
+    let begun = now();
+    let scenario = super::scenarios::find(regression.scenario)?;
+    let mut verdict = Verdict { bug: regression.bug, scenario: Some(scenario.name), ..Verdict::default() };
+
+    for seed in 1..=regressions::SEEDS {
+        let plan = scenario.plan(seed);
+        let planted = Plan { planted: Some(regression.bug.to_owned()), ..plan.clone() };
+        verdict.runs += 1;
+        let Ok(done) = runner::execute(&planted) else { continue };
+        let failures = scenario.judge(&done.report);
+        let Some(failure) = failures.into_iter().find(|failure| failure.starts_with(regression.failure)) else {
+            continue;
+        };
+
+        if runner::execute(&plan).is_ok_and(|done| scenario.judge(&done.report).is_empty()) {
+            verdict.seed = Some(seed);
+            verdict.failure = Some(failure);
+            break;
+        }
+        verdict.unclean.push(seed);
+    }
+
+    verdict.seconds = now().duration_since(begun).as_secs_f64();
+    Ok(verdict)
+}
+
+/// Finds the first seed whose random plan fails because of the bug.
+fn run_random_plans(bug: &'static str, arguments: &MutantArguments, clean: &Clean) -> Verdict {
     let begun = now();
     let next = AtomicU64::new(arguments.from);
     let runs = AtomicU64::new(0);
     let is_found = AtomicBool::new(false);
-    let found: Mutex<Option<(u64, String, String)>> = Mutex::new(None);
+    let found: Mutex<Option<(u64, String)>> = Mutex::new(None);
     let unclean: Mutex<Vec<u64>> = Mutex::default();
     let work = || {
         while !is_found.load(Ordering::Relaxed) {
@@ -107,47 +143,43 @@ fn find_planted_bug(bug: &'static str, arguments: &MutantArguments, clean: &Clea
             runs.fetch_add(1, Ordering::Relaxed);
             // A bug that aborts the whole run does not count as detected.
             let Ok(done) = runner::execute(&planted) else { continue };
-            let Some((check, what)) = detection(&done.report) else { continue };
+            let Some(failure) = detection(&done.report) else { continue };
             if !clean.is_clean(&plan) {
                 unclean.lock().expect("no worker panics").push(seed);
                 continue;
             }
             is_found.store(true, Ordering::Relaxed);
             let mut found = found.lock().expect("no worker panics");
-            if found.as_ref().is_none_or(|(earlier, ..)| seed < *earlier) {
-                *found = Some((seed, check, what));
+            if found.as_ref().is_none_or(|(earlier, _)| seed < *earlier) {
+                *found = Some((seed, failure));
             }
         }
     };
     std::thread::scope(|scope| {
         (0..arguments.jobs.max(1)).for_each(|_| drop(scope.spawn(work)));
     });
-    let found = found.into_inner().expect("no worker panics");
-    let (seed, check, what) = match found {
-        Some((seed, check, what)) => (Some(seed), Some(check), Some(what)),
-        None => (None, None, None),
-    };
+    let (seed, failure) = found.into_inner().expect("no worker panics").unzip();
     let unclean = unclean.into_inner().expect("no worker panics");
     let seconds = now().duration_since(begun).as_secs_f64();
-    Ok(Verdict { bug, seed, check, what, runs: runs.into_inner(), unclean, seconds })
+    Verdict { bug, scenario: None, seed, failure, runs: runs.into_inner(), unclean, seconds }
 }
 
-fn detection(report: &Report) -> Option<(String, String)> {
+fn detection(report: &Report) -> Option<String> {
     let counted = report.violations.iter().find(|violation| !NOT_COUNTED.contains(&violation.check));
-    counted.map(|violation| (violation.check.to_owned(), violation.what.clone()))
+    counted.map(|violation| format!("{}: {}", violation.check, violation.what))
 }
 
 fn print(verdicts: &[Verdict]) {
     let mut table = Table::new();
     table.load_style(presets::NOTHING).set_content_arrangement(ContentArrangement::Dynamic);
-    table.set_header(["injected bug", "found by", "seed", "runs", "seconds", "violation"]);
+    table.set_header(["injected bug", "scenario", "seed", "runs", "seconds", "failure"]);
     for verdict in verdicts {
-        let what: String = verdict.what.as_deref().unwrap_or("NOT FOUND").chars().take(120).collect();
+        let failure: String = verdict.failure.as_deref().unwrap_or("NOT FOUND").chars().take(120).collect();
         let seed = verdict.seed.map_or_else(|| "-".to_owned(), |seed| seed.to_string());
-        let check = verdict.check.as_deref().unwrap_or("-");
+        let scenario = verdict.scenario.unwrap_or("random plans");
         let runs = verdict.runs.to_string();
         let seconds = format!("{:.0}", verdict.seconds);
-        table.add_row([verdict.bug, check, &seed, &runs, &seconds, &what]);
+        table.add_row([verdict.bug, scenario, &seed, &runs, &seconds, &failure]);
     }
     println!("{table}");
     let found = verdicts.iter().filter(|verdict| verdict.seed.is_some()).count();

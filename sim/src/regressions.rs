@@ -1,0 +1,75 @@
+//! Pairs injected bugs with the scenarios that detect them.
+//!
+//! Random plans rarely trigger these bugs. Many of them once existed in the production code, and
+//! the injected bug disables the fix. The `mutants` command runs each scenario with and without its
+//! bug, which proves that the scenario still reaches the faulty code after the cluster has changed.
+
+/// Number of seeds of a scenario that `mutants` tries. Some bugs depend on a race that does not
+/// occur with every seed.
+pub const SEEDS: u64 = 8;
+
+/// An injected bug and the scenario that detects it.
+#[derive(Debug, Clone, Copy)]
+pub struct Regression {
+    /// Name of the bug in [`crate::catalog::PLANTED`].
+    pub bug: &'static str,
+    /// Name of a scenario that passes without the bug and fails with it.
+    pub scenario: &'static str,
+    /// Start of the failure message, which is usually the name of the violated check.
+    pub failure: &'static str,
+}
+
+const fn regression(bug: &'static str, scenario: &'static str, failure: &'static str) -> Regression {
+    Regression { bug, scenario, failure }
+}
+
+/// All injected bugs that need a scenario.
+pub const ALL: &[Regression] = &[
+    regression("repair-believes-peers", "a-peer-repairs-with-other-bytes", ""),
+    regression("source-goes-before-its-copy-is-durable", "power-goes-behind-each-move", ""),
+    regression("tier-ages-ignored", "tenants-keep-bodies-at-home", ""),
+    regression("erased-words-kept", "erased-words-leave-indexes", ""),
+    regression("vote-without-audit-trail", "a-group-is-moved-by-hand", ""),
+    regression("vote-without-log", "a-group-is-moved-by-hand", ""),
+    regression("former-holders-not-asked", "a-node-leaves", ""),
+    regression("silent-node-forgotten", "a-silent-node-is-replaced", ""),
+    regression("residency-ignored", "records-stay-at-home", ""),
+    regression("forward-outside-residency", "records-stay-at-home", ""),
+    regression("query-outside-residency", "records-stay-at-home", ""),
+    regression("zones-ignored", "a-zone-dies", ""),
+    regression("revocation-counts-partitions", "quarantine-during-a-split", ""),
+    regression("contact-of-the-node-counts", "a-hold-on-a-silent-partition", ""),
+    regression("partition-opens-without-rules", "a-partition-splits", ""),
+    regression("holds-not-handed-over", "a-partition-splits", ""),
+    regression("source-keeps-deciding", "slow-handoffs", ""),
+    regression("requests-not-handed-over", "slow-handoffs", ""),
+    regression("failed-delivery-forgotten", "events-outlive-leader-kill", ""),
+    regression("veto-judges-alone", "orders-that-would-stop-groups", ""),
+    regression("repair-forgets-the-end", "rot-on-every-node", ""),
+    regression("names-not-settled", "kill-before-a-name-is-synced", ""),
+    regression("era-not-raised", "all-disks-are-lost", ""),
+    regression("approvals-survive-restore", "all-disks-are-lost", ""),
+    regression("ring-key-stays-in-backup", "the-backup-is-away", ""),
+    regression("old-disks-unnoticed", "disks-from-the-past", ""),
+    regression("only-copy-forgotten", "old-segments-leave-the-disks", ""),
+];
+
+/// Returns the entry for an injected bug, or `None` if random plans are expected to detect it.
+pub fn of(bug: &str) -> Option<&'static Regression> {
+    ALL.iter().find(|regression| regression.bug == bug)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{catalog, scenario};
+
+    #[test]
+    fn every_entry_names_a_known_bug_and_scenario() {
+        for regression in ALL {
+            assert!(catalog::PLANTED.iter().any(|(bug, _)| *bug == regression.bug), "{regression:?}");
+            assert!(scenario::named(regression.scenario).is_some(), "{regression:?}");
+            assert_eq!(ALL.iter().filter(|other| other.bug == regression.bug).count(), 1, "{regression:?}");
+        }
+    }
+}
