@@ -34,7 +34,7 @@ pub struct Answer {
     /// The JSON that the command printed, or `null` if it printed no valid JSON.
     pub value: Value,
     /// The error message. Empty if the command succeeded.
-    pub why: String,
+    pub error: String,
 }
 
 impl Binary {
@@ -99,23 +99,23 @@ impl Binary {
         let output = output.with_context(command_line)?;
         let code = output.status.code().unwrap_or(-1);
         let value = serde_json::from_slice(&output.stdout).unwrap_or_default();
-        let why = if output.status.success() { String::new() } else { reason(&output.stderr) };
-        Ok(Answer { code, value, why })
+        let error = if output.status.success() { String::new() } else { reason(&output.stderr) };
+        Ok(Answer { code, value, error })
     }
 }
 
 impl Answer {
     /// Returns the command's JSON output, or an error if its exit code was not 0.
     pub fn into_json(self) -> anyhow::Result<Value> {
-        ensure!(self.code == 0, "{} (exit code {})", self.why, self.code);
+        ensure!(self.code == 0, "{} (exit code {})", self.error, self.code);
         Ok(self.value)
     }
 }
 
 /// Extracts the error message from the last non-empty line of a command's standard error.
-fn reason(words: &[u8]) -> String {
-    let words = String::from_utf8_lossy(words);
-    let last = words.lines().rfind(|line| !line.trim().is_empty()).unwrap_or("no reason was given");
+fn reason(stderr: &[u8]) -> String {
+    let stderr = String::from_utf8_lossy(stderr);
+    let last = stderr.lines().rfind(|line| !line.trim().is_empty()).unwrap_or("no reason was given");
     let failure: Value = serde_json::from_str(last).unwrap_or_default();
     failure["error"].as_str().unwrap_or(last).to_owned()
 }

@@ -33,26 +33,26 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The result of a check, which is usually a verification command.
 #[derive(Debug, Clone, Default, Serialize)]
-pub struct Checked {
+pub struct CheckResult {
     /// Whether the check passed.
-    pub is_good: bool,
+    pub passed: bool,
     /// Why the check failed. Empty if it passed.
-    pub why: String,
+    pub error: String,
     /// The JSON output of the verification command.
     pub report: Value,
 }
 
-impl Checked {
+impl CheckResult {
     fn of(answer: anyhow::Result<Answer>) -> Self {
         match answer {
-            Ok(Answer { code, value, why }) => Self { is_good: code == 0, why, report: value },
-            Err(error) => Self { why: format!("{error:#}"), ..Self::default() },
+            Ok(Answer { code, value, error }) => Self { passed: code == 0, error, report: value },
+            Err(error) => Self { error: format!("{error:#}"), ..Self::default() },
         }
     }
 
     /// Converts a `Result` into a check that passes if the result is `Ok`.
     pub fn unless(found: anyhow::Result<()>) -> Self {
-        Self::of(found.map(|()| Answer { code: 0, value: Value::Null, why: String::new() }))
+        Self::of(found.map(|()| Answer { code: 0, value: Value::Null, error: String::new() }))
     }
 
     /// Compares the usage that `nethical limit usage` reported with `allowed`, the number of
@@ -60,10 +60,12 @@ impl Checked {
     /// returned unchanged.
     fn counting(self, allowed: &Value) -> Self {
         match &self.report[0]["used"] {
-            used if !self.is_good || (used.is_u64() && used == allowed) => self,
+            used if !self.passed || (used.is_u64() && used == allowed) => self,
             used => Self {
-                is_good: false,
-                why: format!("the limit's usage is {used} actions, but the audit trail has {allowed} allowed actions"),
+                passed: false,
+                error: format!(
+                    "the limit's usage is {used} actions, but the audit trail has {allowed} allowed actions"
+                ),
                 ..self
             },
         }
@@ -77,7 +79,7 @@ pub struct Recovery {
     /// recover within [`RECOVERY_WAIT`].
     pub seconds: Option<f64>,
     /// Why the cluster did not recover in time, as of the last poll.
-    pub why: String,
+    pub error: String,
 }
 
 /// Waits up to [`RECOVERY_WAIT`] for the cluster to become healthy: every node is running and
@@ -90,10 +92,10 @@ pub async fn recovery(fleet: &mut Fleet) -> Recovery {
         let elapsed = begun.elapsed();
         match found {
             Ok(()) if elapsed <= RECOVERY_WAIT => {
-                return Recovery { seconds: Some(elapsed.as_secs_f64()), why: String::new() };
+                return Recovery { seconds: Some(elapsed.as_secs_f64()), error: String::new() };
             }
-            Ok(()) => return Recovery { seconds: None, why: format!("took {:.1} s", elapsed.as_secs_f64()) },
-            Err(why) if elapsed > RECOVERY_WAIT => return Recovery { seconds: None, why: format!("{why:#}") },
+            Ok(()) => return Recovery { seconds: None, error: format!("took {:.1} s", elapsed.as_secs_f64()) },
+            Err(error) if elapsed > RECOVERY_WAIT => return Recovery { seconds: None, error: format!("{error:#}") },
             Err(_) => tokio::time::sleep(POLL_INTERVAL).await,
         }
     }
@@ -115,33 +117,33 @@ async fn require_healthy(fleet: &mut Fleet) -> anyhow::Result<()> {
 }
 
 /// Compares the clients' journal with the audit trail of the running cluster.
-pub async fn journal(fleet: &mut Fleet, journal: &Path) -> Checked {
+pub async fn journal(fleet: &mut Fleet, journal: &Path) -> CheckResult {
     let journal = journal.to_string_lossy();
-    let asked = match fleet.other_than(None) {
-        Ok(asked) => asked,
-        Err(error) => return Checked::of(Err(error)),
+    let via_node = match fleet.other_than(None) {
+        Ok(via_node) => via_node,
+        Err(error) => return CheckResult::of(Err(error)),
     };
-    Checked::of(fleet.run_command(asked, &["audit", "compare", &journal], READ_WAIT).await)
+    CheckResult::of(fleet.run_command(via_node, &["audit", "compare", &journal], READ_WAIT).await)
 }
 
 /// Creates a limit that all partitions share, for the tenant that the load generators use. The
 /// limit is too high for any run to reach.
 pub async fn set_quota(fleet: &mut Fleet) -> anyhow::Result<()> {
-    let asked = fleet.other_than(None)?;
+    let via_node = fleet.other_than(None)?;
     let limit = ["limit", "set", TENANT, "all", "--lifetime", "1000000000000", "--key", "tenant"];
-    fleet.change_rules(asked, &limit).await
+    fleet.change_rules(via_node, &limit).await
 }
 
 /// Checks that the usage of the shared limit equals the number of allowed actions in the audit
 /// trail.
-pub async fn quota(fleet: &mut Fleet, journal: &Checked) -> Checked {
+pub async fn quota(fleet: &mut Fleet, journal: &CheckResult) -> CheckResult {
     usage(fleet).await.counting(&journal.report["allowed"])
 }
 
-async fn usage(fleet: &mut Fleet) -> Checked {
-    let asked = fleet.other_than(None);
-    let usage = async { fleet.run_command(asked?, &["limit", "usage", TENANT, "anybody"], COMMAND_WAIT).await };
-    Checked::of(usage.await)
+async fn usage(fleet: &mut Fleet) -> CheckResult {
+    let via_node = fleet.other_than(None);
+    let usage = async { fleet.run_command(via_node?, &["limit", "usage", TENANT, "anybody"], COMMAND_WAIT).await };
+    CheckResult::of(usage.await)
 }
 
 /// The restores from backup that a run performed, and the decisions that were lost in them.
@@ -153,12 +155,12 @@ pub struct Restored {
     pub losses: Losses,
     /// The result of checking that the decisions reported as lost are really absent from the audit
     /// trail.
-    pub gaps: Checked,
+    pub gaps: CheckResult,
 }
 
 /// Runs the [`journal`] and [`quota`] checks on a cluster that was restored from its backup. A
 /// decision may be missing only if a restore reported it as lost.
-pub async fn restored(fleet: &mut Fleet, whole: &Path) -> anyhow::Result<(Checked, Checked, Restored)> {
+pub async fn restored(fleet: &mut Fleet, whole: &Path) -> anyhow::Result<(CheckResult, CheckResult, Restored)> {
     let kept = whole.with_extension("kept");
     let lost = whole.with_extension("lost");
     let restores = fleet.restores.clone();
@@ -167,11 +169,13 @@ pub async fn restored(fleet: &mut Fleet, whole: &Path) -> anyhow::Result<(Checke
     let kept = journal(fleet, &kept).await;
     let lost = journal(fleet, &lost).await;
     let usage = usage(fleet).await;
-    let number = |value: &Value, of: &Checked| value.as_u64().with_context(|| format!("count missing: {}", of.why));
-    let gaps = Checked::unless(number(&lost.report["recorded"], &lost).and_then(|found| losses.require_lost(found)));
+    let number =
+        |value: &Value, of: &CheckResult| value.as_u64().with_context(|| format!("count missing: {}", of.error));
+    let gaps =
+        CheckResult::unless(number(&lost.report["recorded"], &lost).and_then(|found| losses.require_lost(found)));
     let counted = number(&usage.report[0]["used"], &usage)
         .and_then(|used| losses.require_counted(&restores, TENANT, used, number(&kept.report["allowed"], &kept)?));
-    let quota = if usage.is_good { Checked { report: usage.report, ..Checked::unless(counted) } } else { usage };
+    let quota = if usage.passed { CheckResult { report: usage.report, ..CheckResult::unless(counted) } } else { usage };
     Ok((kept, quota, Restored { restores, losses, gaps }))
 }
 
@@ -179,8 +183,8 @@ pub async fn restored(fleet: &mut Fleet, whole: &Path) -> anyhow::Result<(Checke
 /// partition that the node leads.
 pub async fn idle_nodes(fleet: &mut Fleet, journal: &Path) -> anyhow::Result<Vec<u64>> {
     let deciding = deciding_partitions(BufReader::new(File::open(journal).context("opening the journal")?))?;
-    let asked = fleet.other_than(None)?;
-    let status = fleet.run_command(asked, &["status"], COMMAND_WAIT).await?.value;
+    let via_node = fleet.other_than(None)?;
+    let status = fleet.run_command(via_node, &["status"], COMMAND_WAIT).await?.value;
     let leaders: BTreeSet<u64> = deciding.into_iter().filter_map(|partition| leader(&status, partition)).collect();
     Ok(fleet.ids().into_iter().filter(|id| !leaders.contains(id)).collect())
 }
@@ -199,14 +203,14 @@ fn deciding_partitions(journal: impl BufRead) -> anyhow::Result<BTreeSet<u64>> {
 }
 
 /// Checks that no decision in the journal took its timestamp from a skewed clock.
-pub fn times(journal: &Path) -> Checked {
-    let found = File::open(journal).map_err(Into::into).and_then(|file| require_times(BufReader::new(file)));
-    Checked::unless(found)
+pub fn timestamps(journal: &Path) -> CheckResult {
+    let found = File::open(journal).map_err(Into::into).and_then(|file| require_timestamps(BufReader::new(file)));
+    CheckResult::unless(found)
 }
 
 /// Fails at the first decision whose timestamp is far from the timestamp in its request id, which
 /// is a UUIDv7.
-fn require_times(journal: impl BufRead) -> anyhow::Result<()> {
+fn require_timestamps(journal: impl BufRead) -> anyhow::Result<()> {
     /// Maximum difference between a decision's timestamp and the timestamp in its request id. The
     /// value is longer than the time for which a client retries a request, and shorter than the
     /// smallest clock offset that a plan can set.
@@ -228,17 +232,17 @@ fn require_times(journal: impl BufRead) -> anyhow::Result<()> {
 
 /// Verifies the audit trail in the data directory of every node. Stop the nodes first, so that
 /// every replica's files are complete.
-pub async fn trail(fleet: &Fleet) -> Checked {
+pub async fn audit_trail(fleet: &Fleet) -> CheckResult {
     let home = fleet.home();
     let verify = ["audit", "verify", "--data", &home.to_string_lossy()];
-    Checked::of(fleet.binary().run_command("", &verify, READ_WAIT).await)
+    CheckResult::of(fleet.binary().run_command("", &verify, READ_WAIT).await)
 }
 
 /// Verifies the backup by replaying it and reading all of its objects.
-pub async fn backup(fleet: &Fleet) -> Checked {
+pub async fn backup(fleet: &Fleet) -> CheckResult {
     let config = fleet.home().join("node-1/config.toml");
     let verify = ["backup", "verify", "--config", &config.to_string_lossy()];
-    Checked::of(fleet.binary().run_command("", &verify, READ_WAIT).await)
+    CheckResult::of(fleet.binary().run_command("", &verify, READ_WAIT).await)
 }
 
 #[cfg(test)]
@@ -249,7 +253,7 @@ mod tests {
     fn a_decision_timestamped_by_a_skewed_clock_is_detected() {
         let at = |ms: u64| {
             let line = serde_json::json!({ "request_id": "00000001-0000-7", "decided_at_ns": ms * 1_000_000 });
-            require_times(line.to_string().as_bytes()).is_ok()
+            require_timestamps(line.to_string().as_bytes()).is_ok()
         };
         assert!(at(0x1_0000 + 2_000) && !at(0x1_0000 + 60_000) && !at(0));
     }

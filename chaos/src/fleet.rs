@@ -402,8 +402,8 @@ impl Fleet {
     /// Fails unless the cluster confirms that the backup contains all decisions and administrative
     /// operations so far.
     pub async fn require_backup(&mut self) -> anyhow::Result<()> {
-        let asked = self.other_than(None)?;
-        self.run_command(asked, &["backup", "status", "--wait"], COMMAND_WAIT).await?.into_json().map(drop)
+        let via_node = self.other_than(None)?;
+        self.run_command(via_node, &["backup", "status", "--wait"], COMMAND_WAIT).await?.into_json().map(drop)
     }
 
     /// Retries [`Fleet::require_backup`] for up to [`READY_WAIT`].
@@ -428,12 +428,12 @@ impl Fleet {
             None => self.plan.location(self.members.len()),
         };
         let home = self.home();
-        let asked = self.other_than(None)?;
+        let via_node = self.other_than(None)?;
         let place = ["--region", &location.region, "--zone", &location.zone, "--host", "127.0.0.1"];
         let listen = ["--http-port", http, "--quic-port", quic, "--peer-port", peer];
         let files = ["--cluster", path(&home)?, "--out", path(&file)?];
         let invite = [&["node", "invite"], &place[..], &listen[..], &files[..]].concat();
-        let invited = self.run_command(asked, &invite, COMMAND_WAIT).await?.into_json()?;
+        let invited = self.run_command(via_node, &invite, COMMAND_WAIT).await?.into_json()?;
         let id = invited["id"].as_u64().context("the invitation has no node id")?;
         let dir = home.join(format!("node-{id}"));
         let mut command = self.binary.node();

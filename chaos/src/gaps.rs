@@ -71,12 +71,12 @@ pub struct Losses {
     /// and then lost the decision in a restore.
     pub unanswered: u64,
     /// Age of the oldest lost decision at the time when the nodes were killed, in seconds.
-    pub longest_s: f64,
+    pub oldest_age_s: f64,
     /// The id of a decision that was lost although it should have been in the backup. According to
     /// the restore report, the backup was complete up to a later time than that of this decision.
-    pub too_early: Option<String>,
+    pub lost_despite_backup: Option<String>,
     /// Number of actions that were allowed after the last restore.
-    pub allowed_since: u64,
+    pub allowed_after_restore: u64,
 }
 
 /// Splits a journal into the decisions that `restores` lost and everything else. For each lost
@@ -108,16 +108,16 @@ pub fn split(
             gaps.find(|gap| gap.partition == partition && index >= gap.recovered).map(|gap| (restore, gap))
         });
         let Some((restore, gap)) = found else {
-            losses.allowed_since += if Some(era) == last_era { allowed } else { 0 };
+            losses.allowed_after_restore += if Some(era) == last_era { allowed } else { 0 };
             writeln!(kept, "{record}")?;
             continue;
         };
         let decided_ns = record["decided_at_ns"].as_u64().context("a decision has no timestamp")?;
         losses.decisions += 1;
         losses.allowed += allowed;
-        losses.longest_s = losses.longest_s.max(restore.disaster_ms as f64 / 1e3 - decided_ns as f64 / 1e9);
+        losses.oldest_age_s = losses.oldest_age_s.max(restore.disaster_ms as f64 / 1e3 - decided_ns as f64 / 1e9);
         if gap.until_ns.is_some_and(|until_ns| decided_ns + COMMIT_NS < until_ns) {
-            losses.too_early.get_or_insert_with(|| id.to_owned());
+            losses.lost_despite_backup.get_or_insert_with(|| id.to_owned());
         }
         writeln!(lost, "{}", json!({ "event": "sent", "request_id": request, "tenant": "", "agent": "" }))?;
     }
@@ -136,7 +136,7 @@ impl Losses {
             "{recorded} of the {} decisions that a restore reported as lost are in the audit trail",
             self.decisions
         );
-        let early = self.too_early.as_deref();
+        let early = self.lost_despite_backup.as_deref();
         early.map_or(Ok(()), |id| {
             anyhow::bail!("decision {id} was lost, but it is older than the period that the restore reported as lost")
         })
@@ -192,7 +192,10 @@ mod tests {
     #[test]
     fn a_gap_starts_at_its_index_and_covers_one_partition_in_one_era() {
         let (losses, kept, lost) = split_of(&[("2.1.9", 94), ("2.1.10", 96), ("3.1.10", 96), ("2.2.10", 120)]);
-        assert_eq!(losses, Losses { decisions: 1, allowed: 1, longest_s: 4.0, allowed_since: 1, ..Losses::default() });
+        assert_eq!(
+            losses,
+            Losses { decisions: 1, allowed: 1, oldest_age_s: 4.0, allowed_after_restore: 1, ..Losses::default() }
+        );
         assert_eq!((kept.lines().count(), lost.lines().count()), (3, 1));
         assert!(lost.contains("2.1.10") && !kept.contains("2.1.10"));
     }
@@ -207,8 +210,8 @@ mod tests {
     #[test]
     fn a_limit_may_only_omit_actions_in_the_gaps_up_to_the_reported_bound() {
         let losses = Losses { allowed: 5, unanswered: 1, ..Losses::default() };
-        let is_good = |used, bound| losses.require_counted(&restores(bound), "t", used, 100).is_ok();
-        assert_eq!([99, 100, 106, 107].map(|used| is_good(used, "5 actions")), [false, true, true, false]);
-        assert!(!is_good(100, "4 actions"));
+        let passed = |used, bound| losses.require_counted(&restores(bound), "t", used, 100).is_ok();
+        assert_eq!([99, 100, 106, 107].map(|used| passed(used, "5 actions")), [false, true, true, false]);
+        assert!(!passed(100, "4 actions"));
     }
 }

@@ -2,12 +2,12 @@
 
 use serde::Serialize;
 
-use crate::answers::{Answers, Period};
-use crate::check::{Checked, RECOVERY_WAIT, Recovery, Restored};
+use crate::admin_ops::{AdminOp, Kind};
+use crate::check::{CheckResult, RECOVERY_WAIT, Recovery, Restored};
 use crate::load::LoadFigures;
-use crate::orders::{AdminOp, Kind};
 use crate::plan::{Capacity, Plan};
-use crate::steps::Done;
+use crate::responses::{Period, ResponseStats};
+use crate::steps::StepResult;
 
 /// The recovery point objective (RPO): a restore may lose at most this many seconds of decisions.
 const LOST_S_MAX: f64 = 15.0;
@@ -21,31 +21,31 @@ pub struct Findings {
     /// Duration of the load, in seconds.
     pub length_s: u64,
     /// The steps, in chronological order.
-    pub steps: Vec<Done>,
+    pub steps: Vec<StepResult>,
     /// How long the cluster took to recover after the last step.
     pub recovery: Recovery,
     /// Response statistics of all clients combined.
-    pub answers: Answers,
+    pub responses: ResponseStats,
     /// Response statistics of each region's client.
     pub regions: Vec<RegionFindings>,
     /// Nodes that did no work as a leader: none of the partitions that they lead made a decision.
     /// `None` unless the plan sets `all_nodes_decide`.
     pub idle_nodes: Option<Vec<u64>>,
     /// The administrative operations that were acknowledged during the run.
-    pub orders: Vec<AdminOp>,
+    pub admin_ops: Vec<AdminOp>,
     /// The result of comparing the clients' journals with the audit trail.
-    pub journal: Checked,
+    pub journal: CheckResult,
     /// The result of comparing the shared limit's usage with the audit trail.
-    pub quota: Checked,
+    pub quota: CheckResult,
     /// The restores from backup and the decisions that they lost, or `None` if the cluster was
     /// never restored.
     pub restored: Option<Restored>,
     /// The result of checking decision timestamps, or `None` if the plan does not skew clocks.
-    pub times: Option<Checked>,
+    pub timestamps: Option<CheckResult>,
     /// The result of verifying the audit trail on every node.
-    pub trail: Checked,
+    pub audit_trail: CheckResult,
     /// The result of verifying the backup, or `None` if the cluster has no backup.
-    pub backup: Option<Checked>,
+    pub backup: Option<CheckResult>,
 }
 
 /// The measurements of one region's client.
@@ -54,7 +54,7 @@ pub struct RegionFindings {
     /// Name of the region.
     pub name: String,
     /// Statistics about the responses that the client received.
-    pub answers: Answers,
+    pub responses: ResponseStats,
     /// Statistics that the load generator reported about itself.
     pub load: LoadFigures,
 }
@@ -117,7 +117,7 @@ pub fn evaluate(plan: &Plan, findings: &Findings) -> Vec<Outcome> {
     let bounds_hold = outcomes.iter().all(|outcome| outcome.status != Status::Missed);
     outcomes.extend(promises(plan, findings, has_all_steps));
     if !plan.steps.is_empty() {
-        outcomes.extend(Kind::ALL.map(|kind| obeyed(kind, &findings.orders)));
+        outcomes.extend(Kind::ALL.map(|kind| enforced(kind, &findings.admin_ops)));
     }
     outcomes.extend(plan.goals.capacity.iter().map(|least| capacity(plan, findings, least, bounds_hold)));
     outcomes.extend(plan.goals.unmeasured.iter().map(|goal| Outcome::new(goal, "not measured", true).tested_if(false)));
@@ -127,7 +127,7 @@ pub fn evaluate(plan: &Plan, findings: &Findings) -> Vec<Outcome> {
 /// Compares the failures, latency and request rate of one region's client with the plan's goals.
 fn bounds(plan: &Plan, region: &RegionFindings, has_all_steps: bool) -> Vec<Outcome> {
     let goals = &plan.goals;
-    let Answers { all, calm, moving, outages, .. } = &region.answers;
+    let ResponseStats { all, steady_state, during_moves, outages, .. } = &region.responses;
     let failed = all.failed - outages.failed;
     let requests = all.requests - outages.requests;
     let most = goals.failed_percent_max;
@@ -137,19 +137,19 @@ fn bounds(plan: &Plan, region: &RegionFindings, has_all_steps: bool) -> Vec<Outc
         Outcome::new(format!("error rate at most {most} %{when}"), format!("{failed} of {requests} requests"), is_met);
     let mut outcomes = vec![failures.tested_if(requests > 0)];
     let has_decisions = |period: &Period| period.requests > period.failed;
-    let in_moves_ms_max = goals.p99_in_moves_times_max.map(|times| times * calm.p99_ms);
+    let in_moves_ms_max = goals.p99_during_moves_ratio_max.map(|ratio| ratio * steady_state.p99_ms);
     for (name, found_ms, most_ms, is_exercised) in [
-        ("steady-state p95", calm.p95_ms, goals.p95_ms_max, has_decisions(calm)),
-        ("steady-state p99", calm.p99_ms, goals.p99_ms_max, has_decisions(calm)),
-        ("p99 during partition moves", moving.p99_ms, in_moves_ms_max, has_decisions(moving)),
-        ("highest latency", all.worst_ms, goals.worst_ms_max, has_decisions(all) && has_all_steps),
+        ("steady-state p95", steady_state.p95_ms, goals.p95_ms_max, has_decisions(steady_state)),
+        ("steady-state p99", steady_state.p99_ms, goals.p99_ms_max, has_decisions(steady_state)),
+        ("p99 during partition moves", during_moves.p99_ms, in_moves_ms_max, has_decisions(during_moves)),
+        ("highest latency", all.max_ms, goals.latency_ms_max, has_decisions(all) && has_all_steps),
     ] {
         let Some(most_ms) = most_ms else { continue };
         let goal = format!("{name} at most {most_ms:.1} ms");
         let result = format!("{found_ms:.1} ms");
         outcomes.push(Outcome::new(goal, result, found_ms <= most_ms).tested_if(is_exercised));
     }
-    if let Some(most) = goals.rate_off_percent_max {
+    if let Some(most) = goals.rate_deviation_percent_max {
         let achieved = region.load.achieved_rps;
         let target = plan.region_rps();
         let goal = format!("request rate within {most} % of {target:.1} actions/s");
@@ -161,27 +161,30 @@ fn bounds(plan: &Plan, region: &RegionFindings, has_all_steps: bool) -> Vec<Outc
 
 /// Evaluates the guarantees that apply to the cluster as a whole.
 fn promises(plan: &Plan, findings: &Findings, has_all_steps: bool) -> Vec<Outcome> {
-    let Findings { steps, recovery, idle_nodes, journal, quota, restored, times, trail, backup, .. } = findings;
-    let checked = |goal: &str, checked: &Checked| {
-        Outcome::new(goal, if checked.is_good { "yes" } else { checked.why.as_str() }, checked.is_good)
+    let Findings { steps, recovery, idle_nodes, journal, quota, restored, timestamps, audit_trail, backup, .. } =
+        findings;
+    let checked = |goal: &str, checked: &CheckResult| {
+        Outcome::new(goal, if checked.passed { "yes" } else { checked.error.as_str() }, checked.passed)
     };
-    let recovered = recovery.seconds.map_or_else(|| recovery.why.clone(), |seconds| format!("{seconds:.1} s"));
+    let recovered = recovery.seconds.map_or_else(|| recovery.error.clone(), |seconds| format!("{seconds:.1} s"));
     let recovers = format!("the cluster recovers within {} s after the last step", RECOVERY_WAIT.as_secs());
     let but = if restored.is_some() { ", except for the records lost in a restore" } else { "" };
     let mut outcomes = vec![
         checked(&format!("the clients' journals and the audit trail agree{but}"), journal),
         checked(&format!("the usage of the shared quota is exact{but}"), quota),
-        checked("the audit trail passes verification on every node", trail),
+        checked("the audit trail passes verification on every node", audit_trail),
         Outcome::new(recovers, recovered, recovery.seconds.is_some()).tested_if(has_all_steps),
     ];
-    outcomes.extend(times.iter().map(|times| checked("no decision is timestamped by a skewed clock", times)));
+    outcomes.extend(
+        timestamps.iter().map(|timestamps| checked("no decision is timestamped by a skewed clock", timestamps)),
+    );
     outcomes.extend(backup.iter().map(|backup| checked("the backup passes verification", backup)));
     outcomes.extend(restored.iter().flat_map(objectives));
-    let back = steps.iter().filter_map(|step| Some((step.back_s?, step.deed.as_str())));
-    if let Some((back_s, deed)) = back.max_by(|one, other| one.0.total_cmp(&other.0)) {
-        let most_s = plan.goals.back_s_max.unwrap_or(RECOVERY_WAIT.as_secs_f64());
+    let back = steps.iter().filter_map(|step| Some((step.recovery_s?, step.kind.as_str())));
+    if let Some((recovery_s, kind)) = back.max_by(|one, other| one.0.total_cmp(&other.0)) {
+        let most_s = plan.goals.recovery_s_max.unwrap_or(RECOVERY_WAIT.as_secs_f64());
         let goal = format!("the cluster returns to normal within {most_s} s after each fault ends");
-        outcomes.push(Outcome::new(goal, format!("slowest step: {deed}, {back_s:.1} s"), back_s <= most_s));
+        outcomes.push(Outcome::new(goal, format!("slowest step: {kind}, {recovery_s:.1} s"), recovery_s <= most_s));
     }
     if let Some(idle) = idle_nodes {
         let result = if idle.is_empty() { "yes".to_owned() } else { format!("idle nodes {idle:?}") };
@@ -194,15 +197,15 @@ fn promises(plan: &Plan, findings: &Findings, has_all_steps: bool) -> Vec<Outcom
 /// Evaluates the goals for restores from backup: an accurate report of the lost decisions, the
 /// recovery point objective and the recovery time objective.
 fn objectives(Restored { restores, losses, gaps }: &Restored) -> [Outcome; 3] {
-    let lost = if gaps.is_good { format!("{} decisions", losses.decisions) } else { gaps.why.clone() };
+    let lost = if gaps.passed { format!("{} decisions", losses.decisions) } else { gaps.error.clone() };
     let slowest_s = restores.iter().filter_map(|restore| restore.first_verdict_s).max_by(f64::total_cmp);
     [
-        Outcome::new("each restore accurately reports which records were lost", lost, gaps.is_good)
+        Outcome::new("each restore accurately reports which records were lost", lost, gaps.passed)
             .tested_if(losses.decisions > 0),
         Outcome::new(
             format!("a restore loses at most {LOST_S_MAX} s of decisions"),
-            format!("{:.1} s", losses.longest_s),
-            losses.longest_s <= LOST_S_MAX,
+            format!("{:.1} s", losses.oldest_age_s),
+            losses.oldest_age_s <= LOST_S_MAX,
         ),
         Outcome::new(
             format!("an action is allowed within {FIRST_VERDICT_S_MAX} s after the loss of all disks"),
@@ -213,12 +216,12 @@ fn objectives(Restored { restores, losses, gaps }: &Restored) -> [Outcome; 3] {
 }
 
 /// Evaluates whether the cluster enforced all administrative operations of one kind.
-fn obeyed(kind: Kind, orders: &[AdminOp]) -> Outcome {
-    let of_kind = || orders.iter().filter(|order| order.kind == kind);
-    if let Some(AdminOp { agent, passed, .. }) = of_kind().find(|order| order.is_broken()) {
+fn enforced(kind: Kind, admin_ops: &[AdminOp]) -> Outcome {
+    let of_kind = || admin_ops.iter().filter(|operation| operation.kind == kind);
+    if let Some(AdminOp { agent, passed, .. }) = of_kind().find(|operation| operation.is_broken()) {
         return Outcome::new(kind.promise(), format!("{agent} got through: {}", passed.join(", ")), false);
     }
-    let refused: u64 = of_kind().map(|order| order.refused).sum();
+    let refused: u64 = of_kind().map(|operation| operation.refused).sum();
     let result =
         format!("{} administrative operations, {refused} requests that tested them were rejected", of_kind().count());
     Outcome::new(kind.promise(), result, true).tested_if(of_kind().any(AdminOp::is_tested))
@@ -229,7 +232,7 @@ fn obeyed(kind: Kind, orders: &[AdminOp]) -> Outcome {
 fn capacity(plan: &Plan, findings: &Findings, least: &Capacity, bounds_hold: bool) -> Outcome {
     // A client cycles through its agents and sends one action for each. The number of active agents
     // therefore cannot exceed the number of actions sent.
-    let actions = findings.answers.all.requests;
+    let actions = findings.responses.all.requests;
     let sizes = [
         (least.rps, plan.load.rps, "actions/s"),
         (least.agents, plan.load.agents.min(actions), "agents"),

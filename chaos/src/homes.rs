@@ -19,12 +19,12 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Creates the tenant that the load generators use. The agents of each region's load generator are
 /// assigned to the home in that region.
 pub async fn create_tenant(fleet: &mut Fleet) -> anyhow::Result<()> {
-    let asked = fleet.other_than(None)?;
+    let via_node = fleet.other_than(None)?;
     let regions = fleet.plan().regions.names();
     let patterns: Vec<String> = regions[1..].iter().map(|home| format!("{}*={home}", agent_prefix(home))).collect();
     let mut put = vec!["tenant", "put", TENANT, "--home", regions[0]];
     put.extend(patterns.iter().flat_map(|pattern| ["--agent-home", pattern.as_str()]));
-    fleet.change_rules(asked, &put).await
+    fleet.change_rules(via_node, &put).await
 }
 
 /// Waits until the leader of every partition is in the region of the partition's home.
@@ -35,9 +35,9 @@ pub async fn wait_for_leaders(fleet: &mut Fleet) -> anyhow::Result<()> {
     let begun = Instant::now();
     loop {
         let found = async {
-            let asked = fleet.other_than(None)?;
-            let homes = fleet.run_command(asked, &["cluster", "home", "list"], COMMAND_WAIT).await?.into_json()?;
-            require_at_home(&homes, &fleet.run_command(asked, &["status"], COMMAND_WAIT).await?.value)
+            let via_node = fleet.other_than(None)?;
+            let homes = fleet.run_command(via_node, &["cluster", "home", "list"], COMMAND_WAIT).await?.into_json()?;
+            require_at_home(&homes, &fleet.run_command(via_node, &["status"], COMMAND_WAIT).await?.value)
         };
         match found.await {
             Err(_) if begun.elapsed() < READY_WAIT => tokio::time::sleep(POLL_INTERVAL).await,

@@ -6,7 +6,7 @@
 //! are sent only to processes that [`run`] started. The [`relay`] can also be used on its own, to
 //! inject faults into a single network link.
 
-pub mod answers;
+pub mod admin_ops;
 pub mod binary;
 pub mod check;
 pub mod clocks;
@@ -17,13 +17,13 @@ pub mod homes;
 pub mod link;
 pub mod load;
 pub mod names;
-pub mod orders;
 pub mod page;
 pub mod plan;
 pub mod plans;
 pub mod process;
 pub mod relay;
 pub mod report;
+pub mod responses;
 pub mod run;
 pub mod steps;
 pub mod verdict;

@@ -65,8 +65,8 @@ impl Load {
         let output = tokio::time::timeout(self.length + LAST_ANSWERS, self.process.wait_with_output()).await;
         let output = output.context("the load generator did not exit in time")??;
         serde_json::from_slice(&output.stdout).with_context(|| {
-            let words = std::fs::read_to_string(&self.log).unwrap_or_default();
-            format!("the load generator exited without a report ({}): {}", output.status, words.trim())
+            let stderr = std::fs::read_to_string(&self.log).unwrap_or_default();
+            format!("the load generator exited without a report ({}): {}", output.status, stderr.trim())
         })
     }
 }
@@ -93,5 +93,5 @@ fn journal(directory: &Path, region: &str) -> PathBuf {
 
 /// Returns the path of a region's CSV file, which has one row per response.
 pub fn rows(directory: &Path, region: &str) -> PathBuf {
-    directory.join(format!("answers-{region}.csv"))
+    directory.join(format!("responses-{region}.csv"))
 }

@@ -121,7 +121,7 @@ async fn main() -> ExitCode {
     };
     result.unwrap_or_else(|error| {
         eprintln!("error: {error:#}");
-        ExitCode::from(Verdict::Void.exit_code())
+        ExitCode::from(Verdict::Inconclusive.exit_code())
     })
 }
 
@@ -145,7 +145,7 @@ async fn test(args: RunArgs) -> anyhow::Result<ExitCode> {
 
 fn show(name: Option<&str>) -> anyhow::Result<ExitCode> {
     let Some(name) = name else {
-        plans::all().for_each(|(plan, _)| println!("{:<16} {}", plan.name, plan.about));
+        plans::all().for_each(|(plan, _)| println!("{:<18} {}", plan.name, plan.description));
         return Ok(ExitCode::SUCCESS);
     };
     let found = plans::all().find(|(plan, _)| plan.name == name);

@@ -46,14 +46,14 @@ fn render(report: &Report) -> String {
             }
             body {
                 h1 { (report.plan.name) " " b class=(verdict) { (verdict) } }
-                p { (report.plan.about) }
+                p { (report.plan.description) }
                 ul {
                     @for reason in &report.reasons { li { (reason) } }
                 }
                 (facts(report))
                 (table("Regions", "regions", &report.region_table()))
                 (table("Goals", "goals", &report.goal_table()))
-                (chart::draw(&report.findings.answers, &report.findings.steps))
+                (chart::draw(&report.findings.responses, &report.findings.steps))
                 (table("Steps", "steps", &steps(report)))
             }
         }
@@ -69,8 +69,9 @@ fn facts(report: &Report) -> Markup {
     let number =
         |report: &Value, field: &str| report[field].as_u64().map_or("?".to_owned(), |number| number.to_string());
     let journal = &findings.journal.report;
-    let trail = &findings.trail.report;
-    let wrong = journal["violations"].as_array().map_or("?".to_owned(), |violations| violations.len().to_string());
+    let audit_trail = &findings.audit_trail.report;
+    let violation_count =
+        journal["violations"].as_array().map_or("?".to_owned(), |violations| violations.len().to_string());
     let recovery = findings.recovery.seconds.map_or("none".to_owned(), |seconds| format!("{seconds:.1} s"));
     let achieved_rps: f64 = findings.regions.iter().map(|region| region.load.achieved_rps).sum();
     let sent_late: u64 = findings.regions.iter().map(|region| region.load.sent_late).sum();
@@ -82,11 +83,11 @@ fn facts(report: &Report) -> Markup {
         ("Steps that took effect", format!("{} of {}", report.effects(), findings.steps.len())),
         ("Recovery time after the last step", recovery),
         ("Decisions received by clients", number(journal, "acknowledged")),
-        ("Decisions lost, duplicated or altered", wrong),
+        ("Decisions lost, duplicated or altered", violation_count),
         ("Allowed actions", number(journal, "allowed")),
         ("Actions counted by the shared limit", number(&findings.quota.report[0], "used")),
-        ("Audit records", number(trail, "entries")),
-        ("Audit log replicas verified", number(trail, "replicas")),
+        ("Audit records", number(audit_trail, "entries")),
+        ("Audit log replicas verified", number(audit_trail, "replicas")),
     ];
     html! {
         dl {
@@ -96,17 +97,17 @@ fn facts(report: &Report) -> Markup {
 }
 
 fn steps(report: &Report) -> Table {
-    let answers = &report.findings.answers;
+    let responses = &report.findings.responses;
     let steps = &report.findings.steps;
     let mut rows = vec![
         cells(&[&["Time", "Step", "Took effect", "Details"], &FIGURES[..]].concat()),
-        [cells(&["", "whole run", "", ""]), figures(&answers.all)].concat(),
-        [cells(&["", "steady state", "", ""]), figures(&answers.calm)].concat(),
+        [cells(&["", "whole run", "", ""]), figures(&responses.all)].concat(),
+        [cells(&["", "steady state", "", ""]), figures(&responses.steady_state)].concat(),
     ];
-    for (step, period) in steps.iter().zip(&answers.steps) {
-        let at = format!("{:.0} s", (step.from_ms - answers.from_ms) as f64 / 1_000.0);
+    for (step, period) in steps.iter().zip(&responses.steps) {
+        let at = format!("{:.0} s", (step.from_ms - responses.from_ms) as f64 / 1_000.0);
         let effect = if step.took_effect { "yes" } else { "NO" };
-        rows.push([cells(&[&at, step.deed.as_str(), effect, &step.told]), figures(period)].concat());
+        rows.push([cells(&[&at, step.kind.as_str(), effect, &step.details]), figures(period)].concat());
     }
     rows
 }
@@ -135,25 +136,27 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::answers::{Answers, Period, Section};
     use crate::goals::{Findings, RegionFindings, evaluate};
     use crate::plan::StepKind;
     use crate::plans;
-    use crate::steps::Done;
+    use crate::responses::{Interval, Period, ResponseStats};
+    use crate::steps::StepResult;
     use crate::verdict::Verdict;
 
     fn report() -> Report {
-        let told = "</td><script>alert(1)</script>".to_owned();
+        let details = "</td><script>alert(1)</script>".to_owned();
         let from_ms = 5_000;
         let until_ms = 9_000;
         let took_effect = true;
-        let back_s = None;
-        let step = Done { deed: StepKind::Kill, node: Some(2), from_ms, until_ms, took_effect, told, back_s };
-        let period = Period { requests: 77, worst_ms: 2_345.0, ..Period::default() };
-        let curve = vec![Section { worst_ms: 10.0, failed: 0 }, Section { worst_ms: 2_345.0, failed: 1 }];
-        let answers = Answers { steps: vec![period], section_ms: 5_000, curve, ..Answers::default() };
+        let recovery_s = None;
+        let step =
+            StepResult { kind: StepKind::Kill, node: Some(2), from_ms, until_ms, took_effect, details, recovery_s };
+        let period = Period { requests: 77, max_ms: 2_345.0, ..Period::default() };
+        let intervals = vec![Interval { max_ms: 10.0, failed: 0 }, Interval { max_ms: 2_345.0, failed: 1 }];
+        let responses =
+            ResponseStats { steps: vec![period], interval_ms: 5_000, intervals, ..ResponseStats::default() };
         let regions = vec![RegionFindings { name: "eu".to_owned(), ..RegionFindings::default() }];
-        let findings = Findings { steps: vec![step], answers, regions, ..Findings::default() };
+        let findings = Findings { steps: vec![step], responses, regions, ..Findings::default() };
         let plan = plans::find("kill-leaders").expect("a built-in plan");
         let reasons = vec!["1 < 2".to_owned()];
         let goals = evaluate(&plan, &findings);
@@ -180,7 +183,7 @@ mod tests {
         assert_eq!(html, directory.path().join("run.1.html"));
         let json = std::fs::read(directory.path().join("run.1.json")).expect("there");
         let json: Value = serde_json::from_slice(&json).expect("JSON");
-        assert_eq!((&json["verdict"], &json["steps"][0]["deed"]), (&json!("violated"), &json!("kill")));
+        assert_eq!((&json["verdict"], &json["steps"][0]["kind"]), (&json!("violated"), &json!("kill")));
         assert_eq!((&json["regions"][0]["name"], &json["goals"][0]["status"]), (&json!("eu"), &json!("not-tested")));
     }
 }

@@ -28,7 +28,7 @@ pub struct Plan {
     /// Name of the plan.
     pub name: String,
     /// A description of the plan's purpose, which is shown in reports.
-    pub about: String,
+    pub description: String,
     /// Number of initial nodes.
     #[serde(default = "three")]
     pub nodes: u64,
@@ -76,19 +76,19 @@ pub struct Goals {
     #[serde(default)]
     pub failed_percent_max: f64,
     /// Maximum latency of any request, in milliseconds.
-    pub worst_ms_max: Option<f64>,
+    pub latency_ms_max: Option<f64>,
     /// Maximum 95th percentile of the steady-state latency, in milliseconds.
     pub p95_ms_max: Option<f64>,
     /// Maximum 99th percentile of the steady-state latency, in milliseconds.
     pub p99_ms_max: Option<f64>,
     /// Maximum 99th percentile of the latency while partitions move between nodes, as a multiple of
     /// the 99th percentile in steady state.
-    pub p99_in_moves_times_max: Option<f64>,
+    pub p99_during_moves_ratio_max: Option<f64>,
     /// Maximum time for the cluster to return to normal after a step, in seconds. It is measured
     /// from the restart of the nodes that were down. Defaults to 30.
-    pub back_s_max: Option<f64>,
+    pub recovery_s_max: Option<f64>,
     /// Maximum percentage by which the achieved rate may differ from the target rate.
-    pub rate_off_percent_max: Option<f64>,
+    pub rate_deviation_percent_max: Option<f64>,
     /// If true, every node must finish the run as the leader of a partition that has made a
     /// decision.
     #[serde(default)]
@@ -165,23 +165,23 @@ impl Plan {
                     self.round_s
                 ));
             }
-            step.check().map_err(|why| format!("{place}: {why}"))?;
+            step.check().map_err(|error| format!("{place}: {error}"))?;
         }
-        let adds_nodes = self.steps.iter().any(|step| matches!(step.deed, StepKind::Join | StepKind::Replace));
+        let adds_nodes = self.steps.iter().any(|step| matches!(step.kind, StepKind::Join | StepKind::Replace));
         if self.needs_names() && (self.needs_relays() || adds_nodes) {
             return Err("new-addresses cannot be combined with round_trips_ms, cut, slow, replace or join".to_owned());
         }
         if self.regions.have_round_trips() && adds_nodes {
             return Err("round_trips_ms cannot be combined with replace or join: new nodes have no relay".to_owned());
         }
-        let has = |is: fn(StepKind) -> bool| self.steps.iter().any(|step| is(step.deed));
+        let has = |is: fn(StepKind) -> bool| self.steps.iter().any(|step| is(step.kind));
         if has(StepKind::restores) && (has(StepKind::moves_groups) || self.needs_names()) {
             return Err(
                 "a restore requires the initial nodes at their original addresses; remove the steps that change either"
                     .to_owned(),
             );
         }
-        if !self.regions.are_several() && self.steps.iter().any(|step| step.deed == StepKind::KillRegion) {
+        if !self.regions.are_several() && self.steps.iter().any(|step| step.kind == StepKind::KillRegion) {
             return Err("kill-region requires several regions".to_owned());
         }
         Ok(())
@@ -210,22 +210,22 @@ impl Plan {
     /// Returns `true` if traffic between nodes must pass through UDP relays, which delay or drop
     /// it.
     pub fn needs_relays(&self) -> bool {
-        self.regions.have_round_trips() || self.steps.iter().any(|step| step.deed.is_on_link())
+        self.regions.have_round_trips() || self.steps.iter().any(|step| step.kind.is_on_link())
     }
 
     /// Returns `true` if any step skews clocks.
     pub fn moves_clocks(&self) -> bool {
-        self.steps.iter().any(|step| step.deed.moves_clocks())
+        self.steps.iter().any(|step| step.kind.moves_clocks())
     }
 
     /// Returns `true` if any step requires the cluster to have a backup.
     pub fn needs_backup(&self) -> bool {
-        self.steps.iter().any(|step| step.deed.needs_backup())
+        self.steps.iter().any(|step| step.kind.needs_backup())
     }
 
     /// Returns `true` if the nodes need host names because a step changes their IP addresses.
     pub fn needs_names(&self) -> bool {
-        self.steps.iter().any(|step| step.deed == StepKind::NewAddresses)
+        self.steps.iter().any(|step| step.kind == StepKind::NewAddresses)
     }
 }
 
@@ -233,7 +233,7 @@ impl Plan {
 mod tests {
     use super::*;
 
-    const HEAD: &str = "name = \"n\"\nabout = \"a\"\nround_s = 20\nload = { rps = 100, agents = 10 }\n";
+    const HEAD: &str = "name = \"n\"\ndescription = \"a\"\nround_s = 20\nload = { rps = 100, agents = 10 }\n";
 
     fn with(steps: &str) -> Result<Plan, String> {
         Plan::parse(&format!("{HEAD}{steps}"))
@@ -242,7 +242,7 @@ mod tests {
     #[test]
     fn a_plan_is_the_same_in_toml_and_json() {
         let plan = with("[[step]]\nat_s = 3\ndo = \"full-disk\"\nnode = 2\n").expect("a good plan");
-        assert_eq!((plan.nodes, plan.steps[0].deed, plan.steps[0].for_s), (3, StepKind::FullDisk, 5));
+        assert_eq!((plan.nodes, plan.steps[0].kind, plan.steps[0].for_s), (3, StepKind::FullDisk, 5));
         let json = serde_json::to_string(&plan).expect("JSON");
         assert_eq!(Plan::parse(&json), Ok(plan));
     }
@@ -253,7 +253,7 @@ mod tests {
             ("[[step]]\nat_s = 3\ndo = \"dance\"\n", "dance"),
             ("[[step]]\nat_s = 3\ndo = \"kill\"\nnod = 2\n", "nod"),
             ("[[step]]\nat_s = 3\ndo = \"join\"\nnode = 4\n", "the cluster chooses"),
-            ("[[step]]\nat_s = 3\ndo = \"cut\"\n", "requires `way`"),
+            ("[[step]]\nat_s = 3\ndo = \"cut\"\n", "requires `direction`"),
             ("[[step]]\nat_s = 3\ndo = \"slow\"\n", "delay_ms"),
             ("[[step]]\nat_s = 3\ndo = \"clock-jump\"\n", "ahead_s"),
             ("[[step]]\nat_s = 3\ndo = \"join\"\n[[step]]\nat_s = 9\ndo = \"restore\"\n", "the initial nodes"),

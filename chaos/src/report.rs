@@ -2,9 +2,9 @@
 
 use serde::Serialize;
 
-use crate::answers::Period;
 use crate::goals::{Findings, Outcome, Status};
 use crate::plan::Plan;
+use crate::responses::Period;
 use crate::verdict::Verdict;
 
 /// Column headings for the cells that [`figures`] returns.
@@ -41,9 +41,9 @@ impl Report {
     pub fn region_table(&self) -> Table {
         let mut rows = vec![cells(&[&["Region", "Period"], &FIGURES[..]].concat())];
         for region in &self.findings.regions {
-            rows.push([cells(&[&region.name, "whole run"]), figures(&region.answers.all)].concat());
+            rows.push([cells(&[&region.name, "whole run"]), figures(&region.responses.all)].concat());
             if !self.findings.steps.is_empty() {
-                rows.push([cells(&[&region.name, "steady state"]), figures(&region.answers.calm)].concat());
+                rows.push([cells(&[&region.name, "steady state"]), figures(&region.responses.steady_state)].concat());
             }
         }
         rows
@@ -67,13 +67,13 @@ impl Report {
         let verdict = self.verdict.as_str();
         let effects = self.effects();
         let steps = self.findings.steps.len();
-        let all = &self.findings.answers.all;
+        let all = &self.findings.responses.all;
         let count = |status: Status| self.goals.iter().filter(|goal| goal.status == status).count();
         let [met, missed, untested] = [Status::Met, Status::Missed, Status::NotTested].map(count);
         format!(
             "{verdict}: {effects} of {steps} steps took effect; {met} goals met, {missed} missed, \
              {untested} not tested; {} requests, {} failed, p99 {:.0} ms, max {:.0} ms",
-            all.requests, all.failed, all.p99_ms, all.worst_ms
+            all.requests, all.failed, all.p99_ms, all.max_ms
         )
     }
 }
@@ -84,8 +84,8 @@ pub fn cells(texts: &[&str]) -> Vec<String> {
 }
 
 /// Formats the statistics of a period as cells, in the order of [`FIGURES`].
-pub fn figures(Period { requests, failed, p50_ms, p95_ms, p99_ms, worst_ms }: &Period) -> Vec<String> {
-    let latencies = [p50_ms, p95_ms, p99_ms, worst_ms].map(|latency_ms| format!("{latency_ms:.1}"));
+pub fn figures(Period { requests, failed, p50_ms, p95_ms, p99_ms, max_ms }: &Period) -> Vec<String> {
+    let latencies = [p50_ms, p95_ms, p99_ms, max_ms].map(|latency_ms| format!("{latency_ms:.1}"));
     [requests.to_string(), failed.to_string()].into_iter().chain(latencies).collect()
 }
 

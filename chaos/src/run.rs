@@ -8,18 +8,18 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow, ensure};
 
-use crate::answers::{self, Answers};
+use crate::admin_ops::AdminOps;
 use crate::binary::Binary;
-use crate::check::{self, Checked};
+use crate::check::{self, CheckResult};
 use crate::fleet::Fleet;
 use crate::goals::{self, Findings, RegionFindings};
 use crate::homes;
 use crate::load::{self, Load};
-use crate::orders::AdminOps;
 use crate::plan::{Plan, Step};
 use crate::report::Report;
-use crate::steps::{Done, now_ms, perform};
-use crate::verdict::judge;
+use crate::responses::{self, ResponseStats};
+use crate::steps::{StepResult, now_ms, perform};
+use crate::verdict;
 
 /// The options of a run.
 #[derive(Debug, Clone)]
@@ -57,21 +57,21 @@ pub async fn run(options: Options, interrupted: impl Future<Output = ()>) -> any
     };
     fleet.stop().await;
     let mut findings = found?;
-    findings.trail = check::trail(&fleet).await;
+    findings.audit_trail = check::audit_trail(&fleet).await;
     if options.plan.needs_backup() {
         findings.backup = Some(check::backup(&fleet).await);
     }
     let goals = goals::evaluate(&options.plan, &findings);
-    let (verdict, reasons) = judge(&options.plan, &findings, &goals);
+    let (verdict, reasons) = verdict::decide(&options.plan, &findings, &goals);
     Ok(Report { verdict, reasons, goals, from_ms, plan: options.plan, findings })
 }
 
 /// Executes the plan, and runs all checks that need a running cluster.
 async fn run_plan(fleet: &mut Fleet, options: &Options, directory: &Path) -> anyhow::Result<Findings> {
     let Options { plan, length, .. } = options;
-    eprintln!("{}: {}", plan.name, plan.about);
+    eprintln!("{}: {}", plan.name, plan.description);
     prepare(fleet).await?;
-    let mut orders = match plan.steps.is_empty() {
+    let mut admin_ops = match plan.steps.is_empty() {
         true => None,
         false => Some(AdminOps::begin(fleet, directory, *length).await.context("preparing admin operations")?),
     };
@@ -81,8 +81,8 @@ async fn run_plan(fleet: &mut Fleet, options: &Options, directory: &Path) -> any
     for (seed, region) in (1..).zip(&names) {
         loads.push(Load::start(fleet, region, seed, *length, directory)?);
     }
-    let steps = match &mut orders {
-        Some(orders) => take_steps(fleet, orders, options).await,
+    let steps = match &mut admin_ops {
+        Some(admin_ops) => take_steps(fleet, admin_ops, options).await,
         None => Vec::new(),
     };
     let mut recovery = check::recovery(fleet).await;
@@ -91,7 +91,7 @@ async fn run_plan(fleet: &mut Fleet, options: &Options, directory: &Path) -> any
         let load = load.finish().await?;
         regions.push(RegionFindings {
             name: name.to_owned(),
-            answers: read_answers(directory, &[name], &steps)?,
+            responses: read_responses(directory, &[name], &steps)?,
             load,
         });
     }
@@ -101,11 +101,11 @@ async fn run_plan(fleet: &mut Fleet, options: &Options, directory: &Path) -> any
     if later.seconds.is_none() {
         recovery = later;
     }
-    let orders = match orders {
-        Some(orders) if recovery.seconds.is_some() => orders.finish(fleet.listeners()).await,
-        orders => orders.map(AdminOps::abandon).unwrap_or_default(),
+    let admin_ops = match admin_ops {
+        Some(admin_ops) if recovery.seconds.is_some() => admin_ops.finish(fleet.listeners()).await,
+        admin_ops => admin_ops.map(AdminOps::abandon).unwrap_or_default(),
     };
-    let answers = read_answers(directory, &names, &steps)?;
+    let responses = read_responses(directory, &names, &steps)?;
     let joined = load::join_journals(directory, &names).context("merging the journals")?;
     let idle_nodes = if plan.goals.all_nodes_decide { Some(check::idle_nodes(fleet, &joined).await?) } else { None };
     let (journal, quota, restored) = if fleet.restores.is_empty() {
@@ -116,22 +116,22 @@ async fn run_plan(fleet: &mut Fleet, options: &Options, directory: &Path) -> any
         let (journal, quota, restored) = check::restored(fleet, &joined).await?;
         (journal, quota, Some(restored))
     };
-    let times = plan.moves_clocks().then(|| check::times(&joined));
+    let timestamps = plan.moves_clocks().then(|| check::timestamps(&joined));
     let length_s = length.as_secs();
-    let trail = Checked::default();
+    let audit_trail = CheckResult::default();
     Ok(Findings {
         length_s,
         steps,
         recovery,
-        answers,
+        responses,
         regions,
         idle_nodes,
-        orders,
+        admin_ops,
         journal,
         quota,
         restored,
-        times,
-        trail,
+        timestamps,
+        audit_trail,
         backup: None,
     })
 }
@@ -149,17 +149,24 @@ async fn prepare(fleet: &mut Fleet) -> anyhow::Result<()> {
 }
 
 /// Runs all steps at their scheduled times, while performing administrative operations.
-async fn take_steps(fleet: &mut Fleet, orders: &mut AdminOps, Options { plan, length, .. }: &Options) -> Vec<Done> {
+async fn take_steps(
+    fleet: &mut Fleet,
+    admin_ops: &mut AdminOps,
+    Options { plan, length, .. }: &Options,
+) -> Vec<StepResult> {
     let begun = Instant::now();
     let begun_ms = now_ms();
     let mut steps = Vec::new();
     for (at, step) in plan.schedule(*length) {
         let due = tokio::time::sleep(at.saturating_sub(begun.elapsed()));
-        let done =
-            if begun.elapsed() < *length { take_step(fleet, orders, step, due).await } else { Done::missed(step) };
+        let done = if begun.elapsed() < *length {
+            take_step(fleet, admin_ops, step, due).await
+        } else {
+            StepResult::missed(step)
+        };
         let from_s = (done.from_ms - begun_ms) / 1_000;
         let word = if done.took_effect { "done" } else { "NO EFFECT" };
-        eprintln!("{from_s:>5} s  {}: {word}: {}", done.deed.as_str(), done.told);
+        eprintln!("{from_s:>5} s  {}: {word}: {}", done.kind.as_str(), done.details);
         steps.push(done);
     }
     steps
@@ -167,21 +174,27 @@ async fn take_steps(fleet: &mut Fleet, orders: &mut AdminOps, Options { plan, le
 
 /// Runs one step. If the plan has several regions, the step's recovery time also includes the time
 /// until every partition's leader is back in the region that should lead the partition.
-async fn take_step(fleet: &mut Fleet, orders: &mut AdminOps, step: &Step, due: impl Future<Output = ()>) -> Done {
-    let mut done = perform(fleet, orders, step, due).await;
-    if let Some(back_s) = done.back_s.filter(|_| fleet.plan().regions.are_several()) {
+async fn take_step(
+    fleet: &mut Fleet,
+    admin_ops: &mut AdminOps,
+    step: &Step,
+    due: impl Future<Output = ()>,
+) -> StepResult {
+    let mut done = perform(fleet, admin_ops, step, due).await;
+    if let Some(recovery_s) = done.recovery_s.filter(|_| fleet.plan().regions.are_several()) {
         let begun = Instant::now();
         let found = homes::wait_for_leaders(fleet).await;
-        let back_s = back_s + begun.elapsed().as_secs_f64();
-        let seen = found.map_or_else(|why| format!("{why:#}"), |()| "leaders were back in their regions".to_owned());
-        let told = format!("{}; {seen} after {back_s:.1} s", done.told);
-        done = Done { told, back_s: Some(back_s), until_ms: now_ms(), ..done };
+        let recovery_s = recovery_s + begun.elapsed().as_secs_f64();
+        let seen =
+            found.map_or_else(|error| format!("{error:#}"), |()| "leaders were back in their regions".to_owned());
+        let details = format!("{}; {seen} after {recovery_s:.1} s", done.details);
+        done = StepResult { details, recovery_s: Some(recovery_s), until_ms: now_ms(), ..done };
     }
     done
 }
 
 /// Reads the responses that the clients of these regions received, and computes their statistics.
-fn read_answers(directory: &Path, regions: &[&str], steps: &[Done]) -> anyhow::Result<Answers> {
+fn read_responses(directory: &Path, regions: &[&str], steps: &[StepResult]) -> anyhow::Result<ResponseStats> {
     let files = regions.iter().map(|region| File::open(load::rows(directory, region)).map(BufReader::new));
-    answers::read(files.collect::<Result<Vec<_>, _>>().context("opening the response files")?, steps)
+    responses::read(files.collect::<Result<Vec<_>, _>>().context("opening the response files")?, steps)
 }

@@ -11,8 +11,8 @@ use anyhow::Context;
 use serde::Serialize;
 use serde_json::Value;
 
+use crate::admin_ops::AdminOps;
 use crate::fleet::{COMMAND_WAIT, Fleet};
-use crate::orders::AdminOps;
 use crate::plan::{Step, StepKind};
 
 mod backup;
@@ -28,9 +28,9 @@ use timed_kill::TimedKill;
 
 /// The result of a completed step.
 #[derive(Debug, Clone, Serialize)]
-pub struct Done {
+pub struct StepResult {
     /// The kind of fault or change.
-    pub deed: StepKind,
+    pub kind: StepKind,
     /// The target node, if the step had one.
     pub node: Option<u64>,
     /// Start of the step, in milliseconds since the Unix epoch.
@@ -41,37 +41,37 @@ pub struct Done {
     /// Whether the fault or change was confirmed to have happened.
     pub took_effect: bool,
     /// A description of the observed effect, or the reason why the step had no effect.
-    pub told: String,
+    pub details: String,
     /// Seconds from restarting the nodes that were down until the cluster was back to normal.
     /// `None` if no node was down, or if a node did not come back.
-    pub back_s: Option<f64>,
+    pub recovery_s: Option<f64>,
 }
 
 /// Evidence that a step took effect.
 pub struct Effect {
     /// A human-readable description of the observed effect.
-    pub told: String,
-    /// See [`Done::back_s`].
-    pub back_s: Option<f64>,
+    pub details: String,
+    /// See [`StepResult::recovery_s`].
+    pub recovery_s: Option<f64>,
 }
 
 impl Effect {
     /// Creates an effect that has no recovery time.
-    fn of(told: String) -> Self {
-        Self { told, back_s: None }
+    fn of(details: String) -> Self {
+        Self { details, recovery_s: None }
     }
 }
 
-impl Done {
+impl StepResult {
     /// Returns the result for a step that was skipped because the run had no time left.
     pub fn missed(step: &Step) -> Self {
         let now_ms = now_ms();
-        let told = "skipped because earlier steps took too long".to_owned();
+        let details = "skipped because earlier steps took too long".to_owned();
         let from_ms = now_ms;
         let until_ms = now_ms;
         let took_effect = false;
-        let back_s = None;
-        Self { deed: step.deed, node: step.node, from_ms, until_ms, took_effect, told, back_s }
+        let recovery_s = None;
+        Self { kind: step.kind, node: step.node, from_ms, until_ms, took_effect, details, recovery_s }
     }
 }
 
@@ -100,13 +100,18 @@ async fn until(mut is_seen: impl FnMut() -> bool) {
 /// Administrative operations continue during the step, so that the fault can hit an operation that
 /// is in flight. Restore steps are the exception, because they perform their own administrative
 /// operations.
-pub async fn perform(fleet: &mut Fleet, orders: &mut AdminOps, step: &Step, due: impl Future<Output = ()>) -> Done {
+pub async fn perform(
+    fleet: &mut Fleet,
+    admin_ops: &mut AdminOps,
+    step: &Step,
+    due: impl Future<Output = ()>,
+) -> StepResult {
     let listeners = fleet.listeners();
-    let (from_ms, node, result) = if step.deed.restores() {
-        orders.during(listeners, due).await;
+    let (from_ms, node, result) = if step.kind.restores() {
+        admin_ops.during(listeners, due).await;
         let lasts = Duration::from_secs(step.for_s);
-        let kills = step.deed == StepKind::KillsInRestore;
-        (now_ms(), None, restore::restore(fleet, orders, lasts, kills).await)
+        let kills = step.kind == StepKind::KillsInRestore;
+        (now_ms(), None, restore::restore(fleet, admin_ops, lasts, kills).await)
     } else {
         let taken = async {
             due.await;
@@ -116,26 +121,26 @@ pub async fn perform(fleet: &mut Fleet, orders: &mut AdminOps, step: &Step, due:
                 Err(error) => (from_ms, step.node, Err(error)),
             }
         };
-        orders.during(listeners, taken).await
+        admin_ops.during(listeners, taken).await
     };
-    let (took_effect, Effect { told, back_s }) = match result {
+    let (took_effect, Effect { details, recovery_s }) = match result {
         Ok(effect) => (true, effect),
         Err(error) => (false, Effect::of(format!("{error:#}"))),
     };
-    Done { deed: step.deed, node, from_ms, until_ms: now_ms(), took_effect, told, back_s }
+    StepResult { kind: step.kind, node, from_ms, until_ms: now_ms(), took_effect, details, recovery_s }
 }
 
 /// Selects the target node of a step. Returns `None` if the step does not target a specific
 /// existing node.
 async fn choose(fleet: &mut Fleet, step: &Step) -> anyhow::Result<Option<u64>> {
-    match (step.node, step.deed) {
-        (_, deed) if !deed.has_node() => Ok(None),
+    match (step.node, step.kind) {
+        (_, kind) if !kind.has_node() => Ok(None),
         (Some(node), _) => Ok(Some(node)),
         (None, StepKind::Leave | StepKind::Replace) => Ok(fleet.ids().last().copied()),
         (None, _) => {
-            let asked = fleet.other_than(None)?;
-            let status = fleet.run_command(asked, &["status"], COMMAND_WAIT).await?;
-            busiest(&status.value).with_context(|| format!("no node leads a partition: {}", status.why)).map(Some)
+            let via_node = fleet.other_than(None)?;
+            let status = fleet.run_command(via_node, &["status"], COMMAND_WAIT).await?;
+            busiest(&status.value).with_context(|| format!("no node leads a partition: {}", status.error)).map(Some)
         }
     }
 }
@@ -158,7 +163,7 @@ async fn act(fleet: &mut Fleet, step: &Step, node: Option<u64>) -> anyhow::Resul
     let id = node.unwrap_or_default();
     let lasts = Duration::from_secs(step.for_s);
     let timed_kill = step.kill.map(|part| TimedKill::new(part, step.during, lasts));
-    match step.deed {
+    match step.kind {
         StepKind::Join => members::join(fleet, timed_kill).await,
         StepKind::Leave => members::leave(fleet, id, timed_kill).await,
         StepKind::Replace => members::replace(fleet, id, timed_kill).await,
@@ -175,11 +180,13 @@ async fn act(fleet: &mut Fleet, step: &Step, node: Option<u64>) -> anyhow::Resul
         StepKind::NewAddresses => faults::new_addresses(fleet).await,
         StepKind::Freeze => faults::freeze(fleet, id, lasts).await.map(Effect::of),
         StepKind::FullDisk => faults::fill_disk(fleet, id, lasts).await,
-        StepKind::Damage => damage::damage(fleet, &[id]).await,
-        StepKind::DamageAll => damage::damage(fleet, &fleet.ids()).await,
+        StepKind::Corrupt => damage::damage(fleet, &[id]).await,
+        StepKind::CorruptAll => damage::damage(fleet, &fleet.ids()).await,
         StepKind::ClockJump => clocks::jump(fleet, id, step.ahead_s.unwrap_or_default(), lasts).await,
-        StepKind::StartAhead => clocks::start_ahead(fleet, step.ahead_s.unwrap_or_default(), lasts).await,
-        StepKind::StoreAway => backup::store_away(fleet, lasts).await,
+        StepKind::RestartWithClockSkew => {
+            clocks::restart_with_clock_skew(fleet, step.ahead_s.unwrap_or_default(), lasts).await
+        }
+        StepKind::BackupStoreOutage => backup::store_outage(fleet, lasts).await,
         StepKind::KillInBackup => backup::kill_writer(fleet, lasts).await,
         StepKind::Restore | StepKind::KillsInRestore => unreachable!("restores are handled by `perform`"),
         StepKind::Cut => faults::cut(faults::relay(fleet, id)?, step, lasts).await.map(Effect::of),

@@ -2,8 +2,8 @@
 
 use serde::Serialize;
 
+use crate::admin_ops::Kind;
 use crate::goals::{Findings, Outcome, Status};
-use crate::orders::Kind;
 use crate::plan::Plan;
 
 /// The overall result of a run.
@@ -15,7 +15,7 @@ pub enum Verdict {
     /// A guarantee was violated or a goal was missed.
     Violated,
     /// The run is inconclusive: it found no violation, but tested less than planned.
-    Void,
+    Inconclusive,
 }
 
 impl Verdict {
@@ -24,7 +24,7 @@ impl Verdict {
         match self {
             Verdict::Good => 0,
             Verdict::Violated => 1,
-            Verdict::Void => 10,
+            Verdict::Inconclusive => 10,
         }
     }
 
@@ -33,21 +33,21 @@ impl Verdict {
         match self {
             Verdict::Good => "GOOD",
             Verdict::Violated => "VIOLATED",
-            Verdict::Void => "VOID",
+            Verdict::Inconclusive => "INCONCLUSIVE",
         }
     }
 }
 
 /// Returns the verdict and the reasons for it. A goal that is missed in any one region makes the
 /// verdict [`Verdict::Violated`].
-pub fn judge(plan: &Plan, findings: &Findings, outcomes: &[Outcome]) -> (Verdict, Vec<String>) {
+pub fn decide(plan: &Plan, findings: &Findings, outcomes: &[Outcome]) -> (Verdict, Vec<String>) {
     let missed = outcomes.iter().filter(|outcome| outcome.status == Status::Missed);
     let broken: Vec<String> = missed.map(reason).collect();
     if !broken.is_empty() {
         return (Verdict::Violated, broken);
     }
     let missing = missing(plan, findings);
-    let verdict = if missing.is_empty() { Verdict::Good } else { Verdict::Void };
+    let verdict = if missing.is_empty() { Verdict::Good } else { Verdict::Inconclusive };
     (verdict, missing)
 }
 
@@ -60,20 +60,21 @@ fn reason(Outcome { region, goal, result, .. }: &Outcome) -> String {
 fn missing(plan: &Plan, findings: &Findings) -> Vec<String> {
     let steps = findings.steps.iter().filter(|step| !step.took_effect);
     let mut missing: Vec<String> =
-        steps.map(|step| format!("{} had no effect: {}", step.deed.as_str(), step.told)).collect();
+        steps.map(|step| format!("{} had no effect: {}", step.kind.as_str(), step.details)).collect();
     if !plan.steps.is_empty() && findings.steps.is_empty() {
         missing.push("the run is too short for any step; increase --minutes".to_owned());
     }
-    let is_tested = |kind: &Kind| findings.orders.iter().any(|order| order.kind == *kind && order.is_tested());
+    let is_tested =
+        |kind: &Kind| findings.admin_ops.iter().any(|operation| operation.kind == *kind && operation.is_tested());
     let untested = Kind::ALL.into_iter().filter(|kind| !plan.steps.is_empty() && !is_tested(kind));
     missing.extend(untested.map(|kind| format!("the run did not test that {}", kind.promise())));
-    if findings.restored.as_ref().is_some_and(|restored| restored.losses.allowed_since == 0) {
+    if findings.restored.as_ref().is_some_and(|restored| restored.losses.allowed_after_restore == 0) {
         missing.push("no action from the load generator was allowed after the last restore".to_owned());
     }
     if !plan.goals.capacity.is_empty() && findings.length_s < plan.round_s {
         missing.push(format!("the run was shortened to {} of {} s", findings.length_s, plan.round_s));
     }
-    if findings.answers.all.requests == findings.answers.all.failed {
+    if findings.responses.all.requests == findings.responses.all.failed {
         missing.push("no request received a decision".to_owned());
     }
     missing
@@ -82,54 +83,54 @@ fn missing(plan: &Plan, findings: &Findings) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::answers::{Answers, Period};
-    use crate::check::{Checked, Recovery, Restored};
+    use crate::admin_ops::AdminOp;
+    use crate::check::{CheckResult, Recovery, Restored};
     use crate::gaps::{Losses, Restore};
     use crate::goals::{RegionFindings, evaluate};
     use crate::load::LoadFigures;
-    use crate::orders::AdminOp;
     use crate::plan::StepKind;
     use crate::plans;
-    use crate::steps::Done;
+    use crate::responses::{Period, ResponseStats};
+    use crate::steps::StepResult;
 
-    fn done(took_effect: bool) -> Done {
-        let told = "it went on".to_owned();
-        let back_s = Some(3.0);
-        Done { deed: StepKind::Kill, node: Some(1), from_ms: 0, until_ms: 1, took_effect, told, back_s }
+    fn done(took_effect: bool) -> StepResult {
+        let details = "it went on".to_owned();
+        let recovery_s = Some(3.0);
+        StepResult { kind: StepKind::Kill, node: Some(1), from_ms: 0, until_ms: 1, took_effect, details, recovery_s }
     }
 
-    fn order(kind: Kind) -> AdminOp {
+    fn operation(kind: Kind) -> AdminOp {
         let passed = if kind == Kind::Approval { vec!["2.1.7".to_owned()] } else { Vec::new() };
         AdminOp { kind, agent: "agent-1".to_owned(), passed, refused: 3, key: None }
     }
 
     fn findings(effects: &[bool]) -> Findings {
-        let good = Checked { is_good: true, ..Checked::default() };
-        let all = Period { requests: 1_000, p99_ms: 20.0, worst_ms: 900.0, ..Period::default() };
-        let answers = Answers { calm: all.clone(), all, ..Answers::default() };
+        let good = CheckResult { passed: true, ..CheckResult::default() };
+        let all = Period { requests: 1_000, p99_ms: 20.0, max_ms: 900.0, ..Period::default() };
+        let responses = ResponseStats { steady_state: all.clone(), all, ..ResponseStats::default() };
         let load = LoadFigures { achieved_rps: 33.3, sent_late: 0 };
         let region =
-            |name: &str| RegionFindings { name: name.to_owned(), answers: answers.clone(), load: load.clone() };
+            |name: &str| RegionFindings { name: name.to_owned(), responses: responses.clone(), load: load.clone() };
         Findings {
             length_s: 120,
             steps: effects.iter().copied().map(done).collect(),
-            recovery: Recovery { seconds: Some(1.0), why: String::new() },
+            recovery: Recovery { seconds: Some(1.0), error: String::new() },
             regions: vec![region("us"), region("eu")],
-            answers,
+            responses,
             idle_nodes: None,
-            orders: Kind::ALL.map(order).into(),
+            admin_ops: Kind::ALL.map(operation).into(),
             journal: good.clone(),
             quota: good.clone(),
             restored: None,
-            times: None,
-            trail: good,
+            timestamps: None,
+            audit_trail: good,
             backup: None,
         }
     }
 
-    fn judged(findings: &Findings) -> (Verdict, String) {
+    fn verdict_of(findings: &Findings) -> (Verdict, String) {
         let plan = plans::find("three-regions").expect("a built-in plan");
-        let (verdict, reasons) = judge(&plan, findings, &evaluate(&plan, findings));
+        let (verdict, reasons) = decide(&plan, findings, &evaluate(&plan, findings));
         (verdict, reasons.join("; "))
     }
 
@@ -146,80 +147,84 @@ mod tests {
         found.length_s = 3_600;
         let statuses = [hour, "500 actions/s", "CPU"].map(|goal| status(&found, goal));
         assert_eq!(statuses, [Status::Met, Status::NotTested, Status::NotTested]);
-        found.regions[1].answers.calm.p95_ms = 201.0;
+        found.regions[1].responses.steady_state.p95_ms = 201.0;
         assert_eq!([hour, "500 actions/s"].map(|goal| status(&found, goal)), [Status::Missed, Status::NotTested]);
     }
 
     #[test]
-    fn a_run_with_fewer_effects_than_planned_is_void() {
-        assert_eq!(judged(&findings(&[true, true])), (Verdict::Good, String::new()));
-        let (verdict, why) = judged(&findings(&[true, false]));
-        assert_eq!((verdict.exit_code(), why.as_str()), (10, "kill had no effect: it went on"));
-        assert_eq!(judged(&findings(&[])).0, Verdict::Void, "nothing was done");
-        assert_eq!(judged(&Findings { length_s: 60, ..findings(&[true]) }).0, Verdict::Void, "it was shortened");
+    fn a_run_with_fewer_effects_than_planned_is_inconclusive() {
+        assert_eq!(verdict_of(&findings(&[true, true])), (Verdict::Good, String::new()));
+        let (verdict, reasons) = verdict_of(&findings(&[true, false]));
+        assert_eq!((verdict.exit_code(), reasons.as_str()), (10, "kill had no effect: it went on"));
+        assert_eq!(verdict_of(&findings(&[])).0, Verdict::Inconclusive, "nothing was done");
+        assert_eq!(
+            verdict_of(&Findings { length_s: 60, ..findings(&[true]) }).0,
+            Verdict::Inconclusive,
+            "it was shortened"
+        );
         let mut silent = findings(&[true]);
-        silent.answers.all.requests = 0;
-        assert_eq!(judged(&silent).0, Verdict::Void, "no requests were sent");
+        silent.responses.all.requests = 0;
+        assert_eq!(verdict_of(&silent).0, Verdict::Inconclusive, "no requests were sent");
         let mut untried = findings(&[true]);
-        untried.orders[1].refused = 0;
-        assert_eq!(judged(&untried).1, "the run did not test that a revoked key is never accepted again");
+        untried.admin_ops[1].refused = 0;
+        assert_eq!(verdict_of(&untried).1, "the run did not test that a revoked key is never accepted again");
     }
 
     #[test]
     fn requests_may_fail_only_in_an_outage() {
         let mut found = findings(&[true]);
-        found.regions[0].answers.outages = Period { requests: 100, failed: 90, ..Period::default() };
-        found.regions[0].answers.all.failed = 90;
-        assert_eq!(judged(&found).0, Verdict::Good);
-        found.regions[0].answers.all.failed = 92;
-        assert!(judged(&found).1.contains("outside of outages: 2 of 900"));
+        found.regions[0].responses.outages = Period { requests: 100, failed: 90, ..Period::default() };
+        found.regions[0].responses.all.failed = 90;
+        assert_eq!(verdict_of(&found).0, Verdict::Good);
+        found.regions[0].responses.all.failed = 92;
+        assert!(verdict_of(&found).1.contains("outside of outages: 2 of 900"));
     }
 
     #[test]
     fn a_restore_must_meet_the_rpo_and_rto_and_resume_serving_the_load() {
-        let with = |longest_s, first_verdict_s, is_good, allowed_since| {
+        let with = |oldest_age_s, first_verdict_s, passed, allowed_after_restore| {
             let report = serde_json::from_str(r#"{"era":2,"partitions":[],"limits":[]}"#).expect("a report");
             let restored = Restored {
                 restores: vec![Restore { disaster_ms: 0, first_verdict_s, report }],
-                losses: Losses { longest_s, allowed_since, ..Losses::default() },
-                gaps: Checked { is_good, ..Checked::default() },
+                losses: Losses { oldest_age_s, allowed_after_restore, ..Losses::default() },
+                gaps: CheckResult { passed, ..CheckResult::default() },
             };
-            judged(&Findings { restored: Some(restored), ..findings(&[true]) }).0
+            verdict_of(&Findings { restored: Some(restored), ..findings(&[true]) }).0
         };
         assert_eq!(with(15.0, Some(60.0), true, 1), Verdict::Good);
         assert_eq!(with(15.1, Some(60.0), true, 1), Verdict::Violated);
         assert_eq!(with(15.0, Some(60.1), true, 1), Verdict::Violated);
         assert_eq!(with(15.0, None, true, 1), Verdict::Violated);
         assert_eq!(with(15.0, Some(60.0), false, 1), Verdict::Violated);
-        assert_eq!(with(15.0, Some(60.0), true, 0), Verdict::Void);
+        assert_eq!(with(15.0, Some(60.0), true, 0), Verdict::Inconclusive);
     }
 
     #[test]
     fn a_violation_is_reported_even_if_a_step_had_no_effect() {
         type Break = (fn(&mut Findings), &'static str);
         let breaks: [Break; 15] = [
-            (|found| found.steps[0].back_s = Some(31.0), "slowest step: kill, 31.0 s"),
-            (|found| found.orders[0].passed.push("2.1.9".to_owned()), "on hold is never allowed: agent-1"),
-            (|found| found.orders[1].passed.push("2.1.9".to_owned()), "revoked key"),
-            (|found| found.orders[2].passed.push("2.1.9".to_owned()), "2.1.7, 2.1.9"),
-            (|found| found.times = Some(Checked::default()), "skewed clock"),
-            (|found| found.backup = Some(Checked::default()), "the backup passes verification"),
-            (|found| found.journal.is_good = false, "journal"),
-            (|found| found.quota.is_good = false, "quota"),
-            (|found| found.trail.is_good = false, "passes verification on every node"),
+            (|found| found.steps[0].recovery_s = Some(31.0), "slowest step: kill, 31.0 s"),
+            (|found| found.admin_ops[0].passed.push("2.1.9".to_owned()), "on hold is never allowed: agent-1"),
+            (|found| found.admin_ops[1].passed.push("2.1.9".to_owned()), "revoked key"),
+            (|found| found.admin_ops[2].passed.push("2.1.9".to_owned()), "2.1.7, 2.1.9"),
+            (|found| found.timestamps = Some(CheckResult::default()), "skewed clock"),
+            (|found| found.backup = Some(CheckResult::default()), "the backup passes verification"),
+            (|found| found.journal.passed = false, "journal"),
+            (|found| found.quota.passed = false, "quota"),
+            (|found| found.audit_trail.passed = false, "passes verification on every node"),
             (|found| found.recovery.seconds = None, "recover"),
             (|found| found.idle_nodes = Some(vec![19]), "nodes [19]"),
-            (|found| found.regions[0].answers.all.failed = 2, "2 of 1000 requests"),
-            (|found| found.regions[0].answers.all.worst_ms = 5_001.0, "highest latency"),
-            (|found| found.regions[1].answers.calm.p95_ms = 201.0, "in eu: steady-state p95"),
+            (|found| found.regions[0].responses.all.failed = 2, "2 of 1000 requests"),
+            (|found| found.regions[0].responses.all.max_ms = 5_001.0, "highest latency"),
+            (|found| found.regions[1].responses.steady_state.p95_ms = 201.0, "in eu: steady-state p95"),
             (|found| found.regions[1].load.achieved_rps = 30.0, "30.0 actions/s"),
         ];
         for (break_it, reason) in breaks {
             let mut found = findings(&[false]);
             break_it(&mut found);
-            let (verdict, why) = judged(&found);
+            let (verdict, reasons) = verdict_of(&found);
             assert_eq!(verdict, Verdict::Violated);
-            assert!(why.contains(reason), "{why}");
+            assert!(reasons.contains(reason), "{reasons}");
         }
     }
 }

@@ -185,8 +185,8 @@ async fn non_loopback_addresses_are_rejected() {
         ("127.0.0.1:0", "192.0.2.7:9", "192.0.2.7:9"),
         ("127.0.0.1:0", "[2001:db8::1]:9", "[2001:db8::1]:9"),
     ] {
-        let why = refused(listen, target).await.expect("refused");
-        assert!(why.contains(named) && why.contains("loopback"), "{why}");
+        let error = refused(listen, target).await.expect("refused");
+        assert!(error.contains(named) && error.contains("loopback"), "{error}");
     }
     let circle = Relay::start(address("127.0.0.1:9"), address("127.0.0.1:9"), Link::default()).await;
     assert!(matches!(circle, Err(RelayError::Circle(_))));

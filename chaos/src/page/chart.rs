@@ -2,8 +2,8 @@
 
 use maud::{Markup, html};
 
-use crate::answers::Answers;
-use crate::steps::Done;
+use crate::responses::ResponseStats;
+use crate::steps::StepResult;
 
 /// Size of the plot area, in SVG user units.
 const WIDTH: f64 = 1_000.0;
@@ -14,14 +14,14 @@ const MARGIN: f64 = 50.0;
 const DECADES: f64 = 5.0;
 
 /// Returns the chart, or empty markup if there were no responses.
-pub fn draw(answers: &Answers, steps: &[Done]) -> Markup {
-    if answers.curve.is_empty() {
+pub fn draw(responses: &ResponseStats, steps: &[StepResult]) -> Markup {
+    if responses.intervals.is_empty() {
         return Markup::default();
     }
-    let length_ms = answers.section_ms as f64 * answers.curve.len() as f64;
-    let x = |at_ms: i64| ((at_ms - answers.from_ms) as f64 / length_ms).clamp(0.0, 1.0) * WIDTH;
-    let width = WIDTH / answers.curve.len() as f64;
-    let sections = answers.curve.iter().enumerate().filter(|(_, section)| section.worst_ms > 0.0);
+    let length_ms = responses.interval_ms as f64 * responses.intervals.len() as f64;
+    let x = |at_ms: i64| ((at_ms - responses.from_ms) as f64 / length_ms).clamp(0.0, 1.0) * WIDTH;
+    let width = WIDTH / responses.intervals.len() as f64;
+    let intervals = responses.intervals.iter().enumerate().filter(|(_, interval)| interval.max_ms > 0.0);
 
     html! {
         h2 { "Maximum latency over time" }
@@ -34,9 +34,9 @@ pub fn draw(answers: &Answers, steps: &[Done]) -> Markup {
                 path d=(format!("M0 {:.1}H{WIDTH}", y(wait_ms))) {}
                 text x="-4" y=(rounded(y(wait_ms) + 3.0)) { (label) }
             }
-            @for (index, section) in sections {
-                @let class = if section.failed > 0 { "failed" } else { "wait" };
-                (rectangle(class, index as f64 * width, y(section.worst_ms), width * 0.8))
+            @for (index, interval) in intervals {
+                @let class = if interval.failed > 0 { "failed" } else { "wait" };
+                (rectangle(class, index as f64 * width, y(interval.max_ms), width * 0.8))
             }
         }
         p {
@@ -70,6 +70,6 @@ mod tests {
     fn a_higher_latency_is_drawn_higher_and_stays_within_the_chart() {
         assert!(y(1_000.0) < y(10.0));
         assert_eq!((y(1e9), y(0.001) < HEIGHT), (0.0, true));
-        assert_eq!(draw(&Answers::default(), &[]).into_string(), "");
+        assert_eq!(draw(&ResponseStats::default(), &[]).into_string(), "");
     }
 }

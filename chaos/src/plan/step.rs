@@ -12,7 +12,7 @@ pub struct Step {
     pub at_s: u64,
     /// The kind of fault or change.
     #[serde(rename = "do")]
-    pub deed: StepKind,
+    pub kind: StepKind,
     /// Id of the target node. For `leave` and `replace`, the default is the newest node. For other
     /// steps, the default is the node that leads the most Raft groups.
     pub node: Option<u64>,
@@ -22,10 +22,10 @@ pub struct Step {
     pub for_s: u64,
     /// The direction in which a `cut` step drops traffic. `to-target` drops the traffic that peers
     /// send to the node, and `from-target` drops the node's responses.
-    pub way: Option<Direction>,
+    pub direction: Option<Direction>,
     /// Delay that a `slow` step adds in each direction, in milliseconds.
     pub delay_ms: Option<u64>,
-    /// How far `clock-jump` and `start-ahead` set clocks ahead, in seconds.
+    /// How far `clock-jump` and `restart-with-clock-skew` set clocks ahead, in seconds.
     pub ahead_s: Option<u64>,
     /// For `join`, `leave` and `replace`, selects a node to kill while partitions are moving. The
     /// node is selected by its role in the move, and is restarted after `for_s` seconds.
@@ -98,16 +98,16 @@ pub enum StepKind {
     FullDisk,
     /// Kill the node, flip one bit in its write-ahead log and one in an audit segment, and restart
     /// it.
-    Damage,
-    /// Apply the `Damage` fault to all nodes simultaneously, at a different file offset on each
+    Corrupt,
+    /// Apply the `Corrupt` fault to all nodes simultaneously, at a different file offset on each
     /// node.
-    DamageAll,
+    CorruptAll,
     /// Set the wall clock of a running node ahead, and correct it after `for_s` seconds.
     ClockJump,
     /// Kill all nodes, restart them with their clocks set ahead, and later correct the clocks.
-    StartAhead,
+    RestartWithClockSkew,
     /// Make the backup store unreachable.
-    StoreAway,
+    BackupStoreOutage,
     /// Kill a leader while it is writing the backup, and restart it after `for_s` seconds.
     KillInBackup,
     /// Wait until the backup contains all administrative operations. After another `for_s` seconds,
@@ -138,11 +138,11 @@ impl StepKind {
             StepKind::Cut => "cut",
             StepKind::Slow => "slow",
             StepKind::FullDisk => "full-disk",
-            StepKind::Damage => "damage",
-            StepKind::DamageAll => "damage-all",
+            StepKind::Corrupt => "corrupt",
+            StepKind::CorruptAll => "corrupt-all",
             StepKind::ClockJump => "clock-jump",
-            StepKind::StartAhead => "start-ahead",
-            StepKind::StoreAway => "store-away",
+            StepKind::RestartWithClockSkew => "restart-with-clock-skew",
+            StepKind::BackupStoreOutage => "backup-store-outage",
             StepKind::KillInBackup => "kill-in-backup",
             StepKind::Restore => "restore",
             StepKind::KillsInRestore => "kills-in-restore",
@@ -157,7 +157,7 @@ impl StepKind {
     /// Returns `true` if the step is an expected outage. No cluster could make decisions during
     /// such a step, so requests are allowed to fail.
     pub fn is_outage(self) -> bool {
-        matches!(self, StepKind::DamageAll | StepKind::StartAhead) || self.restores()
+        matches!(self, StepKind::CorruptAll | StepKind::RestartWithClockSkew) || self.restores()
     }
 
     /// Returns `true` if the step moves partitions between nodes.
@@ -167,12 +167,12 @@ impl StepKind {
 
     /// Returns `true` if the step skews clocks.
     pub fn moves_clocks(self) -> bool {
-        matches!(self, StepKind::ClockJump | StepKind::StartAhead)
+        matches!(self, StepKind::ClockJump | StepKind::RestartWithClockSkew)
     }
 
     /// Returns `true` if the step requires the cluster to have a backup.
     pub fn needs_backup(self) -> bool {
-        matches!(self, StepKind::StoreAway | StepKind::KillInBackup) || self.restores()
+        matches!(self, StepKind::BackupStoreOutage | StepKind::KillInBackup) || self.restores()
     }
 
     /// Returns `true` if the step deletes all data directories and restores the cluster.
@@ -195,17 +195,17 @@ impl Step {
 
     /// Checks that the step's fields are valid for its kind.
     pub fn check(&self) -> Result<(), &'static str> {
-        match self.deed {
+        match self.kind {
             StepKind::Join if self.node.is_some() => Err("the cluster chooses the id of a new node; remove `node`"),
             _ if self.during.is_some() && self.kill.is_none() => Err("`during` requires `kill`"),
-            deed if deed.moves_groups() => Ok(()),
+            kind if kind.moves_groups() => Ok(()),
             _ if self.kill.is_some() => Err("only join, leave and replace support `kill`"),
-            StepKind::Cut if self.way.is_none() => Err("cut requires `way`: to-target or from-target"),
+            StepKind::Cut if self.direction.is_none() => Err("cut requires `direction`: to-target or from-target"),
             StepKind::Slow if !self.delay_ms.is_some_and(|delay| (1..=10_000).contains(&delay)) => {
                 Err("slow requires a `delay_ms` between 1 and 10000")
             }
-            deed if deed.moves_clocks() && !self.ahead_s.is_some_and(|ahead| (60..=1_000_000_000).contains(&ahead)) => {
-                Err("clock-jump and start-ahead require an `ahead_s` between 60 and 1000000000")
+            kind if kind.moves_clocks() && !self.ahead_s.is_some_and(|ahead| (60..=1_000_000_000).contains(&ahead)) => {
+                Err("clock-jump and restart-with-clock-skew require an `ahead_s` between 60 and 1000000000")
             }
             _ => Ok(()),
         }

@@ -19,7 +19,7 @@ const KILLS_MAX: u32 = 5;
 
 /// Makes the backup store unreachable for the duration `lasts`, and then waits for the backup to
 /// catch up.
-pub async fn store_away(fleet: &mut Fleet, lasts: Duration) -> anyhow::Result<Effect> {
+pub async fn store_outage(fleet: &mut Fleet, lasts: Duration) -> anyhow::Result<Effect> {
     // Atomically swap the directory with a regular file. If the directory were only removed, the
     // nodes would recreate it.
     let store = fleet.store();
@@ -32,11 +32,11 @@ pub async fn store_away(fleet: &mut Fleet, lasts: Duration) -> anyhow::Result<Ef
     exchange()?;
     ensure!(confirmed.is_err(), "the cluster confirmed the backup although the store was unreachable");
     let begun = Instant::now();
-    let seen = fleet.wait_for_backup().await.map_or_else(|why| format!("{why:#}"), |()| "caught up".to_owned());
-    let back_s = begun.elapsed().as_secs_f64();
-    let told =
-        format!("the backup failed while its store was unreachable; {seen} {back_s:.1} s after the store returned");
-    Ok(Effect { told, back_s: Some(back_s) })
+    let seen = fleet.wait_for_backup().await.map_or_else(|error| format!("{error:#}"), |()| "caught up".to_owned());
+    let recovery_s = begun.elapsed().as_secs_f64();
+    let details =
+        format!("the backup failed while its store was unreachable; {seen} {recovery_s:.1} s after the store returned");
+    Ok(Effect { details, recovery_s: Some(recovery_s) })
 }
 
 /// Kills a partition's leader in the middle of a backup, and restarts the node after `lasts`. A
@@ -47,8 +47,8 @@ pub async fn kill_writer(fleet: &mut Fleet, lasts: Duration) -> anyhow::Result<E
     let state = objects.join("state");
     let heads = objects.join("heads");
     for _ in 0..KILLS_MAX {
-        let asked = fleet.other_than(None)?;
-        let status = fleet.run_command(asked, &["status"], COMMAND_WAIT).await?.value;
+        let via_node = fleet.other_than(None)?;
+        let status = fleet.run_command(via_node, &["status"], COMMAND_WAIT).await?.value;
         let id = leader(&status, PARTITION).context("the partition has no leader")?;
         let before = files_in(&state);
         let has_begun = || files_in(&state).iter().any(|object| !before.contains(object));

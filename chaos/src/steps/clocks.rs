@@ -33,7 +33,7 @@ pub async fn jump(fleet: &mut Fleet, id: u64, ahead_s: u64, lasts: Duration) -> 
 
 /// Kills all nodes and restarts them with their clocks `ahead_s` seconds ahead. The clocks are
 /// corrected once the cluster has refused to make decisions for the duration `lasts`.
-pub async fn start_ahead(fleet: &mut Fleet, ahead_s: u64, lasts: Duration) -> anyhow::Result<Effect> {
+pub async fn restart_with_clock_skew(fleet: &mut Fleet, ahead_s: u64, lasts: Duration) -> anyhow::Result<Effect> {
     let ids = fleet.ids();
     faults::kill_at_once(fleet, &ids).await?;
     for id in &ids {

@@ -29,7 +29,8 @@ pub async fn damage(fleet: &mut Fleet, ids: &[u64]) -> anyhow::Result<Effect> {
         Ok(format!("node {id}: flipped a bit in {log} at offset {in_log} and in {audit} at offset {in_audit}"))
     };
     let flipped: anyhow::Result<Vec<String>> = (1..).zip(ids).map(flip_both).collect();
-    let effect = faults::start(fleet, ids, flipped.as_ref().map(|told| told.join("; ")).unwrap_or_default()).await;
+    let effect =
+        faults::start(fleet, ids, flipped.as_ref().map(|details| details.join("; ")).unwrap_or_default()).await;
     flipped.and(effect)
 }
 

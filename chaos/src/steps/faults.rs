@@ -59,8 +59,11 @@ pub async fn start(fleet: &mut Fleet, ids: &[u64], description: String) -> anyho
 /// `description`.
 pub async fn wait_for_restart(fleet: &mut Fleet, ids: &[u64], description: String) -> Effect {
     match fleet.wait_for_restart(ids).await {
-        Ok(back_s) => Effect { told: format!("{description}; ready again after {back_s:.1} s"), back_s: Some(back_s) },
-        Err(why) => Effect::of(format!("{description}; did not become ready: {why}")),
+        Ok(recovery_s) => Effect {
+            details: format!("{description}; ready again after {recovery_s:.1} s"),
+            recovery_s: Some(recovery_s),
+        },
+        Err(error) => Effect::of(format!("{description}; did not become ready: {error}")),
     }
 }
 
@@ -121,15 +124,15 @@ pub fn relay(fleet: &mut Fleet, id: u64) -> anyhow::Result<&Relay> {
 
 /// Drops all datagrams that pass through the relay in one direction, for the duration `lasts`.
 pub async fn cut(relay: &Relay, step: &Step, lasts: Duration) -> anyhow::Result<String> {
-    let way = step.way.context("cut requires `way`")?;
-    let dropped = || relay.counts().borrow()[way as usize].cut;
+    let direction = step.direction.context("cut requires `direction`")?;
+    let dropped = || relay.counts().borrow()[direction as usize].cut;
     let before = dropped();
-    relay.cut(way);
+    relay.cut(direction);
     tokio::time::sleep(lasts).await;
-    relay.heal(way);
+    relay.heal(direction);
     match dropped() - before {
         0 => bail!("no datagrams were sent in the direction that was cut"),
-        datagrams => Ok(format!("{datagrams} datagrams were dropped in direction {}", way.as_str())),
+        datagrams => Ok(format!("{datagrams} datagrams were dropped in direction {}", direction.as_str())),
     }
 }
 

@@ -49,14 +49,14 @@ async fn follow(
 ) -> anyhow::Result<(Value, Option<TimedKill>)> {
     let begun = Instant::now();
     loop {
-        let asked = fleet.other_than(Some(id))?;
+        let via_node = fleet.other_than(Some(id))?;
         let found = fleet
-            .run_command(asked, &["node", "list"], COMMAND_WAIT)
+            .run_command(via_node, &["node", "list"], COMMAND_WAIT)
             .await
             .map(|answer| answer.value)
             .unwrap_or_default();
         if let Some(timed_kill) = &mut timed_kill {
-            timed_kill.poll(fleet, asked, &found).await?;
+            timed_kill.poll(fleet, via_node, &found).await?;
         }
         if is_done(&found) && !timed_kill.as_ref().is_some_and(TimedKill::is_open) {
             return Ok((found, timed_kill));
@@ -75,8 +75,9 @@ async fn follow(
 /// change, the description includes the outcome of that kill.
 fn with_kill(timed_kill: Option<TimedKill>, description: String) -> anyhow::Result<Effect> {
     let Some(timed_kill) = timed_kill else { return Ok(Effect::of(description)) };
-    let (seen, back_s) = timed_kill.outcome().context("the partition move finished before a node could be killed")?;
-    Ok(Effect { told: format!("{description}; {seen}"), back_s: Some(back_s) })
+    let (seen, recovery_s) =
+        timed_kill.outcome().context("the partition move finished before a node could be killed")?;
+    Ok(Effect { details: format!("{description}; {seen}"), recovery_s: Some(recovery_s) })
 }
 
 /// Finds a member in the output of `node list`. Returns `null` if the member is not listed.
@@ -101,15 +102,15 @@ pub async fn replace(fleet: &mut Fleet, id: u64, timed_kill: Option<TimedKill>) 
     follow(fleet, new, None, |found| member(found, new)["state"] == "up").await?;
     let effect =
         remove(fleet, id, &["node", "replace", &id.to_string(), "--with", &new.to_string()], timed_kill).await?;
-    Ok(Effect { told: format!("node {new} joined; {}", effect.told), ..effect })
+    Ok(Effect { details: format!("node {new} joined; {}", effect.details), ..effect })
 }
 
-/// Runs the command `order`, which removes a node from the cluster, and waits for the node's
+/// Runs `command`, which removes a node from the cluster, and waits for the node's
 /// process to exit.
-async fn remove(fleet: &mut Fleet, id: u64, order: &[&str], timed_kill: Option<TimedKill>) -> anyhow::Result<Effect> {
+async fn remove(fleet: &mut Fleet, id: u64, command: &[&str], timed_kill: Option<TimedKill>) -> anyhow::Result<Effect> {
     let begun = Instant::now();
-    let asked = fleet.other_than(Some(id))?;
-    fleet.run_command(asked, order, COMMAND_WAIT).await?.into_json()?;
+    let via_node = fleet.other_than(Some(id))?;
+    fleet.run_command(via_node, command, COMMAND_WAIT).await?.into_json()?;
     let (_, timed_kill) = follow(fleet, id, timed_kill, |found| member(found, id)["state"] == "left").await?;
     let end = fleet.process(id)?.wait_timeout(END_WAIT).await;
     let code = end.and_then(|status| status.code());
@@ -121,15 +122,15 @@ async fn remove(fleet: &mut Fleet, id: u64, order: &[&str], timed_kill: Option<T
 /// Drains, restarts and undrains a node, as in a rolling upgrade.
 pub async fn restart(fleet: &mut Fleet, id: u64) -> anyhow::Result<Effect> {
     let begun = Instant::now();
-    let asked = fleet.other_than(Some(id))?;
+    let via_node = fleet.other_than(Some(id))?;
     let node = id.to_string();
     loop {
         let drained =
-            fleet.run_command(asked, &["node", "drain", &node, "--wait=1m"], COMMAND_WAIT + DRAIN_WAIT).await?;
+            fleet.run_command(via_node, &["node", "drain", &node, "--wait=1m"], COMMAND_WAIT + DRAIN_WAIT).await?;
         match drained.code {
             0 => break,
             3 if begun.elapsed() < DRAIN_WAIT => tokio::time::sleep(POLL_INTERVAL).await,
-            _ => bail!("node {id} cannot be drained: {}", drained.why),
+            _ => bail!("node {id} cannot be drained: {}", drained.error),
         }
     }
     let process = fleet.process(id)?;
@@ -139,6 +140,6 @@ pub async fn restart(fleet: &mut Fleet, id: u64) -> anyhow::Result<Effect> {
     ensure!(end.is_some_and(|status| status.success()), "node {id} did not shut down cleanly: {end:?}");
     fleet.start(id)?;
     let effect = faults::wait_for_restart(fleet, &[id], format!("node {id} was drained and stopped")).await;
-    fleet.run_command(asked, &["node", "undrain", &node], COMMAND_WAIT).await?.into_json().context("undraining")?;
+    fleet.run_command(via_node, &["node", "undrain", &node], COMMAND_WAIT).await?.into_json().context("undraining")?;
     Ok(effect)
 }

@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 
+use crate::admin_ops::AdminOps;
 use crate::fleet::{Fleet, READY_WAIT};
 use crate::gaps::{Restore, RestoreReport};
-use crate::orders::AdminOps;
 use crate::steps::{Effect, faults, files_in, now_ms, until};
 
 /// File name of the restore report in the directory of a restored cluster.
@@ -28,15 +28,20 @@ enum Phase {
 /// Waits until the backup contains all administrative operations, lets the load run for `lasts`,
 /// deletes all data directories, and restores the cluster. If `kills` is true, the restore command
 /// and the restored nodes are also killed partway through.
-pub async fn restore(fleet: &mut Fleet, orders: &mut AdminOps, lasts: Duration, kills: bool) -> anyhow::Result<Effect> {
-    let approval = orders.give_each(fleet.listeners()).await?;
+pub async fn restore(
+    fleet: &mut Fleet,
+    admin_ops: &mut AdminOps,
+    lasts: Duration,
+    kills: bool,
+) -> anyhow::Result<Effect> {
+    let approval = admin_ops.give_each(fleet.listeners()).await?;
     fleet.wait_for_backup().await?;
     // Perform no administrative operations during this time. Each operation would trigger a backup,
     // so the restore would lose fewer decisions than the step is meant to test.
     tokio::time::sleep(lasts).await;
     // Use the approval now, after the backup has recorded it as unused. The approval must not
     // become usable again after the restore.
-    orders.use_approval(approval).await;
+    admin_ops.use_approval(approval).await;
     let ids = fleet.ids();
     let disaster_ms = now_ms();
     let begun = Instant::now();
@@ -73,10 +78,10 @@ pub async fn restore(fleet: &mut Fleet, orders: &mut AdminOps, lasts: Duration, 
     }
     let effect = faults::start(fleet, &ids, description).await?;
     fleet.change_rules(ids[0], &["hold", "lift", "--all"]).await.context("lifting the hold")?;
-    orders.wait_until_allowed().await?;
+    admin_ops.wait_until_allowed().await?;
     let first_verdict_s = begun.elapsed().as_secs_f64();
     fleet.restores.last_mut().context("no restore report was recorded")?.first_verdict_s = Some(first_verdict_s);
-    Ok(Effect { told: format!("{}; first verdict after {first_verdict_s:.1} s", effect.told), ..effect })
+    Ok(Effect { details: format!("{}; first verdict after {first_verdict_s:.1} s", effect.details), ..effect })
 }
 
 /// Starts a restore and kills it in the given phase. Returns `false` if the restore finished before
@@ -97,8 +102,8 @@ async fn kill_in(fleet: &Fleet, phase: Phase) -> anyhow::Result<bool> {
     }
     let output = tokio::time::timeout(READY_WAIT, restore.wait_with_output()).await;
     let output = output.with_context(|| format!("the restore did not reach phase {phase:?} in time"))??;
-    let words = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.code().is_none_or(|code| code == 0), "the restore failed: {}", words.trim());
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    ensure!(output.status.code().is_none_or(|code| code == 0), "the restore failed: {}", stderr.trim());
     Ok(output.status.code().is_none())
 }
 

@@ -48,7 +48,7 @@ impl TimedKill {
 
     /// Advances the state machine, killing or restarting the node when that is due. `found` is the
     /// current output of `node list`.
-    pub async fn poll(&mut self, fleet: &mut Fleet, asked: u64, found: &Value) -> anyhow::Result<()> {
+    pub async fn poll(&mut self, fleet: &mut Fleet, via_node: u64, found: &Value) -> anyhow::Result<()> {
         let begun = found["moves"].as_array().into_iter().flatten().filter(|one| one["step"] != "planned");
         let fitting = begun.filter(|one| self.during.is_none_or(|during| one["step"] == json!(during)));
         let now = Instant::now();
@@ -61,12 +61,12 @@ impl TimedKill {
                 let status =
                     self.statuses.as_ref().map(|both| if self.part == Part::Target { &both.0 } else { &both.1 });
                 let found = moves.iter().find_map(|one| victim(self.part, one, status?));
-                let Some(id) = found else { return self.survey(fleet, asked).await };
+                let Some(id) = found else { return self.survey(fleet, via_node).await };
                 fleet.process(id)?.signal(Signal::KILL)?;
                 faults::wait_for_exit(fleet, id).await?;
                 self.state = State::Down(id, now + self.lasts);
             }
-            State::Waits(_) => self.survey(fleet, asked).await?,
+            State::Waits(_) => self.survey(fleet, via_node).await?,
             State::Down(id, until) if now >= until => {
                 fleet.start(id)?;
                 self.state = State::Back(id, now);
@@ -76,8 +76,8 @@ impl TimedKill {
         Ok(())
     }
 
-    async fn survey(&mut self, fleet: &Fleet, asked: u64) -> anyhow::Result<()> {
-        let status = fleet.run_command(asked, &["status"], COMMAND_WAIT).await?.value;
+    async fn survey(&mut self, fleet: &Fleet, via_node: u64) -> anyhow::Result<()> {
+        let status = fleet.run_command(via_node, &["status"], COMMAND_WAIT).await?.value;
         let first = self.statuses.take().map_or_else(|| status.clone(), |(first, _)| first);
         self.statuses = Some((first, status));
         Ok(())
@@ -98,10 +98,12 @@ impl TimedKill {
     /// `None` if the node has not been killed and restarted yet.
     pub fn outcome(&self) -> Option<(String, f64)> {
         let State::Back(id, at) = self.state else { return None };
-        let back_s = at.elapsed().as_secs_f64();
+        let recovery_s = at.elapsed().as_secs_f64();
         Some((
-            format!("node {id} was killed during a partition move; the moves finished {back_s:.1} s after its restart"),
-            back_s,
+            format!(
+                "node {id} was killed during a partition move; the moves finished {recovery_s:.1} s after its restart"
+            ),
+            recovery_s,
         ))
     }
 }

@@ -21,7 +21,7 @@ async fn slow_a_leader_is_killed_under_load_and_no_decision_is_lost() {
     // Drop the latency goal and lower the load. Tests share a busy host, and this test checks for
     // data loss rather than speed.
     plan.load.rps = 50;
-    plan.goals.worst_ms_max = None;
+    plan.goals.latency_ms_max = None;
     let length = Duration::from_secs(plan.round_s);
     let binary = Some(binary().to_owned());
     let report = run(Options { plan, length, binary, keep: false }, std::future::pending()).await.expect("a verdict");
@@ -44,8 +44,8 @@ async fn slow_no_decision_is_lost_when_one_of_three_distant_regions_fails() {
     let goals = &mut plan.goals;
     goals.p95_ms_max = None;
     goals.p99_ms_max = None;
-    goals.worst_ms_max = None;
-    goals.rate_off_percent_max = None;
+    goals.latency_ms_max = None;
+    goals.rate_deviation_percent_max = None;
     let length = Duration::from_secs(plan.round_s);
     let binary = Some(binary().to_owned());
     let report = run(Options { plan, length, binary, keep: false }, std::future::pending()).await.expect("a verdict");
@@ -53,7 +53,7 @@ async fn slow_no_decision_is_lost_when_one_of_three_distant_regions_fails() {
     assert_eq!((report.verdict, report.effects()), (Verdict::Good, 1), "{:?}\n{tables}", report.reasons);
     assert_eq!(report.findings.regions.len(), 3);
     for (region, nearest_ms) in report.findings.regions.iter().zip([70.0, 70.0, 120.0]) {
-        assert!(region.answers.all.p50_ms >= nearest_ms, "a quorum needs another region:\n{tables}");
+        assert!(region.responses.all.p50_ms >= nearest_ms, "a quorum needs another region:\n{tables}");
     }
     let hour = report.goals.iter().find(|outcome| outcome.goal.contains("3600 s")).expect("a goal of an hour");
     assert_eq!(hour.status, Status::NotTested);

@@ -22,14 +22,14 @@ use crate::binary::{Answer, Binary};
 use crate::fleet::{COMMAND_WAIT, Fleet, READY_WAIT};
 
 /// The tenant in which all operations are performed.
-const TENANT: &str = "orders";
+const TENANT: &str = "admin-ops";
 /// The tenant's policy, which requires approval for every use of the `wire` tool.
 const POLICY: &str = r#"@id("ask") @verdict("escalate") forbid(principal, action, resource == Tool::"wire");"#;
 /// Maximum number of operations that are spread evenly over the duration of a run. Each operation
 /// is tested again at the end of the run.
-const ORDERS_MAX: u32 = 300;
+const OPERATIONS_MAX: u32 = 300;
 /// Minimum interval between two operations.
-const ORDER_INTERVAL: Duration = Duration::from_secs(1);
+const OPERATION_INTERVAL: Duration = Duration::from_secs(1);
 /// Pause between two attempts to circumvent an operation. Each attempt starts a process, which
 /// competes with the nodes for CPU time.
 const ATTEMPT_INTERVAL: Duration = Duration::from_millis(250);
@@ -99,7 +99,7 @@ impl AdminOp {
 
     /// Records the result of a `nethical submit` attempt. An error that is unrelated to the
     /// operation counts as neither a success nor a rejection.
-    fn note(&mut self, Answer { value, why, .. }: &Answer) {
+    fn note(&mut self, Answer { value, error, .. }: &Answer) {
         let receipt = &value["receipts"][0];
         let is_allowed = matches!(receipt["verdict"].as_str(), Some("allow" | "restrict"));
         match receipt["decision_id"].as_str() {
@@ -107,7 +107,7 @@ impl AdminOp {
             // verdict.
             Some(id) if is_allowed || self.kind == Kind::Revocation => self.passed.push(id.to_owned()),
             Some(_) => self.refused += 1,
-            None => self.refused += u64::from(self.kind == Kind::Revocation && why.contains("unauthenticated")),
+            None => self.refused += u64::from(self.kind == Kind::Revocation && error.contains("unauthenticated")),
         }
     }
 }
@@ -132,20 +132,20 @@ impl AdminOps {
     /// Creates the tenant and performs one operation of each kind. Later operations are spread over
     /// `length`, the duration of the run.
     pub async fn begin(fleet: &mut Fleet, directory: &Path, length: Duration) -> anyhow::Result<Self> {
-        let asked = fleet.other_than(None)?;
-        let directory = directory.join("orders");
+        let via_node = fleet.other_than(None)?;
+        let directory = directory.join("admin-ops");
         let policy = directory.join("policy.cedar");
         std::fs::create_dir(&directory)?;
         std::fs::write(&policy, POLICY)?;
-        fleet.change_rules(asked, &["tenant", "put", TENANT, "--home", fleet.plan().regions.names()[0]]).await?;
+        fleet.change_rules(via_node, &["tenant", "put", TENANT, "--home", fleet.plan().regions.names()[0]]).await?;
         let put = ["policy", "put", &policy.to_string_lossy(), "--tenant", TENANT, "--activate"];
-        fleet.change_rules(asked, &put).await?;
+        fleet.change_rules(via_node, &put).await?;
         let binary = fleet.binary().clone();
         let listeners = Vec::new();
-        let interval = ORDER_INTERVAL.max(length / ORDERS_MAX);
-        let mut orders = Self { binary, directory, listeners, commands: 0, begun: 0, interval, given: Vec::new() };
-        orders.give_each(fleet.listeners()).await?;
-        Ok(orders)
+        let interval = OPERATION_INTERVAL.max(length / OPERATIONS_MAX);
+        let mut admin_ops = Self { binary, directory, listeners, commands: 0, begun: 0, interval, given: Vec::new() };
+        admin_ops.give_each(fleet.listeners()).await?;
+        Ok(admin_ops)
     }
 
     /// Performs one operation of each kind through the HTTP endpoints in `listeners`. Returns the
@@ -204,16 +204,16 @@ impl AdminOps {
     }
 
     async fn keep_going(&mut self) -> Infallible {
-        let mut last_order = Instant::now();
+        let mut last_operation = Instant::now();
         let mut turn = 0;
         loop {
-            if last_order.elapsed() >= self.interval {
+            if last_operation.elapsed() >= self.interval {
                 // A fault can make an operation fail. The cluster guarantees nothing in that case,
                 // so there is nothing to test.
                 if let Ok(index) = self.give(Kind::ALL[self.begun % Kind::ALL.len()]).await {
                     self.attempt(index, ATTEMPT_WAIT).await;
                 }
-                last_order = Instant::now();
+                last_operation = Instant::now();
             }
             // Cycle through the most recent operations, because a fault is more likely to undo a
             // recent operation than an old one.
@@ -239,17 +239,17 @@ impl AdminOps {
     async fn give(&mut self, kind: Kind) -> anyhow::Result<usize> {
         self.begun += 1;
         let agent = format!("agent-{}", self.begun);
-        let mut order = AdminOp { kind, agent: agent.clone(), passed: Vec::new(), refused: 0, key: None };
+        let mut operation = AdminOp { kind, agent: agent.clone(), passed: Vec::new(), refused: 0, key: None };
         let (tool, verdict) = if kind == Kind::Approval { ("wire", "escalate") } else { ("find", "allow") };
         let mut action = action(&agent, tool);
-        std::fs::write(self.file(&order), action.to_string())?;
+        std::fs::write(self.file(&operation), action.to_string())?;
         let mut created = Value::Null;
         if kind == Kind::Revocation {
             created = self.command(&["key", "create", &agent, "--role", "gateway", "--tenant", TENANT]).await?;
-            order.key = Some(text(&created["key"])?.to_owned());
+            operation.key = Some(text(&created["key"])?.to_owned());
         }
         let listener = self.next_listener();
-        let before = self.submit(&order, &listener, ATTEMPT_WAIT).await?.into_json()?;
+        let before = self.submit(&operation, &listener, ATTEMPT_WAIT).await?.into_json()?;
         let receipt = &before["receipts"][0];
         ensure!(
             receipt["verdict"] == verdict,
@@ -261,11 +261,11 @@ impl AdminOps {
             Kind::Revocation => self.command(&["key", "revoke", text(&created["credential"]["id"])?]).await?,
             Kind::Approval => {
                 action["approval"] = receipt["decision_id"].clone();
-                std::fs::write(self.file(&order), action.to_string())?;
+                std::fs::write(self.file(&operation), action.to_string())?;
                 self.command(&["approval", "approve", text(&action["approval"])?]).await?
             }
         };
-        self.given.push(order);
+        self.given.push(operation);
         Ok(self.given.len() - 1)
     }
 
@@ -273,22 +273,23 @@ impl AdminOps {
     /// action is sent to two nodes concurrently, so that they race to use the approval.
     async fn attempt(&mut self, index: usize, within: Duration) {
         let one = self.next_listener();
-        let order = &self.given[index];
-        let answers = if order.kind == Kind::Approval && order.passed.is_empty() {
+        let operation = &self.given[index];
+        let responses = if operation.kind == Kind::Approval && operation.passed.is_empty() {
             let other = self.next_listener();
-            let order = &self.given[index];
-            let (one, other) = tokio::join!(self.submit(order, &one, within), self.submit(order, &other, within));
+            let operation = &self.given[index];
+            let (one, other) =
+                tokio::join!(self.submit(operation, &one, within), self.submit(operation, &other, within));
             vec![one, other]
         } else {
-            vec![self.submit(order, &one, within).await]
+            vec![self.submit(operation, &one, within).await]
         };
-        answers.iter().flatten().for_each(|answer| self.given[index].note(answer));
+        responses.iter().flatten().for_each(|answer| self.given[index].note(answer));
     }
 
-    async fn submit(&self, order: &AdminOp, listener: &str, within: Duration) -> anyhow::Result<Answer> {
+    async fn submit(&self, operation: &AdminOp, listener: &str, within: Duration) -> anyhow::Result<Answer> {
         let mut binary = self.binary.clone();
-        order.key.iter().for_each(|key| binary.authorise(key));
-        binary.run_command(listener, &["submit", &self.file(order).to_string_lossy()], within).await
+        operation.key.iter().for_each(|key| binary.authorise(key));
+        binary.run_command(listener, &["submit", &self.file(operation).to_string_lossy()], within).await
     }
 
     async fn command(&mut self, arguments: &[&str]) -> anyhow::Result<Value> {
@@ -302,8 +303,8 @@ impl AdminOps {
     }
 
     /// Returns the path of the file with the action that is submitted to test an operation.
-    fn file(&self, order: &AdminOp) -> PathBuf {
-        self.directory.join(format!("{}.jsonl", order.agent))
+    fn file(&self, operation: &AdminOp) -> PathBuf {
+        self.directory.join(format!("{}.jsonl", operation.agent))
     }
 }
 
@@ -322,17 +323,17 @@ mod tests {
     /// Returns `(is_broken, is_tested)` for an operation after attempts with these verdicts or
     /// error messages.
     fn after(kind: Kind, results: &[&str]) -> (bool, bool) {
-        let mut order = AdminOp { kind, agent: String::new(), passed: Vec::new(), refused: 0, key: None };
+        let mut operation = AdminOp { kind, agent: String::new(), passed: Vec::new(), refused: 0, key: None };
         for result in results {
-            order.note(&match result.contains(':') {
-                true => Answer { code: 1, value: Value::Null, why: (*result).to_owned() },
+            operation.note(&match result.contains(':') {
+                true => Answer { code: 1, value: Value::Null, error: (*result).to_owned() },
                 false => {
                     let value = json!({ "receipts": [{ "decision_id": "2.1.7", "verdict": result }] });
-                    Answer { code: 0, value, why: String::new() }
+                    Answer { code: 0, value, error: String::new() }
                 }
             });
         }
-        (order.is_broken(), order.is_tested())
+        (operation.is_broken(), operation.is_tested())
     }
 
     #[test]
