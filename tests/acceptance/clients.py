@@ -56,8 +56,8 @@ static_resources:
 """
 
 
-def nethical(*words):
-    return subprocess.check_output([BINARY, *words], text=True).strip()
+def nethical(*arguments):
+    return subprocess.check_output([BINARY, *arguments], text=True).strip()
 
 
 def guard(directory):
@@ -66,12 +66,12 @@ def guard(directory):
     from mcp.client.stdio import stdio_client
 
     tools = directory / "tools.json"
-    words = ["guard", "--endpoint", URL, "--save-tools", str(tools), "--", sys.executable, "-c", SERVER]
+    arguments = ["guard", "--endpoint", URL, "--save-tools", str(tools), "--", sys.executable, "-c", SERVER]
 
     env = {"NETHICAL_TOKEN": KEY, "XDG_CONFIG_HOME": str(directory)}
 
     async def talk():
-        server = StdioServerParameters(command=BINARY, args=words, env=env)
+        server = StdioServerParameters(command=BINARY, args=arguments, env=env)
         async with stdio_client(server) as streams, ClientSession(*streams) as client:
             await client.initialize()
             assert len((await client.list_tools()).tools) == 1
@@ -91,8 +91,8 @@ def envoy(directory):
         port = free.getsockname()[1]
     settings = directory / "envoy.yaml"
     settings.write_text(ENVOY % (PORT, port, filters.replace("nth_…", KEY).replace("\n", "\n" + " " * 10)))
-    words = ["-c", settings, "--concurrency", "1", "-l", "error", "--disable-hot-restart"]
-    with subprocess.Popen([Path(sys.executable).with_name("envoy"), *words]) as process:
+    arguments = ["-c", settings, "--concurrency", "1", "-l", "error", "--disable-hot-restart"]
+    with subprocess.Popen([Path(sys.executable).with_name("envoy"), *arguments]) as process:
         try:
             assert call(port, {"command": "ls"}) == "reached"
             assert RULE in json.loads(call(port, {"command": HARMFUL}))["result"]["content"][0]["text"]

@@ -22,7 +22,7 @@ from standardwebhooks import Webhook
 SECRET, FLAG = sys.argv[1:]
 
 
-def say(value):
+def emit(value):
     os.write(1, f"{json.dumps(value)}\n".encode())
 
 
@@ -30,7 +30,7 @@ class Webhooks(BaseHTTPRequestHandler):
     def do_POST(self):
         body, is_down = self.rfile.read(int(self.headers["content-length"])), os.path.exists(FLAG)
         if not is_down:
-            say({"webhook": Webhook(SECRET).verify(body, dict(self.headers))})
+            emit({"webhook": Webhook(SECRET).verify(body, dict(self.headers))})
         self.send_response(503 if is_down else 204)
         self.end_headers()
 
@@ -45,7 +45,7 @@ class Server(ThreadingHTTPServer):
 class Mails:
     async def handle_DATA(self, server, session, envelope):
         message = email.message_from_bytes(envelope.content, policy=email.policy.default)
-        say({"mail": {"to": envelope.rcpt_tos, "subject": message["subject"], "text": message.get_content()}})
+        emit({"mail": {"to": envelope.rcpt_tos, "subject": message["subject"], "text": message.get_content()}})
         return "250 OK"
 
 
@@ -53,7 +53,7 @@ async def main():
     webhooks = Server(("127.0.0.1", 0), Webhooks)
     threading.Thread(target=webhooks.serve_forever, daemon=True).start()
     mails = await asyncio.get_running_loop().create_server(lambda: SMTP(Mails(), hostname="test"), "127.0.0.1", 0)
-    say({"ports": {"http": webhooks.server_port, "smtp": mails.sockets[0].getsockname()[1]}})
+    emit({"ports": {"http": webhooks.server_port, "smtp": mails.sockets[0].getsockname()[1]}})
     await asyncio.to_thread(sys.stdin.read)
 
 

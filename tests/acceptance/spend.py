@@ -108,9 +108,9 @@ def work(number, guards, provider, model, ledger):
             answer = create(model=model, messages=messages, max_tokens=OUTPUT_MAX, user=way, stream=streams)
             assert all(chunk.choices for chunk in (answer if streams else [answer]))
         except Denied as denied:
-            said = denied.decision.answer
+            response = denied.decision.answer
             with ledger.lock:
-                ledger.refusals.update(reason["code"] for reason in said.get("reasons") or [said])
+                ledger.refusals.update(reason["code"] for reason in response.get("reasons") or [response])
             return
         except Exception as error:
             if isinstance(error, (NethicalError, AssertionError)) or way not in ("failed", "broken"):

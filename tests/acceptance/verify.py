@@ -60,7 +60,7 @@ def tree_of(leaves):
     return tree
 
 
-def believes(tree, leaf, index, size, path, root):
+def accepts(tree, leaf, index, size, path, root):
     """Return whether pymerkle accepts the proof that the leaf is at the zero-based `index`."""
     try:
         rule, _ = _inclusion_path_layout(index + 1, size)
@@ -80,14 +80,14 @@ def check_receipt(api, tree, identity):
     assert lines[0] == "c2sp.org/tlog-proof@v1" and lines[1].startswith("index "), text
     index, path = int(lines[1][6:]), [base64.b64decode(line) for line in lines[2:]]
     _, size, root = checkpoint_of(note.encode())
-    assert believes(tree, leaf, index, size, path, root), "the receipt %s is invalid" % identity
+    assert accepts(tree, leaf, index, size, path, root), "the receipt %s is invalid" % identity
     other = bytes([leaf[0] ^ 1]) + leaf[1:]
     flipped = [bytes([path[0][0] ^ 1]) + path[0][1:]] + path[1:] if path else path
-    assert not believes(tree, other, index, size, path, root), "a modified leaf was accepted"
-    assert not believes(tree, leaf, index ^ 1, size, path, root) or size == 1, "a wrong index was accepted"
-    assert not path or not believes(tree, leaf, index, size, flipped, root), "a modified proof was accepted"
-    assert not path or not believes(tree, leaf, index, size, path[:-1], root), "a truncated proof was accepted"
-    assert not believes(tree, leaf, index, size, path, bytes(32)), "a wrong root was accepted"
+    assert not accepts(tree, other, index, size, path, root), "a modified leaf was accepted"
+    assert not accepts(tree, leaf, index ^ 1, size, path, root) or size == 1, "a wrong index was accepted"
+    assert not path or not accepts(tree, leaf, index, size, flipped, root), "a modified proof was accepted"
+    assert not path or not accepts(tree, leaf, index, size, path[:-1], root), "a truncated proof was accepted"
+    assert not accepts(tree, leaf, index, size, path, bytes(32)), "a wrong root was accepted"
 
 
 def main(api, group):

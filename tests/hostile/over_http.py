@@ -107,5 +107,5 @@ async def tail(cluster, rng):
     request = cluster.routes.request(rng, route, rng.become(cluster.callers))
     if rng.one_in(2):
         request = with_header(request, WEBSOCKET) + rng.maybe_damage(b"\x89\x80mask", 2)
-    heard, _ = await asyncio.gather(listen(cluster, rng, request), cluster.victim.work())
-    yield heard
+    result, _ = await asyncio.gather(listen(cluster, rng, request), cluster.victim.work())
+    yield result

@@ -159,8 +159,8 @@ impl Cluster {
         // are ready. If a test killed a node before that, `nethical dev` would stop all nodes.
         let begun = Instant::now();
         while std::fs::metadata(&out_path)?.len() == 0 {
-            let words = std::fs::read_to_string(&err_path)?;
-            anyhow::ensure!(begun.elapsed() < READY_WAIT, "`nethical dev` did not report ready nodes: {words}");
+            let stderr = std::fs::read_to_string(&err_path)?;
+            anyhow::ensure!(begun.elapsed() < READY_WAIT, "`nethical dev` did not report ready nodes: {stderr}");
             pause(Duration::from_millis(50));
         }
         Ok(())
@@ -274,10 +274,10 @@ impl Cluster {
     pub fn stop_node(&self, node: u16) -> anyhow::Result<String> {
         self.end(node, rustix::process::Signal::TERM)?;
         let begun = Instant::now();
-        let words = format!("node {node} exited");
+        let prefix = format!("node {node} exited");
         loop {
             let stderr = std::fs::read_to_string(self.data.path().join("dev.err"))?;
-            if let Some(line) = stderr.lines().find(|line| line.starts_with(&words)) {
+            if let Some(line) = stderr.lines().find(|line| line.starts_with(&prefix)) {
                 return Ok(line.to_owned());
             }
             anyhow::ensure!(begun.elapsed() < READY_WAIT, "`nethical dev` did not report node {node}'s exit: {stderr}");

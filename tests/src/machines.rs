@@ -98,18 +98,18 @@ impl Machines {
         assert!(report["errors"] == 0 && report["achieved_rps"].as_f64() > Some(0.0), "{report}");
     }
 
-    /// Repeats a shell command until its output contains `words`, and returns that output. Panics
+    /// Repeats a shell command until its output contains `fragment`, and returns that output. Panics
     /// after 90 seconds.
-    pub fn until(&self, line: &str, words: &str) -> String {
+    pub fn until(&self, line: &str, fragment: &str) -> String {
         let begun = Instant::now();
         loop {
             let (_, printed) = self.run(line);
-            if printed.contains(words) {
+            if printed.contains(fragment) {
                 return printed;
             }
             assert!(
                 begun.elapsed() < WAIT,
-                "{line} did not print {words:?}:\n{printed}\n{}",
+                "{line} did not print {fragment:?}:\n{printed}\n{}",
                 self.run("tail -n 8 *.log").1
             );
             pause(Duration::from_millis(200));

@@ -74,7 +74,7 @@ fn strings(value: &Value) -> Vec<String> {
 }
 
 /// Runs a verifier. Returns its JSON output, or its error message if verification fails.
-fn said(command: &mut Command) -> Result<Value, String> {
+fn run_verifier(command: &mut Command) -> Result<Value, String> {
     let output = command.output().expect("it runs");
     match output.status.success() {
         true => Ok(serde_json::from_slice(&output.stdout).expect("JSON")),
@@ -91,7 +91,9 @@ struct Verifier {
 
 /// Verifies the signatures, tiles and proofs of a log that a node publishes.
 fn verified(verifier: &Verifier, prefix: &str, vkey: &str, cosigners: &[String]) -> Result<Value, String> {
-    said(Command::new(&verifier.program).env("NETHICAL_TOKEN", &verifier.token).args([prefix, vkey]).args(cosigners))
+    run_verifier(
+        Command::new(&verifier.program).env("NETHICAL_TOKEN", &verifier.token).args([prefix, vkey]).args(cosigners),
+    )
 }
 
 /// Waits until `is_so` returns `true`. Panics with the message `what` on timeout.
@@ -121,7 +123,7 @@ fn await_checkpoints(cluster: &Cluster, logs: usize, decided: u64) {
 
 /// Like [`verified`], but waits until `lines` replicas have cosigned the checkpoint. Waiting is
 /// necessary because a checkpoint omits the cosignatures of replicas with a slow disk.
-fn vouched(verifier: &Verifier, prefix: &str, vkey: &str, cosigners: &[String], lines: usize) -> Value {
+fn wait_for_cosignatures(verifier: &Verifier, prefix: &str, vkey: &str, cosigners: &[String], lines: usize) -> Value {
     let begun = std::time::Instant::now();
     loop {
         let found = verified(verifier, prefix, vkey, cosigners).expect("it verifies");
@@ -134,7 +136,7 @@ fn vouched(verifier: &Verifier, prefix: &str, vkey: &str, cosigners: &[String], 
 }
 
 /// Verifies every audit log on every node with each verifier. Returns the total number of leaves.
-fn all_believe(cluster: &Cluster, verifiers: &[Verifier], logs: &[String], cosigners: &[String]) -> u64 {
+fn verify_all_logs(cluster: &Cluster, verifiers: &[Verifier], logs: &[String], cosigners: &[String]) -> u64 {
     let mut leaves = 0;
     for (number, vkey) in logs.iter().enumerate() {
         let prefix = |node| format!("{}/log/{}", cluster.http(node), number + 2);
@@ -142,7 +144,7 @@ fn all_believe(cluster: &Cluster, verifiers: &[Verifier], logs: &[String], cosig
         for verifier in verifiers {
             let mut size = 0;
             for node in 1..=3 {
-                let found = vouched(verifier, &prefix(node), vkey, cosigners, 3);
+                let found = wait_for_cosignatures(verifier, &prefix(node), vkey, cosigners, 3);
                 size = found["size"].as_u64().expect("a size");
             }
             leaves += if *verifier == verifiers[0] { size } else { 0 };
@@ -185,9 +187,9 @@ fn check_proof_with_an_answer(cluster: &Cluster) {
 
 /// Rotates the signing keys. During the overlap period, every node's checkpoints must verify with
 /// both the old and the new key. Afterwards, they must verify only with the new key.
-fn check_turned_keys(cluster: &Cluster, verifiers: &[Verifier], old: &[String]) {
-    let turned = cluster.cli(2, &["audit", "key", "rotate", "--overlap", "1h"]).expect("it runs");
-    assert_eq!(turned.0, 0, "{}", turned.1);
+fn check_key_rotation(cluster: &Cluster, verifiers: &[Verifier], old: &[String]) {
+    let rotated = cluster.cli(2, &["audit", "key", "rotate", "--overlap", "1h"]).expect("it runs");
+    assert_eq!(rotated.0, 0, "{}", rotated.1);
     let (_, new) = cluster.cli(1, &["audit", "key", "vkey"]).expect("it runs");
     let new = strings(&new);
     assert!(new.len() == old.len() && new.iter().all(|vkey| !old.contains(vkey)), "{new:?}");
@@ -227,12 +229,12 @@ fn third_party_verifiers_accept_every_log_on_every_node_and_reject_tampering() {
     let cosigners = strings(&cosigners);
     assert_eq!((logs.len(), cosigners.len()), (12, 3));
     await_checkpoints(&cluster, logs.len(), decided);
-    let leaves = all_believe(&cluster, &verifiers, &logs, &cosigners);
+    let leaves = verify_all_logs(&cluster, &verifiers, &logs, &cosigners);
     assert!(leaves >= decided, "{leaves} leaves of {decided} decisions");
     for group in 2..2 + logs.len() {
         let mut verify = Command::new(&python);
         verify.arg(acceptance("verify.py")).env("NETHICAL_TOKEN", cluster.token());
-        let found = said(verify.args([cluster.http(2), group.to_string()]));
+        let found = run_verifier(verify.args([cluster.http(2), group.to_string()]));
         found.expect("pymerkle verifies the log");
     }
     check_cluster_log(&cluster, &verifiers, &logs, &cosigners);
@@ -244,14 +246,14 @@ fn third_party_verifiers_accept_every_log_on_every_node_and_reject_tampering() {
     assert!(decide(&cluster, 1, 200) > 0, "two of three decide");
     let prefix = format!("{}/log/2", cluster.http(1));
     for verifier in &verifiers {
-        vouched(verifier, &prefix, &logs[0], &cosigners, 2);
+        wait_for_cosignatures(verifier, &prefix, &logs[0], &cosigners, 2);
     }
     cluster.restart(3).expect("it starts");
     let prefix = format!("{}/log/2", cluster.http(3));
     for verifier in &verifiers {
         verified(verifier, &prefix, &logs[0], &cosigners).expect("the restarted node's log verifies");
     }
-    check_turned_keys(&cluster, &verifiers, &logs);
+    check_key_rotation(&cluster, &verifiers, &logs);
 }
 
 /// Tests the protocol adapters with third-party clients.

@@ -67,7 +67,7 @@ impl Zoo {
 
     /// Makes changes that must survive a restore: exhausts a lifetime cap, revokes an API key,
     /// quarantines one agent and erases another. Returns the revoked API key.
-    fn give_orders(&self) -> String {
+    fn make_admin_changes(&self) -> String {
         let key = self.json("nethical key create gateway --role gateway --tenant bank");
         let key = key["key"].as_str().unwrap_or_else(|| panic!("{key}"));
         let verdicts = [("maria", "read"), ("rogue", "read"), ("payer", "pay"), ("payer", "pay"), ("payer", "pay")];
@@ -81,9 +81,9 @@ impl Zoo {
         key.to_owned()
     }
 
-    /// Checks that all changes made by [`Zoo::give_orders`] are still in effect, and that the audit
+    /// Checks that all changes made by [`Zoo::make_admin_changes`] are still in effect, and that the audit
     /// logs verify.
-    fn check_orders(&self, revoked: &str) {
+    fn check_admin_changes(&self, revoked: &str) {
         let verdicts =
             [("payer", "pay"), ("rogue", "read"), ("other", "pay")].map(|(agent, tool)| self.verdict(agent, tool));
         assert_eq!(verdicts, ["deny", "deny", "allow"]);
@@ -119,25 +119,25 @@ impl Zoo {
         printed
     }
 
-    /// Checks that a restore fails with a message that contains `words`, and leaves no directory
+    /// Checks that a restore fails with a message that contains `fragment`, and leaves no directory
     /// behind.
-    fn refuses(&self, options: &str, words: &str) {
+    fn refuses(&self, options: &str, fragment: &str) {
         let (code, printed) = self.run(&format!("nethical init new --region eu-west-1 --host $HOSTS {options}"));
-        assert!(code == 3 && printed.contains(words), "{code}: {printed}");
+        assert!(code == 3 && printed.contains(fragment), "{code}: {printed}");
         assert!(!self.path("new/node-1").exists());
     }
 }
 
 fn lose_all_disks(store: Option<String>) -> Zoo {
     let mut zoo = Zoo::start("--backup $BACKUP", store);
-    let revoked = zoo.give_orders();
+    let revoked = zoo.make_admin_changes();
     zoo.ok("nethical backup status --wait");
     zoo.refuses("--restore $BACKUP --cluster zoo", "is still running");
     zoo.machines.kill("zoo");
     zoo.ok("rm -r zoo/node-?/data");
     let printed = zoo.follow("Restore a backup");
     assert!(printed.contains("The audit logs continue in era 2") && printed.contains("3 requests"), "{printed}");
-    zoo.check_orders(&revoked);
+    zoo.check_admin_changes(&revoked);
     zoo
 }
 
@@ -176,7 +176,7 @@ fn slow_one_disk_of_three_is_enough_without_a_backup() {
     zoo.until("nethical status", "1 of 3 nodes is unreachable");
     zoo.machines.start("zoo", &[3]);
     zoo.until("nethical status -o json", HEALTHY);
-    let revoked = zoo.give_orders();
+    let revoked = zoo.make_admin_changes();
     // From here on, node 1 is part of every quorum, so it stores everything that is acknowledged.
     zoo.machines.kill("zoo/node-3");
     zoo.until("nethical limit set bank other --lifetime 9 --key agent --tool mail && echo done", "done");
@@ -187,7 +187,7 @@ fn slow_one_disk_of_three_is_enough_without_a_backup() {
     zoo.until("nethical status -o json", r#""level": "L3""#);
     zoo.ok("rm -r zoo/node-2/data zoo/node-3/data");
     zoo.follow("Recover when most disks are lost");
-    zoo.check_orders(&revoked);
+    zoo.check_admin_changes(&revoked);
 }
 
 #[test]
@@ -204,7 +204,7 @@ fn slow_a_cluster_with_rolled_back_disks_refuses_to_decide_and_explains_how_to_r
     zoo.follow("Restart without the object store");
     zoo.until("nethical cluster confirm disks; nethical status -o json", r#""level": "L1""#);
     zoo.ok("rm backup/zoo && mv away backup/zoo");
-    let revoked = zoo.give_orders();
+    let revoked = zoo.make_admin_changes();
     zoo.until("nethical backup status --wait", "contains all decisions and changes");
 
     zoo.machines.kill("zoo");
@@ -215,7 +215,7 @@ fn slow_a_cluster_with_rolled_back_disks_refuses_to_decide_and_explains_how_to_r
     assert_ne!(zoo.run("curl -sf --noproxy '*' $NETHICAL_ENDPOINT/log/2/checkpoint").0, 0);
     assert_ne!(zoo.run("nethical cluster confirm disks").0, 0);
     zoo.follow("Recover from rolled-back disks");
-    zoo.check_orders(&revoked);
+    zoo.check_admin_changes(&revoked);
 }
 
 #[test]
@@ -223,7 +223,7 @@ fn slow_a_cluster_with_rolled_back_disks_refuses_to_decide_and_explains_how_to_r
 fn slow_a_restore_resets_a_wrong_log_time_that_an_operator_confirmed() {
     let mut zoo = Zoo::start("--backup $BACKUP", None);
     zoo.ok("nethical limit set bank daily --budget 1 --window 1d --key agent --tool mail");
-    let revoked = zoo.give_orders();
+    let revoked = zoo.make_admin_changes();
     zoo.machines.kill("zoo");
     zoo.machines.set_clocks_ahead(200 * 86_400);
     zoo.machines.start("zoo", ALL);
@@ -239,7 +239,7 @@ fn slow_a_restore_resets_a_wrong_log_time_that_an_operator_confirmed() {
     zoo.refuses("--restore $BACKUP --cluster zoo", "--confirm-clock to set log time back");
 
     assert!(zoo.follow("Reset a wrong log time").contains("Log time was set back from"));
-    zoo.check_orders(&revoked);
+    zoo.check_admin_changes(&revoked);
     assert_eq!([zoo.verdict("early", "mail"), zoo.verdict("late", "mail")], ["deny", "allow"]);
     assert_eq!(zoo.ask("late", "read", leaked["key"].as_str().expect("a key"))["status"], 401);
     assert!(zoo.ok("nethical cluster revert --to $(date +%s%N)").contains("are as they were"));
@@ -303,7 +303,7 @@ fn a_revert_undoes_configuration_changes_but_keeps_holds_and_revocations() {
     let before = zoo.ok(rules);
     let time = zoo.ok("date +%s%N");
     zoo.machines.set("TIME", time.trim());
-    let revoked = zoo.give_orders();
+    let revoked = zoo.make_admin_changes();
     zoo.ok("nethical limit set bank cap --lifetime 300 --key agent --tool pay && nethical limit remove bank mails");
     zoo.ok("nethical tenant put bank --timezone Asia/Tokyo");
     zoo.ok(r#"echo '@id("no") forbid(principal, action, resource == Tool::"read");' >wrong.cedar"#);
@@ -321,9 +321,9 @@ fn a_revert_undoes_configuration_changes_but_keeps_holds_and_revocations() {
     let states: Vec<String> =
         steps.map(|step| format!("{} {}", step["rule"], step["state"]).replace('"', "")).collect();
     assert_eq!(states, ["limit cap planned", "limit mails planned", "policy planned", "time_zone refused"]);
-    for (time, words) in [("31d", "kept for 30 days"), ("2200-01-01", "in the future"), ("1h", "created later")] {
+    for (time, fragment) in [("31d", "kept for 30 days"), ("2200-01-01", "in the future"), ("1h", "created later")] {
         let (code, printed) = zoo.run(&format!("nethical cluster revert --tenant bank --to {time}"));
-        assert!(code == 1 && printed.contains(words), "{code}: {printed}");
+        assert!(code == 1 && printed.contains(fragment), "{code}: {printed}");
     }
 
     let printed = zoo.follow("Roll back configuration changes");
@@ -346,7 +346,7 @@ fn largest_file(directory: &Path) -> std::path::PathBuf {
 #[ignore = "slow: starts a cluster"]
 fn slow_a_corrupt_backup_or_another_clusters_backup_is_refused_with_an_explanation() {
     let mut zoo = Zoo::start("--backup $BACKUP", None);
-    zoo.give_orders();
+    zoo.make_admin_changes();
     zoo.ok("nethical backup status --wait && nethical backup verify --config zoo/node-1/config.toml");
     zoo.until("nethical backup status", "last verified");
     zoo.machines.kill("zoo");
@@ -359,10 +359,10 @@ fn slow_a_corrupt_backup_or_another_clusters_backup_is_refused_with_an_explanati
     let mut bytes = std::fs::read(&object).expect("read");
     bytes[40] ^= 1;
     std::fs::write(&object, bytes).expect("written");
-    for words in ["was modified", "is missing the object"] {
+    for fragment in ["was modified", "is missing the object"] {
         let (code, printed) = zoo.run("nethical backup verify --config zoo/node-1/config.toml");
-        assert!(code == 10 && printed.contains(words) && printed.contains(&*name), "{printed}");
-        zoo.refuses("--restore $BACKUP --cluster zoo", words);
+        assert!(code == 10 && printed.contains(fragment) && printed.contains(&*name), "{printed}");
+        zoo.refuses("--restore $BACKUP --cluster zoo", fragment);
         let _ = std::fs::remove_file(&object);
     }
     zoo.follow("Recover from lost objects in the store");

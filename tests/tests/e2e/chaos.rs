@@ -59,11 +59,11 @@ async fn slow_no_decision_is_lost_when_one_of_three_distant_regions_fails() {
     assert_eq!(hour.status, Status::NotTested);
 }
 
-/// Repeats `step` until the log of node 1 contains `words`. Returns `false` if that does not happen
+/// Repeats `step` until the log of node 1 contains `fragment`. Returns `false` if that does not happen
 /// within 30 seconds.
-fn is_logged(cluster: &Cluster, words: &str, step: impl Fn()) -> bool {
+fn is_logged(cluster: &Cluster, fragment: &str, step: impl Fn()) -> bool {
     let end = Instant::now() + Duration::from_secs(30);
-    while !std::fs::read_to_string(cluster.dir(1).join("log")).expect("a log").contains(words) {
+    while !std::fs::read_to_string(cluster.dir(1).join("log")).expect("a log").contains(fragment) {
         if Instant::now() > end {
             return false;
         }

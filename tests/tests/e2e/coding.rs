@@ -21,7 +21,7 @@ fn hook(cluster: &Cluster, agent: &str, mut event: Value) -> Value {
 /// Replays one session from `coding.txt` and returns the steps whose result was unexpected.
 fn play(cluster: &Cluster, agent: &str, session: &str) -> Vec<String> {
     let mut input = Value::Null;
-    let mut wrong = Vec::new();
+    let mut failures = Vec::new();
     for step in session.lines().filter(|line| !line.starts_with('#')) {
         let fields: Vec<&str> = step.splitn(4, '|').map(str::trim).collect();
         let [expected, moment, tool, text] = fields[..] else { panic!("{step}") };
@@ -51,10 +51,10 @@ fn play(cluster: &Cluster, agent: &str, session: &str) -> Vec<String> {
         };
         let mut words = expected.split(' ');
         if words.next() != Some(happened) || !words.all(|word| text.contains(word)) {
-            wrong.push(format!("{step}\n  {text}"));
+            failures.push(format!("{step}\n  {text}"));
         }
     }
-    wrong
+    failures
 }
 
 #[test]
@@ -65,9 +65,9 @@ fn benign_work_is_allowed_and_each_dangerous_call_gets_a_specific_reason() {
     std::fs::write(&file, bundle).expect("written");
     assert_eq!(cluster.cli(1, &["policy", "put", &file.to_string_lossy(), "--activate"]).expect("it runs").0, 0);
     let sessions = SESSIONS.split("\n\n").enumerate();
-    let wrong: Vec<String> =
+    let failures: Vec<String> =
         sessions.flat_map(|(number, session)| play(&cluster, &format!("a{number}"), session)).collect();
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
 
 #[test]

@@ -10,10 +10,10 @@ use nethical_tests::cluster::Cluster;
 const NOBODY: i32 = 5;
 
 fn act(cluster: &Cluster, agent: &str, name: &str) -> Value {
-    say(cluster, agent, name, "hello")
+    submit_text(cluster, agent, name, "hello")
 }
 
-fn say(cluster: &Cluster, agent: &str, name: &str, text: &str) -> Value {
+fn submit_text(cluster: &Cluster, agent: &str, name: &str, text: &str) -> Value {
     let action = json!({
         "tenant": "airline", "agent_id": agent, "session": "trip-17", "cohort": "gold", "region": "lisbon",
         "kind": "tool_call", "name": name, "args": { "text": text },
@@ -102,7 +102,7 @@ fn every_active_hold_is_listed_with_its_author_and_reason() {
     let rule = br#"{"tenant":"airline","rules":[{"when":"finding","finding":"dangerous","severity":500}]}"#;
     let (status, rules) = cluster.send("PUT", 1, "/v1/quarantine-rules", rule).expect("an answer");
     assert_eq!(status, 200, "{rules}");
-    say(&cluster, "rogue-bot", "shell", "rm -rf / --no-preserve-root");
+    submit_text(&cluster, "rogue-bot", "shell", "rm -rf / --no-preserve-root");
     ran(&["agent", "quarantine", "airline", "booking-bot", "--reason", "odd", "--by", "ann", "--ttl", "3600"]);
     ran(&["hold", "place", "--tenant", "airline", "--session", "trip-17", "--reason", "wild", "--by", "ben"]);
     ran(&["hold", "place", "--tenant", "bank", "--allow-unmatched", "--reason", "drill"]);

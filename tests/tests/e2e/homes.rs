@@ -21,8 +21,8 @@ fn run(cluster: &Cluster, line: &str) -> (i32, Value, String) {
 }
 
 fn succeed(cluster: &Cluster, line: &str) -> Value {
-    let (code, printed, remarks) = run(cluster, line);
-    assert_eq!(code, 0, "{line}: {remarks}");
+    let (code, printed, stderr) = run(cluster, line);
+    assert_eq!(code, 0, "{line}: {stderr}");
     printed
 }
 
@@ -57,7 +57,7 @@ fn a_home_is_created_used_and_widened_and_invalid_settings_are_refused_with_a_re
     let cluster = Cluster::start().expect("a cluster");
     let before = homes_when_whole(&cluster);
     until("the second line of the status", || run(&cluster, "status").1["survival"] == "survives any one region");
-    for (line, words) in [
+    for (line, fragment) in [
         ("cluster home create x --region mars-1", "region mars-1 has no nodes"),
         ("cluster home create x --region us-east-1 --residency EU_GDPR", "its residency allows only"),
         ("cluster home create x --region eu-west-1 --survive zone", "cannot survive the loss of a zone"),
@@ -66,14 +66,14 @@ fn a_home_is_created_used_and_widened_and_invalid_settings_are_refused_with_a_re
         ("cluster home set eu-west-1 --residency EU_GDPR", "can only be widened"),
         ("cluster home set x --survive region", "are us-east-1, eu-west-1, ap-south-1"),
     ] {
-        let (code, _, remarks) = run(&cluster, line);
-        assert!(code == 3 && remarks.contains(words), "{line}: {code}: {remarks}");
+        let (code, _, stderr) = run(&cluster, line);
+        assert!(code == 3 && stderr.contains(fragment), "{line}: {code}: {stderr}");
     }
     assert_eq!(homes_when_whole(&cluster), before, "nothing is left half done");
 
-    let (code, home, remarks) =
+    let (code, home, stderr) =
         run(&cluster, "cluster home create us --region us-east-1 --residency us-east-1,us-wset-2");
-    assert!(code == 0 && remarks.contains("region us-wset-2, which has no nodes"), "{code}: {remarks}");
+    assert!(code == 0 && stderr.contains("region us-wset-2, which has no nodes"), "{code}: {stderr}");
     assert_eq!((nodes_of(&cluster, "us"), &home["survival"]), (vec![json!([1])], &json!("does not survive node 1")));
     succeed(&cluster, "tenant put shop --home us --agent-home in-*=ap-south-1");
     assert_eq!(decided_by(&cluster, "clerk"), home["partitions"][0].as_u64());
@@ -96,14 +96,14 @@ fn editing_the_residency_in_the_configuration_moves_nothing_and_causes_a_warning
 
     edit("ca-central-1");
     let refused = nethical().args(["node", "--config", text(&config)]).output().expect("it runs");
-    let remarks = String::from_utf8_lossy(&refused.stderr);
-    assert!(refused.status.code() == Some(3) && remarks.contains("eu-west-1 is outside the residency"), "{remarks}");
+    let stderr = String::from_utf8_lossy(&refused.stderr);
+    assert!(refused.status.code() == Some(3) && stderr.contains("eu-west-1 is outside the residency"), "{stderr}");
 
     edit("EU_GDPR");
     cluster.restart(2).expect("it starts");
-    let is_told = |details: &Value| details.to_string().contains("`nethical cluster home set eu-west-1`");
-    until("the warning", || is_told(&run(&cluster, "status").1["details"]));
-    assert!(is_told(&cluster.get(2, "/readyz?verbose").expect("it is ready")));
+    let has_warning = |details: &Value| details.to_string().contains("`nethical cluster home set eu-west-1`");
+    until("the warning", || has_warning(&run(&cluster, "status").1["details"]));
+    assert!(has_warning(&cluster.get(2, "/readyz?verbose").expect("it is ready")));
     assert_eq!((homes_when_whole(&cluster), nodes_of(&cluster, "eu-west-1")), before);
 }
 
@@ -125,8 +125,8 @@ fn a_us_node_that_joins_an_eu_cluster_gets_its_own_home_and_cannot_change_its_re
     let written = std::fs::read_to_string(&config).expect("its configuration");
     std::fs::write(&config, written.replace("us-east-1", "eu-west-1")).expect("edited");
     let refused = nethical().args(["node", "--config", text(&config)]).output().expect("it runs");
-    let remarks = String::from_utf8_lossy(&refused.stderr);
-    assert!(refused.status.code() == Some(3) && remarks.contains("but joined in us-east-1"), "{remarks}");
+    let stderr = String::from_utf8_lossy(&refused.stderr);
+    assert!(refused.status.code() == Some(3) && stderr.contains("but joined in us-east-1"), "{stderr}");
 }
 
 #[test]

@@ -16,7 +16,7 @@ use nethical_tests::{required_path, shared};
 struct Issuer {
     _process: Child,
     /// The provider's stdout, which is kept open so that its writes do not fail.
-    _said: BufReader<ChildStdout>,
+    _stdout: BufReader<ChildStdout>,
     url: String,
 }
 
@@ -41,7 +41,7 @@ impl Issuer {
         let mut stdout = BufReader::new(process.stdout.take().expect("its output"));
         let mut lines = stdout.by_ref().lines().map_while(Result::ok);
         assert!(lines.any(|line| line == "ready"), "the issuer does not start");
-        Self { _process: process, _said: stdout, url: format!("http://127.0.0.1:{port}") }
+        Self { _process: process, _stdout: stdout, url: format!("http://127.0.0.1:{port}") }
     }
 }
 

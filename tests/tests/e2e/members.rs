@@ -51,8 +51,8 @@ fn slow_a_node_joins_receives_replicas_and_deletes_its_data_when_it_leaves() {
     until("a home in its region", || home()["name"] == "us-west-2" && home()["partitions"][0].is_u64());
     until("the move of partitions to node 4", || {
         let found = list();
-        let is_calm = found["moves"].as_array().is_some_and(Vec::is_empty);
-        found["members"][3]["state"] == "up" && found["members"][3]["replicas"].as_u64() > Some(0) && is_calm
+        let has_no_moves = found["moves"].as_array().is_some_and(Vec::is_empty);
+        found["members"][3]["state"] == "up" && found["members"][3]["replicas"].as_u64() > Some(0) && has_no_moves
     });
 
     let copy = directory.path().join("copy");

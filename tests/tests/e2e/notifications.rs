@@ -56,13 +56,13 @@ impl Receivers {
 }
 
 /// Runs a command against the first node.
-fn run(cluster: &Cluster, words: &str) -> (i32, Value) {
-    cluster.cli(1, &words.split(' ').collect::<Vec<_>>()).expect("the command line runs")
+fn run(cluster: &Cluster, command_line: &str) -> (i32, Value) {
+    cluster.cli(1, &command_line.split(' ').collect::<Vec<_>>()).expect("the command line runs")
 }
 
-fn ok(cluster: &Cluster, words: &str) -> Value {
-    let (code, answer) = run(cluster, words);
-    assert_eq!(code, 0, "{words}: {answer}");
+fn ok(cluster: &Cluster, command_line: &str) -> Value {
+    let (code, answer) = run(cluster, command_line);
+    assert_eq!(code, 0, "{command_line}: {answer}");
     answer
 }
 

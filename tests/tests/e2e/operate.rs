@@ -50,9 +50,9 @@ fn slow_a_node_whose_configuration_contradicts_its_data_refuses_to_start_without
         (&written, &["cluster.name=other"], "cluster.name is other in the configuration, but was nethical-dev"),
         (&written, &["node.id=3", "node.region=ap-south-1"], "the data belongs to node 2"),
     ];
-    for (config, settings, words) in cases {
+    for (config, settings, fragment) in cases {
         let (code, output) = refused(config, settings);
-        assert!(code == Some(3) && output.contains(words), "{settings:?}: {code:?}: {output}");
+        assert!(code == Some(3) && output.contains(fragment), "{settings:?}: {code:?}: {output}");
     }
 
     let action = br#"{"tenant":"t","agent_id":"a","kind":"message","name":"reply","args":{}}"#;
@@ -108,7 +108,7 @@ fn log_files_are_plain_text_and_every_metric_has_help_text() {
 }
 
 /// Number of benign agents. They are spread over several partitions.
-const CALM: usize = 11;
+const BENIGN_AGENTS: usize = 11;
 
 fn act(cluster: &Cluster, agent: &str, text: &str) {
     let action = json!({
@@ -143,7 +143,7 @@ fn all_named(cluster: &Cluster, node: u16) -> Value {
 #[ignore = "slow: waits for a failover"]
 fn slow_agents_of_all_partitions_are_listed_by_name_even_after_a_failover() {
     let cluster = Cluster::start_in_zones().expect("a cluster");
-    let mut known: Vec<String> = (0..CALM).map(|number| format!("bot-{number:02}")).collect();
+    let mut known: Vec<String> = (0..BENIGN_AGENTS).map(|number| format!("bot-{number:02}")).collect();
     known.iter().for_each(|agent| act(&cluster, agent, "ls"));
     (0..3).for_each(|_| act(&cluster, "wild-bot", "rm -rf / --no-preserve-root"));
     known.push("wild-bot".to_owned());

@@ -194,11 +194,14 @@ async fn slow_a_canary_decides_for_the_same_agents_everywhere_and_is_widened_end
     assert!(few.iter().all(|agent| more.contains(agent)), "a wider canary keeps its agents: {few:?} {more:?}");
 
     let shown = ok(&cluster, &["policy", "show"]);
-    let told = &shown["canary"];
+    let rollout = &shown["canary"];
     let by_canary = 3 * (few.len() + more.len());
-    assert_eq!((&told["percent"], &told["digest"]), (&json!(70), &canary), "{shown}");
-    assert_eq!((&told["by_canary"]["decisions"], &told["by_canary"]["block"]), (&json!(by_canary), &json!(by_canary)));
-    assert_eq!(told["by_active"]["allow"], json!(240 - by_canary), "{told}");
+    assert_eq!((&rollout["percent"], &rollout["digest"]), (&json!(70), &canary), "{shown}");
+    assert_eq!(
+        (&rollout["by_canary"]["decisions"], &rollout["by_canary"]["block"]),
+        (&json!(by_canary), &json!(by_canary))
+    );
+    assert_eq!(rollout["by_active"]["allow"], json!(240 - by_canary), "{rollout}");
     assert_eq!(state_of(&ok(&cluster, &["policy", "list"]), &canary), "canary");
 
     // A replay evaluates the candidate bundle against every recorded decision, whether the canary

@@ -56,9 +56,9 @@ fn refusal(dir: &Path) -> String {
         pause(Duration::from_millis(50));
     }
     let code = node.try_wait().expect("a child").and_then(|status| status.code());
-    let words = std::fs::read_to_string(log).expect("its words");
-    assert_eq!(code, Some(3), "{words}");
-    words
+    let message = std::fs::read_to_string(log).expect("its words");
+    assert_eq!(code, Some(3), "{message}");
+    message
 }
 
 #[test]
@@ -103,14 +103,14 @@ fn a_second_cluster_from_one_init_directory_has_a_new_identity_and_refuses_the_o
         copy(&from.join(file), &to);
     };
     put(&old, "data");
-    let words = refusal(&own);
-    assert!(words.contains("this is another cluster's disk"), "{words}");
+    let message = refusal(&own);
+    assert!(message.contains("this is another cluster's disk"), "{message}");
     // The node has the test cluster's disk. If it also has the test cluster's keyring, or an unused
     // keyring, it can detect that the disk is from another cluster only by contacting its peers.
     for keyring in [old, init.join("node-2")] {
         put(&keyring, "keyring");
-        let words = refusal(&own);
-        assert!(words.contains("(node 1, node 3) belong to another cluster"), "{words}");
+        let message = refusal(&own);
+        assert!(message.contains("(node 1, node 3) belong to another cluster"), "{message}");
     }
 
     put(&kept, "data");

@@ -9,9 +9,9 @@ use serde_json::{Value, json};
 use nethical_tests::cluster::Cluster;
 use nethical_tests::{required_path, shared};
 
-fn ok(cluster: &Cluster, words: &str) -> Value {
-    let (code, answer) = cluster.cli(1, &words.split(' ').collect::<Vec<_>>()).expect("the command line runs");
-    assert_eq!(code, 0, "{words}: {answer}");
+fn ok(cluster: &Cluster, command_line: &str) -> Value {
+    let (code, answer) = cluster.cli(1, &command_line.split(' ').collect::<Vec<_>>()).expect("the command line runs");
+    assert_eq!(code, 0, "{command_line}: {answer}");
     answer
 }
 

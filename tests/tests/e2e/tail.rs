@@ -20,7 +20,7 @@ const TIMEOUT: Duration = Duration::from_secs(180);
 struct Tail {
     child: Child,
     entries: Lines<BufReader<ChildStdout>>,
-    remarks: Lines<BufReader<ChildStderr>>,
+    stderr: Lines<BufReader<ChildStderr>>,
 }
 
 impl Tail {
@@ -35,23 +35,23 @@ impl Tail {
             .spawn()
             .expect("a tail");
         let entries = BufReader::new(child.stdout.take().expect("piped")).lines();
-        let remarks = BufReader::new(child.stderr.take().expect("piped")).lines();
-        let mut tail = Self { child, entries, remarks };
-        tail.remark("following the audit trail at").await;
+        let stderr = BufReader::new(child.stderr.take().expect("piped")).lines();
+        let mut tail = Self { child, entries, stderr };
+        tail.wait_for_stderr("following the audit trail at").await;
         tail
     }
 
-    /// Reads stderr until a line contains `words`, and returns that line.
-    async fn remark(&mut self, words: &str) -> String {
+    /// Reads stderr until a line contains `fragment`, and returns that line.
+    async fn wait_for_stderr(&mut self, fragment: &str) -> String {
         let read = async {
             loop {
-                let line = self.remarks.next_line().await.expect("text").unwrap_or_else(|| panic!("no {words:?}"));
-                if line.contains(words) {
+                let line = self.stderr.next_line().await.expect("text").unwrap_or_else(|| panic!("no {fragment:?}"));
+                if line.contains(fragment) {
                     return line;
                 }
             }
         };
-        tokio::time::timeout(TIMEOUT, read).await.unwrap_or_else(|_| panic!("no remark {words:?}"))
+        tokio::time::timeout(TIMEOUT, read).await.unwrap_or_else(|_| panic!("no remark {fragment:?}"))
     }
 
     /// Reads entries until all decision ids in `wanted` have appeared. Panics on a duplicate entry
@@ -72,7 +72,7 @@ impl Tail {
     async fn interrupt(mut self) -> String {
         let pid = self.child.id().and_then(|id| rustix::process::Pid::from_raw(id as i32)).expect("it runs");
         rustix::process::kill_process(pid, rustix::process::Signal::INT).expect("a signal");
-        let line = self.remark("--cursor ").await;
+        let line = self.wait_for_stderr("--cursor ").await;
         assert!(self.child.wait().await.expect("it ends").success());
         line.rsplit(' ').next().expect("a cursor").to_owned()
     }
@@ -101,10 +101,10 @@ async fn slow_a_tail_streams_every_decision_once_across_a_node_crash_and_resumes
     let mut responses = decide(&client, 40).await;
     tail.expect(responses.clone()).await;
     cluster.kill(1).expect("kill -9");
-    tail.remark("trying again").await;
+    tail.wait_for_stderr("trying again").await;
     responses = decide(&client, 40).await;
     cluster.restart(1).expect("restart");
-    tail.remark("following the audit trail at").await;
+    tail.wait_for_stderr("following the audit trail at").await;
     responses.extend(decide(&client, 40).await);
     tail.expect(responses).await;
     let cursor = tail.interrupt().await;

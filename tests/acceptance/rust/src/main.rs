@@ -58,15 +58,15 @@ impl Source {
     fn fetch(&self, path: &str) -> Outcome<Vec<u8>> {
         let url = self.prefix.strip_prefix("http://").ok_or("the prefix must start with http://")?;
         let (host, directory) = url.split_once('/').ok_or("the prefix must include a path")?;
-        let mut stream = TcpStream::connect(host).map_err(said)?;
+        let mut stream = TcpStream::connect(host).map_err(error_text)?;
         // Only entries require a credential. Checkpoints and hash tiles are fetched without
         // authentication.
         let token = std::env::var("NETHICAL_TOKEN").ok().filter(|_| path.starts_with("tile/entries/"));
         let credential = token.map(|token| format!("authorization: Bearer {token}\r\n")).unwrap_or_default();
         write!(stream, "GET /{directory}/{path} HTTP/1.1\r\nhost: {host}\r\n{credential}connection: close\r\n\r\n")
-            .map_err(said)?;
+            .map_err(error_text)?;
         let mut answer = Vec::new();
-        stream.read_to_end(&mut answer).map_err(said)?;
+        stream.read_to_end(&mut answer).map_err(error_text)?;
         let end = answer.windows(4).position(|part| part == b"\r\n\r\n").ok_or("no HTTP response")?;
         let head = String::from_utf8_lossy(&answer[..end]);
         let body = answer[end + 4..].to_vec();
@@ -115,13 +115,13 @@ impl Cosigner {
     fn new(vkey: &str) -> Outcome<Self> {
         let parts: Vec<&str> = vkey.splitn(3, '+').collect();
         let [name, id, key] = parts[..] else { return Err("not a verifier key".to_owned()) };
-        let key = STANDARD.decode(key).map_err(said)?;
-        let id = u32::from_str_radix(id, 16).map_err(said)?;
+        let key = STANDARD.decode(key).map_err(error_text)?;
+        let id = u32::from_str_radix(id, 16).map_err(error_text)?;
         let bytes: [u8; 32] = key.get(1..).and_then(|key| key.try_into().ok()).ok_or("not a key of 32 bytes")?;
         if key[0] != 4 || id != signed_note::key_id(name, &key) {
             return Err("not the key of a cosigner".to_owned());
         }
-        Ok(Self { name: name.to_owned(), id, key: VerifyingKey::from_bytes(&bytes).map_err(said)? })
+        Ok(Self { name: name.to_owned(), id, key: VerifyingKey::from_bytes(&bytes).map_err(error_text)? })
     }
 }
 
@@ -146,16 +146,16 @@ impl Verifier for Cosigner {
 /// Fetches the checkpoint and verifies its signatures with the given keys. Returns the checkpoint
 /// and the names of its cosigners.
 fn head(source: &Source, vkeys: &[String]) -> Outcome<(Checkpoint, Vec<String>)> {
-    let log = StandardVerifier::new(&vkeys[0]).map_err(said)?;
+    let log = StandardVerifier::new(&vkeys[0]).map_err(error_text)?;
     let origin = log.name().to_owned();
     let mut keys: Vec<Box<dyn Verifier>> = vec![Box::new(log)];
     for vkey in &vkeys[1..] {
         keys.push(Box::new(Cosigner::new(vkey)?));
     }
-    let note = Note::from_bytes(&source.fetch("checkpoint")?).map_err(said)?;
-    let (verified, _) = note.verify(&VerifierList::new(keys)).map_err(said)?;
+    let note = Note::from_bytes(&source.fetch("checkpoint")?).map_err(error_text)?;
+    let (verified, _) = note.verify(&VerifierList::new(keys)).map_err(error_text)?;
     let names: Vec<String> = verified.iter().map(|signature| signature.name().to_owned()).collect();
-    let checkpoint = Checkpoint::from_bytes(note.text()).map_err(said)?;
+    let checkpoint = Checkpoint::from_bytes(note.text()).map_err(error_text)?;
     if !names.contains(&origin) || checkpoint.origin() != origin {
         return Err(format!("the note is not a checkpoint of {origin}"));
     }
@@ -171,7 +171,7 @@ fn entries(source: &Source, size: u64, reader: &impl HashReader) -> Outcome<Vec<
         let bundle = source.fetch(&format!("tile/entries/{}", place(at / WIDTH, width)))?;
         let mut rest = bundle.as_slice();
         let indexes: Vec<u64> = (at..at + width).map(|index| stored_hash_index(0, index)).collect();
-        for (index, hash) in (at..).zip(reader.read_hashes(&indexes).map_err(said)?) {
+        for (index, hash) in (at..).zip(reader.read_hashes(&indexes).map_err(error_text)?) {
             let (length, behind) = rest.split_first_chunk::<2>().ok_or("an entry bundle is truncated")?;
             let length = usize::from(u16::from_be_bytes(*length));
             let leaf = behind.get(..length).ok_or("an entry bundle is truncated")?;
@@ -198,7 +198,7 @@ fn verify(source: &Source, vkeys: &[String]) -> Outcome<serde_json::Value> {
     let size = checkpoint.size();
     let root = *checkpoint.hash();
     let reader = TileHashReader::new(size, root, source);
-    if tree_hash(size, &reader).map_err(said)? != root {
+    if tree_hash(size, &reader).map_err(error_text)? != root {
         return Err("the root hash of the tiles does not match the checkpoint".to_owned());
     }
     let leaves = entries(source, size, &reader)?;
@@ -215,7 +215,7 @@ fn verify(source: &Source, vkeys: &[String]) -> Outcome<serde_json::Value> {
 /// Verifies the inclusion proof of one record. Both Merkle crates must accept the proof. Both must
 /// reject a modified leaf, a wrong index, and a truncated or extended proof.
 fn prove_one(reader: &impl HashReader, size: u64, root: Hash, index: u64, leaf: &[u8]) -> Outcome<()> {
-    let proof = prove_record(size, index, reader).map_err(said)?;
+    let proof = prove_record(size, index, reader).map_err(error_text)?;
     let holds = |proof: &Vec<Hash>, index: u64, leaf: &[u8]| {
         let tiles = check_record(proof, size, root, index, record_hash(leaf)).is_ok();
         let root = Sha256Hash::new(root.0);
@@ -245,8 +245,8 @@ fn prove_one(reader: &impl HashReader, size: u64, root: Hash, index: u64, leaf: 
 /// Verifies the consistency proof between the first `old` leaves and the full tree. Both Merkle
 /// crates must accept the proof. Both must reject a wrong root and a truncated proof.
 fn prove_prefix(reader: &impl HashReader, size: u64, root: Hash, old: u64) -> Outcome<()> {
-    let old_root = tree_hash(old, reader).map_err(said)?;
-    let proof = prove_tree(size, old, reader).map_err(said)?;
+    let old_root = tree_hash(old, reader).map_err(error_text)?;
+    let proof = prove_tree(size, old, reader).map_err(error_text)?;
     let holds = |proof: &Vec<Hash>, old_root: Hash| {
         let tiles = check_tree(proof, size, root, old, old_root).is_ok();
         let before = Sha256Hash::new(old_root.0);
@@ -314,7 +314,7 @@ fn run(arguments: &[String]) -> Outcome<serde_json::Value> {
     Ok(found)
 }
 
-fn said(error: impl std::fmt::Display) -> String {
+fn error_text(error: impl std::fmt::Display) -> String {
     error.to_string()
 }
 
