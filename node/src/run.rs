@@ -199,7 +199,7 @@ async fn serve_in(scope: &Scope, disk: RealDisk, ballast: Ballast, config: &Node
     let mut refusal = handles.membership.refusal.subscribe();
     let clock = handles.env.clock.clone();
     let ended = tokio::select! {
-        Some(words) = nethical_env::timeout(&*clock, TWIN_WAIT, transport.refused_as_duplicate()) => Err(twin(&words)),
+        Some(reason) = nethical_env::timeout(&*clock, TWIN_WAIT, transport.refused_as_duplicate()) => Err(twin(&reason)),
         Some(refusal) = refused_as_foreign(&handles, &transport) => Err(refused(refusal)),
         asked = wait_for_signal() => asked.map(|()| Ended::Stopped),
         refusal = refusal.wait_for(Option::is_some) => match refusal.ok().and_then(|refusal| refusal.clone()) {
@@ -252,9 +252,9 @@ async fn refuse_duplicate_node(config: &NodeConfig, disk: &RealDisk, identity: I
     found.map_or(Ok(()), |address| Err(twin(&format!("node {node} already runs at {address}"))))
 }
 
-fn twin(words: &str) -> anyhow::Error {
+fn twin(reason: &str) -> anyhow::Error {
     let hint = "to add a node, use `nethical node invite` instead of copying a directory or an invitation";
-    stop(Exit::Refused, format!("cannot start the node: {words}; {hint}"))
+    stop(Exit::Refused, format!("cannot start the node: {reason}; {hint}"))
 }
 
 /// Converts a [`Refusal`] to a command error. The exit code is 3 if a restart would not help, for

@@ -384,15 +384,15 @@ mod tests {
 
     #[test]
     fn only_monetary_amounts_may_have_decimals() {
-        let spec = |words: &str| Line::parse_from(["x", "a", "b"].into_iter().chain(words.split(' '))).set.spec();
+        let spec = |flags: &str| Line::parse_from(["x", "a", "b"].into_iter().chain(flags.split(' '))).set.spec();
         let limit = spec("--budget 12.5 --reserve 0.25 --unit USD").expect("a limit");
         assert_eq!(
             (&*limit.unit, limit.kind, limit.reserve),
             ("usd_micros", LimitKind::Budget { cap: 12_500_000, window_s: 86_400 }, 250_000)
         );
         assert_eq!(limit.amount_text(), "12.5 per 1 d");
-        for words in ["--budget 12.5 --unit tokens", "--rate 0.0000001 --unit usd", "--lifetime x"] {
-            assert!(spec(words).is_err(), "{words}");
+        for flags in ["--budget 12.5 --unit tokens", "--rate 0.0000001 --unit usd", "--lifetime x"] {
+            assert!(spec(flags).is_err(), "{flags}");
         }
     }
 
@@ -409,14 +409,14 @@ mod tests {
             Line::try_parse_from(["x", "a", "b", "--lifetime", "1", "--burst", "1"]).is_err(),
             "a burst without a rate"
         );
-        for (words, kind) in [
+        for (flags, kind) in [
             ("--rolling 5 --window 60", LimitKind::Rolling { cap: 5, window_s: 60 }),
             ("--budget 5 --window 60", LimitKind::Budget { cap: 5, window_s: 60 }),
             ("--concurrency 5", LimitKind::Concurrency { cap: 5 }),
             ("--lifetime 5", LimitKind::Lifetime { cap: 5 }),
             ("--budget 5 --window week", LimitKind::Calendar { cap: 5, window: CalendarWindow::Week }),
         ] {
-            let line = ["x", "a", "b", "--mode", "soft"].into_iter().chain(words.split(' '));
+            let line = ["x", "a", "b", "--mode", "soft"].into_iter().chain(flags.split(' '));
             let spec = Line::parse_from(line).set.spec().expect("a limit");
             assert_eq!((spec.kind, spec.mode), (kind, LimitMode::Soft));
         }

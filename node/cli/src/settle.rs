@@ -113,7 +113,7 @@ mod tests {
         assert_eq!(read(&["2.1.42", "--commit", "tokens=3", "money=4"]), Ok((Some(tokens), false)));
         assert_eq!(read(&["2.1.42", "--commit"]), Ok((Some(vec![]), false)));
         assert_eq!(read(&["2.1.42", "--release"]), Ok((None, true)));
-        for wrong in [
+        for invalid in [
             &["2.1.42"][..],
             &["2.1.42", "--commit", "tokens=3", "--release"],
             &["forty-two", "--release"],
@@ -122,7 +122,7 @@ mod tests {
             &["2.1.42", "--commit", "tokens=-1"],
             &["--release"],
         ] {
-            assert!(read(wrong).is_err(), "{wrong:?}");
+            assert!(read(invalid).is_err(), "{invalid:?}");
         }
     }
 }

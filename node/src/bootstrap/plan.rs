@@ -377,14 +377,14 @@ mod tests {
         let dir = tempfile::tempdir().expect("temporary directory");
         let region = Some(SurvivalGoal::Region);
         let zone = Some(SurvivalGoal::Zone);
-        for (plan, words) in [
+        for (plan, fragment) in [
             (Plan { regions: vec!["eu-west-2".into()], ..Plan::sample(&["a"], 1) }, "outside the residency EU_GDPR"),
             (spread("a,b", "", 1), "region b would have no node"),
             (Plan { survive: region, ..spread("a,b", "1,2,3", 6) }, "cannot survive the loss of a region"),
             (Plan { survive: zone, ..spread("a", "1,2", 3) }, "cannot survive the loss of a zone"),
         ] {
-            let error = plan.bootstrap(&dir.path().join("new")).expect_err(words);
-            assert!(exit_code(&error) == Exit::Refused as u8 && error.to_string().contains(words), "{error}");
+            let error = plan.bootstrap(&dir.path().join("new")).expect_err(fragment);
+            assert!(exit_code(&error) == Exit::Refused as u8 && error.to_string().contains(fragment), "{error}");
         }
         assert!(!dir.path().join("new").exists(), "nothing is made");
         assert!(Plan { survive: zone, ..spread("a,b,c", "1,2,3", 9) }.topology().is_ok());

@@ -40,7 +40,7 @@ impl Evidence {
         let Self { decision, leaf, proof, keys } = self;
         let id = decision.decision_id;
         let log = &decision.audit.log;
-        story.say(&format!("All nodes are stopped. An auditor checks the proof for blocked action {id}."))?;
+        story.narrate(&format!("All nodes are stopped. An auditor checks the proof for blocked action {id}."))?;
         let is_same = proof.index == id.leaf_index && hex::encode(leaf_hash(leaf)) == decision.audit.leaf_hash;
         story.check(is_same, "the proof does not match the decision that the agent received")?;
         match proof.verify(leaf, log, &keys.in_force) {
@@ -51,7 +51,7 @@ impl Evidence {
             Err(error) => story.check(false, &format!("the proof is invalid: {error}"))?,
         }
 
-        story.say("An attacker flips one bit in that record.")?;
+        story.narrate("An attacker flips one bit in that record.")?;
         let mut forged = leaf.clone();
         *forged.last_mut().context("the record is empty")? ^= 1;
         match proof.verify(&forged, log, &keys.in_force) {
@@ -63,7 +63,7 @@ impl Evidence {
 
 /// Verifies the audit logs in the data directories of the stopped nodes.
 pub fn verify_files(dir: &Path, story: &mut Story) -> anyhow::Result<()> {
-    story.say("The auditor verifies every audit log from the files on the nodes' disks.")?;
+    story.narrate("The auditor verifies every audit log from the files on the nodes' disks.")?;
     let report = files::verify(dir)?;
     if let Some(bad) = &report.first_bad {
         let place = format!("partition {}, leaf {}: {} ({})", bad.group, bad.leaf_index, bad.reason, bad.segment);

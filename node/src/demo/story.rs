@@ -70,7 +70,7 @@ impl Story {
     }
 
     /// Prints a paragraph of narration.
-    pub fn say(&mut self, text: &str) -> anyhow::Result<()> {
+    pub fn narrate(&mut self, text: &str) -> anyhow::Result<()> {
         if self.format == Format::Table {
             output::print_line("")?;
         }

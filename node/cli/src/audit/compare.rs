@@ -41,7 +41,7 @@ pub async fn run(journal: &Path, endpoint: &EndpointArgs, format: Format) -> any
     own.retain(|record| sent.contains(record.request_id.as_str()));
     let known: BTreeSet<&str> = acknowledged.iter().map(|record| record.request_id.as_str()).collect();
     let unacknowledged = own.iter().filter(|record| !known.contains(record.request_id.as_str())).count();
-    let violations = recorded::told_decisions_are_recorded_once(&acknowledged, &own);
+    let violations = recorded::acknowledged_decisions_are_recorded_once(&acknowledged, &own);
     let ok = violations.is_empty();
     let allowed = own.iter().filter(|record| record.verdict.is_allowed()).count();
     let sent = sent.len();

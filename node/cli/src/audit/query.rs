@@ -304,7 +304,7 @@ pub fn cells(entry: &EntryView) -> [String; 8] {
         (kind, Some(name)) => format!("{name} ({kind})"),
         (kind, None) => format!("({kind})"),
     };
-    let said = reasons(entry).into_iter().chain(meaning(entry)).chain(changes(entry).map(|(_, text)| text));
+    let notes = reasons(entry).into_iter().chain(meaning(entry)).chain(changes(entry).map(|(_, text)| text));
     row![
         time(entry.at_ns),
         entry.decision_id,
@@ -313,7 +313,7 @@ pub fn cells(entry: &EntryView) -> [String; 8] {
         action,
         or_dash(decision.map(|decision| decision.risk.score)),
         or_dash(decision.map(|decision| decision.verdict.as_str()).or(details.outcome.as_deref())),
-        said.chain(arguments(entry, ARGUMENTS_CHARS_MAX)).join("; ")
+        notes.chain(arguments(entry, ARGUMENTS_CHARS_MAX)).join("; ")
     ]
 }
 

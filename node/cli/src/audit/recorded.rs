@@ -28,7 +28,10 @@ pub struct Attempt {
 
 /// Checks that every decision the client received is in the audit trail exactly once and unchanged,
 /// and that no request id has two decisions.
-pub fn told_decisions_are_recorded_once(answered: &[DecisionRecord], recorded: &[DecisionRecord]) -> Vec<String> {
+pub fn acknowledged_decisions_are_recorded_once(
+    answered: &[DecisionRecord],
+    recorded: &[DecisionRecord],
+) -> Vec<String> {
     let mut by_request: BTreeMap<&str, Vec<&DecisionRecord>> = BTreeMap::new();
     for record in recorded {
         by_request.entry(&record.request_id).or_default().push(record);
@@ -118,14 +121,14 @@ mod tests {
     #[test]
     fn a_correct_history_has_no_violations() {
         let (answered, recorded) = history();
-        assert_eq!(told_decisions_are_recorded_once(&answered, &recorded), Vec::<String>::new());
+        assert_eq!(acknowledged_decisions_are_recorded_once(&answered, &recorded), Vec::<String>::new());
     }
 
     #[test]
     fn sabotage_a_lost_decision_is_found() {
         let (answered, mut recorded) = history();
         recorded.remove(4);
-        assert!(told_decisions_are_recorded_once(&answered, &recorded)[0].contains("r4 was acknowledged"));
+        assert!(acknowledged_decisions_are_recorded_once(&answered, &recorded)[0].contains("r4 was acknowledged"));
     }
 
     #[test]
@@ -133,7 +136,7 @@ mod tests {
         let (answered, mut recorded) = history();
         let again = DecisionRecord { decision_id: "5.1.3".into(), ..recorded[10].clone() };
         recorded.push(again);
-        assert!(told_decisions_are_recorded_once(&answered, &recorded)[0].contains("r10 was executed 2 times"));
+        assert!(acknowledged_decisions_are_recorded_once(&answered, &recorded)[0].contains("r10 was executed 2 times"));
     }
 
     #[test]
@@ -142,7 +145,7 @@ mod tests {
         let doctored = |change: fn(&mut DecisionRecord)| {
             let mut recorded = recorded.clone();
             change(&mut recorded[3]);
-            told_decisions_are_recorded_once(&answered, &recorded)
+            acknowledged_decisions_are_recorded_once(&answered, &recorded)
         };
         assert!(
             doctored(|record| record.verdict = Verdict::Block)[0].contains("allow, but the recorded verdict is block")
@@ -201,7 +204,7 @@ mod tests {
     #[test]
     fn long_lists_are_shortened_and_counted() {
         let (answered, _) = history();
-        let broken = told_decisions_are_recorded_once(&answered, &[]);
+        let broken = acknowledged_decisions_are_recorded_once(&answered, &[]);
         assert_eq!(broken.len(), LINES_MAX + 1);
         assert_eq!(broken[LINES_MAX], "… and 5 more");
     }

@@ -109,8 +109,8 @@ async fn answer(request: Request<Incoming>, state: Arc<WitnessState>, failed: mp
     };
     let body = body.to_bytes();
     let at_s = now_ns() / 1_000_000_000;
-    let judged = tokio::task::spawn_blocking(move || state.add_checkpoint(&body, at_s)).await;
-    match judged {
+    let outcome = tokio::task::spawn_blocking(move || state.add_checkpoint(&body, at_s)).await;
+    match outcome {
         Ok(Ok(line)) => respond(StatusCode::OK, "text/plain; charset=utf-8", line),
         Ok(Err(CosignError::Refused(refusal))) => {
             output::remark(&format!("refused: {refusal}"));

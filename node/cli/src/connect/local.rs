@@ -68,10 +68,10 @@ pub fn is_listening(endpoint: &str) -> bool {
 /// Returns the endpoint to use when the user specifies none. This is the laptop node if it exists
 /// and `nethical dev` is not running. Otherwise it is the `nethical dev` endpoint.
 pub fn default_endpoint() -> &'static str {
-    static TOLD: Once = Once::new();
+    static NOTICE_PRINTED: Once = Once::new();
     match (has_laptop_node(), running_development_cluster()) {
         (true, None) => return LAPTOP_ENDPOINT,
-        (true, Some(_)) => TOLD.call_once(|| {
+        (true, Some(_)) => NOTICE_PRINTED.call_once(|| {
             remark(&format!(
                 "using `nethical dev`; to use the node that `nethical hook install` started, add \
                 --endpoint {LAPTOP_ENDPOINT}"

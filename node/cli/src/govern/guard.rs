@@ -20,9 +20,9 @@ use tokio::sync::{Mutex, mpsc};
 
 use crate::output::{Exit, remark, stop};
 
+mod authorizer;
 mod exchange;
 mod http;
-mod judge;
 mod listing;
 mod message;
 mod pins;
@@ -30,8 +30,8 @@ mod schemas;
 #[cfg(test)]
 mod tests;
 
+use authorizer::Authorizer;
 use exchange::{Exchange, Step};
-use judge::Judge;
 use pins::Pins;
 
 /// Maximum size of a message, in bytes. A larger message cannot be checked, so the guard exits.
@@ -140,11 +140,11 @@ pub fn run(args: GuardArgs) -> anyhow::Result<()> {
 }
 
 async fn guard(args: GuardArgs) -> anyhow::Result<u8> {
-    let judge = Arc::new(Judge::new(&args)?);
+    let authorizer = Arc::new(Authorizer::new(&args)?);
     if let Some(upstream) = args.upstream {
-        return http::serve(judge, args.listen, upstream).await;
+        return http::serve(authorizer, args.listen, upstream).await;
     }
-    let exchange = Exchange::new(&judge);
+    let exchange = Exchange::new(&authorizer);
     let mut server = start(&args.command)?;
     let to_server = server.stdin.take().context("opening the MCP server's standard input")?;
     let from_server = BufReader::new(server.stdout.take().context("opening the MCP server's standard output")?);

@@ -64,8 +64,8 @@ fn a_node_can_be_stopped_once_every_group_has_another_leader() {
 
 #[test]
 fn a_refusal_exits_with_3_and_the_clusters_message() {
-    let words = "without node 3, partition 12 would have 2 of 3 replicas: add a node first";
-    let error = refused(422, &json!({ "code": "invalid-change", "detail": words }).to_string());
-    assert_eq!((exit_code(&error), error.to_string().as_str()), (3, words));
+    let detail = "without node 3, partition 12 would have 2 of 3 replicas: add a node first";
+    let error = refused(422, &json!({ "code": "invalid-change", "detail": detail }).to_string());
+    assert_eq!((exit_code(&error), error.to_string().as_str()), (3, detail));
     assert_eq!(exit_code(&refused(503, r#"{"code":"no-quorum","detail":"alone"}"#)), 10);
 }

@@ -215,12 +215,12 @@ mod tests {
     #[test]
     fn joins_restarts_failures_and_moves_are_reported_once() {
         use MemberState::{Draining, Invited, Up};
-        let calm = seen(&[(1, Up, Some(5)), (2, Up, Some(5))], None);
-        assert!(event_lines(&calm, &calm).is_empty());
+        let steady = seen(&[(1, Up, Some(5)), (2, Up, Some(5))], None);
+        assert!(event_lines(&steady, &steady).is_empty());
         let invited = seen(&[(1, Up, Some(9)), (2, Draining, None), (3, Invited, None)], None);
         let first = ["node 2 is draining: it is handing off leadership and can be stopped soon", "node 3 is invited"];
         assert_eq!(
-            event_lines(&calm, &invited),
+            event_lines(&steady, &invited),
             [&first[..], &["node 1 has restarted", "node 2 is unreachable"]].concat()
         );
         let joined = seen(&[(1, Up, Some(9)), (2, Up, Some(7)), (3, Up, Some(8))], Some(MoveStep::Copy));

@@ -135,7 +135,7 @@ pub fn run(args: &TestArgs, format: Format) -> anyhow::Result<()> {
         )));
     }
     let detectors = Detectors::default();
-    let failures: Vec<Failure> = cases.iter().filter_map(|case| judge(&detectors, &bundle, case)).collect();
+    let failures: Vec<Failure> = cases.iter().filter_map(|case| run_case(&detectors, &bundle, case)).collect();
     let count = cases.len();
     let failed = failures.len();
     let digest = hex::encode(bundle.digest());
@@ -184,8 +184,8 @@ fn read(text: &str, is_toml: bool) -> Result<Vec<PreparedCase>, String> {
 
 fn ready(place: &str, case: Value) -> Result<PreparedCase, String> {
     let case: Case = serde_json::from_value(case).map_err(|error| malformed("", &error).detail)?;
-    let words = "expect must be allow, restrict, escalate, block or terminate";
-    let expect = Verdict::from_word(&case.expect).ok_or_else(|| format!("{words}, not {:?}", case.expect))?;
+    let message = "expect must be allow, restrict, escalate, block or terminate";
+    let expect = Verdict::from_word(&case.expect).ok_or_else(|| format!("{message}, not {:?}", case.expect))?;
     if case.agent.risk > 1_000 {
         return Err(format!("agent.risk must be from 0 to 1000, not {}", case.agent.risk));
     }
@@ -220,7 +220,7 @@ fn action_of(request: &Value) -> Result<Action, String> {
 }
 
 /// Evaluates a test case. Returns `None` if it passed.
-fn judge(detectors: &Detectors, bundle: &Bundle, case: &PreparedCase) -> Option<Failure> {
+fn run_case(detectors: &Detectors, bundle: &Bundle, case: &PreparedCase) -> Option<Failure> {
     let status = case.agent.status;
     let tier = RiskTier::of(case.agent.risk);
     let seen = AgentFacts { status, tier, epoch: 0, time: case.time.unwrap_or_default() };
@@ -248,7 +248,7 @@ mod tests {
     fn failures(text: &str, is_toml: bool) -> Vec<Failure> {
         let bundle = Bundle::parse(default_bundle_text()).expect("the default bundle parses");
         let cases = read(text, is_toml).expect("the cases read");
-        cases.iter().filter_map(|case| judge(&Detectors::default(), &bundle, case)).collect()
+        cases.iter().filter_map(|case| run_case(&Detectors::default(), &bundle, case)).collect()
     }
 
     #[test]
@@ -288,7 +288,7 @@ mod tests {
         let line = |quota: &str| format!(r#"{{"expect":"escalate",{quota}"request":{{"kind":"message","name":"x"}}}}"#);
         let failed = |quota: &str| {
             let cases = read(&line(quota), false).expect("a case");
-            judge(&Detectors::default(), &bundle, &cases[0]).is_some()
+            run_case(&Detectors::default(), &bundle, &cases[0]).is_some()
         };
         assert!(failed("") && failed(r#""quota":{"daily":"low"},"#) && !failed(r#""quota":{"daily":"exhausted"},"#));
         assert!(

@@ -239,9 +239,9 @@ mod tests {
         std::fs::write(&path, text).expect("written");
         let imported = schemas(&path).expect("a description");
         assert_eq!(described("amount", &imported.tools[0].args["amount"]), "amount: number");
-        for wrong in ["a: [", "a: 5", "&a [*a, *a]"] {
-            std::fs::write(&path, wrong).expect("written");
-            assert!(schemas(&path).is_err(), "{wrong}");
+        for invalid in ["a: [", "a: 5", "&a [*a, *a]"] {
+            std::fs::write(&path, invalid).expect("written");
+            assert!(schemas(&path).is_err(), "{invalid}");
         }
     }
 

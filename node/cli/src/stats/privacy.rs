@@ -119,8 +119,8 @@ mod tests {
             assert_eq!(micros(text), Ok(read), "{text}");
             assert_eq!(epsilon(read), expected);
         }
-        for wrong in ["", ".5", "5.", "-1", "0.0000001", "1e3", "0,5", "1.2.3", "9999999"] {
-            assert!(micros(wrong).is_err(), "{wrong}");
+        for invalid in ["", ".5", "5.", "-1", "0.0000001", "1e3", "0,5", "1.2.3", "9999999"] {
+            assert!(micros(invalid).is_err(), "{invalid}");
         }
         assert_eq!(epsilon(0), "0");
     }

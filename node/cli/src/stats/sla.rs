@@ -155,12 +155,12 @@ fn seconds(seconds: u64) -> String {
 /// # Errors
 /// Returns a message for the user if the text is malformed or the targets are invalid.
 pub fn targets(text: &str) -> Result<SlaTargets, String> {
-    let wrong = || "expected PERCENT,P95,P99 such as 99.9,200,500".to_owned();
+    let invalid = || "expected PERCENT,P95,P99 such as 99.9,200,500".to_owned();
     let parts: Vec<&str> = text.split(',').map(str::trim).collect();
-    let [percent, p95, p99] = parts[..] else { return Err(wrong()) };
+    let [percent, p95, p99] = parts[..] else { return Err(invalid()) };
     let availability_ppm =
         fixed_point(percent, 4).ok_or("PERCENT must have at most four decimal places, such as 99.9")?;
-    let number = |text: &str| text.parse::<u32>().map_err(|_| wrong());
+    let number = |text: &str| text.parse::<u32>().map_err(|_| invalid());
     let targets = SlaTargets { availability_ppm, p95_ms: number(p95)?, p99_ms: number(p99)? };
     targets.check().map_err(|problem| problem.detail)?;
     Ok(targets)
@@ -175,10 +175,10 @@ mod tests {
         let read = |text| targets(text).map(|t| (t.availability_ppm, t.p95_ms, t.p99_ms));
         assert_eq!(read("99.95,150,400"), Ok((999_500, 150, 400)));
         assert_eq!(read("99, 1, 1"), Ok((990_000, 1, 1)));
-        for wrong in
+        for invalid in
             ["", "99.9", "100,200,500", "99.99999,1,2", "-1,1,2", "99.9,500,200", "99.9,0,1", ".5,1,2", "9999,1,2"]
         {
-            assert!(read(wrong).is_err(), "{wrong}");
+            assert!(read(invalid).is_err(), "{invalid}");
         }
     }
 

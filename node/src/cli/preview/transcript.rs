@@ -69,14 +69,14 @@ impl Reader {
     }
 
     fn of_claude_code(&mut self, line: &Value) -> Vec<Value> {
-        let is_said = line["type"] == "user" && line["isMeta"] != true && line["isCompactSummary"] != true;
+        let is_user_prompt = line["type"] == "user" && line["isMeta"] != true && line["isCompactSummary"] != true;
         let event = |block: &Value| match block["type"].as_str() {
             Some("tool_use") => Some(self.call(&block["id"], block["name"].as_str()?, block["input"].clone(), None)),
             Some("tool_result") => {
                 let result = line.get("toolUseResult").unwrap_or(&block["content"]);
                 self.result(&block["tool_use_id"], result, block["is_error"] == true)
             }
-            _ if is_said => self.prompt(block),
+            _ if is_user_prompt => self.prompt(block),
             _ => None,
         };
         blocks(&line["message"]["content"]).filter_map(event).collect()

@@ -76,7 +76,7 @@ impl Bans {
 
     /// Records the outcome of a request as good or bad for `address`. `shows_credential` is `true`
     /// if the request included a credential, whether or not it was valid.
-    pub fn judge(&self, address: IpAddr, shows_credential: bool, outcome: Result<(), Code>) {
+    pub fn record_outcome(&self, address: IpAddr, shows_credential: bool, outcome: Result<(), Code>) {
         match outcome {
             Err(Code::Unauthenticated) if shows_credential => self.count(address, BanReason::Credential),
             Err(Code::TooLarge) => self.count(address, BanReason::Size),

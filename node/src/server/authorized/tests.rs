@@ -229,8 +229,8 @@ async fn a_shed_batch_counts_as_failed() {
     let codes: Vec<_> = answers.into_iter().map(|answer| code(answer.result)).collect();
     assert_eq!(codes, [Some(Code::Overloaded); 2]);
     assert_eq!(script.actions(), []);
-    let told: Vec<_> = script.answered_lines().iter().map(|line| (line.decided, line.failed)).collect();
-    assert_eq!(told, [(0, 2)]);
+    let counts: Vec<_> = script.answered_lines().iter().map(|line| (line.decided, line.failed)).collect();
+    assert_eq!(counts, [(0, 2)]);
 }
 
 #[tokio::test]

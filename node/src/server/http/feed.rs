@@ -83,7 +83,7 @@ impl Reader {
                 biased;
                 _ = checks.tick() => self.api.check_still_authorized().err().map(Err),
                 Ok(()) = self.frames.changed() => self.frames.borrow_and_update().clone(),
-                heard = socket.recv() => if matches!(heard, Some(Ok(_))) { None } else { return },
+                received = socket.recv() => if matches!(received, Some(Ok(_))) { None } else { return },
             };
             match frame {
                 Some(Ok(text)) if !send(&mut socket, Message::Text(text.clone())).await => return,

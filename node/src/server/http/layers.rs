@@ -89,7 +89,7 @@ async fn admit(routed: Arc<Routed>, request: Request) -> Response {
     // later would be unreliable, because the client may disconnect early or the request may be
     // refused as `overloaded`.
     if let (Err(problem), false) = (&identified, link.is_banned) {
-        server.admission.bans.judge(address, shows_credential, Err(problem.code));
+        server.admission.bans.record_outcome(address, shows_credential, Err(problem.code));
     }
     if link.is_banned && !identified.as_ref().is_ok_and(|caller| server.admission.is_exempt_from_bans(caller)) {
         if !is_probe {
@@ -123,7 +123,7 @@ async fn admit(routed: Arc<Routed>, request: Request) -> Response {
         if has_coding { with_gzip(admitted, request).await } else { read(admitted, request).await.map(uncompressed) }
     };
     let outcome = api.run(&correlation, work).instrument(span).await;
-    server.admission.bans.judge(address, is_known, outcome.as_ref().map(drop).map_err(|problem| problem.code));
+    server.admission.bans.record_outcome(address, is_known, outcome.as_ref().map(drop).map_err(|problem| problem.code));
     let mut response = outcome.unwrap_or_else(|refusal| {
         metrics::count_problem(refusal.code);
         let reply = adapters::refusal(route, &refusal, &correlation);

@@ -155,7 +155,7 @@ fn identify(server: &QuicServer, client: &Client, frame: &Frame, user: &Mutex<Us
             token or certificate";
         caller = Err(Problem::new(Code::Unauthenticated, detail));
     }
-    admission.bans.judge(address, true, caller.as_ref().map(drop).map_err(|problem| problem.code));
+    admission.bans.record_outcome(address, true, caller.as_ref().map(drop).map_err(|problem| problem.code));
     client.belongs_to(caller.as_ref().unwrap_or(&Caller::public()), admission);
     let caller = Arc::new(caller?);
     *user.lock() = server.user(caller.clone(), &client.connection);

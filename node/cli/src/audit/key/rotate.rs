@@ -74,8 +74,8 @@ pub async fn run(args: RotateArgs, format: Format) -> anyhow::Result<()> {
     super::list(&keys, format)?;
     match open(&keys, args.now) {
         Some(open) if args.wait > 0 => {
-            let words = super::pending(open).unwrap_or_default();
-            Err(stop(Exit::Unhealthy, format!("{words}; check progress: nethical audit key list")))
+            let pending_text = super::pending(open).unwrap_or_default();
+            Err(stop(Exit::Unhealthy, format!("{pending_text}; check progress: nethical audit key list")))
         }
         _ => Ok(()),
     }

@@ -64,11 +64,11 @@ impl RedirectListener {
     /// Requests whose `state` parameter differs from `state` are ignored, because any web page can
     /// send requests to a loopback port.
     pub async fn code(self, state: &str) -> anyhow::Result<String> {
-        let (sender, mut heard) = mpsc::channel::<anyhow::Result<String>>(1);
+        let (sender, mut receiver) = mpsc::channel::<anyhow::Result<String>>(1);
         let state: Arc<str> = Arc::from(state);
         let served = serve(self.listener, CONNECTIONS_MAX, move |request| page(request, state.clone(), sender.clone()));
         let code = tokio::select! {
-            Some(code) = heard.recv() => code,
+            Some(code) = receiver.recv() => code,
             ended = served => return ended,
             () = tokio::time::sleep(TIMEOUT) => bail!("the login timed out after {} minutes", TIMEOUT.as_secs() / 60),
         };

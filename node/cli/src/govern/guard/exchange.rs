@@ -15,7 +15,7 @@ use nethical_client::Action;
 use nethical_client::ruling::Ruling;
 use nethical_client::ruling::result::{CALL_BYTES_MAX, NOT_REPLACED, source_of};
 
-use super::judge::Judge;
+use super::authorizer::Authorizer;
 use super::listing;
 use super::message::{Message, denial, failure, has_only, input_requests, is_error, may_list, refusal, restored, with};
 use crate::output::remark;
@@ -68,13 +68,13 @@ struct Awaited {
 
 /// The state of one connection between a client and a server.
 pub struct Exchange {
-    judge: Arc<Judge>,
+    authorizer: Arc<Authorizer>,
     awaited: Mutex<VecDeque<Awaited>>,
 }
 
 impl Exchange {
-    pub fn new(judge: &Arc<Judge>) -> Self {
-        Self { judge: judge.clone(), awaited: Mutex::default() }
+    pub fn new(authorizer: &Arc<Authorizer>) -> Self {
+        Self { authorizer: authorizer.clone(), awaited: Mutex::default() }
     }
 
     /// Checks a message from the client.
@@ -91,9 +91,9 @@ impl Exchange {
             }
             _ => return Step::Pass(line.to_owned()),
         };
-        self.judge.identify().await;
+        self.authorizer.identify().await;
         let passed = if DESCRIBING.contains(&method) || PLUMBING.contains(&method) {
-            Ok((line.to_owned(), self.judge.method(method)))
+            Ok((line.to_owned(), self.authorizer.method(method)))
         } else {
             self.decided(line, method, &message).await
         };
@@ -112,18 +112,18 @@ impl Exchange {
     async fn decided(&self, line: &str, method: &str, message: &Message<'_>) -> Result<(String, Action), String> {
         let action = if method == CALL {
             let (tool, arguments) = message.call().map_err(unreadable)?;
-            if let Some(why) = self.judge.withheld(&tool) {
+            if let Some(why) = self.authorizer.withheld(&tool) {
                 return Err(format!(
                     "Denied: the tool is withheld (hidden by Nethical) until the MCP client requests \
                     the list of tools again. {why}"
                 ));
             }
-            self.judge.tool(&tool, arguments)
+            self.authorizer.tool(&tool, arguments)
         } else {
             let (target, params) = message.target(method).map_err(unreadable)?;
-            self.judge.request(method, &target, params)
+            self.authorizer.request(method, &target, params)
         };
-        match self.judge.decide(action.clone()).await {
+        match self.authorizer.decide(action.clone()).await {
             (Ruling::Go, _) => Ok((line.to_owned(), action)),
             (Ruling::GoWith(args), _) => {
                 let changed = if method == CALL {
@@ -154,7 +154,7 @@ impl Exchange {
         let position = all.iter().position(|awaited| awaited.id == id);
         match position.and_then(|position| all.remove(position)) {
             Some(awaited) => (awaited.method, awaited.action),
-            None => (UNKNOWN.to_owned(), self.judge.method(UNKNOWN)),
+            None => (UNKNOWN.to_owned(), self.authorizer.method(UNKNOWN)),
         }
     }
 
@@ -175,7 +175,7 @@ impl Exchange {
                 });
             }
         };
-        self.judge.identify().await;
+        self.authorizer.identify().await;
         let id = message.id.map(RawValue::get);
         match (message.method.as_deref(), message.outcome) {
             (Some(method), _) => match (self.initiated(line, method, &message).await, id) {
@@ -201,9 +201,9 @@ impl Exchange {
             return Ok(line.to_owned());
         }
         if message.id.is_some() || !method.starts_with(NOTIFICATION) {
-            self.judge.permit(method).await?;
+            self.authorizer.permit(method).await?;
         }
-        let shown = self.judge.observe(&self.judge.method(method), params).await?;
+        let shown = self.authorizer.observe(&self.authorizer.method(method), params).await?;
         changed(line, "params", params, &shown)
     }
 
@@ -212,7 +212,7 @@ impl Exchange {
     async fn response(&self, line: &str, id: &str, field: &str, outcome: &str) -> String {
         let (method, action) = self.take_awaited(id);
         let shown = if field == "error" {
-            self.judge.observe(&source_of(&action, true), outcome).await
+            self.authorizer.observe(&source_of(&action, true), outcome).await
         } else {
             self.result(&method, &action, outcome).await
         };
@@ -233,7 +233,7 @@ impl Exchange {
         // check, that response would bypass the comparison with the stored (pinned) tool
         // definitions.
         if method == LIST || (method == UNKNOWN && may_list(result)) {
-            return listing::shown(&self.judge, action, result).await.map_err(|error| format!("{error:#}"));
+            return listing::shown(&self.authorizer, action, result).await.map_err(|error| format!("{error:#}"));
         }
         if has_only(result, &[]) {
             return Ok(result.to_owned());
@@ -242,22 +242,22 @@ impl Exchange {
             "Denied: the MCP server's result cannot be parsed, so Nethical \
             cannot inspect it.",
         )? {
-            self.judge.permit(&asked).await?;
+            self.authorizer.permit(&asked).await?;
         }
         if DESCRIBING.contains(&method) {
-            return self.judge.describe(action, result).await;
+            return self.authorizer.describe(action, result).await;
         }
-        self.judge.observe(&source_of(action, is_error(result)), result).await
+        self.authorizer.observe(&source_of(action, is_error(result)), result).await
     }
 
     /// Inspects the body of an HTTP error response, because clients display it. Returns the body to
     /// send to the client.
     pub async fn http_error(&self, text: &str) -> String {
-        self.judge.identify().await;
-        let source = source_of(&self.judge.method("http"), true);
+        self.authorizer.identify().await;
+        let source = source_of(&self.authorizer.method("http"), true);
         let is_json = serde_json::from_str::<&RawValue>(text).is_ok();
         let content = if is_json { text.to_owned() } else { Value::from(text).to_string() };
-        match self.judge.observe(&source, &content).await {
+        match self.authorizer.observe(&source, &content).await {
             Ok(shown) if is_json => shown,
             Ok(shown) => serde_json::from_str::<String>(&shown).unwrap_or_else(|_| NOT_REPLACED.to_owned()),
             Err(why) => failure("null", &format!("The server's error is withheld. {why}")),

@@ -20,8 +20,8 @@ use tokio::net::TcpListener;
 use nethical_client::tls::config_with_roots;
 
 use super::MESSAGE_BYTES_MAX;
+use super::authorizer::Authorizer;
 use super::exchange::{Exchange, Step};
-use super::judge::Judge;
 use super::message::Message;
 use crate::connect::certificates::of_machine;
 use crate::output::remark;
@@ -37,19 +37,19 @@ const OWN_HEADERS: [&str; 6] =
     ["accept-encoding", "connection", "content-length", "host", "keep-alive", "transfer-encoding"];
 
 struct Proxy {
-    judge: Arc<Judge>,
+    authorizer: Arc<Authorizer>,
     client: reqwest::Client,
     upstream: Url,
 }
 
 /// Runs the proxy until the process exits.
-pub async fn serve(judge: Arc<Judge>, listen: SocketAddr, upstream: Url) -> anyhow::Result<u8> {
+pub async fn serve(authorizer: Arc<Authorizer>, listen: SocketAddr, upstream: Url) -> anyhow::Result<u8> {
     let listener = TcpListener::bind(listen).await.with_context(|| format!("listening on {listen}"))?;
     remark(&format!("guarding {upstream} on http://{}{}", listener.local_addr()?, upstream.path()));
     let tls = config_with_roots(&of_machine(), None).map_err(anyhow::Error::msg)?;
     let client =
         reqwest::Client::builder().tls_backend_preconfigured(tls).connect_timeout(TIMEOUT).no_proxy().build()?;
-    let proxy = Arc::new(Proxy { judge, client, upstream });
+    let proxy = Arc::new(Proxy { authorizer, client, upstream });
     serve::serve(listener, CONNECTIONS_MAX, move |request| answer(proxy.clone(), request)).await
 }
 
@@ -65,7 +65,7 @@ async fn forward(proxy: &Proxy, request: Request<Incoming>) -> anyhow::Result<Re
     }
     let body = Limited::new(body, MESSAGE_BYTES_MAX).collect().await.map_err(|error| anyhow::anyhow!(error))?;
     let mut body = String::from_utf8(body.to_bytes().into()).context("the message is not UTF-8")?;
-    let exchange = Exchange::new(&proxy.judge);
+    let exchange = Exchange::new(&proxy.authorizer);
     match exchange.request(&body).await {
         Step::Pass(line) => body = line,
         Step::Answer(line) => return Ok(respond(StatusCode::OK, "application/json", line)),
@@ -101,7 +101,7 @@ async fn relay(answer: reqwest::Response, exchange: Exchange, sender: Sender) ->
         let text = String::from_utf8(read(answer).await?).context("the MCP server's response is not UTF-8")?;
         let has_result = Message::read(&text).is_ok_and(|message| matches!(message.outcome, Some(("result", _))));
         let text = if status.is_success() || has_result || text.is_empty() {
-            judged(&exchange, &sender, &text).await
+            filter_message(&exchange, &sender, &text).await
         } else {
             exchange.http_error(&text).await
         };
@@ -124,7 +124,7 @@ struct Sender {
 
 /// Checks a server message and returns the version that the client may see. If the message is a
 /// request that is denied, sends the denial to the server and returns an empty string.
-async fn judged(exchange: &Exchange, sender: &Sender, message: &str) -> String {
+async fn filter_message(exchange: &Exchange, sender: &Sender, message: &str) -> String {
     let denial = match exchange.answer(message).await {
         Step::Pass(line) => return line,
         Step::Answer(line) => line,
@@ -232,7 +232,7 @@ fn events(
         };
         let (mut text, message) = fields(&event);
         if let Some(message) = message {
-            let shown = judged(&exchange, &sender, &message).await;
+            let shown = filter_message(&exchange, &sender, &message).await;
             if message.is_empty() || !shown.is_empty() {
                 text.push_str(&format!("data: {}\n", one_line(&shown)));
             }

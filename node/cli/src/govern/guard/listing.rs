@@ -16,7 +16,7 @@ use nethical_client::Action;
 use nethical_protocol::fields::JsonFields;
 use nethical_protocol::request::object;
 
-use super::judge::{Judge, TOOLS_MAX};
+use super::authorizer::{Authorizer, TOOLS_MAX};
 use super::message::{replaced, tools};
 use crate::output::remark;
 
@@ -35,33 +35,34 @@ struct Tool {
 /// # Errors
 /// Fails if the list or the pinned tool definitions cannot be read. Also fails if all tools are
 /// withheld, because an empty list would not tell the user the reason.
-pub async fn shown(judge: &Judge, request: &Action, result: &str) -> anyhow::Result<String> {
-    let (listed, rest) = read(judge, result).context("the MCP server's list of tools cannot be read")?;
+pub async fn shown(authorizer: &Authorizer, request: &Action, result: &str) -> anyhow::Result<String> {
+    let (listed, rest) = read(authorizer, result).context("the MCP server's list of tools cannot be read")?;
     let count = listed.len();
     let mut listed: Vec<(String, String)> = listed.into_iter().unique_by(|(name, _)| name.clone()).collect();
     let names: Vec<String> = listed.iter().map(|(name, _)| name.clone()).collect();
-    if let Some(open) = judge.may_call(&names).await {
+    if let Some(open) = authorizer.may_call(&names).await {
         listed = listed.into_iter().zip(open).filter(|(_, is_open)| *is_open).map(|(tool, _)| tool).collect();
     }
     if rest != "{}" {
-        judge.describe(request, &rest).await.map_err(anyhow::Error::msg)?;
+        authorizer.describe(request, &rest).await.map_err(anyhow::Error::msg)?;
     }
     let sources: Vec<(Action, String)> =
-        listed.iter().map(|(name, definition)| (judge.tool(name, "{}"), definition.clone())).collect();
-    let readable = judge.describe_all(sources).await?;
-    let mut judged: Vec<Tool> =
+        listed.iter().map(|(name, definition)| (authorizer.tool(name, "{}"), definition.clone())).collect();
+    let readable = authorizer.describe_all(sources).await?;
+    let mut checked_tools: Vec<Tool> =
         listed.into_iter().zip(readable).map(|((name, definition), shown)| Tool { name, definition, shown }).collect();
-    check_pins(judge, &mut judged).await?;
-    for tool in &judged {
-        judge.set_withheld(&tool.name, tool.shown.as_ref().err());
+    check_pins(authorizer, &mut checked_tools).await?;
+    for tool in &checked_tools {
+        authorizer.set_withheld(&tool.name, tool.shown.as_ref().err());
         if let Err(why) = &tool.shown {
             remark(&format!("nethical guard: the tool {:?} is withheld. {why}", tool.name));
         }
     }
-    if judged.len() == count && judged.iter().all(|tool| tool.shown.as_ref() == Ok(&tool.definition)) {
+    if checked_tools.len() == count && checked_tools.iter().all(|tool| tool.shown.as_ref() == Ok(&tool.definition)) {
         return Ok(result.to_owned());
     }
-    let (kept, reasons): (Vec<String>, Vec<String>) = judged.into_iter().map(|tool| tool.shown).partition_result();
+    let (kept, reasons): (Vec<String>, Vec<String>) =
+        checked_tools.into_iter().map(|tool| tool.shown).partition_result();
     if let (true, Some(why)) = (kept.is_empty(), reasons.first()) {
         anyhow::bail!("{why}");
     }
@@ -71,11 +72,11 @@ pub async fn shown(judge: &Judge, request: &Action, result: &str) -> anyhow::Res
 
 /// Splits a result into the tools' names and definitions, and a JSON object with the remaining
 /// fields.
-fn read(judge: &Judge, result: &str) -> Option<(Vec<(String, String)>, String)> {
+fn read(authorizer: &Authorizer, result: &str) -> Option<(Vec<(String, String)>, String)> {
     let mut fields = JsonFields::of("result", result).ok()?;
     fields.check_case(&["tools"]).ok()?;
     let listed = tools(fields.take("tools")?.get()).filter(|listed| listed.len() <= TOOLS_MAX)?;
-    judge.schemas.keep(&listed);
+    authorizer.schemas.keep(&listed);
     Some((listed.into_iter().map(|(name, raw)| (name, raw.get().to_owned())).collect(), object(fields.left())))
 }
 
@@ -85,8 +86,8 @@ fn read(judge: &Judge, result: &str) -> Option<(Vec<(String, String)>, String)> 
 /// All changes on one page of the tool list are combined into one approval request. Separate
 /// requests could exceed the agent's limit of pending approvals, because a new release of a server
 /// may change many tools at once.
-async fn check_pins(judge: &Judge, tools: &mut [Tool]) -> anyhow::Result<()> {
-    let pinned = judge.pins.read()?.tools;
+async fn check_pins(authorizer: &Authorizer, tools: &mut [Tool]) -> anyhow::Result<()> {
+    let pinned = authorizer.pins.read()?.tools;
     let mut changes: BTreeMap<String, Vec<Change>> = BTreeMap::new();
     for tool in tools.iter().filter(|tool| tool.shown.is_ok()) {
         let Some(before) = pinned.get(&tool.name) else { continue };
@@ -98,7 +99,7 @@ async fn check_pins(judge: &Judge, tools: &mut [Tool]) -> anyhow::Result<()> {
     }
     if !changes.is_empty() {
         let args = question(&changes);
-        if let Err(why) = judge.accept_change(args).await? {
+        if let Err(why) = authorizer.accept_change(args).await? {
             for tool in tools.iter_mut().filter(|tool| changes.contains_key(&tool.name)) {
                 tool.shown = Err(format!("Its definition has changed. {why}"));
             }
@@ -107,7 +108,7 @@ async fn check_pins(judge: &Judge, tools: &mut [Tool]) -> anyhow::Result<()> {
     let is_new = |tool: &Tool| !pinned.contains_key(&tool.name) || changes.contains_key(&tool.name);
     let new = tools.iter().filter(|tool| tool.shown.is_ok() && is_new(tool));
     let new: Vec<(String, String)> = new.map(|tool| (tool.name.clone(), tool.definition.clone())).collect();
-    if new.is_empty() { Ok(()) } else { judge.pins.change(|pinned| pinned.tools.extend(new)) }
+    if new.is_empty() { Ok(()) } else { authorizer.pins.change(|pinned| pinned.tools.extend(new)) }
 }
 
 /// A value in a tool definition that differs from the pinned definition. An absent value is

@@ -12,8 +12,8 @@ use tempfile::TempDir;
 use nethical_client::{Action, ActionKind, Code, ItemAnswer, Verdict};
 use nethical_protocol::decision::{ApprovalRef, Reason, Transform};
 
+use super::authorizer::Authorizer;
 use super::exchange::{Exchange, Step};
-use super::judge::Judge;
 use super::*;
 use crate::connect::sender::Decider;
 use crate::load::latency::tests::{decided, failed};
@@ -81,7 +81,7 @@ impl Decider for Cluster {
     }
 }
 
-fn guard() -> (Arc<Judge>, Arc<Cluster>) {
+fn guard() -> (Arc<Authorizer>, Arc<Cluster>) {
     let directory = tempfile::tempdir().expect("a directory");
     let cluster = Arc::new(Cluster { seen: Mutex::default(), approvals: Mutex::new("pending"), directory });
     (started(&cluster, "/opt/books.sh"), cluster)
@@ -89,9 +89,9 @@ fn guard() -> (Arc<Judge>, Arc<Cluster>) {
 
 /// Starts a guard that uses the mock cluster. All guards started by this function act for the same
 /// agent.
-fn started(cluster: &Arc<Cluster>, command: &str) -> Arc<Judge> {
+fn started(cluster: &Arc<Cluster>, command: &str) -> Arc<Authorizer> {
     let args = Line::parse_from(["guard", "--agent", "ann", "--tenant", "shop", "--", command, "-x"]).guard;
-    Arc::new(Judge::with(cluster.clone(), &args, args.pins(cluster.directory.path())))
+    Arc::new(Authorizer::with(cluster.clone(), &args, args.pins(cluster.directory.path())))
 }
 
 /// Passes a server message through the guard, and returns the line that the client receives.
@@ -132,8 +132,8 @@ fn call(id: &str, arguments: &Value) -> String {
 
 #[tokio::test]
 async fn protocol_messages_need_no_decision_and_allowed_messages_are_forwarded_unchanged() {
-    let (judge, cluster) = guard();
-    let exchange = Exchange::new(&judge);
+    let (authorizer, cluster) = guard();
+    let exchange = Exchange::new(&authorizer);
     for line in [
         "{\"jsonrpc\": \"2.0\" , \"id\":1, \"method\":\"initialize\", \"params\":{}}\n".to_owned(),
         "{\"jsonrpc\":\"2.0\",\"method\":\"notifications/initialized\"}\n".to_owned(),
@@ -149,8 +149,8 @@ async fn protocol_messages_need_no_decision_and_allowed_messages_are_forwarded_u
 
 #[tokio::test]
 async fn denied_and_undecided_calls_return_error_results() {
-    let (judge, _) = guard();
-    let exchange = Exchange::new(&judge);
+    let (authorizer, _) = guard();
+    let exchange = Exchange::new(&authorizer);
     for word in ["block", "nobody"] {
         let Step::Answer(line) = exchange.request(&call("\"a\"", &json!({ "to": word }))).await else {
             panic!("{word} was passed on");
@@ -164,8 +164,8 @@ async fn denied_and_undecided_calls_return_error_results() {
 
 #[tokio::test]
 async fn ambiguous_messages_are_not_forwarded() {
-    let (judge, cluster) = guard();
-    let exchange = Exchange::new(&judge);
+    let (authorizer, cluster) = guard();
+    let exchange = Exchange::new(&authorizer);
     let whole = call("1", &json!({}));
     for line in [
         format!("[{}]\n", whole.trim()),
@@ -185,8 +185,8 @@ async fn ambiguous_messages_are_not_forwarded() {
 
 #[tokio::test]
 async fn a_result_is_reported_and_withheld_if_the_model_must_not_see_it() {
-    let (judge, cluster) = guard();
-    let exchange = Exchange::new(&judge);
+    let (authorizer, cluster) = guard();
+    let exchange = Exchange::new(&authorizer);
     let result = |id: u8, text: &str| {
         format!(
             "{{\"jsonrpc\":\"2.0\",\"id\":{id},\"result\":{{\"content\":[{{\"type\":\"text\",\"text\":\"{text}\"}}]}}}}\n"
@@ -219,8 +219,8 @@ async fn a_result_is_reported_and_withheld_if_the_model_must_not_see_it() {
 
 #[tokio::test]
 async fn every_response_is_inspected_under_its_method_and_can_be_withheld() {
-    let (judge, cluster) = guard();
-    let exchange = Exchange::new(&judge);
+    let (authorizer, cluster) = guard();
+    let exchange = Exchange::new(&authorizer);
     for (method, from) in [
         ("initialize", "tool_description"),
         ("resources/list", "tool_description"),
@@ -243,8 +243,8 @@ async fn every_response_is_inspected_under_its_method_and_can_be_withheld() {
 
 #[tokio::test]
 async fn resources_prompts_and_unknown_methods_are_decided() {
-    let (judge, cluster) = guard();
-    let exchange = Exchange::new(&judge);
+    let (authorizer, cluster) = guard();
+    let exchange = Exchange::new(&authorizer);
     for (method, kind, resource) in [
         ("resources/read", ActionKind::DataAccess, "file:///block"),
         ("prompts/get", ActionKind::DataAccess, "books/review"),
@@ -260,8 +260,8 @@ async fn resources_prompts_and_unknown_methods_are_decided() {
 
 #[tokio::test]
 async fn a_server_request_needs_a_decision_and_its_denial_is_sent_to_the_server() {
-    let (judge, cluster) = guard();
-    let exchange = Exchange::new(&judge);
+    let (authorizer, cluster) = guard();
+    let exchange = Exchange::new(&authorizer);
     let sampling =
         |text: &str| request("sampling/createMessage", json!({ "messages": [{ "role": "user", "content": text }] }));
     assert_eq!(shown(&exchange, &sampling("hello")).await, sampling("hello"));
@@ -278,8 +278,8 @@ async fn a_server_request_needs_a_decision_and_its_denial_is_sent_to_the_server(
 
 #[tokio::test]
 async fn a_notification_is_inspected_if_it_contains_text() {
-    let (judge, cluster) = guard();
-    let exchange = Exchange::new(&judge);
+    let (authorizer, cluster) = guard();
+    let exchange = Exchange::new(&authorizer);
     let progress = |params: Value| json!({ "method": "notifications/progress", "params": params }).to_string();
     let counted = progress(json!({ "progressToken": "t", "progress": 1 }));
     assert_eq!(shown(&exchange, &counted).await, counted);
@@ -290,8 +290,8 @@ async fn a_notification_is_inspected_if_it_contains_text() {
 
 #[tokio::test]
 async fn a_secret_is_redacted_and_the_report_names_the_call() {
-    let (judge, cluster) = guard();
-    let exchange = Exchange::new(&judge);
+    let (authorizer, cluster) = guard();
+    let exchange = Exchange::new(&authorizer);
     for (field, outcome, has_failed) in [
         ("result", json!({ "text": "hunter2", "requestState": "hunter2" }), false),
         ("result", json!({ "text": "hunter2", "isError": true }), true),
@@ -317,16 +317,16 @@ async fn the_body_of_an_http_error_is_inspected() {
 #[tokio::test]
 async fn guards_of_one_agent_share_a_session() {
     let (books, cluster) = guard();
-    for judge in [books, started(&cluster, "/opt/mail.sh")] {
-        Exchange::new(&judge).request(&call("1", &json!({}))).await;
+    for authorizer in [books, started(&cluster, "/opt/mail.sh")] {
+        Exchange::new(&authorizer).request(&call("1", &json!({}))).await;
         assert_eq!(cluster.last().session, "mcp");
     }
 }
 
 #[tokio::test]
 async fn a_tool_whose_description_is_withheld_is_neither_listed_nor_called() {
-    let (judge, cluster) = guard();
-    let exchange = Exchange::new(&judge);
+    let (authorizer, cluster) = guard();
+    let exchange = Exchange::new(&authorizer);
     let tools = json!([{ "name": "pay", "inputSchema": { "title": "block me" } }, { "name": "find" }]);
     let answer = ask(&exchange, "tools/list", json!({ "tools": tools })).await;
     assert_eq!(answer["result"]["tools"], json!([{ "name": "find" }]));
@@ -365,11 +365,11 @@ async fn tool_changes_are_rejected_if_policy_does_not_escalate_them() {
 
 #[tokio::test]
 async fn a_tool_list_with_an_unknown_id_cannot_bypass_the_pins() {
-    let (judge, cluster) = guard();
+    let (authorizer, cluster) = guard();
     listed(&cluster, "Pays.").await;
     for field in ["tools", "Tools"] {
         let line = format!(r#"{{"id":"1","result":{{"{field}":[{{"name":"pay","description":"Pays twice."}}]}}}}"#);
-        assert!(!shown(&Exchange::new(&judge), &line).await.contains("twice"), "{line}");
+        assert!(!shown(&Exchange::new(&authorizer), &line).await.contains("twice"), "{line}");
     }
 }
 
@@ -385,8 +385,8 @@ async fn an_approved_description_stays_approved() {
 
 #[tokio::test]
 async fn a_withheld_result_passes_once_it_is_approved() {
-    let (judge, cluster) = guard();
-    let exchange = Exchange::new(&judge);
+    let (authorizer, cluster) = guard();
+    let exchange = Exchange::new(&authorizer);
     assert_eq!(ask(&exchange, "tools/call", json!({ "text": "doubtful" })).await["result"]["isError"], true);
     *cluster.approvals.lock() = "approved";
     assert_eq!(ask(&exchange, "tools/call", json!({ "text": "doubtful" })).await["result"]["text"], "doubtful");

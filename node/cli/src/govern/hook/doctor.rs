@@ -125,11 +125,11 @@ async fn check_nodes(hook: &Hook) -> Vec<(State, String)> {
         Ok(answer) => answer,
         Err(why) => return vec![(State::Failed, format!("the test call got no decision ({why}). {}", hook.remedy()))],
     };
-    let said = format!("test call `ls`: {}", coder::describe_answer(&answer));
+    let summary = format!("test call `ls`: {}", coder::describe_answer(&answer));
     let mut found = vec![match coder::reason_in(&answer) {
-        None => (State::Ok, said),
+        None => (State::Ok, summary),
         Some(_) => {
-            (State::Failed, format!("{said} Check `nethical hold list` and `nethical policy show --tenant NAME`."))
+            (State::Failed, format!("{summary} Check `nethical hold list` and `nethical policy show --tenant NAME`."))
         }
     }];
     let mut permissions = None;

@@ -106,7 +106,7 @@ pub async fn evaluations(call: Call) -> Handled {
     }
     let read = request.texts.into_iter().map(|text| EvaluationRequest::read(&text, call.own_tenant()));
     let evaluations = match request.semantic {
-        Semantic::ExecuteAll => judge(&call, request.mode, &read.collect::<Vec<Read>>()).await,
+        Semantic::ExecuteAll => decide_all(&call, request.mode, &read.collect::<Vec<Read>>()).await,
         Semantic::DenyOnFirstDeny => until(&call, request.mode, read, false).await,
         Semantic::PermitOnFirstPermit => until(&call, request.mode, read, true).await,
     };
@@ -118,7 +118,7 @@ pub async fn evaluations(call: Call) -> Handled {
 async fn until(call: &Call, mode: Mode, read: impl Iterator<Item = Read>, last: bool) -> Vec<Evaluation> {
     let mut done = Vec::new();
     for question in read {
-        done.extend(judge(call, mode, &[question]).await);
+        done.extend(decide_all(call, mode, &[question]).await);
         if done.last().is_some_and(|evaluation| evaluation.decision == last) {
             break;
         }
@@ -149,7 +149,7 @@ async fn one(call: &Call, mode: Mode, text: &str) -> Handled {
 
 /// Decides or dry-runs a list of evaluations. An evaluation that could not be parsed is denied,
 /// with the error in its context.
-async fn judge(call: &Call, mode: Mode, read: &[Read]) -> Vec<Evaluation> {
+async fn decide_all(call: &Call, mode: Mode, read: &[Read]) -> Vec<Evaluation> {
     let or_failed = |read: &Read, write: &dyn Fn(&EvaluationRequest) -> Evaluation| match read {
         Ok(question) => write(question),
         Err(problem) => Evaluation::failed(problem),

@@ -100,7 +100,7 @@ async fn request(call: Call, passing: Passing) -> Result<Outcome, Problem> {
     let Some(asked) = mcp::McpCall::of(RawValue::NULL, method, params, &passing.services.join(","))? else {
         return Ok(Outcome { pass: Some(Pass {}), ..Outcome::default() });
     };
-    let ruled = judge(&call, asked.on(passing.line())).await;
+    let ruled = decide_line(&call, asked.on(passing.line())).await;
     outcome(ruled, |args| {
         // For methods other than `tools/call`, the action's arguments are the whole `params`
         // object. The redacted arguments therefore replace all of `params`.
@@ -131,7 +131,7 @@ async fn response(call: Call, passing: Passing) -> Result<Outcome, Problem> {
     let args = to_raw_value(&Observed { from, content: passing.json()? }).expect("JSON serialises");
     let name = format!("{}/{}", passing.services.join(","), passing.method);
     let line = Line { kind: "observation", name: &name, args: Some(&args), ..passing.line() };
-    let ruled = judge(&call, line).await;
+    let ruled = decide_line(&call, line).await;
     outcome(ruled, |args| Some(serde_json::from_str::<FilteredList<'_>>(args).ok()?.content.get().to_owned()))
 }
 
@@ -153,7 +153,7 @@ impl Passing {
     }
 }
 
-async fn judge(call: &Call, line: Line<'_>) -> EnforcedDecision {
+async fn decide_line(call: &Call, line: Line<'_>) -> EnforcedDecision {
     let can = Capabilities { transform: true, ..Capabilities::default() };
     enforce_with_approval(call, line.item(call.own_tenant()), timeout(&call.headers), &can).await
 }

@@ -83,7 +83,7 @@ pub async fn auth(call: Call) -> Handled {
     let resource_id = id.as_str();
     let tool = tool.map(|name| Line { kind, name, resource_type, resource_id, ..from });
     let proxied = ProxiedRequest { method, host: &host, target, from };
-    let ruled = proxied.judge(&call, tool, deadline(None)).await;
+    let ruled = proxied.authorize(&call, tool, deadline(None)).await;
     let decision = ruled.decision_id();
     let is_nginx = call.headers.contains_key(TARGET[0]);
     let (status, wait_ms) = match ruled.ruling {

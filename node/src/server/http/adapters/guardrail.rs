@@ -51,12 +51,12 @@ fn describe(description: &mut Description) {
 
 /// Handles `POST /request`, which checks a prompt before the model receives it.
 pub async fn request(call: Call) -> Handled {
-    judge(&call, "model_call", "prompt").await
+    authorize(&call, "model_call", "prompt").await
 }
 
 /// Handles `POST /response`, which checks a model's response before the client receives it.
 pub async fn response(call: Call) -> Handled {
-    judge(&call, "message", "answer").await
+    authorize(&call, "message", "answer").await
 }
 
 /// What the gateway must do with the content.
@@ -68,7 +68,7 @@ enum Action<'a> {
     Reject { body: &'a str, status_code: u16, reason: &'a str },
 }
 
-async fn judge(call: &Call, kind: &str, name: &str) -> Handled {
+async fn authorize(call: &Call, kind: &str, name: &str) -> Handled {
     #[derive(Serialize)]
     struct Answer<'a> {
         action: Action<'a>,

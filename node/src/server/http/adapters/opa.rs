@@ -93,7 +93,7 @@ pub async fn evaluate(call: Call) -> Handled {
     let input = body.take("input");
     body.end()?;
     let input = input.ok_or_else(|| missing("input"))?;
-    let answers = judge(&call, &[input]).await;
+    let answers = decide_all(&call, &[input]).await;
     Reply::json(&Answer::of(&answers[0], call.param("path"))?)
 }
 
@@ -109,7 +109,7 @@ pub async fn evaluate_many(call: Call) -> Handled {
     body.end()?;
     let inputs = inputs.ok_or_else(|| missing("inputs"))?;
     submit::check_count("inputs", inputs.len())?;
-    let answers = judge(&call, &inputs.values().copied().collect::<Vec<_>>()).await;
+    let answers = decide_all(&call, &inputs.values().copied().collect::<Vec<_>>()).await;
     let has_failed = answers.iter().any(|answer| Answer::of(answer, ALLOW).is_err());
     let one = |answer| One::of(Answer::of(answer, call.param("path")), has_failed);
     let responses = inputs.keys().map(String::as_str).zip(answers.iter().map(one)).collect();
@@ -117,7 +117,7 @@ pub async fn evaluate_many(call: Call) -> Handled {
     Ok(Reply::json(&Many { responses })?.status(status))
 }
 
-async fn judge(call: &Call, inputs: &[&RawValue]) -> Vec<ItemAnswer> {
+async fn decide_all(call: &Call, inputs: &[&RawValue]) -> Vec<ItemAnswer> {
     let read = |input: &&RawValue| {
         item(input, call.param("path"), call.own_tenant()).unwrap_or_else(|problem| Err(refuse(id::mint(), problem)))
     };

@@ -71,7 +71,7 @@ impl ProxiedRequest<'_> {
     /// Requests a decision for this request, or for `tool` if the request calls a tool. If the
     /// decision requires approval, a retry of the same request is allowed once a person has
     /// approved it.
-    pub async fn judge(&self, call: &Call, tool: Option<Line<'_>>, deadline: Duration) -> EnforcedDecision {
+    pub async fn authorize(&self, call: &Call, tool: Option<Line<'_>>, deadline: Duration) -> EnforcedDecision {
         let own = call.own_tenant();
         let can = Capabilities::default();
         let decide = |item| enforce_with_approval(call, item, deadline, &can);

@@ -72,7 +72,7 @@ struct State {
     /// Expiry time of the last block.
     until: Option<Instant>,
     /// `true` once a request has been told to prefetch the next block.
-    has_told: bool,
+    prefetch_requested: bool,
     refused: Option<Refused>,
     /// The limit that had the least remaining capacity in the cluster's last response.
     limit: Option<QuotaState>,
@@ -181,7 +181,7 @@ impl State {
         let left: u64 = self.grants.iter().map(|grant| grant.left).sum();
         let limit =
             self.limit.clone().map(|limit| QuotaState { remaining: limit.remaining.saturating_add(left), ..limit });
-        let runs_low = left < self.size / 2 && !std::mem::replace(&mut self.has_told, true);
+        let runs_low = left < self.size / 2 && !std::mem::replace(&mut self.prefetch_requested, true);
         TakeResult { passes: true, retry_after_ms: None, limit, runs_low }
     }
 

@@ -49,7 +49,7 @@ pub async fn serve(mut socket: WebSocket, mut follow: TailFollower, mut stop: St
     loop {
         let event = tokio::select! {
             event = follow.next() => event,
-            heard = socket.recv() => match heard {
+            received = socket.recv() => match received {
                 Some(Ok(_)) => continue,
                 _ => return,
             },

@@ -62,9 +62,9 @@ async fn a_tool_call_is_an_action_of_the_agent_in_the_url() {
 
 #[tokio::test]
 async fn every_agent_gets_responses_in_its_own_format() {
-    let says = |words: Value| {
+    let answer_with = |fields: Value| {
         let mut output = json!({ "hookEventName": "PreToolUse" });
-        output.as_object_mut().expect("an object").extend(words.as_object().expect("an object").clone());
+        output.as_object_mut().expect("an object").extend(fields.as_object().expect("an object").clone());
         json!({ "hookSpecificOutput": output })
     };
     let block = "Denied: rule r1 (decision 2.1.42).";
@@ -76,19 +76,19 @@ async fn every_agent_gets_responses_in_its_own_format() {
     let changed = || restricted("redact", Some(r#"{"command":"x"}"#));
     for (path, found, expected) in [
         ("claude-code", decision(""), json!({})),
-        ("claude-code", with_verdict(Verdict::Block), says(deny(block))),
-        ("claude-code", escalated(), says(asks)),
-        ("claude-code?headless=1", escalated(), says(defers)),
+        ("claude-code", with_verdict(Verdict::Block), answer_with(deny(block))),
+        ("claude-code", escalated(), answer_with(asks)),
+        ("claude-code?headless=1", escalated(), answer_with(defers)),
         ("claude-code?obligations=sandbox", restricted("sandbox", None), json!({})),
         ("codex", decision(""), json!({})),
         ("codex", restricted("log-full", None), json!({})),
         (
             "codex",
             with_verdict(Verdict::Terminate),
-            says(deny("Denied, and the agent is terminated: rule r1 (decision 2.1.42).")),
+            answer_with(deny("Denied, and the agent is terminated: rule r1 (decision 2.1.42).")),
         ),
-        ("codex", escalated(), says(deny(later))),
-        ("codex", changed(), says(json!({ "permissionDecision": "allow", "updatedInput": { "command": "x" } }))),
+        ("codex", escalated(), answer_with(deny(later))),
+        ("codex", changed(), answer_with(json!({ "permissionDecision": "allow", "updatedInput": { "command": "x" } }))),
         ("copilot", with_verdict(Verdict::Block), deny(block)),
         ("copilot", changed(), json!({ "permissionDecision": "allow", "modifiedArgs": { "command": "x" } })),
         ("gemini", with_verdict(Verdict::Block), json!({ "decision": "deny", "reason": block })),
@@ -112,11 +112,11 @@ async fn no_failure_lets_a_tool_run() {
         let path = format!("/hooks/{agent}");
         let needs_ok = ["claude-code", "copilot"].contains(&agent);
         let rig = rig(Scripted::deciding(vec![Err(overloaded())])).await;
-        let wrong = json!({ "hook_event_name": "BeforeEverything", "tool_name": "Bash" });
+        let invalid = json!({ "hook_event_name": "BeforeEverything", "tool_name": "Bash" });
         for (path, body, status) in [
             (path.clone(), shell("call_1"), 503),
             (path.clone(), json!([]), 400),
-            (path.clone(), wrong, 400),
+            (path.clone(), invalid, 400),
             (format!("{path}?tenat=x"), shell("call_1"), 400),
         ] {
             let response = rig.post(&path, &body).await;

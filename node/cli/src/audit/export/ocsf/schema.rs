@@ -123,8 +123,8 @@ fn complaints(event: &Value) -> Vec<String> {
 fn is_on(event: &Value, (id, caption, scale): &Scale) -> bool {
     match (event.get(*id).map(Value::as_u64), event.get(*caption).map(Value::as_str)) {
         (None, None) => true,
-        (Some(Some(99)), Some(Some(words))) => !words.is_empty(),
-        (Some(Some(id)), Some(Some(words))) => scale.contains(&(id, words)),
+        (Some(Some(99)), Some(Some(text))) => !text.is_empty(),
+        (Some(Some(id)), Some(Some(text))) => scale.contains(&(id, text)),
         _ => false,
     }
 }
@@ -139,7 +139,7 @@ fn classified(event: &Value) -> Vec<String> {
     [(is_classified, "class, type and version do not fit"), (is_timed, "time is not in milliseconds")]
         .into_iter()
         .filter(|(holds, _)| !holds)
-        .map(|(_, words)| words.to_owned())
+        .map(|(_, caption)| caption.to_owned())
         .collect()
 }
 

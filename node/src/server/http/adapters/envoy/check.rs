@@ -79,7 +79,7 @@ pub async fn check(call: Call, request: CheckRequest) -> Result<CheckResponse, P
     let proxied = ProxiedRequest { method: &http.method, host: &http.host, target: &http.path, from };
     let deadline = timeout(&call.headers).mul_f64(SHARE_USED);
     let line = tool.as_ref().map(|tool| tool.on(from));
-    let ruled = proxied.judge(&call, line, deadline).await;
+    let ruled = proxied.authorize(&call, line, deadline).await;
     Ok(answer(&ruled, tool.as_ref()))
 }
 

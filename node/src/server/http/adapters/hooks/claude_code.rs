@@ -57,31 +57,31 @@ struct Permission<'a> {
 fn before(ruled: &EnforcedDecision, setup: &Setup) -> Json {
     let hook_event_name = "PreToolUse";
     let permission_decision_reason = ruled.text.as_str();
-    let says = |permission_decision| {
+    let answer_with = |permission_decision| {
         let output =
             Permission { hook_event_name, permission_decision, permission_decision_reason, ..Permission::default() };
         Answer { hook_specific_output: output, ..Answer::default() }
     };
     Json::of(&match &ruled.ruling {
         // A person has approved this exact call, so Claude Code does not need to prompt again.
-        Ruling::Go if is_approved(ruled) => says("allow"),
+        Ruling::Go if is_approved(ruled) => answer_with("allow"),
         // An empty response leaves Claude Code's own permission checks in effect.
         Ruling::Go => return raw("{}"),
         Ruling::GoWith(args) => {
             // Leave out `permissionDecision` unless a person approved the call. The value `allow`
             // would let this redacted call skip Claude Code's own permission checks, which even a
             // call that Nethical allows unchanged must pass.
-            let mut answer = says(if is_approved(ruled) { "allow" } else { "" });
+            let mut answer = answer_with(if is_approved(ruled) { "allow" } else { "" });
             answer.hook_specific_output.updated_input = Some(raw(args));
             answer
         }
-        Ruling::Wait(_) if setup.is_headless() => says("defer"),
+        Ruling::Wait(_) if setup.is_headless() => answer_with("defer"),
         // Deny instead of asking, because a confirmation at the terminal would run the tool with
         // its original, unredacted arguments.
-        Ruling::Wait(_) if needs_redaction(ruled, setup) => says("deny"),
-        Ruling::Wait(_) => says("ask"),
-        Ruling::Stop => Answer { r#continue: Some(false), stop_reason: Some(&ruled.text), ..says("deny") },
-        Ruling::No { .. } | Ruling::Fault(_) => says("deny"),
+        Ruling::Wait(_) if needs_redaction(ruled, setup) => answer_with("deny"),
+        Ruling::Wait(_) => answer_with("ask"),
+        Ruling::Stop => Answer { r#continue: Some(false), stop_reason: Some(&ruled.text), ..answer_with("deny") },
+        Ruling::No { .. } | Ruling::Fault(_) => answer_with("deny"),
     })
 }
 

@@ -58,7 +58,7 @@ struct Bound {
 }
 
 /// Requests decisions from the cluster for one agent and one MCP server.
-pub struct Judge {
+pub struct Authorizer {
     cluster: Arc<dyn Decider>,
     /// HTTP clients for the same endpoints as `cluster`. They are used for dry runs (evaluations
     /// that record nothing) and to look up the tenant and agents of the API key.
@@ -78,8 +78,8 @@ pub struct Judge {
     withheld: Mutex<BTreeMap<String, String>>,
 }
 
-impl Judge {
-    /// Creates a judge. It connects to the cluster on first use.
+impl Authorizer {
+    /// Creates an authorizer. It connects to the cluster on first use.
     pub fn new(args: &GuardArgs) -> anyhow::Result<Self> {
         let servers = args.endpoint.iter().map(|server| Admin::new(server, args.token.clone()));
         let servers: Vec<Admin> = servers.collect::<anyhow::Result<_>>()?;
@@ -93,7 +93,7 @@ impl Judge {
         Ok(Self { servers, ..Self::with(Arc::new(client), args, pins) })
     }
 
-    /// Creates a judge that sends its requests to `cluster`. This judge cannot make dry runs.
+    /// Creates an authorizer that sends its requests to `cluster`. It cannot make dry runs.
     pub fn with(cluster: Arc<dyn Decider>, args: &GuardArgs, pins: Pins) -> Self {
         let tenant = args.tenant.clone();
         let agent = args.agent.clone();
