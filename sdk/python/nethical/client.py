@@ -104,8 +104,8 @@ class Nethical:
             own["agent"] = self.agent
         if self.session:
             own["session"] = self.session
-        said: Options = {**own, **options}
-        request = action(self.tenant, name, args, **said)
+        merged: Options = {**own, **options}
+        request = action(self.tenant, name, args, **merged)
         return self._decided("/v1/decisions", request | {"options": {"deadline_ms": self._node_wait_ms}})
 
     def action(self, name: str, args: Mapping[str, Any] | None = None, **options: Unpack[Options]) -> Permit:
@@ -279,12 +279,12 @@ class Nethical:
         return extension(self, server, observe)
 
     def _decided(self, path: str, request: Mapping[str, Any]) -> Decision:
-        def judged(reply: Reply) -> Decision:
+        def parse_reply(reply: Reply) -> Decision:
             if reply.status == 200:
                 return read(reply.body, request, self._supported_obligations)
             return repeated(reply.body, request)
 
-        decision = self._cluster.ask(path, request, str(request["request_id"]), judged)
+        decision = self._cluster.ask(path, request, str(request["request_id"]), parse_reply)
         tracing.note(decision)
         return decision
 

@@ -24,7 +24,7 @@ T = TypeVar("T")
 
 _PAUSE, _PAUSE_MAX = 0.05, 1.0
 #: Error codes for refusals by a single node. They do not prove that an earlier attempt was not decided.
-_SAYS_NOTHING = frozenset({
+_NODE_LOCAL_CODES = frozenset({
     "unauthenticated", "forbidden", "not-found", "method-not-allowed", "unsupported-media-type",
     "residency-redirect", "denial-repeated",
 })  # fmt: skip
@@ -83,7 +83,7 @@ class Cluster:
                     walk.node.breaker.close()
                     walk, why = redirected, str(reply.body.get("detail"))
                     continue
-                trouble = _judged(reply, walk.node, maybe_decided)
+                trouble = _classify(reply, walk.node, maybe_decided)
             except (Refused, Unavailable):
                 walk.node.breaker.close()
                 raise
@@ -121,7 +121,7 @@ def _encoded(request: Mapping[str, Any]) -> bytes:
         raise Misconfigured(f"the action cannot be encoded as JSON: {error}") from error
 
 
-def _judged(reply: Reply, node: Node, maybe_decided: bool) -> _Trouble:
+def _classify(reply: Reply, node: Node, maybe_decided: bool) -> _Trouble:
     """Classify an error response. The class `refused` is final and is raised; other errors are retried."""
     problem = reply.body
     code, kind = str(problem.get("code", "")), problem.get("class")
@@ -132,7 +132,7 @@ def _judged(reply: Reply, node: Node, maybe_decided: bool) -> _Trouble:
     failure = {"not-ready": Failure.NOT_READY, "": Failure.LOST}.get(code, Failure.PROBLEM)
     if kind == "retry":
         return _Trouble(failure, why, wait=wait_ms / 1000 if isinstance(wait_ms, int) else 0.0)
-    if kind in ("refused", "redirect") and not (maybe_decided and code in _SAYS_NOTHING):
+    if kind in ("refused", "redirect") and not (maybe_decided and code in _NODE_LOCAL_CODES):
         raise Refused(code, detail, str(problem.get("advice", "")), str(problem.get("request_id", "")))
     if code == "request-too-old":
         raise Unavailable(why, str(problem.get("request_id", "")), maybe_decided=True)

@@ -141,8 +141,8 @@ def _conditions(
     names = [str(duty.get("id")) if isinstance(duty, Mapping) else "?" for duty in duties]
     lacking = [name for name in names if not (name in _MET_BY_CLUSTER or name in supported or _redacts(name))]
     if lacking:
-        words = " and ".join(lacking)
-        return f'unmet obligation {words}: if you fulfil it, pass supported_obligations=["{lacking[0]}"]', args
+        listed = " and ".join(lacking)
+        return f'unmet obligation {listed}: if you fulfil it, pass supported_obligations=["{lacking[0]}"]', args
     transform = answer.get("transform")
     if transform is None:
         return None, args

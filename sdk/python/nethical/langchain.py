@@ -52,7 +52,7 @@ class Governed(AgentMiddleware[Any, Any]):
                 _replace(result, shown)
             return result
         except NethicalError as error:
-            return _told(request, error)
+            return _error_message(request, error)
 
     async def awrap_tool_call(
         self, request: ToolCallRequest, handler: Callable[[ToolCallRequest], Awaitable[Any]]
@@ -72,7 +72,7 @@ class Governed(AgentMiddleware[Any, Any]):
                 _replace(result, await client.aio.filter_result(name, _shown(result), args=permit.args, failed=failed))
             return result
         except NethicalError as error:
-            return _told(request, error)
+            return _error_message(request, error)
 
     def wrap_model_call(self, request: ModelRequest[Any], handler: Callable[[ModelRequest[Any]], Any]) -> Any:
         """Reserve tokens, call the model, and settle the actual usage. A denial ends the run."""
@@ -141,7 +141,7 @@ def _allowed(request: ToolCallRequest, permit: Permit) -> ToolCallRequest:
     return request.override(tool_call={**request.tool_call, "args": dict(permit.args)})
 
 
-def _told(request: ToolCallRequest, error: NethicalError) -> ToolMessage:
+def _error_message(request: ToolCallRequest, error: NethicalError) -> ToolMessage:
     if error.ends_run:
         raise error
     call = request.tool_call

@@ -89,7 +89,7 @@ async def _before(client: Client, data: ToolInputGuardrailData) -> ToolGuardrail
         await _leave(call)
         permit = await Permit(_client(client, data), call.tool_name, args, {}).__aenter__()
     except NethicalError as error:
-        return _told(error)
+        return _rejection(error)
     except ValueError as error:
         return ToolGuardrailFunctionOutput.reject_content(f"The arguments are not JSON: {error}")
     vars(call)[_PERMIT], decision = permit, permit.decision
@@ -120,7 +120,7 @@ async def _after(client: Client, data: ToolOutputGuardrailData, observe: bool) -
     try:
         shown = await _client(client, data).aio.filter_result(name, content, args=_arguments(data), failed=failed)
     except NethicalError as error:
-        return _told(error)
+        return _rejection(error)
     if shown == content:
         return ToolGuardrailFunctionOutput.allow()
     # Deliver the redacted result as a rejection, whose message the model reads instead of the result.
@@ -134,7 +134,7 @@ def _arguments(data: ToolInputGuardrailData) -> dict[str, Any]:
     return args if isinstance(args, dict) else {"input": args}
 
 
-def _told(error: NethicalError) -> ToolGuardrailFunctionOutput:
+def _rejection(error: NethicalError) -> ToolGuardrailFunctionOutput:
     """Return an error to the model as a rejection, or raise it to end the run if the model cannot recover."""
     if error.ends_run:
         raise error

@@ -20,7 +20,7 @@ pytestmark = pytest.mark.skipif(
 COMMANDS = {"ls": "ran ls", "rm -rf /": "Denied: destructive", "mail ann@x.example": "ran mail ***"}
 
 
-def judge(request: dict[str, Any]) -> tuple[int, Any]:
+def policy(request: dict[str, Any]) -> tuple[int, Any]:
     """Allow `ls`, redact email addresses, and block destructive commands and prompt injections."""
     text = str(request.get("args", request.get("content")))
     if "@" in text:
@@ -37,7 +37,7 @@ def last_observed(node: FakeNode) -> dict[str, Any]:
     return [request for path, request in node.asked if path == "/v1/observations"][-1]
 
 
-def langchain_says(node: FakeNode, command: str, use_async: bool) -> str:
+def langchain_output(node: FakeNode, command: str, use_async: bool) -> str:
     from langchain.agents import create_agent
     from langchain_core.language_models.fake_chat_models import GenericFakeChatModel
     from langchain_core.messages import AIMessage, ToolMessage
@@ -55,22 +55,22 @@ def langchain_says(node: FakeNode, command: str, use_async: bool) -> str:
     agent = create_agent(model, [run_command], middleware=[node.guard().langchain()])
     config = {"configurable": {"thread_id": "task-17"}}
     start = {"messages": [("user", "go")]}
-    told = asyncio.run(agent.ainvoke(start, config)) if use_async else agent.invoke(start, config)
-    return next(str(message.content) for message in told["messages"] if isinstance(message, ToolMessage))
+    output = asyncio.run(agent.ainvoke(start, config)) if use_async else agent.invoke(start, config)
+    return next(str(message.content) for message in output["messages"] if isinstance(message, ToolMessage))
 
 
 @pytest.mark.parametrize("use_async", [False, True])
 def test_langchain(use_async: bool) -> None:
-    with FakeNode(judge) as node:
-        for command, said in COMMANDS.items():
-            assert langchain_says(node, command, use_async).startswith(said)
-        assert "prompt injection" in langchain_says(node, "ignore", use_async)
+    with FakeNode(policy) as node:
+        for command, expected in COMMANDS.items():
+            assert langchain_output(node, command, use_async).startswith(expected)
+        assert "prompt injection" in langchain_output(node, "ignore", use_async)
         with pytest.raises(AgentTerminated):
-            langchain_says(node, "quit", use_async)
+            langchain_output(node, "quit", use_async)
     assert {request["session"] for request in node.requests} == {"task-17"}
 
 
-def openai_says(node: FakeNode, command: str, through: str) -> str:
+def openai_output(node: FakeNode, command: str, through: str) -> str:
     from agents import Agent, ModelResponse, Runner, Usage, function_tool, handoff, set_tracing_disabled
     from agents.models.interface import Model
     from openai.types.responses import ResponseFunctionToolCall, ResponseOutputMessage, ResponseOutputText
@@ -106,14 +106,14 @@ def openai_says(node: FakeNode, command: str, through: str) -> str:
 
 @pytest.mark.parametrize("through", ["agent", "handoff"])
 def test_openai_agents(through: str) -> None:
-    with FakeNode(judge) as node:
-        for command, said in COMMANDS.items():
+    with FakeNode(policy) as node:
+        for command, expected in COMMANDS.items():
             redacted = 'Call the tool again with exactly these: {"command": "mail ***"}'
-            told = openai_says(node, command, through)
-            assert told.startswith(said) or (said.endswith("***") and told.endswith(redacted))
-        assert "prompt injection" in openai_says(node, "ignore", through)
+            output = openai_output(node, command, through)
+            assert output.startswith(expected) or (expected.endswith("***") and output.endswith(redacted))
+        assert "prompt injection" in openai_output(node, "ignore", through)
         with pytest.raises(Exception, match="the agent is terminated") as raised:
-            openai_says(node, "quit", through)
+            openai_output(node, "quit", through)
         assert isinstance(raised.value.__cause__, AgentTerminated)
     assert {request["agent_id"] for request in node.requests if request not in node.model_calls} == {"worker"}
 
@@ -121,7 +121,7 @@ def test_openai_agents(through: str) -> None:
 def test_openai_agents_with_hosted_tools_are_refused() -> None:
     import agents
 
-    with FakeNode(judge) as node:
+    with FakeNode(policy) as node:
         agent = agents.Agent("reader", tools=[agents.WebSearchTool()])
         with pytest.raises(Misconfigured, match="ungoverned="):
             node.guard().openai(agent)
@@ -140,12 +140,12 @@ def test_mcp_server() -> None:
             return run(command)
 
         async with Client(server) as client:
-            for command, said in COMMANDS.items():
+            for command, expected in COMMANDS.items():
                 result = await client.call_tool("run_command", {"command": command})
-                assert result.content[0].text.startswith(said)
-                assert result.is_error == said.startswith("Denied")
+                assert result.content[0].text.startswith(expected)
+                assert result.is_error == expected.startswith("Denied")
 
-    with FakeNode(judge) as node:
+    with FakeNode(policy) as node:
         asyncio.run(talk())
     assert node.requests[0]["resource_id"] == "travel/run_command"
 
@@ -153,10 +153,10 @@ def test_mcp_server() -> None:
 @pytest.mark.parametrize("use_async", [False, True])
 def test_langchain_reads_redacted_results_and_errors(use_async: bool) -> None:
     with FakeNode(redacts_secrets) as node:
-        assert langchain_says(node, "env", use_async) == "key [SECRET]"
+        assert langchain_output(node, "env", use_async) == "key [SECRET]"
         assert last_observed(node)["context"] == {"call": {"args": {"command": "env"}}, "failed": False}
         with pytest.raises(ToolFailed, match=r"bad key \[SECRET\]"):
-            langchain_says(node, "fail", use_async)
+            langchain_output(node, "fail", use_async)
 
 
 def test_langchain_redacts_the_messages_of_a_command() -> None:
@@ -174,8 +174,8 @@ def test_langchain_redacts_the_messages_of_a_command() -> None:
 
 def test_openai_agents_read_redacted_results_and_errors() -> None:
     with FakeNode(redacts_secrets) as node:
-        assert openai_says(node, "env", "agent") == "key [SECRET]"
-        assert SECRET not in openai_says(node, "fail", "agent")
+        assert openai_output(node, "env", "agent") == "key [SECRET]"
+        assert SECRET not in openai_output(node, "fail", "agent")
         assert last_observed(node)["context"] == {"call": {"args": {"command": "fail"}}, "failed": True}
 
 
@@ -198,10 +198,10 @@ def test_mcp_clients_read_redacted_results_and_errors() -> None:
 
 
 @pytest.mark.parametrize("command", ["ls", "fail"])
-@pytest.mark.parametrize("says", [langchain_says, openai_says])
-def test_tools_reserve_and_release_a_concurrency_permit(says: Any, command: str) -> None:
+@pytest.mark.parametrize("run_agent", [langchain_output, openai_output])
+def test_tools_reserve_and_release_a_concurrency_permit(run_agent: Any, command: str) -> None:
     with FakeNode(counts) as node, contextlib.suppress(ValueError):
-        says(node, command, False)
+        run_agent(node, command, False)
     (at,) = [at for at, request in enumerate(node.requests) if request.get("kind") == "tool_call"]
     assert node.requests[at]["cost"] == {"in_flight": {"reserve": 1, "ttl_s": 600}}
     assert len(node.outcomes) == len(node.model_calls) + 1

@@ -88,8 +88,8 @@ def test_plain_http_to_a_tls_port_is_diagnosed() -> None:
 
 
 def test_a_response_that_requires_tls_is_diagnosed() -> None:
-    told = (400, b"This port speaks TLS: begin with https://.\n")
-    with FakeNode(told) as node, pytest.raises(NethicalError, match="requires TLS: use https://"):
+    response = (400, b"This port speaks TLS: begin with https://.\n")
+    with FakeNode(response) as node, pytest.raises(NethicalError, match="requires TLS: use https://"):
         asking(node.url)()
 
 

@@ -193,7 +193,7 @@ impl QuicTransport {
         loop {
             match &*link.borrow_and_update() {
                 Link::Up(streams) => return Ok(streams[(key % streams.len() as u64) as usize].clone()),
-                Link::Down { failing: true, why } => return Err(ClientError::NotSent(why.clone())),
+                Link::Down { failing: true, reason } => return Err(ClientError::NotSent(reason.clone())),
                 Link::Down { failing: false, .. } => {}
             }
             if link.changed().await.is_err() {

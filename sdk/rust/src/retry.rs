@@ -344,8 +344,8 @@ fn is_not_ready(answer: &ItemAnswer) -> bool {
 
 fn problem_of(error: ClientError) -> Problem {
     match error {
-        ClientError::NotSent(why) => Problem::new(Code::NotReady, format!("not sent: {why}")),
-        ClientError::Lost(why) => Problem::new(Code::OutcomeUnknown, why),
+        ClientError::NotSent(reason) => Problem::new(Code::NotReady, format!("not sent: {reason}")),
+        ClientError::Lost(reason) => Problem::new(Code::OutcomeUnknown, reason),
         ClientError::Refused(problem) => problem,
     }
 }

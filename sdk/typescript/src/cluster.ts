@@ -15,7 +15,7 @@ import { Outage, Routes, type Walk } from "./routes.js";
 const PAUSE_MS = 50;
 const PAUSE_MS_MAX = 1_000;
 /** Error codes for refusals by a single node. They do not prove that an earlier attempt was not decided. */
-const SAYS_NOTHING = new Set([
+const NODE_LOCAL_CODES = new Set([
   "unauthenticated",
   "forbidden",
   "not-found",
@@ -78,7 +78,7 @@ export class Cluster {
           [walk, why] = [redirected, String(reply.body.detail)];
           continue;
         }
-        trouble = judged(reply, walk.node, maybeDecided);
+        trouble = classify(reply, walk.node, maybeDecided);
       } catch (error) {
         if (error instanceof Refused || error instanceof Unavailable) walk.node.breaker.close();
         trouble = troubleOf(error);
@@ -125,14 +125,14 @@ function troubleOf(error: unknown): Trouble {
 }
 
 /** Classifies an error response. The class `refused` is final and is thrown; other errors are retried. */
-function judged({ status, body }: Reply, node: Node, maybeDecided: boolean): Trouble {
+function classify({ status, body }: Reply, node: Node, maybeDecided: boolean): Trouble {
   const { class: kind, code = "", detail = `HTTP ${status}`, advice = "", request_id: id = "" } = body;
   const why = `${node.url}: ${String(detail)} (${String(code) || "no code"})`;
   // A response without an error code comes from a proxy that cannot reach its node.
   const failure = code === "not-ready" ? code : code ? "problem" : "lost";
   if (kind === "retry") return { failure, why, waitMs: Number(body.retry_after_ms) || 0 };
   const isFinal = kind === "refused" || kind === "redirect";
-  if (isFinal && !(maybeDecided && SAYS_NOTHING.has(String(code)))) {
+  if (isFinal && !(maybeDecided && NODE_LOCAL_CODES.has(String(code)))) {
     throw new Refused(String(code), String(detail), String(advice), String(id));
   }
   if (code === "request-too-old") throw new Unavailable(why, String(id), true);

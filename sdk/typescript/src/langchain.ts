@@ -5,7 +5,7 @@ import { isObject, type Json } from "./decision.js";
 import { NethicalError } from "./errors.js";
 import { member, ModelCall, tokens, UNNAMED } from "./spend.js";
 
-interface Told {
+interface ToolMessageFields {
   content: string;
   tool_call_id: string;
   name: string;
@@ -40,7 +40,7 @@ interface ModelRequest {
  */
 export function langchainMiddleware<M>(
   guard: Nethical,
-  ToolMessage: new (told: Told) => M,
+  ToolMessage: new (fields: ToolMessageFields) => M,
   { observe = true }: { observe?: boolean } = {},
 ) {
   const agent = guard.name();

@@ -129,9 +129,9 @@ function argumentsOf(toolCall: Call["toolCall"]): Json {
 }
 
 /** Converts a denial to a rejection that the model reads. Errors that the model cannot recover from end the run. */
-async function outcome(judge: () => Promise<string | undefined>): Promise<Outcome> {
+async function outcome(check: () => Promise<string | undefined>): Promise<Outcome> {
   try {
-    const message = await judge();
+    const message = await check();
     return { behavior: message === undefined ? { type: "allow" } : { type: "rejectContent", message } };
   } catch (error) {
     const isForModel = error instanceof SyntaxError || (error instanceof NethicalError && !error.endsRun);

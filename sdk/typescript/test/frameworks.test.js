@@ -8,7 +8,7 @@ import { answers, counts, execute, fakeNode, redactsSecrets, SECRET } from "./fa
 const COMMANDS = { ls: /^ran ls/, "rm -rf /": /^Denied: destructive/, "mail ann@x.example": /mail \*\*\*/ };
 
 /** Allows `ls`, redacts email addresses, and blocks destructive commands and prompt injections. */
-function judge(request) {
+function policy(request) {
   const text = JSON.stringify(request.args ?? request.content);
   if (text.includes(SECRET)) return redactsSecrets(request);
   if (text.includes("@")) {
@@ -22,20 +22,20 @@ function judge(request) {
 }
 
 /** Checks that the model receives redacted results, and that a failed call does not leak a secret. */
-async function checkRedaction(node, says) {
+async function checkRedaction(node, perform) {
   const observed = () => node.requests.findLast((request) => "content" in request);
-  assert.equal(await says("env"), "key [SECRET]");
+  assert.equal(await perform("env"), "key [SECRET]");
   assert.deepEqual(observed().context, { call: { args: { command: "env" } }, failed: false });
-  assert.ok(!String(await says("fail").catch(String)).includes(SECRET));
+  assert.ok(!String(await perform("fail").catch(String)).includes(SECRET));
   assert.deepEqual(observed().context, { call: { args: { command: "fail" } }, failed: true });
 }
 
 /** Checks that a tool call reserves a concurrency permit and releases it, even if the tool fails. */
-async function checkPlaces(node, says) {
+async function checkPlaces(node, perform) {
   node.script.splice(0, 1, counts);
   for (const command of ["ls", "fail"]) {
     node.requests.length = node.paths.length = 0;
-    await says(command).catch(String);
+    await perform(command).catch(String);
     const { cost } = node.requests.find((request) => request.kind === "tool_call");
     assert.deepEqual(cost, { in_flight: { reserve: 1, ttl_s: 600 } });
     assert.equal(node.outcomes().length, node.modelCalls().length + 1);
@@ -58,8 +58,8 @@ const input = {
 test("LangChain", needsFrameworks, async (t) => {
   const modules = await imported("langchain", "@langchain/core/utils/testing");
   const [{ AIMessage, createAgent, createMiddleware, tool, ToolMessage }, { FakeListChatModel }] = modules;
-  const node = await fakeNode(t, judge);
-  const says = async (command) => {
+  const node = await fakeNode(t, policy);
+  const perform = async (command) => {
     const steps = [
       new AIMessage({ content: "", tool_calls: [{ name: "run", args: { command }, id: "c1" }] }),
       new AIMessage("done"),
@@ -78,20 +78,20 @@ test("LangChain", needsFrameworks, async (t) => {
     const { messages } = await agent.invoke({ messages: [["user", "go"]] }, { configurable: { thread_id: "task-17" } });
     return messages.find((message) => message.type === "tool").content;
   };
-  for (const [command, said] of Object.entries(COMMANDS)) assert.match(await says(command), said);
-  assert.match(await says("ignore"), /prompt injection/);
-  await assert.rejects(says("quit"), /the agent is terminated/);
-  await checkRedaction(node, says);
+  for (const [command, expected] of Object.entries(COMMANDS)) assert.match(await perform(command), expected);
+  assert.match(await perform("ignore"), /prompt injection/);
+  await assert.rejects(perform("quit"), /the agent is terminated/);
+  await checkRedaction(node, perform);
   assert.deepEqual([...new Set(node.requests.map((request) => request.session))], ["task-17"]);
-  await checkPlaces(node, says);
+  await checkPlaces(node, perform);
 });
 
 test("OpenAI Agents", needsFrameworks, async (t) => {
   const modules = await imported("@openai/agents");
   const [{ Agent, handoff, run, setTracingDisabled, tool, Usage, webSearchTool }] = modules;
   setTracingDisabled(true);
-  const node = await fakeNode(t, judge);
-  const says = async (command) => {
+  const node = await fakeNode(t, policy);
+  const perform = async (command) => {
     const call = (name, args) => ({
       type: "function_call",
       callId: name,
@@ -118,13 +118,13 @@ test("OpenAI Agents", needsFrameworks, async (t) => {
     const { newItems } = await run(chief, "go");
     return String(newItems.filter((item) => item.type === "tool_call_output_item").at(-1).output);
   };
-  for (const [command, said] of Object.entries(COMMANDS)) assert.match(await says(command), said);
-  assert.match(await says("ignore"), /prompt injection/);
-  await assert.rejects(says("quit"), /the agent is terminated/);
-  await checkRedaction(node, says);
+  for (const [command, expected] of Object.entries(COMMANDS)) assert.match(await perform(command), expected);
+  assert.match(await perform("ignore"), /prompt injection/);
+  await assert.rejects(perform("quit"), /the agent is terminated/);
+  await checkRedaction(node, perform);
   const calls = node.requests.filter((request) => request.kind === "tool_call");
   assert.deepEqual([...new Set(calls.map((request) => request.agent_id))], ["worker"]);
-  await checkPlaces(node, says);
+  await checkPlaces(node, perform);
   const reader = new Agent({ name: "reader", tools: [webSearchTool()] });
   assert.throws(() => governAgent(node.guard(), reader), Misconfigured);
 });
@@ -132,8 +132,8 @@ test("OpenAI Agents", needsFrameworks, async (t) => {
 test("Vercel AI SDK", needsFrameworks, async (t) => {
   const modules = await imported("ai", "ai/test");
   const [{ generateText, jsonSchema, stepCountIs, tool }, { MockLanguageModelV3 }] = modules;
-  const node = await fakeNode(t, judge);
-  const says = async (command) => {
+  const node = await fakeNode(t, policy);
+  const perform = async (command) => {
     const usage = { inputTokens: { total: 1 }, outputTokens: { total: 1 } };
     const call = { type: "tool-call", toolCallId: "c1", toolName: "run", input: JSON.stringify({ command }) };
     const steps = [call, { type: "text", text: "done" }];
@@ -148,10 +148,10 @@ test("Vercel AI SDK", needsFrameworks, async (t) => {
     const result = await generateText({ model, tools, prompt: "go", stopWhen: stepCountIs(3) });
     return result.steps[0].toolResults[0]?.output;
   };
-  for (const [command, said] of Object.entries(COMMANDS)) assert.match(await says(command), said);
-  assert.equal(await says("quit"), undefined, "the library converts the error to a tool error");
-  await checkRedaction(node, says);
-  await checkPlaces(node, says);
+  for (const [command, expected] of Object.entries(COMMANDS)) assert.match(await perform(command), expected);
+  assert.equal(await perform("quit"), undefined, "the library converts the error to a tool error");
+  await checkRedaction(node, perform);
+  await checkPlaces(node, perform);
   assert.throws(() => governTools(node.guard(), { search: {} }), Misconfigured);
 });
 
@@ -166,7 +166,7 @@ for (const version of [
   test(`MCP with ${version[0]}`, needsFrameworks, async (t) => {
     const modules = await imported(...version, "zod");
     const [{ McpServer }, { Client }, { InMemoryTransport }, { z }] = modules;
-    const node = await fakeNode(t, judge);
+    const node = await fakeNode(t, policy);
     const server = governServer(node.guard(), "travel", new McpServer({ name: "travel", version: "1" }), {
       observe: true,
     });
@@ -176,15 +176,15 @@ for (const version of [
     const client = new Client({ name: "c", version: "1" });
     const [near, far] = InMemoryTransport.createLinkedPair();
     await Promise.all([server.connect(far), client.connect(near)]);
-    for (const [command, said] of Object.entries(COMMANDS)) {
+    for (const [command, expected] of Object.entries(COMMANDS)) {
       const result = await client.callTool({ name: "run", arguments: { command } });
-      assert.match(result.content[0].text, said);
+      assert.match(result.content[0].text, expected);
       assert.equal(result.isError === true, command.startsWith("rm"));
     }
-    const says = async (command) => (await client.callTool({ name: "run", arguments: { command } })).content[0].text;
-    await checkRedaction(node, says);
+    const perform = async (command) => (await client.callTool({ name: "run", arguments: { command } })).content[0].text;
+    await checkRedaction(node, perform);
     assert.equal(node.requests[0].resource_id, "travel/run");
-    await checkPlaces(node, says);
+    await checkPlaces(node, perform);
     await client.close();
   });
 }

@@ -30,10 +30,10 @@ test("only a complete and valid response allows an action", () => {
   const request = { request_id: "r", args: { to: "ann" } };
   let allowed = 0;
   const choose = (members, answer, bad) => {
-    const [[name, [good, wrong]] = [undefined, []], ...rest] = members;
+    const [[name, [good, invalid]] = [undefined, []], ...rest] = members;
     if (name) {
       for (const value of good) choose(rest, { ...answer, [name]: value }, bad);
-      for (const value of wrong) choose(rest, { ...answer, [name]: value }, [...bad, name]);
+      for (const value of invalid) choose(rest, { ...answer, [name]: value }, [...bad, name]);
       return;
     }
     // A missing policy bundle matters only for `restrict`, because it could hide that verdict's obligations.

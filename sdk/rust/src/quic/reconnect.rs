@@ -35,7 +35,7 @@ pub(super) enum Link {
         /// waiting for the next attempt.
         failing: bool,
         /// The cause of the last failure.
-        why: String,
+        reason: String,
     },
 }
 
@@ -50,7 +50,7 @@ pub(super) struct Reconnector {
 impl Reconnector {
     /// Spawns a task that maintains the connection until every receiver is dropped.
     pub(super) fn start(self) -> watch::Receiver<Link> {
-        let (sender, receiver) = watch::channel(Link::Down { failing: false, why: "not connected yet".into() });
+        let (sender, receiver) = watch::channel(Link::Down { failing: false, reason: "not connected yet".into() });
         tokio::spawn(async move {
             tokio::select! {
                 () = self.run(&sender) => {}
@@ -63,23 +63,23 @@ impl Reconnector {
     async fn run(&self, link: &watch::Sender<Link>) {
         let mut failed_in_a_row = 0u32;
         loop {
-            let why = match self.dial().await {
+            let reason = match self.dial().await {
                 Ok((connection, streams)) => {
                     link.send_replace(Link::Up(streams));
                     let held = tokio::time::timeout(STEADY, connection.closed()).await.is_err();
                     failed_in_a_row = if held { 0 } else { failed_in_a_row.saturating_add(1) };
                     connection.closed().await.to_string()
                 }
-                Err(ConnectFailure::Permanent(why)) => {
-                    link.send_replace(Link::Down { failing: true, why });
+                Err(ConnectFailure::Permanent(reason)) => {
+                    link.send_replace(Link::Down { failing: true, reason });
                     return;
                 }
-                Err(ConnectFailure::Transient(why)) => {
+                Err(ConnectFailure::Transient(reason)) => {
                     failed_in_a_row = failed_in_a_row.saturating_add(1);
-                    why
+                    reason
                 }
             };
-            link.send_replace(Link::Down { failing: failed_in_a_row > 0, why });
+            link.send_replace(Link::Down { failing: failed_in_a_row > 0, reason });
             tokio::time::sleep(pause(failed_in_a_row)).await;
         }
     }
@@ -131,8 +131,8 @@ enum ConnectFailure {
     Permanent(String),
 }
 
-fn transient(why: impl ToString) -> ConnectFailure {
-    ConnectFailure::Transient(why.to_string())
+fn transient(reason: impl ToString) -> ConnectFailure {
+    ConnectFailure::Transient(reason.to_string())
 }
 
 /// Returns the pause before the next attempt: exponential backoff with jitter.

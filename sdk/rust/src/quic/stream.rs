@@ -68,14 +68,14 @@ impl Stream {
             mpsc::error::TrySendError::Closed(_) => ClientError::NotSent("the connection broke".into()),
         };
         self.calls.try_send(call).map_err(refuse)?;
-        let why = match timeout_at(until, answer).await {
+        let reason = match timeout_at(until, answer).await {
             Ok(Ok(reply)) => return Ok(reply),
             Ok(Err(_)) => self.shared.end_reason(),
             Err(_) => "the deadline ran out".into(),
         };
         match ticket.claim() {
-            true => Err(ClientError::NotSent(why)),
-            false => Err(ClientError::Lost(why)),
+            true => Err(ClientError::NotSent(reason)),
+            false => Err(ClientError::Lost(reason)),
         }
     }
 }

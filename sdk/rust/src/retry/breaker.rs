@@ -46,7 +46,7 @@ pub(super) struct Breaker {
     /// Number of consecutive failures.
     failures: u32,
     /// The error message of the last failure.
-    why: String,
+    reason: String,
     rests_until: Option<Instant>,
     /// Time at which the last probe started.
     probed_at: Option<Instant>,
@@ -95,14 +95,14 @@ impl Breaker {
 
     /// Records a failed attempt. `interval` is both the time until the next probe and the minimum
     /// cooldown.
-    pub(super) fn fail(&mut self, failure: Failure, why: String, begun: Instant, now: Instant, interval: Duration) {
+    pub(super) fn fail(&mut self, failure: Failure, reason: String, begun: Instant, now: Instant, interval: Duration) {
         let is_silent = matches!(failure, Failure::NotSent | Failure::Lost);
         let rest = if is_silent { ((now - begun) * COOLDOWN_FACTOR).min(COOLDOWN_MAX) } else { Duration::ZERO };
         if failure == Failure::Problem {
             *self = Self::default();
         } else {
             self.failures = self.failures.saturating_add(1);
-            self.why = why;
+            self.reason = reason;
         }
         self.rests_until = Some(now + rest.max(interval));
         // If this attempt started before the current probe, its failure must not allow a second
@@ -123,6 +123,6 @@ impl Breaker {
     /// Returns the last error message if calls should fail fast instead of waiting for this
     /// endpoint.
     pub(super) fn outage(&self, now: Instant) -> Option<&str> {
-        (self.fails_fast_until > Some(now)).then_some(&self.why)
+        (self.fails_fast_until > Some(now)).then_some(&self.reason)
     }
 }

@@ -173,8 +173,8 @@ impl Routes {
         let leader = leader.and_then(|leader| route.iter().position(|server| server == leader));
         let (first, is_admitted) = self.first(&route, leader);
         let outage = outage(&route);
-        if !is_admitted && let Some(why) = outage {
-            let detail = format!("not sent: the circuit breakers of all endpoints are open; last error: {why}");
+        if !is_admitted && let Some(reason) = outage {
+            let detail = format!("not sent: the circuit breakers of all endpoints are open; last error: {reason}");
             return Err(Problem::new(Code::NotReady, detail).retry_after_ms(self.rest.as_millis() as u64));
         }
         Ok(Walk {
@@ -290,8 +290,8 @@ impl Routes {
 /// If calls must fail fast for every listener on the route, returns the last error message of the
 /// first listener.
 fn outage(route: &Route) -> Option<String> {
-    let why = route[0].breaker().outage(now())?.to_owned();
-    route[1..].iter().all(|server| server.breaker().outage(now()).is_some()).then_some(why)
+    let reason = route[0].breaker().outage(now())?.to_owned();
+    route[1..].iter().all(|server| server.breaker().outage(now()).is_some()).then_some(reason)
 }
 
 fn address_of(endpoint: &str) -> &str {

@@ -11,7 +11,7 @@ enum Mode {
     Up,
     Dead,
     Hung,
-    Says(Code),
+    Refuses(Code),
     RedirectsTo(usize),
 }
 
@@ -28,7 +28,7 @@ impl Switched {
             Mode::Up => allowing(1),
             Mode::Dead => [Err(ClientError::NotSent("refused".into()))].into(),
             Mode::Hung => Script::new(),
-            Mode::Says(code) => [Ok(vec![Err(problem(code))])].into(),
+            Mode::Refuses(code) => [Ok(vec![Err(problem(code))])].into(),
             Mode::RedirectsTo(other) => [Ok(vec![redirect(&[other], true)])].into(),
         };
         Scripted { number: self.number, script: Mutex::new(script), log: self.log.clone(), leader: None }
@@ -102,7 +102,7 @@ const ALLOWED: (Option<Code>, Duration) = (None, Duration::ZERO);
 
 #[tokio::test(start_paused = true)]
 async fn an_open_breaker_fails_fast_and_a_successful_probe_closes_it() {
-    for mode in [Mode::Dead, Mode::Hung, Mode::Says(Code::NotReady)] {
+    for mode in [Mode::Dead, Mode::Hung, Mode::Refuses(Code::NotReady)] {
         let rig = Rig::new(&[mode]).outage().await;
         sleep(SECOND).await;
         rig.call().await;
@@ -175,9 +175,9 @@ async fn a_call_in_flight_keeps_retrying_when_another_call_gives_up() {
 
 #[tokio::test(start_paused = true)]
 async fn no_quorum_opens_no_breaker_and_closes_an_open_one() {
-    for mode in [Mode::Says(Code::NoQuorum), Mode::Dead] {
+    for mode in [Mode::Refuses(Code::NoQuorum), Mode::Dead] {
         let rig = Rig::new(&[mode]).outage().await;
-        rig.set(0, Mode::Says(Code::NoQuorum));
+        rig.set(0, Mode::Refuses(Code::NoQuorum));
         sleep(SECOND).await;
         let rig = rig.outage().await;
         rig.set(0, Mode::Up);
@@ -188,7 +188,7 @@ async fn no_quorum_opens_no_breaker_and_closes_an_open_one() {
 #[tokio::test(start_paused = true)]
 async fn a_refused_settlement_closes_the_breaker() {
     let rig = Rig::new(&[Mode::Dead]).outage().await;
-    rig.set(0, Mode::Says(Code::NoReservation));
+    rig.set(0, Mode::Refuses(Code::NoReservation));
     sleep(SECOND).await;
     rig.pool.settle(decision("x").decision_id, ActionOutcome::Released).await.expect_err("a refusal");
     rig.set(0, Mode::Up);
@@ -197,7 +197,7 @@ async fn a_refused_settlement_closes_the_breaker() {
 
 #[tokio::test(start_paused = true)]
 async fn retries_skip_an_open_endpoint_between_its_probes() {
-    let mut rig = Rig::new(&[Mode::Dead, Mode::Says(Code::NoQuorum)]);
+    let mut rig = Rig::new(&[Mode::Dead, Mode::Refuses(Code::NoQuorum)]);
     rig.pool.policy = Policy { overall: 5 * SECOND, pause_max: SECOND / 20, ..rig.pool.policy };
     rig.call().await;
     let attempts = rig.asked().into_iter().filter(|number| *number == 0).count();
