@@ -27,10 +27,7 @@ pub struct ClusterLeaf {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ClusterLeafError {
     /// The leaf is too long or is not valid UTF-8.
-    #[error(
-        "the record in the cluster's log of checkpoints is not valid UTF-8 or is longer than {LEAF_BYTES_MAX} \
-         bytes"
-    )]
+    #[error("a cluster log record must be valid UTF-8 and at most {LEAF_BYTES_MAX} bytes long")]
     Text,
     /// The leaf is not a checkpoint, or is not signed by a known key.
     #[error(transparent)]
@@ -42,7 +39,7 @@ pub enum ClusterLeafError {
     #[error("the checkpoint covers no audit records")]
     Empty,
     /// The checkpoint has signature lines other than the one from its log's key.
-    #[error("the checkpoint must have exactly one signature line, signed with the key of the log that it describes")]
+    #[error("the checkpoint must have exactly one signature line, made with its own log's key")]
     Lines,
 }
 

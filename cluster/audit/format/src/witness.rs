@@ -94,8 +94,8 @@ pub enum Refusal {
     },
     /// The proof does not show that the new tree extends the tree that the witness last signed.
     #[error(
-        "the consistency proof does not show that the submitted log extends the log that this witness last \
-         cosigned"
+        "the consistency proof does not show that the submitted checkpoint extends this witness's last cosigned \
+         checkpoint"
     )]
     Inconsistent,
 }

@@ -168,7 +168,7 @@ impl AuditStore {
             first,
             first..=target.segment.next - 1,
             false,
-            "the local placeholder file for an audit segment that was moved to the object store is corrupt",
+            "the audit segment was moved to the object store, and its local placeholder file is corrupt",
         );
         Some((0, false))
     }

@@ -357,7 +357,7 @@ impl AuditStore {
         let Some(scan) = scan.filter(|scan| scan.body_roots().len() == target.seal.tile_hashes.len()) else {
             return Err(io::Error::new(
                 io::ErrorKind::InvalidData,
-                "the audit segment needs repair: the hashes of its records' contents are unknown",
+                "the audit segment needs repair: its content hashes cannot be recomputed from the file",
             ));
         };
         let seal = SegmentSeal { body_hashes: scan.body_roots().to_vec(), ..target.seal.clone() };

@@ -65,8 +65,8 @@ impl Claims {
         if let Some(last) = claims.last().filter(|last| last.size >= checkpoint.size) {
             let origin = checkpoint.origin;
             return Err(format!(
-                "the cluster's log of checkpoints is out of order: its record {} already has a checkpoint of \
-                 {origin} that is at least as large as this one",
+                "the cluster log is out of order: this checkpoint of {origin} covers no more records than the earlier \
+                 checkpoint in record {}",
                 last.index
             ));
         }
@@ -121,8 +121,7 @@ impl Claim {
             false => Err(FalseClaim {
                 claim: *self,
                 reason: format!(
-                    "record {} of the cluster's log of checkpoints has a different root hash for the first {} \
-                     records of this audit log",
+                    "record {} of the cluster log has a different root hash for the first {} records of this audit log",
                     self.index, self.size
                 ),
             }),

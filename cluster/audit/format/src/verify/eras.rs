@@ -50,7 +50,7 @@ impl Eras {
         }
         if *old_size != size || (size > 0 && *old_root != tree.root()) {
             return Err(format!(
-                "the record that starts era {era} after a restore from backup does not match the {size} \
+                "the restore record that starts era {era} has a size or root hash that does not match the {size} \
                  preceding records"
             ));
         }

@@ -152,7 +152,7 @@ impl<'a> GroupCheck<'a> {
     pub(super) fn finish(&mut self) -> Result<(), BadEntry> {
         let entries = self.entries();
         if let Some(at) = self.erased.unexplained() {
-            let reason = "the record's content was dropped as erased, but the audit log records no erasure of its keys";
+            let reason = "the record's content is marked as erased, but the audit log records no erasure of its keys";
             return Err(self.bad(at, reason));
         }
         match self.roots.last_key_value() {
@@ -222,11 +222,8 @@ impl<'a> GroupCheck<'a> {
     /// covers more leaves than the previous checkpoint of the same partition log.
     fn check_cluster_leaf(&mut self, record: &Record<'_>) -> Result<(), BadEntry> {
         if !record.body.is_empty() {
-            return Err(self.bad(
-                record.leaf_index,
-                "a record in the cluster's log of checkpoints has encrypted content, which such records never \
-                 have",
-            ));
+            return Err(self
+                .bad(record.leaf_index, "the record has encrypted content, which is not allowed in the cluster log"));
         }
         let added =
             self.report.claims.add(self.verifier.cluster, record.leaf, self.verifier.keys, self.verifier.generations);

@@ -76,7 +76,7 @@ fn a_warm_segment_verifies_and_its_dropped_bodies_are_counted() {
 fn a_body_dropped_as_erased_without_a_recorded_erasure_is_reported() {
     let bad = report(false, |index| (index == 42).then_some(Reason::Erased), |_| {}).first_bad.expect("it is found");
     assert_eq!((bad.leaf_index, bad.segment.as_str()), (42, "warm"));
-    assert!(bad.reason.contains("dropped as erased"), "{}", bad.reason);
+    assert!(bad.reason.contains("marked as erased"), "{}", bad.reason);
 }
 
 #[test]

@@ -112,7 +112,8 @@ impl TextIndexes {
                 tracing::warn!(
                     name,
                     %error,
-                    "cannot read a full-text index of audit records; it will be rebuilt once its file can be deleted"
+                    "cannot read a full-text index of audit records; searches will skip it until it is deleted and \
+                     rebuilt"
                 );
                 texts.note_lost(key_of(name.strip_suffix(".tmp").unwrap_or(&name)));
             }

@@ -174,7 +174,7 @@ fn checkpoints_in_the_cluster_log_are_checked_against_each_log() {
     assert_eq!((report.groups, report.checkpoints_matched, report.checkpoints_unchecked), (2, 2, 0));
     let report = verified(&[two, (5, [1; 32])]);
     let bad = report.first_bad.expect("another history");
-    assert!((bad.group, bad.leaf_index) == (3, 4) && bad.reason.contains("record 1 of the cluster's log"), "{bad:?}");
+    assert!((bad.group, bad.leaf_index) == (3, 4) && bad.reason.contains("record 1 of the cluster log"), "{bad:?}");
     let bad = verified(&[two, (6, [1; 32])]).first_bad.expect("every copy is cut");
     assert!(bad.reason.contains("had 6 records, but only 5 were found"), "{bad:?}");
     let bad = verified(&[five, two]).first_bad.expect("a log that shrinks");
