@@ -210,7 +210,7 @@ impl Salvage {
         let damaged = || {
             io::Error::new(
                 io::ErrorKind::InvalidData,
-                format!("the file of Raft entries salvaged from the damaged log of partition {group} is corrupt"),
+                format!("partition {group}: the file that stores salvaged Raft entries is corrupt"),
             )
         };
         salvage.map(Some).ok_or_else(damaged)

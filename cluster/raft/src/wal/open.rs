@@ -37,7 +37,7 @@ pub(super) async fn open(disk: Arc<dyn Disk>, scope: Scope, options: WalOptions)
         tracing::error!(
             ?recovered.rot,
             recovered.lost_tail,
-            "the write-ahead log lost changes that it had confirmed as saved; rejecting writes"
+            "the write-ahead log has lost acknowledged changes; rejecting writes"
         );
         let message = "the write-ahead log has lost acknowledged changes and must be reset";
         shared.state.lock().closed = Some(Closed::Failed(io::ErrorKind::InvalidData, message.to_owned()));

@@ -95,7 +95,7 @@ pub(super) async fn recover(disk: &dyn Disk, segment_bytes: u64) -> Result<Recov
         found.replay_all().await?;
         if found.rot.is_none() && found.end != scan.end {
             found.rot = Some(format!(
-                "reading the write-ahead log stopped at {:?}, but its last segment ends at {:?}",
+                "the write-ahead log is corrupt: replay ended at {:?}, but the last segment ends at {:?}",
                 found.end, scan.end
             ));
         }
@@ -276,8 +276,7 @@ impl RecoveredLog {
             MarkState::At { sequence, .. } => self.lost_tail = sequence > last,
             MarkState::Absent | MarkState::Unreadable if last > 0 => {
                 self.rot.get_or_insert(
-                    "the write-ahead log contains batches, but its high-water mark (the record of how far it was \
-                     written) is missing or unreadable"
+                    "cannot check that the write-ahead log is complete: its high-water mark is missing or unreadable"
                         .to_owned(),
                 );
             }
@@ -311,7 +310,8 @@ fn scan(bytes: &Bytes, head: &SegmentHead) -> Scan {
         } else {
             let epoch = head.epoch;
             let why = format!(
-                "write-ahead log segment {epoch}: expected batch {expected} at {at}, found {} at {position}",
+                "write-ahead log segment {epoch}: expected batch {expected} at byte {at}, but found batch {} at byte \
+                 {position}",
                 mark.sequence
             );
             scan.rot = Some(why);
