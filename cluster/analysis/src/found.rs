@@ -354,9 +354,7 @@ impl Footprint {
     pub fn check_fuel(&mut self) -> bool {
         let has_fuel = self.fuel.left() > 0;
         if !has_fuel {
-            self.too_complex(format_args!(
-                "exceeds the analysis limit of {FUEL_MAX} units of fuel (a measure of work)"
-            ));
+            self.too_complex(format_args!("exceeds the analysis limit of {FUEL_MAX} units of work"));
         }
         has_fuel
     }

@@ -150,7 +150,7 @@ mod tests {
         ] {
             let found = analyse(tool, json!({ "code": code }));
             let finding = found.findings.iter().find(|finding| finding.danger == Danger::TooComplex);
-            assert!(finding.is_some_and(|finding| finding.why.contains("8000000 units of fuel")), "{code:.40}");
+            assert!(finding.is_some_and(|finding| finding.why.contains("8000000 units of work")), "{code:.40}");
         }
     }
 

@@ -54,8 +54,7 @@ impl CustomKnowledge {
         {
             let problem = PolicyError::at(text, at, "missing space after `//@`, so this line would be ignored");
             return Err(vec![problem.with_help(
-                "start a knowledge entry (a description of a program, path, tool or secret) with `//@ `, or a \
-                 comment with `// @`",
+                "write `//@ ` to describe a program, path, tool or secret, or `// @` for an ordinary comment",
             )]);
         }
 

@@ -37,7 +37,7 @@ pub const BUILT_IN: [(Danger, &str, Verdict, &str); 3] = [
         Danger::TooComplex,
         TOO_COMPLEX,
         Verdict::Block,
-        "the action is too complex to analyse or names over 128 paths, hosts, programs or recipients; split it up",
+        "the action is too complex to analyse, or has more than 128 paths, hosts, programs or recipients; split it up",
     ),
 ];
 

@@ -159,8 +159,8 @@ fn check_attributes(shape: &AttributeShape, path: &str, spellings: &mut BTreeMap
         *count += 1;
         if *count > SPELLINGS_MAX {
             return Err(format!(
-                "{path} has too many spellings in these policies; a name may be spelled in at most \
-                 {SPELLINGS_MAX} ways that differ in case or separators"
+                "{path} has too many spellings in these policies; a name may have at most {SPELLINGS_MAX} (`user_id` \
+                 and `userId` count as two)"
             ));
         }
         check_attributes(inner, &path, spellings)?;

@@ -25,8 +25,10 @@ pub fn find(text: &str, parsed: &[Parsed], names: &Names) -> Vec<PolicyError> {
     let mut problems = impossible_tests(text, parsed, names);
     for one in parsed {
         if one.id().starts_with(TENANT_PREFIX) {
-            let message =
-                format!("an @id must not begin with {TENANT_PREFIX:?}, which marks tenants' rules in decisions");
+            let message = format!(
+                "an @id must not begin with {TENANT_PREFIX:?}, because decisions use that prefix to identify \
+                    a tenant's rules"
+            );
             problems.push(one.problem(text, "", message));
         }
         let mut together = Vec::new();

@@ -69,7 +69,7 @@ fn bounded(
         names_in(record, &parsed.json, &mut more);
         if more.len() > most {
             let message =
-                format!("this rule exceeds the limit of {most} {what} that one bundle may use in context.{record}");
+                format!("a bundle may use at most {most} {what} in context.{record}, and this rule exceeds that limit");
             problems.push(parsed.problem(text, "", message));
             break;
         }
