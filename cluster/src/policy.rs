@@ -148,8 +148,7 @@ async fn activate(
     if query.tenant.is_some() && query.canary_percent.is_some() {
         return Err(Problem::new(
             Code::InvalidChange,
-            "only a cluster bundle can be activated as a canary (for a \
-            percentage of agents); omit the tenant or the canary percentage",
+            "only a cluster bundle can be activated as a canary; omit the tenant or the canary percentage",
         ));
     }
     let tenant = query.tenant.as_deref();

@@ -102,7 +102,7 @@ fn partitions_of(stats: &Stats, asked: &ReportRequest) -> Result<Vec<GroupId>, P
     let reach = stats.replicas.reach(Some(asked.tenant.as_str()), asked.home.as_deref())?;
     if let Some(remote) = reach.elsewhere.first() {
         return Err(malformed(format!(
-            "this node is outside the regions that may store data of the tenant's home {}; use `home` to request one \
+            "the tenant has data in home {}, which must not be sent to this node's region; use `home` to request one \
              report per home",
             remote.home
         )));

@@ -460,8 +460,7 @@ pub(crate) fn encode_answers(attempt: Attempt) -> Bytes {
     for answer in &mut message.answers[fitting..] {
         answer.result = Err(Problem::new(
             Code::OutcomeUnknown,
-            "this action's result did not fit into the partition \
-            leader's response to the batch",
+            "this action's result was omitted, because the response to the batch was too large",
         ));
     }
     message.to_bytes()
@@ -531,8 +530,8 @@ fn handle_forward(router: &Arc<Router>, from: NodeId, body: &[u8]) -> PendingRes
         // The error is retryable, because the sender may have a newer topology than this node.
         Some(_) if !is_admitted => {
             let detail = format!(
-                "according to its leader, partition {group} must keep its data in certain regions (data \
-                    residency), and node {from} is outside them"
+                "the leader of partition {group} rejected the request: node {from} is outside the regions that may \
+                 store the partition's data"
             );
             let answers = here::all(&request.actions, Problem::new(Code::NotReady, detail).retry_after_ms(200));
             async move { Attempt { answers, leader: None } }.boxed()

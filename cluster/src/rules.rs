@@ -856,7 +856,8 @@ impl ControlState {
         };
         let ends_wait = matches!(entry.change, ControlCommandV1::SettleAgentHomes(_));
         if event.adds_rule() && !ends_wait && self.bytes >= RULES_BYTES_MAX {
-            let next = "remove limits, credentials or issuers, and check that every partition has a leader";
+            let next = "remove limits, credentials or issuers; space is freed only after every partition has applied \
+                the change, so check that each has a leader";
             return ChangeResult::Refused(invalid(format!(
                 "the cluster's configuration has reached its maximum size of {RULES_BYTES_MAX} bytes; {next}"
             )));

@@ -59,7 +59,7 @@ fn with_spare_capacity<T>(reserve: &Reserve, work: impl Fn() -> io::Result<T>) -
         && error.kind() == io::ErrorKind::StorageFull
         && shrink_reserve(reserve).unwrap_or(false)
     {
-        tracing::error!(%error, "the disk is full; releasing part of the space that the node reserved for this case");
+        tracing::error!(%error, "the disk is full; releasing part of the node's emergency reserve of disk space");
         done = work();
     }
     done

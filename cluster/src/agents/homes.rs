@@ -91,7 +91,7 @@ pub async fn run(agents: Arc<Agents>) {
         for spec in view.tenants().map(|tenant| &tenant.spec).filter(|spec| spec.pending_agent_homes.is_some()) {
             if let Err(problem) = settle(&agents, "", &spec.tenant).await {
                 tracing::info!(tenant = spec.tenant, code = ?problem.code, "failed to activate a tenant's pending \
-                    rules that assign agents to homes (data locations)");
+                    home assignment rules");
             }
         }
     }
@@ -173,7 +173,7 @@ impl CheckHomesRequestV1 {
             names::fill(&agents, &replica).await;
             found = search().await.ok_or_else(again)?;
         }
-        let why = format!("has past actions or a hold (kill switch) in home {home} and cannot change homes");
+        let why = format!("has past actions or a hold in home {home} and cannot change homes");
         Ok(found.map(|obstacle| match obstacle {
             ConflictingAgent::Named(name) if topology.is_resident(group, from) => {
                 format!("agent {name:?} {why}: use a pattern that does not match this agent")
@@ -182,7 +182,8 @@ impl CheckHomesRequestV1 {
                 format!("an agent {why}: to see the agent's name, send this request to a node in that home's regions")
             }
             ConflictingAgent::Unnamed(key) => format!(
-                "an agent {why}; its name is no longer known (id {}, hash slot {}), so use exact names without `*`",
+                "an agent {why}; its name is no longer known (id {}, hash slot {}), so list exact agent names instead \
+                 of a pattern with `*`",
                 key.agent, key.slot.0
             ),
         }))

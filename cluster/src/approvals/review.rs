@@ -108,8 +108,7 @@ async fn check_approver(approvals: &Approvals, caller: &Caller, id: DecisionId) 
     if view.revision().0 < escalated.control_rev {
         return Err(Problem::new(
             Code::NotReady,
-            "this node has not received the policy that required this approval yet; try \
-                again",
+            "this node has not yet received the policy that required this approval; try again",
         )
         .retry_after_ms(200));
     }
@@ -125,8 +124,8 @@ async fn check_approver(approvals: &Approvals, caller: &Caller, id: DecisionId) 
     {
         None => Ok(()),
         Some(rule) => Err(forbidden(format!(
-            "rule `{}` requires the approver to be a member of {}; \
-             an API key created by the tenant counts only if it is older than the approval request",
+            "rule `{}` requires the approver to be a member of {}; if the tenant created your API key after the \
+             approval was requested, the key's groups are ignored",
             rule.id,
             rule.approvers.join(" or ")
         ))),

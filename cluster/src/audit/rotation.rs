@@ -243,7 +243,7 @@ async fn destroy(rotation: &KeyRotation, signing: &Signing) -> Result<(), Proble
     };
     if rotation.signer.seeds.destroy(cluster_goes, own_goes).await.map_err(broken)? {
         sometimes!(true, "a signing seed was destroyed");
-        tracing::info!("a signing seed was destroyed on this node (the private part of an audit signing key)");
+        tracing::info!("destroyed a private audit signing key on this node");
         nethical_env::pass(&*rotation.env.clock, "seeds.destroyed").await;
     }
     Ok(())
@@ -408,7 +408,8 @@ impl SeedsRequestV1 {
     /// Handles a seed request. Returns `None` if the sender's role does not permit the request.
     pub(crate) async fn handle(self, rotation: Arc<KeyRotation>, from: NodeId) -> Option<SeedsResponseV1> {
         if role_of(&rotation, from) < SigningRole::needed(&self) {
-            tracing::warn!(node = %from, "rejected an unauthorized node's request about a private audit signing key");
+            tracing::warn!(node = %from, "rejected a request about private audit signing keys: the sending node is \
+                not authorized");
             return None;
         }
         Some(answer(&rotation, self).await.unwrap_or_else(SeedsResponseV1::Problem))
@@ -483,13 +484,8 @@ async fn rotate_local_key(rotation: &Arc<KeyRotation>, by: &str, reason: String)
     let node = rotation.options.node.0;
     rotation.rules.check_caught_up()?;
     let turned = rotation.rules.view().signing().cosigners().get(&node).map_or(1, Vec::len);
-    let before = cosigner_public_key(&rotation.signer).ok_or_else(|| {
-        Problem::new(
-            Code::NotReady,
-            "this node has no cosigning key (its own key for signing audit \
-            checkpoints)",
-        )
-    })?;
+    let before = cosigner_public_key(&rotation.signer)
+        .ok_or_else(|| Problem::new(Code::NotReady, "this node has no cosigning key for audit checkpoints"))?;
     let generation = turned as u32 + 1;
     // Reuse the seed if an earlier attempt stored it and then crashed or failed.
     let public = match seeds.cosigner_seed(generation) {

@@ -96,8 +96,8 @@ async fn assign_home(auth: &Auth, caller: Arc<Caller>, credential: &Credential, 
         ));
     }
     if credential.tenant.is_empty() || credential.agents.is_empty() {
-        let detail = "a home applies to agents, not to a key: to set a home (data location) for this API key's agents, \
-            also specify a tenant and agent names or patterns";
+        let detail = "a home applies to an API key's agents, so `home` also requires a tenant and agent names or \
+            patterns";
         return Err(Problem::new(Code::InvalidChange, detail));
     }
     // A rule that assigns agents to a home cannot be removed again, so validate the credential

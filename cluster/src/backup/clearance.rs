@@ -150,10 +150,7 @@ async fn read_catalog(term: &Term<'_>) -> BackupResult<Option<CatalogV1>> {
     }
     if catalog.record.topology.restores.iter().any(|restore| restore.former_cluster_id == own) {
         let era = catalog.record.topology.era();
-        let why = format!(
-            "this cluster was restored elsewhere and now runs there (as era {era}, the period since that \
-                restore); stop these old nodes"
-        );
+        let why = format!("this cluster was restored elsewhere and now runs there as era {era}; stop these old nodes");
         return Err(refuse(term, why));
     }
     let found = short(&found);
@@ -180,8 +177,8 @@ pub(super) async fn check_catalog(term: &Term<'_>) -> BackupResult<()> {
     };
     let catalog = read_catalog(term).await?;
     if term.group.id() != GroupId::CONTROL {
-        let why = "this node's backup.keys_url or backup.home_urls differs from that of the control group's leader; \
-            use the same backup settings on all nodes";
+        let why = "backup.keys_url or backup.home_urls differs between this node and the control group's leader; use \
+            the same backup settings on all nodes";
         // A missing catalog is harmless. It means that the control group has no backup yet, and a
         // partition does not complete its own backup until the control group has one.
         return if catalog.is_none_or(|catalog| fits(&catalog)) {

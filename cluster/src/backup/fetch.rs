@@ -39,8 +39,8 @@ pub(super) async fn bootstrap_record(backups: &Backups) {
         let catalog = repository(backups)?.catalog().await?.filter(|catalog| catalog.record.cluster_id == cluster_id);
         catalog.ok_or_else(|| {
             other(
-                "cannot load this node's data: the restore that created this node is not the newest restore in the \
-                 backup; run `nethical init --restore` again",
+                "cannot load this node's data: this node was created by a restore, but not by the latest restore of \
+                 this backup; run `nethical init --restore` again",
             )
         })
     };
@@ -61,7 +61,10 @@ pub async fn first_state(backups: &Backups, group: GroupId) -> BackupResult<(See
     let backup = backup_of(backups, group)?;
     let newest = backup.newest(backups.era()).await?;
     let (_, head) = newest.filter(|(id, _)| *id == backups.era().first_head).ok_or_else(|| {
-        other("all disks are empty, but the cluster has run since its restore; run `nethical init --restore` again")
+        other(
+            "all disks are empty, and the restored state is out of date because the cluster has run since the \
+            restore; run `nethical init --restore` again",
+        )
     })?;
     let (_, seed, snapshot) = read_base(&backup, &head.base).await?;
     for number in head.summary.rings {

@@ -299,8 +299,8 @@ impl Offline {
 /// that is missing from the control group's backup.
 pub(super) fn rules_mismatch_error(group: GroupId, revision: ControlRevision) -> BackupError {
     refused(format!(
-        "partition {group} has applied configuration changes up to revision {revision}, which the control group's \
-         backup does not cover; run `nethical backup save` on the other surviving nodes"
+        "partition {group} has applied configuration changes up to revision {revision}, but the control group's \
+         backup ends before that revision; run `nethical backup save` on the other surviving nodes"
     ))
 }
 

@@ -155,8 +155,8 @@ pub(super) async fn run(backups: &Backups) {
             replica.store.release_fetched();
             if let Err(error) = reconcile(backups, &replica, memories.entry(group).or_default()).await {
                 metrics::counter!(FAILED_TOTAL).increment(1);
-                tracing::warn!(partition = %group, %error, "failed to offload audit segments (to move old audit log \
-                    files to the object store); will retry");
+                tracing::warn!(partition = %group, %error, "failed to offload audit segments to the object store; \
+                    will retry");
             }
         }
     }
@@ -259,8 +259,8 @@ async fn reconcile(backups: &Backups, replica: &PartitionReplica, memory: &mut M
             refused => {
                 if let Err(error) = refused {
                     metrics::counter!(FAILED_TOTAL).increment(1);
-                    tracing::error!(partition = %group, first, %error, "failed to offload an audit segment (to move an \
-                        old audit log file to the object store)");
+                    tracing::error!(partition = %group, first, %error, "failed to offload an audit segment to the \
+                        object store");
                 }
                 memory.refused.insert(first, (blob.name.clone(), clock.now() + interval() * BACKOFF_ROUNDS));
             }

@@ -506,8 +506,8 @@ impl Repository {
             let name = &home.name;
             let region = &self.location.region;
             format!(
-                "home {name} is not backed up: backup.region ({region}) is outside its residency, and \
-                 backup.home_urls has no store for this home"
+                "home {name} is not backed up: backup.region ({region}) is not a region where its data may be stored, \
+                 and backup.home_urls has no store for this home"
             )
         })?;
         Ok(self.group_in(store, group))
@@ -672,7 +672,7 @@ mod tests {
         };
         assert!(store_of("us").is_ok_and(|store| Arc::ptr_eq(&store, &main)));
         assert!(store_of("de").is_ok_and(|store| Arc::ptr_eq(&store, &store_in_de)));
-        assert!(store_of("jp").is_err_and(|why| why.contains("outside its residency")));
+        assert!(store_of("jp").is_err_and(|why| why.contains("not a region where its data may be stored")));
     }
 
     #[test]

@@ -235,9 +235,9 @@ impl Offline {
             };
             let advice = |error| {
                 refused(format!(
-                    "partition {group} cannot be restored: {error}. If no surviving node can be saved to the \
-                     backup (docs/operations/disaster-recovery.md), use --without-partition {group} to discard all of \
-                     the partition's records, counters and holds"
+                    "partition {group} cannot be restored: {error}. If a node with this partition has survived, run \
+                     `nethical backup save` there (docs/operations/disaster-recovery.md). Otherwise, use \
+                     --without-partition {group} to discard all of the partition's records, counters and holds"
                 ))
             };
             partitions.insert(group, replayed.await.map_err(advice)?);

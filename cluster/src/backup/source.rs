@@ -232,8 +232,8 @@ impl Source {
                 // keep the Merkle tree complete. The file is uploaded once it has been repaired.
                 (None, _) => {
                     if self.store.is_offloaded(first) {
-                        tracing::error!(partition = %backup.group, first, "backup is missing an offloaded segment (an \
-                            audit log file that was moved to the object store)");
+                        tracing::error!(partition = %backup.group, first, "backup is missing an audit segment that \
+                            was offloaded from the local disk");
                     }
                     (None, rank(warm), warm)
                 }

@@ -448,8 +448,8 @@ fn describe_loss(manifest: &ManifestV1, is_offloaded: impl Fn(u64) -> bool) -> O
     let last = segment.next - 1;
     let total = 1 + lost.count();
     Some(format!(
-        "the backup is missing the segment with audit records {first} to {last}, a file that had been moved to the \
-         object store ({total} missing in total); put the missing files back into the object store"
+        "the backup is missing the segment with audit records {first} to {last}, which was offloaded from the local \
+         disk ({total} missing in total); put the missing files back into the object store"
     ))
 }
 

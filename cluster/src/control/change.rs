@@ -346,8 +346,8 @@ pub async fn submit_change_as(
     let until = clock.now() + ACK_TIMEOUT + CALL_TIMEOUT;
     let mut problem = Problem::new(
         Code::NoQuorum,
-        "cannot reach the cluster's configuration: this node knows of no leader for the \
-            control group; run `nethical status`",
+        "cannot access the cluster's configuration: this node knows of no leader for the control group; run `nethical \
+         status`",
     )
     .retry_after_ms(500);
     while clock.now() < until {

@@ -187,8 +187,8 @@ async fn propagate(client: &ControlClient, replica: &Arc<PartitionReplica>) -> b
         tracing::warn!(
             partition = %leader_state.group(),
             %from,
-            "cannot update this partition's configuration: the changes that it needs were already removed by \
-             compaction, so it probably has a newer leader"
+            "cannot update this partition's configuration: the required changes were already compacted; a newer \
+             leader of the partition has probably applied them"
         );
         return false;
     };

@@ -68,12 +68,11 @@ pub fn check_obligations_known(view: &ControlView, recorded: &DecisionLeaf) -> R
     if view.revision().0 < recorded.control_rev {
         return Err(Problem::new(
             Code::OutcomeUnknown,
-            "this node has not received the policy that made this decision \
-            yet; try again",
+            "this node has not yet received the policy that made this decision; try again",
         ));
     }
-    let detail = "the policy bundle that decided this request is no longer stored, so the decision's obligations \
-        (conditions on the action) are unknown";
+    let detail = "the policy bundle that decided this request is no longer stored, so the decision's obligations are \
+        unknown";
     Err(Problem::new(Code::RequestTooOld, detail))
 }
 
@@ -188,8 +187,8 @@ fn concurrency_not_counted(view: &ControlView, recorded: &DecisionLeaf) -> Optio
     let mut limits = limits.filter_map(|quota| view.limit(LimitNumber(quota.limit)));
     let limit = &limits.find(|spec| matches!(spec.kind, LimitKind::Concurrency { .. }))?.id;
     let detail = format!(
-        "concurrency limit `{limit}` does not count this call, because it has no reservation; \
-         reserve `{IN_FLIGHT}` and settle it when the call ends"
+        "concurrency limit `{limit}` does not count this call, because the call has no reservation; reserve \
+         `{IN_FLIGHT}`, and settle the reservation when the call ends"
     );
     Some(Reason { code: "concurrency-not-counted".to_owned(), detail })
 }

@@ -117,10 +117,9 @@ impl KekStore {
             }
             let is_new = !held.keys.contains(&(number, key));
             refused = match held.forbids(&key) {
-                true => Some(
-                    "cannot store the key-encryption key: it is older than the oldest that this node still \
-                    accepts",
-                ),
+                true => {
+                    Some("cannot store the key-encryption key: it is outdated, and this node accepts only newer keys")
+                }
                 false => (is_new && held.keys.len() >= KEKS_MAX).then_some(
                     "cannot store another key-encryption key: this \
                         node already stores the maximum number",

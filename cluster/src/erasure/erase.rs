@@ -381,9 +381,11 @@ async fn answer(
             }
             let left = keys.promise(group, &past, least).await?;
             if !covers(erasure, group, &asked) {
-                return Err("the erasure cannot finish yet: a node that the leader did not query may still have the \
-                     partition's old key-encryption keys"
-                    .into());
+                return Err(
+                    "the erasure cannot finish yet: the leader may not have checked every node that stores the \
+                    partition's old key-encryption keys"
+                        .into(),
+                );
             }
             Ok(KekResponseV1::Held(left))
         }

@@ -41,8 +41,7 @@ impl HoldAgentRequestV1 {
         let HoldScope::Agent { tenant: tenant_name, agent } = self.spec.scope.clone() else {
             return Err(Problem::new(
                 Code::InvalidChange,
-                "only a hold (kill switch) on a single agent can be sent to a \
-                partition; this hold has a wider scope",
+                "a partition accepts only holds on a single agent, but this hold has a wider scope",
             )
             .into());
         };
@@ -129,8 +128,8 @@ fn check_adopted(old: &ReleaseApprovals, order: &HoldCommandV1) -> Result<(), Pr
     if ReleaseApprovals::new(order).is_none_or(|new| old.can_adopt(&new)) {
         return Ok(());
     }
-    let detail = "the agent already has a hold with different release conditions (who must approve lifting it), which \
-        cannot be changed; place this hold without approvers";
+    let detail = "the agent already has a hold with different approval requirements, which cannot be changed; place \
+        this hold without approvers";
     Err(Problem::new(Code::InvalidChange, detail))
 }
 
@@ -140,7 +139,8 @@ fn check_approver(release: &ReleaseApprovals, order: &HoldCommandV1, who: &str) 
     }
     if release.names.contains(&order.approver) {
         return Err(forbidden(format!(
-            "this API key cannot act as approver {who:?} of this hold, because the tenant itself created the key"
+            "this API key cannot act as approver {who:?} of this hold, because the tenant created the key and could \
+             have given it any name; use an OIDC token, or a key that a cluster administrator created"
         )));
     }
     if release.names.is_empty() && release.is_cluster_wide && !order.authority.is_cluster_wide {

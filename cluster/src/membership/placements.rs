@@ -289,8 +289,8 @@ pub(super) async fn moves(membership: &Arc<Membership>) -> Vec<MoveView> {
 
 fn open_handoff(membership: &Membership, Handoff { from, to, slots, .. }: &Handoff) -> MoveView {
     let waiting_for = format!(
-        "partition {from} is handing off up to {} hash slots (groups of agents); slots with open reservations or \
-         approvals are not moved",
+        "partition {from} is handing off up to {} hash slots of agents; slots with open reservations or approvals are \
+         not moved",
         slots.len()
     );
     MoveView { group: *to, from: Vec::new(), to: membership.topology.placed(*to), step: MoveStep::Handoff, waiting_for }
@@ -361,8 +361,8 @@ fn back(placement: &Placement, leader: Option<(NodeId, &ReplicaV1)>) -> Result<V
     let voters = &leader.voters;
     if leader.is_joint || placement.wanted.iter().all(|node| voters.contains(node)) {
         return Err(format!(
-            "it is too late to cancel: partition {group} has already changed its voters (voting replicas); wait for \
-             the move to finish, then move the partition back"
+            "it is too late to cancel: partition {group} has already changed its voting replicas; wait for the move \
+             to finish, then move the partition back"
         ));
     }
     let mut wanted: Vec<NodeId> = placement.wanted.iter().copied().filter(|node| voters.contains(node)).collect();
@@ -467,7 +467,7 @@ mod tests {
         let voting = |voters: &[u64]| (NodeId(1), replica(true, voters, ""));
         let back = |(node, leader): &(NodeId, ReplicaV1)| back(&moving, Some((*node, leader)));
         assert_eq!(back(&voting(&[1, 2, 3])), Ok([2, 1, 3].map(NodeId).to_vec()), "the preferred leader stays first");
-        assert!(back(&voting(&[1, 2, 4])).expect_err("too late").contains("already changed its voters"));
+        assert!(back(&voting(&[1, 2, 4])).expect_err("too late").contains("already changed its voting replicas"));
         assert!(super::back(&placement(&[1, 2, 4], &[3], true), None).expect_err("at rest").contains("not moving"));
     }
 }

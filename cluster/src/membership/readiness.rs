@@ -62,9 +62,9 @@ impl Membership {
             Some(_) => Ok(format!("epoch {}", self.topology.now().epoch)),
             None if !peers.is_empty() && !peers.iter().any(|peer| present.contains(peer)) => {
                 Err("this node has no bootstrap record yet, and no node in [[peers]] accepts its connections. If the \
-                     peers report that it is not a member, its invitation has expired or belongs to another cluster, \
-                     such as a test cluster. If the peers have left the cluster, list the current members in \
-                     [[peers]] and set cluster.joined"
+                    peers report that this node is not a member, then its invitation has expired or is for another \
+                    cluster. If the peers have left the cluster, list the current members in [[peers]] and set \
+                    cluster.joined"
                     .to_owned())
             }
             None => Err(match peers.iter().find(|peer| !present.contains(peer)) {
@@ -72,9 +72,9 @@ impl Membership {
                     "this node has no bootstrap record yet, and node {absent} is unreachable: all initial nodes must \
                      be running when a cluster first starts"
                 ),
-                None => "this node has no bootstrap record yet (the record that the nodes agree on when a cluster \
-                    first starts)"
-                    .to_owned(),
+                None => {
+                    "this node has no bootstrap record yet: it is waiting for the cluster's initial settings".to_owned()
+                }
             }),
         }
     }

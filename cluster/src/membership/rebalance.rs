@@ -161,8 +161,7 @@ async fn step(membership: &Arc<Membership>, due: Option<Change>) {
     let topology = topology_of(&membership.control, &control);
     let present = present(membership);
     let Some(next) = due.or_else(|| topology.next(&present, &membership.machine.short())) else { return };
-    tracing::info!(change = ?next, "proposing a topology change (to the cluster's nodes or the placement of its \
-        partitions)");
+    tracing::info!(change = ?next, "proposing a topology change");
     let request = ControlCommandV1::Topology(TopologyChangeV1 { bootstrapped: Some(topology), change: next });
     match propose_as_leader(&membership.control, &control, "", request).await {
         Ok(_) => sometimes!(true, "a partition was placed on other nodes"),

@@ -72,11 +72,7 @@ pub async fn learn_bootstrap(membership: Arc<Membership>) {
             match membership.learn(record).await {
                 Ok(()) => return,
                 Err(Refusal::Disk(why)) => {
-                    tracing::error!(
-                        why,
-                        "failed to save the bootstrap record (the cluster's initial settings) to \
-                        disk; retrying"
-                    );
+                    tracing::error!(why, "failed to save the cluster's bootstrap record to disk; retrying");
                     clock.sleep(Duration::from_secs(2)).await;
                 }
                 Err(refusal) => return drop(membership.refusal.send_replace(Some(refusal))),

@@ -17,7 +17,7 @@ use crate::policy::Policies;
 use crate::rules::compiled::Owner;
 use crate::rules::validation::{ValidBundle, Validated};
 
-const BLOCKS_EVERYTHING: &str = "This bundle blocks everything that was tried: one benign test action of each kind. \
+const BLOCKS_EVERYTHING: &str = "This bundle was tested with one benign action of each kind, and blocks all of them. \
     An action is blocked unless a `permit` allows it, and a `forbid` without a condition applies to every action.";
 
 /// Checks a draft of a tenant's bundle, or of the cluster's bundle if `tenant` is `None`.

@@ -249,7 +249,8 @@ impl Page {
         let (bundles, is_same) = self.bundles(found, seen.bundle)?;
         if let Some(limit) = bundles.each().find_map(|bundle| seen.lacks(bundle)) {
             return Err(format!(
-                "the remaining capacity of limit {limit} was not recorded, because no bundle referred to it at the time"
+                "the remaining capacity of limit {limit} was not recorded, because no policy used that limit when the \
+                 decision was made"
             ));
         }
         let agent = AgentFacts::from(seen);

@@ -242,9 +242,7 @@ pub(crate) fn parent_in(topology: &Topology, view: &ControlView, lease: &LeaseKe
 /// Returns the error for an action whose partition has used up its lease and cannot obtain more
 /// units right now. The error means that no decision was made on the action.
 pub fn unavailable(why: &str) -> Problem {
-    let detail = format!(
-        "this partition has used up its lease (its portion of a shared limit) and could not obtain more: {why}"
-    );
+    let detail = format!("this partition has used up its portion of a shared limit and could not obtain more: {why}");
     Problem::new(Code::LeaseUnavailable, detail).retry_after_ms(RETRY_MS)
 }
 
@@ -388,7 +386,8 @@ async fn granted_in(
             Ok(LeaseResponse { life_ns, granted, freed, wait_ns, others, used })
         }
         _ => Err(
-            "the partition that manages the shared limit has not received the limit or started its current window yet"
+            "the partition that manages the shared limit is not ready: it has not yet received the limit, or has not \
+             yet started the limit's current window"
                 .to_owned(),
         ),
     }

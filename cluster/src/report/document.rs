@@ -269,7 +269,7 @@ impl Document {
         };
         html! {
             p {
-                "A finding is something that a detector or the analysis of an action reported. It does not prove "
+                "A finding is an issue that a detector or an analyser reported about an action. It does not prove "
                 "harm. A decision is counted once for each of its categories and risks. OWASP risks that are "
                 "not listed were not assessed."
             }
@@ -307,7 +307,7 @@ impl Document {
             p {
                 "A hold stops agents until it is lifted or expires. This section lists the holds that were placed on "
                 "individual agents. Holds with a wider scope are listed under Policy and key changes. A quarantine "
-                "that a rule imposed automatically during a decision appears only under Blocked actions."
+                "that was imposed automatically by a rule is listed only under Blocked actions."
             }
             (listed("Holds placed", &columns, &self.lists.placed))
             (listed("Releases", &columns, &self.lists.lifted))

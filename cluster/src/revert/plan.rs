@@ -68,11 +68,7 @@ pub fn steps(view: &ControlView, record: &UndoV1, at_ns: u64) -> Vec<Step> {
     };
     let steps = match before {
         PreviousValueV1::Created => {
-            return whole(
-                "the tenant was created later than the time to revert to and is left \
-            unchanged"
-                    .to_owned(),
-            );
+            return whole("the tenant was created after the requested time, so it is left unchanged".to_owned());
         }
         PreviousValueV1::Deleted => return whole("the tenant was deleted".to_owned()),
         PreviousValueV1::Dropped => {
@@ -84,8 +80,8 @@ pub fn steps(view: &ControlView, record: &UndoV1, at_ns: u64) -> Vec<Step> {
         PreviousValueV1::TenantPolicy(then) => tenant_policy(view, tenant, *then).into_iter().collect(),
         PreviousValueV1::ClusterPolicy { active, canary, shadow } => cluster_policy(view, *active, *canary, *shadow),
     };
-    let undated = "it was changed while the nodes' clocks were not known to agree, so the change may be older than the time to \
-         revert to";
+    let undated = "this change may predate the requested time: its timestamp is uncertain, because the nodes' clocks \
+        were not known to agree";
     steps.into_iter().map(|step| step.refuse_if(*from_ns <= at_ns, undated)).collect()
 }
 
@@ -261,8 +257,8 @@ fn tier_step(unchanged: &TenantSpec, now: TierAges, then: TierAges) -> Option<St
         .message_if(true, "records that were already moved stay in their current storage tier")
         .refuse_if(
             then.or(now) != then,
-            "a tier age cannot be unset once it has been set (it is the age at which audit records move to another \
-             storage tier); choose a value with `nethical tenant put`",
+            "the age at which audit records move to a storage tier was not set at the requested time, and cannot be \
+             unset now; choose a value with `nethical tenant put`",
         );
     (now != then).then_some(step)
 }

@@ -160,8 +160,8 @@ async fn answer(
             }
             Some(Ok(ActorReply::Problem(problem))) => Err(problem),
             Some(Ok(ActorReply::Short(_))) => {
-                let detail = "a limit that several partitions share is nearly exhausted, and other actions used its \
-                    last capacity; try again";
+                let detail = "a shared limit is nearly exhausted, and other actions used the capacity that this \
+                    partition had obtained; try again";
                 Err(Problem::new(Code::LeaseUnavailable, detail).retry_after_ms(200))
             }
             Some(Ok(ActorReply::Unknown)) => Err(Problem::new(

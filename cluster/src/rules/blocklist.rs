@@ -70,7 +70,8 @@ pub fn check_proxies(text: &str, proxies: &[Network]) -> Result<(), Problem> {
     let network = parse(text)?;
     match proxies.iter().find(|proxy| proxy.overlaps(&network)) {
         Some(proxy) => Err(invalid(format!(
-            "{network} overlaps {proxy} in listener.proxies, which cannot be blocked; block its clients at the proxy"
+            "{network} overlaps {proxy} in listener.proxies, and a proxy cannot be blocked; block the clients at the \
+             proxy instead"
         ))),
         None => Ok(()),
     }

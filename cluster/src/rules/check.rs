@@ -86,8 +86,7 @@ pub(super) fn put_tenant(
     homes::merge(&mut spec, last.map(|(old, _)| old))?;
     match last {
         Some((old, _)) if old.placement != spec.placement => Err(invalid(format!(
-            "tenant {} already exists, and its placement cannot be changed (whether its agents use \
-                one partition or several)",
+            "tenant {} already exists, and its placement cannot be changed between `single` and `spread`",
             spec.tenant
         ))),
         Some((old, key)) => {
@@ -126,8 +125,8 @@ fn checked_aliases(asked: &BTreeMap<String, String>) -> Result<BTreeMap<String, 
         check_name("an alias", alias).and(check_name("an alias's target", tool))?;
         if is_pattern(alias) || is_pattern(tool) || aliases.insert(with_server(alias), tool.clone()).is_some() {
             return Err(invalid(format!(
-                "tool alias {alias:?} is a duplicate, or the alias or its target contains \
-                `*`"
+                "invalid tool alias {alias:?}: an alias must be unique, and neither the alias nor its target may \
+                 contain `*`"
             )));
         }
     }
@@ -190,7 +189,8 @@ pub(super) fn place_hold(state: &ControlState, spec: &HoldSpec) -> Result<Option
     let own = own.filter(|held| held.spec.authority.is_cluster_wide == spec.authority.is_cluster_wide).count();
     if own >= HOLDS_MAX.saturating_sub(in_force.len()) {
         return Err(invalid(format!(
-            "too many active holds ({own} with the same tenant and kind of credential); lift some of them first"
+            "too many active holds: credentials of your kind (tenant or cluster-wide) have already placed {own} for \
+             this tenant; lift some of them first"
         )));
     }
     let until_ns = match spec.ttl_s {
@@ -207,14 +207,7 @@ pub(super) fn lift_hold(state: &ControlState, spec: &HoldSpec) -> Result<Option<
     let mut refused = None;
     let mut in_force = holds(state).into_iter().filter(|(_, held)| held.spec.scope == spec.scope).peekable();
     if in_force.peek().is_none() {
-        return Err(Problem::new(
-            Code::NotHeld,
-            format!(
-                "{} is not held: it has no active hold (kill switch) to \
-            lift",
-                spec.scope
-            ),
-        ));
+        return Err(Problem::new(Code::NotHeld, format!("{} is not held: it has no active hold to lift", spec.scope)));
     }
     for (id, held) in in_force {
         match release_event(id, &held, spec) {
@@ -250,7 +243,8 @@ fn release_event(id: ControlRevision, held: &ActiveHold<'_>, request: &HoldSpec)
     let keys_until = if is_cluster_wide { ControlRevision(0) } else { id };
     if !names.is_empty() && request.authority.minted_at > keys_until {
         return Err(forbidden(format!(
-            "this API key cannot approve hold {id} as {approver:?}, because the tenant itself created the key"
+            "this API key cannot approve hold {id} as {approver:?}, because the tenant created the key and could have \
+             given it any name; use an OIDC token, or a key that a cluster administrator created"
         )));
     }
     match held.approved_by.contains(approver) {

@@ -110,13 +110,7 @@ impl ClusterLog {
     pub fn restore(&mut self, snapshot: ClusterLogV1) -> Result<(), Fault> {
         let fits = snapshot.newest.values().all(|newest| newest.index < snapshot.leaves);
         let restored = self.growth.restore(snapshot.leaves, snapshot.frontier).filter(|()| fits);
-        restored.ok_or_else(|| {
-            Fault(
-                "the cluster log (of audit checkpoints) in the control group's snapshot is \
-            inconsistent"
-                    .to_owned(),
-            )
-        })?;
+        restored.ok_or_else(|| Fault("the cluster log in the control group's snapshot is inconsistent".to_owned()))?;
         self.newest = snapshot.newest;
         self.growth.check_stored()
     }

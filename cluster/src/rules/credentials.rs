@@ -255,8 +255,8 @@ fn check_expired(held: &Credentials, new: &Credential, now_ns: u64) -> Result<()
     let first = own.iter().filter(|other| !other.is_valid(now_ns)).min_by_key(|other| other.until_ns);
     let id = first.map_or("", |first| first.id.as_str());
     let next = format!(
-        "revoke an expired credential, such as {id}, while keeping its children (the credentials that it created); \
-         authenticate with an unrelated credential to do so"
+        "authenticate with an unrelated credential and revoke an expired one, for example with `nethical key revoke \
+         {id} --keep-children`"
     );
     Err(invalid(format!(
         "too many credentials ({CREDENTIALS_KEPT_MAX}) are active or have created other credentials; \
@@ -270,7 +270,7 @@ fn ends(held: &Credentials, old: &str, overlap_s: u64, now_ns: u64) -> Result<(S
     let found = held.get(old).ok_or_else(|| none(old))?;
     if overlap_s > KEY_OVERLAP_S_MAX {
         return Err(invalid(format!(
-            "the overlap in which the old key stays valid can be at most {KEY_OVERLAP_S_MAX} s, but is {overlap_s} s"
+            "the old key can stay valid for at most {KEY_OVERLAP_S_MAX} s, but the requested overlap is {overlap_s} s"
         )));
     }
     let until_ns = now_ns.saturating_add(overlap_s.saturating_mul(SECOND_NS)).max(1);
@@ -286,7 +286,7 @@ pub(crate) fn check(known: Option<&BTreeMap<&str, Placement>>, asked: &Credentia
     // `issuer:name`, and a matching issuer could be registered later.
     if asked.name == "admin-token" || asked.name.contains(':') {
         return Err(invalid(format!(
-            "a credential cannot be named {:?}: admin-token and names with `:` are reserved for tokens",
+            "a credential cannot be named {:?}: `admin-token` and names that contain `:` are reserved for tokens",
             asked.name
         )));
     }
@@ -306,8 +306,7 @@ pub(crate) fn check(known: Option<&BTreeMap<&str, Placement>>, asked: &Credentia
 pub(super) fn check_groups(role: Option<Role>, groups: &[String]) -> Result<(), Problem> {
     if let Some(role) = role.filter(|role| !role.may(Permission::Approve) && !groups.is_empty()) {
         return Err(invalid(format!(
-            "role {} cannot approve actions, so it cannot have groups of \
-            approvers",
+            "the role `{}` cannot approve actions, so it cannot belong to approver groups",
             role.as_str()
         )));
     }
@@ -331,11 +330,10 @@ fn check_rights(
 ) -> Result<(), Problem> {
     let word = role.as_str();
     match tenant {
-        _ if matches!(role, Role::Root | Role::Public) => Err(invalid(format!(
-            "the role {word} cannot be assigned; \
-            choose another role"
-        ))),
-        "" if role.needs_tenant() => Err(invalid(format!("a credential with role {word} needs a tenant"))),
+        _ if matches!(role, Role::Root | Role::Public) => {
+            Err(invalid(format!("the role `{word}` cannot be assigned; choose another role")))
+        }
+        "" if role.needs_tenant() => Err(invalid(format!("a credential with the role `{word}` needs a tenant"))),
         tenant if role == Role::ClusterAdmin && !tenant.is_empty() => {
             Err(invalid(format!("a cluster_admin cannot be restricted to tenant {tenant:?}; use tenant_admin")))
         }
@@ -343,11 +341,12 @@ fn check_rights(
             Err(Problem::new(Code::UnknownTenant, format!("there is no tenant {tenant:?}")))
         }
         _ if role == Role::Agent && agents.is_empty() => {
-            Err(invalid("a credential with role agent needs the agent's name"))
+            Err(invalid("a credential with the role `agent` needs the agent's name"))
         }
-        _ if !role.may(Permission::Decide) && !agents.is_empty() => {
-            Err(invalid(format!("role {word} cannot be restricted to specific agents; only agent and gateway can")))
-        }
+        _ if !role.may(Permission::Decide) && !agents.is_empty() => Err(invalid(format!(
+            "the role `{word}` cannot be restricted to specific agents; only the roles `agent` \
+                and `gateway` can"
+        ))),
         _ => Ok(()),
     }
 }

@@ -46,8 +46,7 @@ pub fn complete(
     if !tenants(state).contains_key(spec.tenant.as_str()) {
         let near = || {
             topology.default_home(asked).ok_or_else(|| {
-                "this node's region has no home (a set of partitions to store a tenant's data); specify \
-                    a home for the tenant"
+                "this node's region has no home in which to store the tenant's data; specify a home for the tenant"
                     .to_owned()
             })
         };

@@ -247,8 +247,7 @@ pub(super) mod commands {
             }
             Some(active) if active == *digest => {
                 return Err(super::super::invalid(
-                    "the active bundle cannot also be the canary (the policy that is \
-                    tried on some agents); choose another bundle",
+                    "the active bundle cannot also be the canary; choose another bundle",
                 ));
             }
             Some(_) => {}
@@ -278,8 +277,7 @@ pub(super) mod commands {
             bundles.check_kept(digest)?;
             if bundles.active() == Some(*digest) {
                 return Err(super::super::invalid(
-                    "the active bundle cannot also be the shadow policy (evaluated but \
-                    not enforced); choose another bundle",
+                    "the active bundle cannot also be the shadow policy; choose another bundle",
                 ));
             }
         }

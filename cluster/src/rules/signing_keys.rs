@@ -356,7 +356,8 @@ fn rotate(
     check_length("the reason", reason)?;
     if overlap_s > OVERLAP_S_MAX {
         return Err(invalid(format!(
-            "the overlap in which both keys sign can be at most {OVERLAP_S_MAX} s, but is {overlap_s} s"
+            "the old and new keys can both sign for at most {OVERLAP_S_MAX} s, but the requested overlap is \
+             {overlap_s} s"
         )));
     }
     if signing.asked.is_some() {

@@ -183,12 +183,7 @@ fn changed(what: &str, configured: impl std::fmt::Display, bootstrapped: impl st
 /// the node fetches the record again.
 pub(crate) async fn read(disk: &dyn Disk) -> io::Result<Option<BootstrapRecordV1>> {
     let Some(record) = FILE.read::<BootstrapRecordV1>(disk).await? else { return Ok(None) };
-    Ok(record
-        .inspect_err(|error| {
-            tracing::warn!(%error, "ignoring corrupt bootstrap record file (this node's copy of \
-        the cluster's initial settings)")
-        })
-        .ok())
+    Ok(record.inspect_err(|error| tracing::warn!(%error, "ignoring corrupt bootstrap record file")).ok())
 }
 
 /// Durably saves this node's copy of the bootstrap record.

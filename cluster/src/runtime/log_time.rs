@@ -106,8 +106,8 @@ impl ClockMonitor {
         }
         let [now, last] = [wall_ns, latest_ns].map(|at_ns| rfc3339(at_ns - at_ns % 3_600_000_000_000));
         let detail = format!(
-            "this node's clock reads about {now}, far ahead of the last log time (the newest timestamp in the Raft \
-             log, about {last}). Correct the clocks or, if they are right, run `nethical cluster confirm clock`"
+            "this node's clock reads about {now}, far ahead of the newest timestamp in the Raft log (about {last}). \
+             Correct the clocks or, if they are right, run `nethical cluster confirm clock`"
         );
         Err(Problem::new(Code::ClockUncertain, detail).retry_after_ms(OFF_RETRY_MS))
     }
@@ -246,7 +246,10 @@ impl WallClocks {
 pub fn off(lead_ms: i128) -> Problem {
     let way = if lead_ms < 0 { "ahead of" } else { "behind" };
     let by_ms = lead_ms.abs();
-    let detail = format!("this node's clock is {by_ms} ms {way} the majority's (maximum {CLOCK_ERROR_MS_MAX} ms)");
+    let detail = format!(
+        "this node's clock is {by_ms} ms {way} the majority of the nodes (maximum \
+        {CLOCK_ERROR_MS_MAX} ms)"
+    );
     Problem::new(Code::ClockUncertain, detail).retry_after_ms(OFF_RETRY_MS)
 }
 
@@ -385,7 +388,7 @@ mod tests {
         let jumped = Still(second * 16 / 5, WALL_NS + 2_200_000_000 + WRONG_NS);
         let problem = clock_monitor.base_ns(&jumped, 3).expect_err("it is wrong");
         assert_eq!(problem.code, Code::ClockUncertain);
-        assert!(problem.detail.contains(" ms ahead of the majority's"), "{problem}");
+        assert!(problem.detail.contains(" ms ahead of the majority"), "{problem}");
     }
 
     #[test]

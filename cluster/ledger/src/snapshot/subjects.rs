@@ -32,7 +32,7 @@ pub(super) fn read(record: SubjectsV1) -> Result<Subjects, SnapshotError> {
         ));
     }
     if !keys.windows(2).all(|pair| pair[0].0 < pair[1].0) || !erasing.windows(2).all(|pair| pair[0].0 <= pair[1].0) {
-        return Err(contents("the encryption keys of agents and persons, or the pending erasures, are not sorted"));
+        return Err(contents("the list of encryption keys or the list of pending erasures is not sorted"));
     }
     let mut subjects = Subjects { entries: keys.into_iter().collect(), ring, erasing, ..Subjects::default() };
     subjects.seen = UsageBitmap(seen.into_iter().collect());

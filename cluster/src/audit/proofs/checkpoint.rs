@@ -145,9 +145,9 @@ async fn handle_cosign(proofs: &Proofs, request: &CosignRequestV1) -> Result<Str
     )?;
     if store.log().era != request.era {
         return Err(
-            "the audit checkpoint belongs to a different era (period between restores) than this node's audit \
-            log"
-            .into(),
+            "the audit checkpoint and this node's audit log belong to different eras; each restore from backup starts \
+             an era"
+                .into(),
         );
     }
     // Wait until this replica has applied the leaves before asking the segment writer to flush

@@ -87,13 +87,7 @@ fn has_grown(proofs: &Proofs, control: &SystemReplica<ControlMachine>) -> bool {
 /// Runs one collection round. It fetches the checkpoint of every log that may have grown, and
 /// proposes the checkpoints that are newer than what the cluster log contains.
 async fn round(proofs: &Arc<Proofs>, control: &SystemReplica<ControlMachine>) -> Result<(), Problem> {
-    let late = || {
-        Problem::new(
-            Code::NoQuorum,
-            "the control group (the nodes that store the cluster's configuration) \
-        did not answer in time",
-        )
-    };
+    let late = || Problem::new(Code::NoQuorum, "the control group did not answer in time");
     let clock = &*proofs.env.clock;
     timeout(clock, TIMEOUT, control.group.confirm()).await.and_then(Result::ok).ok_or_else(late)?;
     let asked: Vec<GroupId> =

@@ -224,13 +224,8 @@ async fn local_receipt(
 async fn verified_size(proofs: &Proofs, store: &AuditStore, note: &str) -> Result<Option<u64>, Problem> {
     let claimed = Checkpoint::parse_unverified(note).ok();
     let claimed = claimed.filter(|claimed| claimed.origin == store.log().origin(&proofs.options.cluster));
-    let malformed = || {
-        Problem::new(
-            Code::Internal,
-            "the checkpoint that the cluster log stores for this partition \
-        belongs to a different audit log",
-        )
-    };
+    let malformed =
+        || Problem::new(Code::Internal, "this partition's checkpoint in the cluster log names a different audit log");
     let Checkpoint { size, root, .. } = claimed.ok_or_else(malformed)?;
     let Some(own) = store.root_at(size).await.map_err(|error| unreadable(store.log().group, &error))? else {
         return Ok(None);

@@ -105,8 +105,7 @@ async fn submit_all(proofs: Arc<Proofs>, witness: Witness) {
             Ok(Outcome::Taught) => pause.saturating_mul(2).min(PAUSE_MAX),
             Err(why) => {
                 sometimes!(true, "a witness did not answer");
-                tracing::warn!(witness = witness.key.name(), %why, "failed to get a cosignature from a witness (an \
-                    external server that checks the audit trail)");
+                tracing::warn!(witness = witness.key.name(), %why, "failed to get a cosignature from an audit witness");
                 pause.saturating_mul(2).min(PAUSE_MAX)
             }
             Ok(Outcome::Conflict) => {
@@ -204,7 +203,7 @@ async fn submit(
         // cosigned a larger tree than this leader has, it must have seen a different history.
         let is_ours = *old <= store.trail.end();
         return if is_ours {
-            Err("the cluster log records that the witness has cosigned are not on this node's disk yet".into())
+            Err("this node has not yet written the cluster log to disk up to the size that the witness cosigned".into())
         } else {
             Ok(Outcome::Conflict)
         };

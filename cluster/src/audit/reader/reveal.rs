@@ -79,8 +79,8 @@ impl RevealRequestV1 {
             _ if is_recorded() => Ok(()),
             _ => Err(Problem::new(
                 Code::Overloaded,
-                "the personal data was not revealed: this access cannot be recorded in the audit trail, because the \
-                 tenant has too many recent audit notices (records of events other than decisions); try again later",
+                "the personal data was not revealed: each access must be recorded as a notice in the audit trail, and \
+                 the tenant has too many recent notices; try again later",
             )
             .into()),
         }

@@ -109,8 +109,12 @@ impl SigningSeeds {
         if keyring.cosigning_seed.is_none() && held.own.is_empty() {
             let mut seed = [0; KEY_BYTES];
             slots.scope.fill(&mut seed);
-            let unwritable =
-                |error| io::Error::other(format!("this node must be able to rewrite its keyring: {error}"));
+            let unwritable = |error| {
+                io::Error::other(format!(
+                    "cannot save a new cosigning key; this node must be able to rewrite \
+                    its keyring: {error}"
+                ))
+            };
             file.set_cosigning_seed(Some(seed)).await.map_err(unwritable)?;
             keyring.cosigning_seed = Some(seed);
         }
@@ -179,8 +183,8 @@ impl SigningSeeds {
             }
             if held.cluster.iter().any(|(_, other)| other.generation == seed.generation && other.term > seed.term) {
                 return Err(io::Error::other(
-                    "cannot store the private signing key: a later leader already created \
-                    another one for this key generation",
+                    "cannot store the private signing key: a later leader already created a different key for the \
+                     same generation",
                 ));
             }
             held.cluster.retain(|(_, other)| other.generation != seed.generation);

@@ -156,8 +156,7 @@ pub fn open(keys: &Keys, group: GroupId, wrapped: &WrappedV1) -> Result<[u8; 32]
     let broken = || {
         Problem::new(
             Code::Internal,
-            "cannot encrypt the audit record: failed to decrypt the encryption \
-        key of the agent or person that it is about",
+            "cannot encrypt the audit record: the stored key for the record's agent or person cannot be decrypted",
         )
     };
     unwrap_subject(&ring_key, &wrapped.bytes).ok_or_else(broken)

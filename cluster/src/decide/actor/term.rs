@@ -184,8 +184,7 @@ impl LeaderState {
     pub fn check_contact(&self) -> Result<(), Problem> {
         let applied = self.machine.lock().ledger.control_revision();
         if self.context.rules.view().revision() < applied {
-            let detail = "this node has not yet received all configuration changes that its partition has applied; try \
-                again";
+            let detail = "this node's copy of the cluster's configuration is older than the partition's; try again";
             return Err(Problem::new(Code::ControlGroupUnreachable, detail).retry_after_ms(200));
         }
         self.context.rules.contact.check_group(self.group(), applied, self.now())

@@ -103,7 +103,7 @@ fn losing_the_control_quorum_soon_stops_all_decisions() {
     let next = Some("on n3.example.org, n4.example.org: nethical node --config CONFIG");
     expect(
         &status,
-        "2 of 5 nodes are unreachable: within 10 seconds no decisions can be made, and all agents must wait",
+        "2 of 5 nodes are unreachable: decisions will stop within 10 seconds, and all agents must then wait",
         next,
         Unavailable,
     );
@@ -131,7 +131,7 @@ fn a_leaderless_group_is_reported_even_if_all_nodes_are_reachable() {
     status = cluster(3, 12, &[]);
     status.groups[1].leader = None;
     let expected =
-        "The control group has no leader: within 10 seconds no decisions can be made, and all agents must wait";
+        "The control group has no leader: decisions will stop within 10 seconds, and all agents must then wait";
     expect(&status, expected, Some("nethical status"), Unavailable);
 }
 

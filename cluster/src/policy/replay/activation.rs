@@ -205,7 +205,7 @@ impl Tally {
         let allowed = actions.0 + observations.0;
         let blocked = actions.1 + observations.1;
         let mut message = match allowed {
-            0 => "no recent allowed decision could be replayed, so the bundle was not checked".to_owned(),
+            0 => "the bundle was not checked: there are no recently allowed actions that can be replayed".to_owned(),
             _ => format!("the bundle blocks {blocked} of {allowed} recently allowed decisions{by}"),
         };
         if self.lacking > 0 {

@@ -63,7 +63,7 @@ async fn source(policy: &Arc<Policies>, id: DecisionId) -> Reason {
     };
     Reason {
         code: "tainted-target".to_owned(),
-        detail: format!("the action's target was named in content from {name}, recorded as {id}"),
+        detail: format!("the action's target was named in content from {name} (audit record {id})"),
     }
 }
 

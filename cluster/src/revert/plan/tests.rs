@@ -196,7 +196,7 @@ fn changes_that_cannot_be_reverted_are_reported_and_kept() {
         "bank policy refused: the bundle is no longer stored",
         "bank retention.routine refused: shorter retention would destroy the content of audit records",
         "bank retention.notable: the content of audit records that has already expired is not restored",
-        "bank tier_ages refused: a tier age cannot be unset",
+        "bank tier_ages refused: the age at which audit records move",
         "new all rules refused: the tenant was created later",
         "shop all rules refused: the tenant was deleted",
     ];

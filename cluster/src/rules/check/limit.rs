@@ -90,8 +90,8 @@ fn placement_for(state: &ControlState, spec: &LimitSpec) -> Result<Placement, Pr
             true => Ok(Placement::Spread),
             false => Err(Problem::new(
                 Code::InvalidLimit,
-                "a limit on all tenants must count requests, in total or per tenant, and cannot name agents, \
-                 cohorts or tools",
+                "a limit on all tenants must have the unit `requests`, must count in total or per tenant, and cannot \
+                 name agents, cohorts or tools",
             )),
         };
     }

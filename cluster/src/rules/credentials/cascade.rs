@@ -45,15 +45,15 @@ pub(in crate::rules) fn events(state: &ControlState, entry: &ChangeV1) -> Result
     roots.extend(credentials.all().map(|held| held.lineage.parent.as_str()).filter(|parent| is_bearer(parent)));
     let subtree = with_descendants(&credentials, &roots);
     if keep_children && (subtree.contains(by) || is_bearer(by)) {
-        let detail = "you cannot keep child credentials (those created by the revoked one) when the revocation \
-            includes your own credential; use an unrelated credential or the admin token";
+        let detail = "you cannot use --keep-children here, because the revocation covers your own credential; use an \
+            unrelated credential or the admin token";
         return Err(forbidden(detail));
     }
     let is_successor = credentials.get(by).is_some_and(|own| own.lineage.replaces.as_ref() == Some(&cause));
     if is_successor && subtree.contains(by) {
         return Err(invalid(format!(
-            "this would revoke your own key too, because it replaced {cause}; that key will expire when the \
-             rotation's overlap ends"
+            "this would revoke your own key too, because your key replaced {cause}; {cause} will expire anyway when \
+             the rotation's overlap ends"
         )));
     }
     let taken = if keep_children { roots } else { subtree };

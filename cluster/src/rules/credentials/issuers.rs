@@ -119,7 +119,10 @@ fn check(state: &ControlState, spec: &IssuerSpec) -> Result<(), Problem> {
         check_address("jwks_url", &spec.jwks_url)?;
     }
     if spec.audience.is_empty() || spec.audience.len() > PARTS_MAX {
-        return Err(invalid(format!("audience: list 1 to {PARTS_MAX} values, to reject tokens for other services")));
+        return Err(invalid(format!(
+            "audience: list 1 to {PARTS_MAX} values; without an audience, tokens issued for \
+            other services would be accepted"
+        )));
     }
     spec.audience.iter().try_for_each(|audience| check_name("an audience", audience))?;
     for (what, text) in [("name_claim", &spec.name_claim), ("client_id", &spec.client_id)] {
@@ -215,9 +218,10 @@ fn check_grant(known: &BTreeMap<&str, Placement>, grant: &Grant) -> Result<(), P
     grant.agents.iter().try_for_each(|agent| check_name("an agent's name", agent))?;
     super::check_groups(Some(role), &grant.groups)?;
     match claim_of(&grant.tenant) {
-        Some(claim) if role == Role::ClusterAdmin => {
-            Err(invalid(format!("a cluster_admin cannot be restricted to the tenant in claim {claim}")))
-        }
+        Some(claim) if role == Role::ClusterAdmin => Err(invalid(format!(
+            "a cluster_admin cannot be restricted to a tenant, but the grant takes a tenant from \
+                the claim {claim}"
+        ))),
         Some(claim) => {
             check_name("a claim's name", claim)?;
             check_rights(None, role, "{claim}", &grant.agents)

@@ -23,13 +23,7 @@ pub type Claims = Map<String, Value>;
 pub fn caller_of(issuer: &IssuerSpec, claims: &Claims) -> Result<Caller, String> {
     let subject = one(claims, "sub")?;
     let fitting = issuer.grants.iter().find(|grant| grant.claims.iter().all(|(name, value)| has(claims, name, value)));
-    let none = || {
-        format!(
-            "issuer {} grants nothing to {subject:?}: no grant matches the token (a grant is a rule that \
-        maps a token's claims to a role)",
-            issuer.name
-        )
-    };
+    let none = || format!("issuer {} grants nothing to {subject:?}: no grant matches the token's claims", issuer.name);
     let Grant { claims: conditions, role, tenant, agents, groups } = fitting.ok_or_else(none)?;
     let Some(role) = *role else { return Err(format!("issuer {} denies access to {subject:?}", issuer.name)) };
     conditions.keys().try_for_each(|name| check_verified(claims, name))?;
