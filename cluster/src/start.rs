@@ -309,8 +309,12 @@ impl Starter {
         if is_restart {
             // Sync the log and snapshot first. The new Raft core assumes that they are durable, but
             // the previous core may have stopped because syncing one of them failed.
-            self.handles.replicas.wal.flush().await.map_err(failed("the write-ahead log"))?;
-            sync_directories(&self.handles.env).await?;
+            if !probe::planted("core-restarted-on-unsynced-log") {
+                self.handles.replicas.wal.flush().await.map_err(failed("the write-ahead log"))?;
+            }
+            if !probe::planted("core-restarted-on-unsynced-snapshot") {
+                sync_directories(&self.handles.env).await?;
+            }
         }
         log.observe_start(replica);
         let (seed, state) = self.first_state(group, &log).await?.unzip();

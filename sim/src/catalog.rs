@@ -7,6 +7,13 @@
 /// must detect every bug.
 pub const PLANTED: &[(&str, &str)] = &[
     ("no-dedupe", "A duplicate request is not detected and is executed again."),
+    ("wal-not-synced-at-startup", "WAL recovery reads data from the page cache that a failed sync never made durable."),
+    ("core-restarted-on-unsynced-log", "A stopped Raft core is restarted before its log entries are durable."),
+    (
+        "core-restarted-on-unsynced-snapshot",
+        "A stopped Raft core is restarted with a snapshot whose directory entry was never synced.",
+    ),
+    ("segment-write-error-not-fatal", "A disk error stops the writer of audit segments, but the node keeps running."),
     ("over-grant-by-one", "Every limit allows one unit more than its cap or burst."),
     ("holds-not-in-snapshot", "Snapshots omit holds on tenants and on the whole cluster."),
     ("hold-lapses-early", "A hold on a tenant or the cluster expires 1.5 seconds too early."),

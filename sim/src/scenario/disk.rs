@@ -3,6 +3,7 @@
 
 use super::draft::{PlanBuilder, buggify};
 use super::{Bounds, Expected, LONG, Scenario, USUAL};
+use crate::plan::Plan;
 use crate::plan::fault::Fault;
 
 fn rot(node: u64, file: &str) -> Fault {
@@ -21,11 +22,89 @@ fn truncated(node: u64, file: &str) -> Fault {
     Fault::Truncated { node, file: file.to_owned() }
 }
 
+fn power(node: u64) -> Fault {
+    Fault::Power { nodes: vec![node] }
+}
+
+/// Returns a fault that blocks any task of `node` that reaches the fault injection point `place`.
+/// The delay is so long that the task almost always stays blocked until the node restarts.
+fn hang(node: u64, place: &str) -> Fault {
+    Fault::WaitAt { node, place: place.to_owned(), permille: 1_000, wait_ms: 3_600_000 }
+}
+
+/// Delays the next sync of the write-ahead log of `node` by `delay_ms`. Syncs that start more than
+/// 200 ms after `at_ms` are not delayed, so they can fail while the log is still waiting.
+fn delay_log_sync(draft: PlanBuilder, node: u64, at_ms: u64, delay_ms: u64) -> PlanBuilder {
+    draft.at(at_ms, 200, Fault::SlowDisk { node, delay_ms })
+}
+
+/// Raises the thresholds for snapshots, so that nodes take none unless a fault forces them to.
+fn without_snapshots(draft: PlanBuilder) -> PlanBuilder {
+    draft.knob("snapshot.log-bytes", 1 << 30).knob("snapshot.pinned-segments", 1_000)
+}
+
+const EXITED: &str = "a node ended by itself";
+const CORE_RESTARTED: &str = "a replica whose core had stopped was started again";
 const MANGLED: &str = "a durable file was mangled";
 const FOUND_BY_SCRUB: &str = "the scrubber found a damaged audit segment";
 const FOUND_AT_START: &str = "a start found a damaged audit segment";
 const REPLICA_REPAIRED: &str = "a damaged replica was repaired";
 const REPAIRED: &str = "a damaged audit segment was repaired";
+
+/// Builds a plan in which each node in turn exits after a failed sync, restarts and loses power.
+/// The node is isolated in between, so that it writes nothing over the batch whose sync failed.
+fn loses_power_after_failed_sync(seed: u64) -> Plan {
+    let fail = |draft: PlanBuilder, node: u64| {
+        let at_ms = node * 8_000;
+        draft.at(at_ms, 400, Fault::FailingDisk { node }).alone(at_ms + 400, 4_400, &[node]).at(
+            at_ms + 4_500,
+            300,
+            power(node),
+        )
+    };
+    (1..=3).fold(PlanBuilder::three(seed), fail).done()
+}
+
+/// Builds a plan in which a node's write-ahead log hangs with unwritten entries, and a failed
+/// snapshot then stops its Raft cores. The node is isolated first, so that its segment writers are
+/// idle when syncs fail. Otherwise, the whole process would exit.
+fn stops_core_with_unsynced_log(seed: u64) -> Plan {
+    PlanBuilder::three(seed)
+        .at(10_000, 7_000, hang(3, "wal.sync.before"))
+        .alone(10_400, 6_600, &[3])
+        .at(12_500, 1_200, Fault::FailingDisk { node: 3 })
+        .at(12_500, 1_000, buggify("snapshot.early", 1_000))
+        .at(17_000, 500, power(3))
+        .done()
+}
+
+/// Builds a plan in which only the directory sync after a snapshot's rename fails. The partition
+/// has one replica, because a peer would otherwise repair a lost snapshot. A power loss does not
+/// always undo the rename, so the faults are repeated.
+fn fails_sync_of_snapshot_rename(seed: u64) -> Plan {
+    let draft = without_snapshots(PlanBuilder::three(seed)).seconds(48).fleet(|fleet| {
+        fleet.partitions = 1;
+        fleet.replicas = 1;
+    });
+    let node = draft.leader(0);
+    let fail = |draft: PlanBuilder, at_ms: u64| {
+        // The snapshot starts within 500 ms, and each of its two syncs takes a second. The file is
+        // therefore synced before the disk starts to fail, and the directory afterwards.
+        let snapshot_ms = at_ms + 1_500;
+        delay_log_sync(draft, node, at_ms, 5_000)
+            .at(snapshot_ms, 500, buggify("snapshot.early", 1_000))
+            .at(snapshot_ms, 1_600, Fault::SlowDisk { node, delay_ms: 1_000 })
+            .at(snapshot_ms + 1_700, 1_000, Fault::FailingDisk { node })
+            .at(at_ms + 9_000, 300, power(node))
+    };
+    [8_000, 21_000, 34_000].into_iter().fold(draft, fail).done()
+}
+
+/// Builds a plan in which syncs fail for longer than the sync interval of audit segments, but only
+/// while the write-ahead log is waiting for a slow sync.
+fn fails_audit_syncs(seed: u64) -> Plan {
+    delay_log_sync(PlanBuilder::three(seed), 2, 10_000, 3_000).at(10_250, 1_500, Fault::FailingDisk { node: 2 }).done()
+}
 
 /// The disk scenarios.
 pub const SCENARIOS: &[Scenario] = &[
@@ -235,7 +314,7 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "disk-full",
         what: "The disk of each node in turn, including the leaders, is full for three seconds.",
         expected: Expected::Good,
-        seen: &["a node ended by itself", "a request needed more than one attempt"],
+        seen: &[EXITED, "a request needed more than one attempt"],
         bounds: LONG,
         build: |seed| {
             PlanBuilder::three(seed).each(3, 8_000, 6_000, 3_000, |turn| Fault::FullDisk { node: turn + 1 }).done()
@@ -245,11 +324,46 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "syncs-fail",
         what: "Disk syncs fail on each node in turn, and a process must exit after a failed sync.",
         expected: Expected::Good,
-        seen: &["a node ended by itself", "a request needed more than one attempt"],
+        seen: &[EXITED, "a request needed more than one attempt"],
         bounds: LONG,
         build: |seed| {
             PlanBuilder::three(seed).each(3, 8_000, 6_000, 1_500, |turn| Fault::FailingDisk { node: turn + 1 }).done()
         },
+    },
+    Scenario {
+        name: "power-loss-after-a-failed-sync",
+        what: "A node restarts after a failed sync and then loses power, and must still have the log that it \
+               recovered.",
+        expected: Expected::Good,
+        seen: &[EXITED],
+        bounds: LONG,
+        build: loses_power_after_failed_sync,
+    },
+    Scenario {
+        name: "core-stops-with-unsynced-log",
+        what: "A failed snapshot stops the Raft cores of a node whose log is not synced, and the node then loses \
+               power.",
+        expected: Expected::Good,
+        seen: &[CORE_RESTARTED],
+        bounds: LONG,
+        build: stops_core_with_unsynced_log,
+    },
+    Scenario {
+        name: "snapshot-rename-is-not-synced",
+        what: "The directory sync after a snapshot's rename fails on a partition's only replica, which then \
+               purges its log and loses power.",
+        expected: Expected::Good,
+        seen: &[CORE_RESTARTED],
+        bounds: LONG,
+        build: fails_sync_of_snapshot_rename,
+    },
+    Scenario {
+        name: "only-audit-syncs-fail",
+        what: "Syncs of audit segments fail while the write-ahead log has no error, and the process must exit.",
+        expected: Expected::Good,
+        seen: &[EXITED],
+        bounds: LONG,
+        build: fails_audit_syncs,
     },
     Scenario {
         name: "slow-disk",

@@ -58,7 +58,9 @@ impl AuditStore {
         while !self.retired.load(Ordering::SeqCst) {
             if let Err(error) = self.seal_round(&*host, &mut synced_at).await {
                 tracing::error!(partition = %self.log.group, %error, "cannot write audit segments; stopping the node");
-                host.end(&error);
+                if !probe::planted("segment-write-error-not-fatal") {
+                    host.end(&error);
+                }
                 return;
             }
             let due = sync_every().saturating_sub(clock.now().saturating_sub(synced_at));

@@ -120,7 +120,9 @@ impl RecoveredLog {
             let file = disk.open(&path_of(number), false).await?;
             // Sync the file. After a killed process or a failed sync, the page cache may hold data
             // that is not on the disk.
-            file.settle().await?;
+            if !probe::planted("wal-not-synced-at-startup") {
+                file.settle().await?;
+            }
             let bytes = file.len().await?;
             let is_whole = bytes >= segment_bytes;
             let start = file.read_at(0, SegmentHead::BYTES).await?;
