@@ -14,6 +14,11 @@ pub const PLANTED: &[(&str, &str)] = &[
         "A stopped Raft core is restarted with a snapshot whose directory entry was never synced.",
     ),
     ("segment-write-error-not-fatal", "A disk error stops the writer of audit segments, but the node keeps running."),
+    (
+        "installed-snapshot-counted-as-lost",
+        "A restarted replica is treated as lost if only its snapshot covers the entries that it acknowledged.",
+    ),
+    ("missing-log-ignored", "A replica whose log is missing starts with an empty log under its old id."),
     ("over-grant-by-one", "Every limit allows one unit more than its cap or burst."),
     ("holds-not-in-snapshot", "Snapshots omit holds on tenants and on the whole cluster."),
     ("hold-lapses-early", "A hold on a tenant or the cluster expires 1.5 seconds too early."),

@@ -166,6 +166,7 @@ impl SnapshotStore {
         // vote, and the snapshot is ignored.
         let term = log.vote.as_deref().map(VoteV1::from_bytes).transpose()?.map(|vote| vote.term);
         let covered = covered.filter(|id| term >= Some(term_of(id))).map(|id| id.index);
+        let covered = covered.filter(|_| !probe::planted("installed-snapshot-counted-as-lost"));
         let logged = log.last_index.or(log.purged.as_ref().map(|(index, _)| *index));
         Ok(Some(logged.max(covered).unwrap_or(0)))
     }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use nethical_env::Env;
 use nethical_protocol::ids::{GroupId, ReplicaId};
-use nethical_protocol::sometimes;
+use nethical_protocol::{probe, sometimes};
 use nethical_raft::repair::Salvage;
 use nethical_raft::wal::{OnFatal, RecoveredGroup, Wal, WalError, WalOptions};
 
@@ -75,7 +75,7 @@ impl Starter {
         let Some(replica) = identity.replica(group).filter(|_| !identity.is_lost(group)) else { return Ok(()) };
         drop(identity);
         let repaired = match self.salvage(group).await {
-            Ok(None) if self.without_log.lock().contains(&group) => {
+            Ok(None) if self.without_log.lock().contains(&group) && !probe::planted("missing-log-ignored") => {
                 self.await_quorum_of_others(group).await;
                 None
             }

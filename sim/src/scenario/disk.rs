@@ -106,6 +106,30 @@ fn fails_audit_syncs(seed: u64) -> Plan {
     delay_log_sync(PlanBuilder::three(seed), 2, 10_000, 3_000).at(10_250, 1_500, Fault::FailingDisk { node: 2 }).done()
 }
 
+/// Builds a plan in which a follower acknowledges a snapshot and loses power before its write-ahead
+/// log records the new position. The leader stays up, so it still has that acknowledgement.
+fn wipes_after_snapshot_install(seed: u64) -> Plan {
+    let draft = PlanBuilder::three(seed).knob("snapshot.keep-entries", 0).knob("snapshot.log-bytes", 16 * 1024);
+    let followers = draft.others(&[draft.leader(0)]);
+    draft
+        .at(8_000, 8_000, power(followers[0]))
+        .at(15_900, 3_100, hang(followers[0], "wal.sync.before"))
+        .at(19_000, 500, power(followers[0]))
+        .at(19_000, 3_000, Fault::Wipe { node: followers[1] })
+        .done()
+}
+
+/// Builds a plan that deletes a salvage file, which contains the intact records of a corrupt log.
+/// Without snapshots, salvage files are the only files of the kind `snapshot`. The node is
+/// isolated, so it can neither finish the repair nor learn which entries it had acknowledged.
+fn loses_salvage_file(seed: u64) -> Plan {
+    without_snapshots(PlanBuilder::three(seed))
+        .alone(15_900, 7_000, &[2])
+        .each(3, 16_000, 0, 500, |_| rot(2, "wal"))
+        .at(18_000, 500, vanished(2, "snapshot"))
+        .done()
+}
+
 /// The disk scenarios.
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
@@ -250,6 +274,15 @@ pub const SCENARIOS: &[Scenario] = &[
         build: |seed| PlanBuilder::three(seed).each(3, 9_000, 5_000, 700, |_| vanished(1, "snapshot")).done(),
     },
     Scenario {
+        name: "salvage-file-vanishes",
+        what: "The records that an isolated node salvaged from its corrupt log are deleted, and the replica must \
+               rejoin under a new id.",
+        expected: Expected::Good,
+        seen: &[MANGLED, "a replica's log was missing"],
+        bounds: LONG,
+        build: loses_salvage_file,
+    },
+    Scenario {
         name: "disk-replaced",
         what: "A machine restarts with an empty disk, and its replicas rejoin their Raft groups under new ids.",
         expected: Expected::Good,
@@ -271,6 +304,15 @@ pub const SCENARIOS: &[Scenario] = &[
                 .each(3, 8_000, 14_000, 1_000, |turn| Fault::Wipe { node: turn + 1 })
                 .done()
         },
+    },
+    Scenario {
+        name: "disk-replaced-after-an-install",
+        what: "A follower loses power just after it has acknowledged a snapshot, and must keep its vote because \
+               the other follower's disk is replaced.",
+        expected: Expected::Good,
+        seen: &["a leader's snapshot was installed", "a lost replica was replaced under a new id"],
+        bounds: LONG,
+        build: wipes_after_snapshot_install,
     },
     Scenario {
         name: "two-disks-replaced-at-once",
