@@ -23,6 +23,7 @@ use nethical_protocol::decision::dry_run::DryRunAnswer;
 use nethical_protocol::decision::{ActionOutcome, ItemAnswer, Settlement};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{DecisionId, GroupId};
+use nethical_protocol::probe;
 use nethical_protocol::status::ReadyCheck;
 use nethical_protocol::topology::Addresses;
 
@@ -210,6 +211,7 @@ impl Handlers {
         let is_early = [GetStatus::ROUTE.name, ListMembers::ROUTE.name, GetCaller::ROUTE.name].contains(&O::ROUTE.name);
         if let Some(topology) = self.topology.as_ref().filter(|_| !is_early)
             && let Err(problem) = check_joined(&topology.now())
+            && !probe::planted("operations-served-before-joining")
         {
             return async { Err(problem) }.boxed();
         }

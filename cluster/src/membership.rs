@@ -131,6 +131,7 @@ impl Membership {
         let mut differences = bootstrap::differences(&record, options);
         differences.extend(bootstrap::bootstrap_mismatch(&record, self.cluster_id.get()));
         bootstrap::refuse(&differences)?;
+        nethical_env::pass(&*self.env.clock, "bootstrap.save").await;
         bootstrap::save(&self.env.disk, &record).await?;
         self.env.transport.set_cluster_id(*self.cluster_id.get_or_init(|| record.cluster_id));
         self.topology.set_bootstrap_record(record, options);

@@ -474,6 +474,7 @@ impl Starter {
         log: LogStore,
         seed: Option<Seed>,
     ) -> Result<Group, Fault> {
+        nethical_env::pass(&*self.handles.env.clock, "partition.start").await;
         self.handles.keys.ring_keys.reopen(id);
         let (store, barrier) = self.audit_store(id, seed).await?;
         let first_era = self.handles.topology.now().id_of(id, 0).log.era;

@@ -19,6 +19,14 @@ pub const PLANTED: &[(&str, &str)] = &[
         "A restarted replica is treated as lost if only its snapshot covers the entries that it acknowledged.",
     ),
     ("missing-log-ignored", "A replica whose log is missing starts with an empty log under its old id."),
+    (
+        "starting-peer-reports-no-group",
+        "A node whose replica is still starting reports that the Raft group was never bootstrapped.",
+    ),
+    (
+        "operations-served-before-joining",
+        "A node serves API operations before it has the list of its cluster's partitions.",
+    ),
     ("over-grant-by-one", "Every limit allows one unit more than its cap or burst."),
     ("holds-not-in-snapshot", "Snapshots omit holds on tenants and on the whole cluster."),
     ("hold-lapses-early", "A hold on a tenant or the cluster expires 1.5 seconds too early."),

@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 
 use nethical_env::timeout;
 use nethical_protocol::ids::{GroupId, NodeId, ReplicaId};
+use nethical_protocol::probe;
 use nethical_raft::group::Progress;
 use nethical_raft::repair::Salvage;
 
@@ -93,7 +94,7 @@ impl HelloRequestV1 {
             let has_moved = membership.topology.now().placement(group).is_some_and(|placement| placement.moves > 0);
             return HelloResponseV1 {
                 bootstrap_ready,
-                bootstrapped: has_history || has_moved,
+                bootstrapped: (has_history && !probe::planted("starting-peer-reports-no-group")) || has_moved,
                 ..HelloResponseV1::default()
             };
         };

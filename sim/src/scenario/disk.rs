@@ -3,8 +3,12 @@
 
 use super::draft::{PlanBuilder, buggify};
 use super::{Bounds, Expected, LONG, Scenario, USUAL};
-use crate::plan::Plan;
 use crate::plan::fault::Fault;
+use crate::plan::{AdminOpKind, Plan};
+
+/// Fault injection points in the startup of a node. Generated plans do not use them.
+#[cfg(test)]
+pub const PLACES: [&str; 2] = ["partition.start", "bootstrap.save"];
 
 fn rot(node: u64, file: &str) -> Fault {
     Fault::Rot { node, file: file.to_owned() }
@@ -127,6 +131,34 @@ fn loses_salvage_file(seed: u64) -> Plan {
         .alone(15_900, 7_000, &[2])
         .each(3, 16_000, 0, 500, |_| rot(2, "wal"))
         .at(18_000, 500, vanished(2, "snapshot"))
+        .done()
+}
+
+/// Builds a plan in which a node with an empty disk queries peers that run the control group, but
+/// have not started their partitions. A second restart unblocks the peers.
+fn wipes_while_peers_start(seed: u64) -> Plan {
+    let restart = |draft: PlanBuilder, node: u64| {
+        draft.at(10_000, 300, Fault::Kill { node }).at(10_000, 8_000, hang(node, "partition.start")).at(
+            18_000,
+            300,
+            Fault::Kill { node },
+        )
+    };
+    (1..=2).fold(PlanBuilder::three(seed), restart).at(10_000, 1_000, Fault::Wipe { node: 3 }).done()
+}
+
+/// Builds a plan in which a node with an empty disk fetches the tenants from the control group, but
+/// not the bootstrap record that lists the partitions. Each hold is sent to a random node, so the
+/// plan places several.
+fn holds_on_empty_node(seed: u64) -> Plan {
+    let hold = |draft: PlanBuilder, turn: u64| {
+        draft.order(12_400 + turn * 700, AdminOpKind::Stop { for_ms: 1_000, lapses: true })
+    };
+    (0..8)
+        .fold(PlanBuilder::three(seed), hold)
+        .at(9_000, 3_000, Fault::Wipe { node: 3 })
+        .at(9_000, 10_000, hang(3, "bootstrap.save"))
+        .at(19_000, 300, Fault::Kill { node: 3 })
         .done()
 }
 
@@ -291,6 +323,24 @@ pub const SCENARIOS: &[Scenario] = &[
         build: |seed| {
             PlanBuilder::three(seed).knob("snapshot.keep-entries", 0).at(10_000, 3_000, Fault::Wipe { node: 2 }).done()
         },
+    },
+    Scenario {
+        name: "disk-replaced-while-peers-start",
+        what: "A node restarts with an empty disk while its peers' replicas are still starting, and must not \
+               reuse its old replica ids.",
+        expected: Expected::Good,
+        seen: &["a lost replica was replaced under a new id"],
+        bounds: LONG,
+        build: wipes_while_peers_start,
+    },
+    Scenario {
+        name: "holds-reach-an-empty-node",
+        what: "Holds are sent to a node with an empty disk that has no list of partitions yet, and must not be \
+               refused for matching no agent.",
+        expected: Expected::Good,
+        seen: &["a lost replica was replaced under a new id"],
+        bounds: LONG,
+        build: holds_on_empty_node,
     },
     Scenario {
         name: "disks-replaced-one-by-one",
