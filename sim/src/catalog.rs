@@ -103,6 +103,16 @@ pub const PLANTED: &[(&str, &str)] = &[
     ("life-used-again", "A replica that lost its data or rejoins a partition reuses its old incarnation number."),
     ("vote-without-audit-trail", "A new replica becomes a voter while it is still fetching the audit log."),
     ("vote-without-log", "A new replica becomes a voter immediately, even if its Raft log is far behind."),
+    ("vote-before-audit-sync", "A new replica becomes a voter before it has synced the audit log that it fetched."),
+    (
+        "pending-purge-ignored",
+        "A leader promotes a learner that needs entries whose purge is requested but not yet done.",
+    ),
+    ("promotion-without-read-index", "A leader promotes a learner without confirming that it is still the leader."),
+    (
+        "promotion-timeout-too-short",
+        "A leader waits only 500 ms for a quorum to confirm it before it promotes a learner.",
+    ),
     ("purge-during-transfer", "A leader purges Raft log entries that a new replica still needs."),
     ("former-holders-not-asked", "An erasure ignores nodes that may still store data of a partition that has moved."),
     ("silent-node-forgotten", "An unreachable node is assumed to store no data once its replicas are replaced."),

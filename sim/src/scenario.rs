@@ -269,7 +269,8 @@ mod tests {
                         assert!(places.any(|known| known == place), "{}: {place}", scenario.name);
                     }
                     Fault::Buggify { name, .. } => {
-                        let is_known = crate::plan::swarm::BUGGIFIED.contains(&name.as_str());
+                        let is_known = crate::plan::swarm::BUGGIFIED.contains(&name.as_str())
+                            || members::BUGGIFIED.contains(&name.as_str());
                         assert!(is_known, "{}: {name}", scenario.name);
                     }
                     _ => {}

@@ -113,7 +113,8 @@ impl LogStore {
     /// Returns the index of the last entry that has been purged or is about to be. A replica that
     /// is missing this entry must be sent a snapshot.
     pub fn purged_index(&self) -> u64 {
-        self.inner.lock().purged.map_or(0, |id| id.index).max(self.purging.load(Ordering::Acquire))
+        let pending = if probe::planted("pending-purge-ignored") { 0 } else { self.purging.load(Ordering::Acquire) };
+        self.inner.lock().purged.map_or(0, |id| id.index).max(pending)
     }
 
     /// Returns the vote and the committed position, even if they are not yet durable.
@@ -372,6 +373,10 @@ impl RaftLogStorage<Types> for LogStore {
     }
 
     async fn purge(&mut self, upto: LogId) -> Result<(), io::Error> {
+        // Simulate openraft delaying a requested purge. The next purge removes these entries too.
+        if buggify!("log.delay-purge") && upto.index <= self.purging.load(Ordering::Acquire) {
+            return Ok(());
+        }
         {
             let mut inner = self.inner.lock();
             let kept = inner.ring.split_off(&(upto.index + 1));

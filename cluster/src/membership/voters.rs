@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use nethical_env::{Fault, timeout};
 use nethical_protocol::ids::{GroupId, NodeId, ReplicaId};
 use nethical_protocol::topology::{Change, Placement};
-use nethical_protocol::{probe, sometimes};
+use nethical_protocol::{buggify, probe, sometimes};
 use nethical_raft::group::{Group, Progress};
 
 use crate::control::change::change;
@@ -73,14 +73,23 @@ async fn step(membership: &Arc<Membership>, group: &Group) -> Result<(), Fault> 
             group.transfer(ReplicaId(successor)).await;
             return Ok(());
         }
+        // Simulate a leader that stalls between choosing the voters and confirming its choice.
+        while buggify!("members.stall") {
+            membership.env.clock.sleep(Duration::from_millis(50)).await;
+        }
         // A learner's report that it is ready to vote becomes invalid if the learner then installs
         // a snapshot. If this node has been replaced as leader, the new leader may have sent a
         // snapshot without this node's knowledge. So confirm the leadership with a quorum (Raft's
         // ReadIndex), and then check the reports again.
-        if !voters.is_subset(&votes_now) && !probe::planted("vote-without-log") {
+        let is_unchecked = probe::planted("vote-without-log") || probe::planted("promotion-without-read-index");
+        if !voters.is_subset(&votes_now) && !is_unchecked {
             // The confirmation is limited only by `CHANGE_TIMEOUT`. It has no shorter timeout of
             // its own, because it takes two round trips if it is queued behind a heartbeat.
-            let is_leader = group.confirm().await.is_ok();
+            let is_leader = if probe::planted("promotion-timeout-too-short") {
+                membership.replicas.confirms(id).await
+            } else {
+                group.confirm().await.is_ok()
+            };
             if !is_leader || wanted_voters(&group.progress()).as_ref() != Some(&voters) {
                 return Ok(());
             }

@@ -42,11 +42,10 @@ fn new_voter(fleet: &Fleet, group: GroupId, replica: u64, node: NodeId, last: u6
             "node {node} became a voter in partition {group} with only {found} of {last} Raft log entries"
         ));
     }
-    let store = fleet.node(node)?.handles.replicas.audit(group)?;
-    let stored = store.stored().0;
-    let wanted = store.trail.first();
-    (stored < wanted)
-        .then(|| format!("node {node} became a voter in partition {group} with only {stored} of {wanted} audit leaves"))
+    // Fetched leaves count only once they are synced, because the Raft log cannot restore them
+    // after a power loss.
+    let (stored, wanted) = fleet.node(node)?.handles.replicas.audit(group)?.durable_gap()?;
+    Some(format!("node {node} became a voter in partition {group} with only {stored} of {wanted} audit leaves"))
 }
 
 /// Checks that a leader does not purge entries that a reachable new replica still needs.

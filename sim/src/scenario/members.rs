@@ -12,6 +12,31 @@ use crate::plan::{AdminOpKind, Plan};
 /// move one after another.
 const MOVES: Bounds = LONG;
 
+/// The `buggify!` paths that only these scenarios enable. The first stalls a leader before it
+/// changes the voters, and the second delays purges of the Raft log.
+pub const BUGGIFIED: [&str; 2] = ["members.stall", "log.delay-purge"];
+
+const PARTITION: GroupId = GroupId(GroupId::FIRST_PARTITION);
+
+/// Starts a plan with five nodes and a single partition, [`PARTITION`].
+fn one_partition(seed: u64) -> PlanBuilder {
+    PlanBuilder::five(seed).fleet(|fleet| fleet.partitions = 1)
+}
+
+/// Returns a node that has no replica of [`PARTITION`] and is outside the leader's region. A move
+/// to this node replaces a follower, so the leader stays the same.
+fn follower_target(draft: &PlanBuilder) -> u64 {
+    // `PlanBuilder::five` assigns the nodes to three regions in turn.
+    let leader = draft.leader(0);
+    let mut others = draft.others(&draft.placed(PARTITION)).into_iter();
+    others.find(|node| node % 3 != leader % 3).expect("the two other nodes are in different regions")
+}
+
+/// Returns a fault that delays `node` by up to `wait_ms` whenever it reaches `place`.
+fn wait_on(node: u64, place: &str, wait_ms: u64) -> Fault {
+    Fault::WaitAt { node, place: place.to_owned(), permille: 1_000, wait_ms }
+}
+
 fn joins(seed: u64, spares: usize) -> PlanBuilder {
     let draft = PlanBuilder::five(seed).fleet(|fleet| fleet.spares = spares);
     (0..spares as u64).fold(draft, |draft, turn| draft.order(7_000 + turn * 500, AdminOpKind::Join))
@@ -85,6 +110,58 @@ fn learns_slowly(seed: u64) -> Plan {
     let to = draft.others(&draft.placed(group))[0];
     let narrow = Fault::Bandwidth { from, to: vec![to], bytes_per_s: 128 * 1024 };
     draft.order(12_000, AdminOpKind::Move { group: group.0, to }).at(11_000, 16_000, narrow).done()
+}
+
+/// Builds a plan in which a new replica fetches the audit log quickly, but takes seconds to sync it.
+fn syncs_slowly(seed: u64) -> Plan {
+    let draft = one_partition(seed);
+    let to = follower_target(&draft);
+    let draft = draft.order(14_000, AdminOpKind::Move { group: PARTITION.0, to });
+    draft.at(13_500, 5_000, wait_on(to, "seal.before", 6_000)).done()
+}
+
+/// Builds a plan in which a learner reports that it is ready to vote, and is then isolated until the
+/// leader stops retaining entries for it. When the stalled leader continues, the learner has
+/// received a snapshot, but can neither fetch the audit log nor withdraw its report.
+fn falls_behind(seed: u64) -> Plan {
+    // With little traffic, the learner's lag alone does not prevent the promotion.
+    let draft = one_partition(seed).work(|work| work.clients = 2).knob("snapshot.keep-entries", 4);
+    let to = follower_target(&draft);
+    let others = draft.others(&[to]);
+    draft
+        .order(11_500, AdminOpKind::Move { group: PARTITION.0, to })
+        .at(11_000, 13_000, buggify("members.stall", 1_000))
+        .at(11_000, 14_000, buggify("log.delay-purge", 1_000))
+        .at(15_000, 5_000, buggify("snapshot.early", 1_000))
+        .at(15_000, 5_000, cut(&others, &[to]))
+        .at(15_000, 10_500, cut(&[to], &others))
+        .done()
+}
+
+/// Builds a plan in which a leader stalls before it promotes a learner, and is then isolated. The
+/// learner has missed entries that the next leader has purged, so it receives a snapshot. It is
+/// still fetching the audit log when the former leader continues.
+fn deposed_before_promotion(seed: u64) -> Plan {
+    let draft = one_partition(seed).knob("snapshot.keep-entries", 4);
+    let leader = draft.leader(0);
+    let to = follower_target(&draft);
+    // The stall must end within the ten seconds that a leader allows for a change of voters.
+    draft
+        .order(11_500, AdminOpKind::Move { group: PARTITION.0, to })
+        .at(11_000, 10_000, buggify("members.stall", 1_000))
+        .at(15_000, 4_000, buggify("snapshot.early", 1_000))
+        .alone(15_000, 2_000, &[to])
+        .alone(16_500, 6_000, &[leader])
+        .at(16_500, 5_000, wait_on(to, "copy.leaves", 8_000))
+        .done()
+}
+
+/// Builds a plan that moves a replica between distant regions. The clients have stopped by then, so
+/// the leader's request for confirmation is queued behind a heartbeat and takes two round trips.
+fn distant_quorum(seed: u64) -> Plan {
+    let draft = one_partition(seed).region_latency(165).work(|work| work.clients = 14);
+    let to = follower_target(&draft);
+    draft.order(33_000, AdminOpKind::Move { group: PARTITION.0, to }).done()
 }
 
 /// Builds a rolling restart that drains and restarts each node immediately after the previous one.
@@ -273,6 +350,42 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &["a partition was moved by hand", "the voters of a partition were changed"],
         bounds: MOVES,
         build: learns_slowly,
+    },
+    Scenario {
+        name: "a-learner-syncs-slowly",
+        what: "A new replica is slow to sync the audit log that it fetched, and must not become a voter before the \
+               sync.",
+        expected: Expected::Good,
+        seen: &["a leader's snapshot was installed", "the voters of a partition were changed"],
+        bounds: MOVES,
+        build: syncs_slowly,
+    },
+    Scenario {
+        name: "a-ready-learner-falls-behind",
+        what: "A learner that was ready to vote receives a snapshot while the leader's purge is pending, and must \
+               not be promoted on its old report.",
+        expected: Expected::Good,
+        seen: &["members.stall", "log.delay-purge", "the voters of a partition were changed"],
+        bounds: MOVES,
+        build: falls_behind,
+    },
+    Scenario {
+        name: "a-deposed-leader-has-a-learner",
+        what: "A leader is deposed just before it promotes a learner, and must not promote it after the next leader \
+               has sent it a snapshot.",
+        expected: Expected::Good,
+        seen: &["members.stall", "the voters of a partition were changed"],
+        bounds: MOVES,
+        build: deposed_before_promotion,
+    },
+    Scenario {
+        name: "a-move-with-a-distant-quorum",
+        what: "A replica moves while the leader's round trip to every other voter takes 330 ms, and the move must \
+               finish.",
+        expected: Expected::Good,
+        seen: &["a partition was moved by hand", "the voters of a partition were changed"],
+        bounds: MOVES,
+        build: distant_quorum,
     },
     Scenario {
         name: "a-full-receiver",
