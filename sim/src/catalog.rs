@@ -113,6 +113,8 @@ pub const PLANTED: &[(&str, &str)] = &[
         "promotion-timeout-too-short",
         "A leader waits only 500 ms for a quorum to confirm it before it promotes a learner.",
     ),
+    ("checkpoint-after-deletion", "The segment writer writes a checkpoint into the directory of a deleted replica."),
+    ("repair-after-deletion", "The scrubber treats the segments of a deleted replica as lost and fetches them again."),
     ("purge-during-transfer", "A leader purges Raft log entries that a new replica still needs."),
     ("former-holders-not-asked", "An erasure ignores nodes that may still store data of a partition that has moved."),
     ("silent-node-forgotten", "An unreachable node is assumed to store no data once its replicas are replaced."),

@@ -265,7 +265,7 @@ mod tests {
                 match &entry.fault {
                     Fault::StopAt { place, .. } | Fault::WaitAt { place, .. } => {
                         let own = tier::PLACES.iter().chain(&cold::PLACES).chain(&keys::PLACES).chain(&text::PLACES);
-                        let mut places = crate::plan::swarm::PLACES.iter().chain(&disk::PLACES).chain(own);
+                        let mut places = crate::plan::swarm::PLACES.iter().chain(&disk::PLACES).chain(own).chain(&members::PLACES);
                         assert!(places.any(|known| known == place), "{}: {place}", scenario.name);
                     }
                     Fault::Buggify { name, .. } => {

@@ -16,6 +16,10 @@ const MOVES: Bounds = LONG;
 /// changes the voters, and the second delays purges of the Raft log.
 pub const BUGGIFIED: [&str; 2] = ["members.stall", "log.delay-purge"];
 
+/// The fault injection point that only these scenarios use. The scrubber reaches it before it reads
+/// a segment.
+pub const PLACES: [&str; 1] = ["scrub.segment"];
+
 const PARTITION: GroupId = GroupId(GroupId::FIRST_PARTITION);
 
 /// Starts a plan with five nodes and a single partition, [`PARTITION`].
@@ -164,6 +168,32 @@ fn distant_quorum(seed: u64) -> Plan {
     draft.order(33_000, AdminOpKind::Move { group: PARTITION.0, to }).done()
 }
 
+/// Builds a plan in which a follower needs a snapshot, and leaves the cluster while it slowly
+/// fetches the audit log. Its segment writer continues after the replica has been deleted.
+fn leaves_while_fetching(seed: u64) -> Plan {
+    let draft = one_partition(seed).seconds(36);
+    let node = draft.placed(PARTITION)[1];
+    draft
+        .alone(7_000, 5_000, &[node])
+        .at(11_000, 19_000, buggify("seal.fetch-one", 1_000))
+        .at(11_000, 19_000, wait_on(node, "copy.leaves", 1_000))
+        .at(11_000, 19_000, wait_on(node, "leave.deleted", 2_000))
+        .order(14_000, AdminOpKind::Leave { node })
+        .done()
+}
+
+/// Builds a plan in which a follower leaves the cluster while its scrubber runs slowly and without
+/// a pause. The scrubber reaches the next segment after the replica has been deleted.
+fn leaves_while_scrubbing(seed: u64) -> Plan {
+    let draft = one_partition(seed).work(|work| work.pause_ms = (5, 100)).knob("scrub.every-ms", 1_000);
+    let node = draft.placed(PARTITION)[1];
+    draft
+        .at(15_000, 12_000, wait_on(node, "scrub.segment", 1_000))
+        .at(15_000, 12_000, wait_on(node, "leave.deleted", 2_000))
+        .order(17_000, AdminOpKind::Leave { node })
+        .done()
+}
+
 /// Builds a rolling restart that drains and restarts each node immediately after the previous one.
 fn rolls(seed: u64) -> Plan {
     let restart = |draft: PlanBuilder, node: u64| {
@@ -206,6 +236,23 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &["leave.lost", "an erasure waited for a replica", "an erasure was complete", "a node left"],
         bounds: MOVES,
         build: leaves_late,
+    },
+    Scenario {
+        name: "a-node-leaves-while-fetching",
+        what: "A node deletes a replica whose audit log it is still fetching, and no file of that replica may \
+               remain.",
+        expected: Expected::Good,
+        seen: &["a leader's snapshot was installed", "a node deleted a partition that had moved away", "a node left"],
+        bounds: MOVES,
+        build: leaves_while_fetching,
+    },
+    Scenario {
+        name: "a-node-leaves-while-scrubbing",
+        what: "A node deletes a replica in the middle of a scrub, and must not repair the deleted audit segments.",
+        expected: Expected::Good,
+        seen: &["a node deleted a partition that had moved away", "a node left"],
+        bounds: MOVES,
+        build: leaves_while_scrubbing,
     },
     Scenario {
         name: "a-lost-node-lives-on",

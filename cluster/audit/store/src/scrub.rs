@@ -12,7 +12,7 @@ use nethical_audit::segment::warm::{WARM_HEADER_BYTES, WarmCheck};
 use nethical_audit::segment::{Damage as BanReason, DefectKind, FrameSpan, HEADER_BYTES, SegmentCheck, SegmentDefect};
 use nethical_env::Clock;
 use nethical_env::rate_limit::cost_of;
-use nethical_protocol::sometimes;
+use nethical_protocol::{probe, sometimes};
 
 use super::*;
 use crate::drop_rule::Rule;
@@ -135,7 +135,8 @@ impl AuditStore {
                 (bytes, found.map_err(explained))
             }
         };
-        if !self.inner.lock().is_current(&target.segment) || self.retired.load(Ordering::SeqCst) {
+        let is_retired = self.retired.load(Ordering::SeqCst) && !probe::planted("repair-after-deletion");
+        if !self.inner.lock().is_current(&target.segment) || is_retired {
             return None;
         }
         metrics::counter!(damage::SCRUBBED_BYTES_TOTAL).increment(bytes);

@@ -99,7 +99,8 @@ impl AuditStore {
     /// this lock. Returns `None` if the store has been stopped with [`AuditStore::retire`], because
     /// its files may already be deleted.
     async fn begin_round(&self) -> Option<tokio::sync::MutexGuard<'_, ()>> {
-        Some(self.round.lock().await).filter(|_| !self.retired.load(Ordering::SeqCst))
+        let round = self.round.lock().await;
+        (!self.retired.load(Ordering::SeqCst) || probe::planted("checkpoint-after-deletion")).then_some(round)
     }
 
     fn next_index(&self) -> u64 {

@@ -75,6 +75,7 @@ async fn pass(storage: &AuditStorage, is_asked: bool) {
     let rate_limit = RateLimit { clock: &*storage.env.clock, bytes_per_s };
     for store in storage.replicas.audits() {
         for first in store.closed_segments() {
+            nethical_env::pass(&*storage.env.clock, "scrub.segment").await;
             let rule = storage.replicas.drop_rule(&store);
             if let Some((_, false)) = store.scrub(first, &rule, &rate_limit).await {
                 try_repair(storage, &store, first, &rule, &rate_limit).await;
