@@ -291,7 +291,8 @@ impl Decider {
         let own = self.router.options.node;
         let topology = self.router.topology.now();
         let runs_on = |node: &NodeId| topology.placement(group).is_some_and(|placement| placement.runs_on(*node));
-        let hinted = || self.hints.lock().get(&group).copied().filter(runs_on);
+        let is_usable = |node: &NodeId| runs_on(node) || probe::planted("stale-leader-hint-used");
+        let hinted = || self.hints.lock().get(&group).copied().filter(is_usable);
         let someone = || self.router.topology.holders(group).into_iter().find(|node| *node != own);
         let hosted = self.router.topology.is_stable_on_node(group);
         let leader =

@@ -163,7 +163,7 @@ impl Topology {
         // A client retries the request if the response was lost. The retry must succeed even if the
         // topology has changed since, because a refusal would wrongly suggest that the replacement
         // is not in effect.
-        if self.heirs.contains(&(node, with)) {
+        if self.heirs.contains(&(node, with)) && !probe::planted("replacement-not-idempotent") {
             return Ok(false);
         }
         let state = self.expect_member(node)?.state;

@@ -194,6 +194,22 @@ fn leaves_while_scrubbing(seed: u64) -> Plan {
         .done()
 }
 
+/// Builds a plan in which the leader leaves after the clients have stopped, so that no response
+/// corrects the leader hints of the nodes without a replica. These nodes recorded their hints when
+/// the leader took over again after a power loss.
+fn idle_leader_leaves(seed: u64) -> Plan {
+    // With long election timeouts, a call to a silent leader is not abandoned before its deadline.
+    let draft = one_partition(seed).fleet(|fleet| fleet.election_ms = (2_000, 3_000));
+    let node = draft.leader(0);
+    draft.at(10_000, 7_000, Fault::Power { nodes: vec![node] }).order(33_000, AdminOpKind::Leave { node }).done()
+}
+
+/// Builds a plan that repeats a replacement long after it has finished.
+fn replaces_twice(seed: u64) -> Plan {
+    let replace = || AdminOpKind::Replace { node: 2, with: 5 };
+    one_partition(seed).order(8_000, replace()).order(28_000, replace()).done()
+}
+
 /// Builds a rolling restart that drains and restarts each node immediately after the previous one.
 fn rolls(seed: u64) -> Plan {
     let restart = |draft: PlanBuilder, node: u64| {
@@ -270,6 +286,22 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &["a node was invited", "a node left"],
         bounds: MOVES,
         build: |seed| joins(seed, 1).order(12_000, AdminOpKind::Replace { node: 2, with: 5 }).done(),
+    },
+    Scenario {
+        name: "an-idle-leader-leaves",
+        what: "The leader of an idle partition leaves the cluster, and no node may forward the next requests to it.",
+        expected: Expected::Good,
+        seen: &["leadership was handed over", "a node left"],
+        bounds: MOVES,
+        build: idle_leader_leaves,
+    },
+    Scenario {
+        name: "a-replacement-is-repeated",
+        what: "A request to replace a node is repeated after the node has left, and must not be refused.",
+        expected: Expected::Good,
+        seen: &["a node left", "a replacement was repeated"],
+        bounds: MOVES,
+        build: replaces_twice,
     },
     Scenario {
         name: "a-node-is-drained",

@@ -33,9 +33,7 @@ impl Workload {
             AdminOpKind::Join => self.join(rng).await,
             AdminOpKind::Leave { node } => self.leave(*node, MemberOperation::Leave, rng).await,
             AdminOpKind::Forget { node } => self.forget(NodeId(*node), rng).await,
-            AdminOpKind::Replace { node, with } => {
-                self.leave(*node, MemberOperation::Replace { with: NodeId(*with) }, rng).await
-            }
+            AdminOpKind::Replace { node, with } => self.replace(NodeId(*node), NodeId(*with), rng).await,
             AdminOpKind::Move { group, to } => self.move_group(GroupId(*group), NodeId(*to), rng).await,
             AdminOpKind::Drain { node, for_ms } => self.drain(*node, *for_ms, rng).await,
             AdminOpKind::Waver { node, for_ms } => self.leave_and_cancel(*node, *for_ms, rng).await,
@@ -84,6 +82,24 @@ impl Workload {
         };
         sometimes!(!list.moves.is_empty(), "a leave was called off in the middle");
         Ok(())
+    }
+
+    /// Replaces `node` with the node `with`. If that replacement is already in effect, only repeats
+    /// the request and checks that it is not refused.
+    async fn replace(&self, node: NodeId, with: NodeId, rng: &mut ChaCha12Rng) -> Result<(), Problem> {
+        let order = MemberOperation::Replace { with };
+        let is_in_effect = || self.fleet.newest_topology().is_some_and(|newest| newest.heirs.contains(&(node, with)));
+        if !is_in_effect() {
+            return self.leave(node.0, order, rng).await;
+        }
+
+        sometimes!(true, "a replacement was repeated");
+        let repeated = self.order_member(node.0, order, rng).await;
+        if repeated.as_ref().is_err_and(|problem| problem.code == Code::InvalidChange) && is_in_effect() {
+            let what = format!("a repeated request to replace node {node} with node {with} was refused");
+            self.fleet.watch().violated("members", what);
+        }
+        repeated.map(drop)
     }
 
     /// Removes a node from the cluster, waits until it has no replicas, and decommissions its
