@@ -117,6 +117,10 @@ pub const PLANTED: &[(&str, &str)] = &[
     ("repair-after-deletion", "The scrubber treats the segments of a deleted replica as lost and fetches them again."),
     ("stale-leader-hint-used", "A node forwards actions to a former leader that no longer hosts the partition."),
     ("replacement-not-idempotent", "A repeated request to replace a node is validated like a new request."),
+    (
+        "brief-congestion-recorded",
+        "A node that has just started records a longer round-trip time from its first probes.",
+    ),
     ("purge-during-transfer", "A leader purges Raft log entries that a new replica still needs."),
     ("former-holders-not-asked", "An erasure ignores nodes that may still store data of a partition that has moved."),
     ("silent-node-forgotten", "An unreachable node is assumed to store no data once its replicas are replaced."),

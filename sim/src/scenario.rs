@@ -82,6 +82,8 @@ pub struct Bounds {
     /// Maximum number of times that an action waits for its partition to be granted a part of a
     /// shared limit (a lease). Each wait is counted once per replica.
     pub lease_waits_max: u64,
+    /// Maximum number of topology changes, such as replica moves, that the rebalancer makes.
+    pub rebalances_max: u64,
 }
 
 /// The default bounds. Every request must get a response, because clients retry for 20 s. That is
@@ -92,6 +94,7 @@ pub const USUAL: Bounds = Bounds {
     unanswered_max: 0,
     called_again_max: u64::MAX,
     lease_waits_max: u64::MAX,
+    rebalances_max: u64::MAX,
 };
 /// Relaxed bounds for scenarios in which entire Raft groups are unavailable for a long time.
 pub const LONG: Bounds = Bounds { healed_ms_max: 12_000, unanswered_max: u64::MAX, ..USUAL };
@@ -179,6 +182,10 @@ impl Bounds {
                 "replicas waited {lease_waits} times for a lease on a shared limit; the maximum is {}",
                 self.lease_waits_max
             ));
+        }
+        let rebalances = report.seen.get("a partition was placed on other nodes").copied().unwrap_or_default();
+        if rebalances > self.rebalances_max {
+            wrong.push(format!("the rebalancer made {rebalances} changes; the maximum is {}", self.rebalances_max));
         }
         wrong
     }

@@ -8,7 +8,7 @@ use nethical_protocol::ids::GroupId;
 use nethical_protocol::topology::home::{HomeSpec, SurvivalGoal};
 
 use super::draft::PlanBuilder;
-use super::{Expected, LONG, Scenario, USUAL};
+use super::{Bounds, Expected, LONG, Scenario, USUAL};
 use crate::plan::fault::Fault;
 use crate::plan::swarm::REGIONS;
 use crate::plan::{AdminOpKind, Plan};
@@ -37,6 +37,20 @@ fn zone_dies(seed: u64) -> Plan {
 fn region_dies(seed: u64) -> Plan {
     let draft = PlanBuilder::five(seed).homes().region_latency(165).seconds(46).work(|work| work.clients = 14);
     draft.at(24_000, 16_000, Fault::RegionLost { region: US.to_owned() }).done()
+}
+
+/// Builds a plan with four regions of one node each, in which node 4 is far from the others. Node 1
+/// restarts while congestion makes node 2 appear even farther away than node 4.
+fn restarts_in_congestion(seed: u64) -> Plan {
+    let draft = PlanBuilder::of(seed, &[0, 1, 2, 3], 4).homes().fleet(|fleet| {
+        for (near, latency_ms) in [40, 50, 60].into_iter().enumerate() {
+            fleet.latency_ms[near][3] = latency_ms;
+            fleet.latency_ms[3][near] = latency_ms;
+        }
+    });
+    let congested = |from, to| Fault::Gray { from: vec![from], to: vec![to], delay_ms: 100 };
+    let draft = draft.at(10_000, 16_000, congested(1, 2)).at(10_000, 16_000, congested(2, 1));
+    draft.at(11_000, 3_000, Fault::Kill { node: 1 }).done()
 }
 
 /// Builds a plan that powers off two voters of the control group that share no partition.
@@ -158,6 +172,15 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &[REDIRECTED, "a residency was widened", "the voters of a partition were changed"],
         bounds: USUAL,
         build: records_stay,
+    },
+    Scenario {
+        name: "a-restart-during-congestion",
+        what: "A node restarts while its link to a nearby region is congested, and no replica may move to a more \
+               distant region.",
+        expected: Expected::Good,
+        seen: &["leadership was handed over"],
+        bounds: Bounds { rebalances_max: 0, ..USUAL },
+        build: restarts_in_congestion,
     },
     Scenario {
         name: "a-single-voter-is-wiped-later",
