@@ -14,10 +14,12 @@ const MOVES: Bounds = LONG;
 
 /// The `buggify!` paths that only these scenarios enable. The first stalls a leader before it
 /// changes the voters, and the second delays purges of the Raft log.
+#[cfg(test)]
 pub const BUGGIFIED: [&str; 2] = ["members.stall", "log.delay-purge"];
 
 /// The fault injection point that only these scenarios use. The scrubber reaches it before it reads
 /// a segment.
+#[cfg(test)]
 pub const PLACES: [&str; 1] = ["scrub.segment"];
 
 const PARTITION: GroupId = GroupId(GroupId::FIRST_PARTITION);
@@ -116,7 +118,7 @@ fn learns_slowly(seed: u64) -> Plan {
     draft.order(12_000, AdminOpKind::Move { group: group.0, to }).at(11_000, 16_000, narrow).done()
 }
 
-/// Builds a plan in which a new replica fetches the audit log quickly, but takes seconds to sync it.
+/// Builds a plan in which a new replica fetches the audit log quickly, but syncs it slowly.
 fn syncs_slowly(seed: u64) -> Plan {
     let draft = one_partition(seed);
     let to = follower_target(&draft);
@@ -124,8 +126,8 @@ fn syncs_slowly(seed: u64) -> Plan {
     draft.at(13_500, 5_000, wait_on(to, "seal.before", 6_000)).done()
 }
 
-/// Builds a plan in which a learner reports that it is ready to vote, and is then isolated until the
-/// leader stops retaining entries for it. When the stalled leader continues, the learner has
+/// Builds a plan in which a learner reports that it is ready to vote, and is then isolated until
+/// the leader stops retaining entries for it. When the stalled leader continues, the learner has
 /// received a snapshot, but can neither fetch the audit log nor withdraw its report.
 fn falls_behind(seed: u64) -> Plan {
     // With little traffic, the learner's lag alone does not prevent the promotion.
