@@ -78,6 +78,10 @@ pub const PLANTED: &[(&str, &str)] = &[
     ("approval-digest-ignored", "An approval authorizes any action of its agent, not only the approved action."),
     ("ring-key-kept", "Replicas keep retired key-encryption keys but report them as destroyed."),
     (
+        "isolated-node-serves-checkpoints",
+        "A node without contact to the control group serves checkpoints whose signing key may be retired.",
+    ),
+    (
         "erased-before-all-answered",
         "An erasure is reported as complete although a replica may still store the key-encryption key.",
     ),

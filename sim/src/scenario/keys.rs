@@ -38,6 +38,24 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
+        name: "key-retired-during-isolation",
+        what: "The cluster's signing key is retired while a node is isolated, and that node must stop serving the \
+               checkpoints that the key has signed.",
+        expected: Expected::Good,
+        seen: &[TURNED, RETIRED, "a node had not reached the control group for too long"],
+        bounds: LONG,
+        build: |seed| {
+            let draft = PlanBuilder::three(seed).seconds(40).knob("control.revocation-ms", 2_500);
+            let control = draft.placed(GroupId::CONTROL);
+            // The first operation polls all checkpoints, so that every node has them in its cache.
+            draft
+                .order(7_000, AdminOpKind::RotateKeys { overlap_s: 0, node: control[1] })
+                .alone(12_000, 22_000, &[control[2]])
+                .order(13_000, AdminOpKind::RotateKeys { overlap_s: 0, node: 0 })
+                .done()
+        },
+    },
+    Scenario {
         name: "keys-turn-survives-every-step",
         what: "Machines lose power when a signing seed is created, distributed, retired and destroyed.",
         expected: Expected::Good,

@@ -16,7 +16,7 @@ use nethical_audit_store::checkpoint::PublishedCheckpoint;
 use nethical_env::timeout;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{GroupId, NodeId};
-use nethical_protocol::{always, sometimes};
+use nethical_protocol::{always, probe, sometimes};
 
 use crate::audit::proofs::Proofs;
 use crate::audit::proofs::messages::{CosignRequestV1, CosignResponseV1};
@@ -52,7 +52,9 @@ pub async fn at_least(
     store: &Arc<AuditStore>,
     size: u64,
 ) -> Result<PublishedCheckpoint, Problem> {
-    proofs.signer.rules.check_caught_up()?;
+    if !probe::planted("isolated-node-serves-checkpoints") {
+        proofs.signer.rules.check_caught_up()?;
+    }
     let is_witnessed = store.log().group == GroupId::CONTROL;
     let now = proofs.env.clock.now();
     let end = store.trail.end();
