@@ -81,6 +81,7 @@ pub const PLANTED: &[(&str, &str)] = &[
         "isolated-node-serves-checkpoints",
         "A node without contact to the control group serves checkpoints whose signing key may be retired.",
     ),
+    ("legal-hold-id-from-revision", "A repeated request for a legal hold returns the id of the newest legal hold."),
     (
         "erased-before-all-answered",
         "An erasure is reported as complete although a replica may still store the key-encryption key.",

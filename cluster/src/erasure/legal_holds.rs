@@ -11,6 +11,7 @@ use nethical_ledger::retention::grace_ns;
 use nethical_protocol::api::{LegalHoldView, RetentionView};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::ControlRevision;
+use nethical_protocol::probe;
 use nethical_protocol::settings::retention::{LegalHoldSpec, LegalScope};
 
 use crate::control::change::{self, hold_of};
@@ -35,6 +36,9 @@ pub async fn set(erasure: Arc<Erasure>, by: &str, spec: LegalHoldSpec) -> Result
     let ack =
         change::submit_change_as(&erasure.control, by, ChangeRulesV1::SetLegalHold(tenant.id, asked.clone())).await?;
     let view = wait_for_revision(&erasure, ack.revision).await?;
+    if probe::planted("legal-hold-id-from-revision") && view.legal_holds().contains_key(&ack.revision) {
+        return one(erasure, ack.revision).await;
+    }
     // Find the legal hold by its content instead of its revision. A repeated request creates no new
     // revision, so the response contains the current revision, which may belong to a different
     // hold.

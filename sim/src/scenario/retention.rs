@@ -1,5 +1,7 @@
 //! Scenarios that test retention periods and legal holds while leaders crash and clocks jump.
 
+use nethical_protocol::ids::GroupId;
+
 use super::draft::{PlanBuilder, stop};
 use super::tier::PLACES;
 use super::{Expected, LONG, Scenario};
@@ -54,6 +56,28 @@ pub const SCENARIOS: &[Scenario] = &[
                 .order(15_000, hold(1, 60_000))
                 .order(20_000, AdminOpKind::Erase { agent: 2 })
                 .each(3, 10_000, 5_000, 1_500, |turn| Fault::Kill { node: turn % 3 + 1 })
+                .done()
+        },
+    },
+    Scenario {
+        name: "legal-hold-is-retried",
+        what: "A request for a legal hold is retried after another legal hold was set, and must return the id of its \
+               own hold.",
+        expected: Expected::Good,
+        seen: &["a legal hold forbade an erasure"],
+        bounds: LONG,
+        build: |seed| {
+            let draft = PlanBuilder::five(seed).seconds(36);
+            let control_leader = draft.placed(GroupId::CONTROL)[0];
+            let replicas = draft.placed(GroupId(GroupId::FIRST_PARTITION));
+            // Both requests are retried for as long as one partition has no quorum.
+            let killed = replicas.into_iter().filter(|node| *node != control_leader).take(2);
+            killed
+                .fold(draft, |draft, node| draft.at(8_000, 9_000, Fault::Kill { node }))
+                .order(9_000, AdminOpKind::LegalHold { agent: 0, for_ms: 3_000 })
+                .order(10_500, AdminOpKind::LegalHold { agent: 1, for_ms: 14_000 })
+                .order(28_000, AdminOpKind::Erase { agent: 0 })
+                .order(28_000, AdminOpKind::Erase { agent: 1 })
                 .done()
         },
     },
