@@ -82,6 +82,7 @@ pub const PLANTED: &[(&str, &str)] = &[
         "A node without contact to the control group serves checkpoints whose signing key may be retired.",
     ),
     ("legal-hold-id-from-revision", "A repeated request for a legal hold returns the id of the newest legal hold."),
+    ("idle-log-time-stops", "An idle partition does not advance its log time, so expired record bodies stay on disk."),
     (
         "erased-before-all-answered",
         "An erasure is reported as complete although a replica may still store the key-encryption key.",

@@ -13,7 +13,7 @@ use nethical_env::{self, timeout};
 use nethical_ledger::command::{CommandV1, HeaderV1};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{NodeId, ReplicaId};
-use nethical_protocol::sometimes;
+use nethical_protocol::{probe, sometimes};
 use nethical_raft::group::{Group, Leadership};
 
 use crate::decide::LeaderContext;
@@ -216,6 +216,9 @@ impl PartitionReplica {
     /// partition must check for expired audit bodies, whichever is earlier.
     fn due_ns(&self) -> u64 {
         let machine = self.machine.lock();
+        if probe::planted("idle-log-time-stops") {
+            return machine.ledger.next_due_ns().unwrap_or(u64::MAX);
+        }
         let quiet_until_ns = machine.ledger.now_ns().saturating_add(drop_rule::sweep_interval_ns());
         machine.ledger.next_due_ns().map_or(quiet_until_ns, |due_ns| due_ns.min(quiet_until_ns))
     }

@@ -41,6 +41,30 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
+        name: "expiry-in-idle-partitions",
+        what: "The workload ends between two scans for expired bodies, and the idle partitions must still remove those \
+               bodies from their warm segments.",
+        expected: Expected::Good,
+        seen: &[EXPIRED, "a dropped body left its segment"],
+        bounds: LONG,
+        build: |seed| {
+            // The scans are due at 20 s and 40 s of log time.
+            PlanBuilder::three(seed)
+                .seconds(30)
+                .work(|work| {
+                    work.pause_ms = (10, 60);
+                    work.pace = (12, 24);
+                })
+                .knob("retention.age-s-min", 1)
+                .knob("retention.grace-s", 2)
+                .knob("retention.look-s", 20)
+                .knob("warm.after-ms", 1_500)
+                .knob("warm.every-ms", 400)
+                .order(7_000, AdminOpKind::Keep { routine_s: 10, notable_s: 10 })
+                .done()
+        },
+    },
+    Scenario {
         name: "legal-hold-against-time",
         what: "Legal holds are set before, while and after other record bodies expire, and the erasure of an agent \
                under a legal hold must be refused.",
