@@ -83,6 +83,7 @@ pub const PLANTED: &[(&str, &str)] = &[
     ),
     ("legal-hold-id-from-revision", "A repeated request for a legal hold returns the id of the newest legal hold."),
     ("idle-log-time-stops", "An idle partition does not advance its log time, so expired record bodies stay on disk."),
+    ("busy-segment-backs-off", "Offloading a busy segment is retried only after the long backoff for a corrupt file."),
     (
         "erased-before-all-answered",
         "An erasure is reported as complete although a replica may still store the key-encryption key.",

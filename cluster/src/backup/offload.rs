@@ -287,7 +287,9 @@ async fn place(backups: &Backups, store: &AuditStore, first: u64, file: BackupRe
     let clock = &*backups.env.clock;
     match store.offload(first, bytes.clone(), &backups.replicas.drop_rule(store), clock).await {
         Ok(true) => return Ok(Placed::Offloaded),
-        Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(Placed::Later),
+        Err(error) if error.kind() == io::ErrorKind::WouldBlock && !probe::planted("busy-segment-backs-off") => {
+            return Ok(Placed::Later);
+        }
         other => other?,
     };
     if store.is_offloaded(first) {

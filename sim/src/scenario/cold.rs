@@ -31,6 +31,20 @@ pub const SCENARIOS: &[Scenario] = &[
         build: |seed| stops(cooling(PlanBuilder::three(seed)), 9_000).done(),
     },
     Scenario {
+        name: "busy-segments-are-offloaded",
+        what: "Segments become due for the object store while one node is still moving them to the warm tier, and must \
+               be offloaded soon afterwards.",
+        expected: Expected::Good,
+        seen: &[MOVED],
+        bounds: LONG,
+        build: |seed| {
+            // At this interval, the backoff after a failure is longer than the `archive` check waits.
+            let draft = cooling(PlanBuilder::three(seed)).knob("archive.every-ms", 1_500).knob("cold.after-ms", 3_500);
+            let slow = Fault::WaitAt { node: 3, place: "warm.renamed".to_owned(), permille: 1_000, wait_ms: 8_000 };
+            busy(draft).at(8_000, 22_000, slow).done()
+        },
+    },
+    Scenario {
         name: "erasures-reach-cold-segments",
         what: "Agents whose record bodies are in the object store are erased, while machines lose power at each step \
              of moving segments to that store.",
