@@ -85,6 +85,10 @@ pub const PLANTED: &[(&str, &str)] = &[
     ("idle-log-time-stops", "An idle partition does not advance its log time, so expired record bodies stay on disk."),
     ("busy-segment-backs-off", "Offloading a busy segment is retried only after the long backoff for a corrupt file."),
     (
+        "reader-times-out-early",
+        "A query reports record bodies as unavailable instead of waiting for a leadership transfer.",
+    ),
+    (
         "erased-before-all-answered",
         "An erasure is reported as complete although a replica may still store the key-encryption key.",
     ),

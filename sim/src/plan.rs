@@ -387,6 +387,12 @@ pub enum AdminOpKind {
         /// Duration, in milliseconds.
         for_ms: u64,
     },
+    /// Like [`AdminOpKind::Read`], but an unavailable body is a violation. Use it only in plans in
+    /// which no partition is without a leader for more than a few seconds.
+    ReadAvailable {
+        /// Duration, in milliseconds.
+        for_ms: u64,
+    },
     /// Change how long the bodies of the multi-partition tenant's audit records are retained.
     Keep {
         /// Retention time of routine actions, in seconds. These are allowed actions with low or
@@ -556,7 +562,7 @@ impl WorkSpec {
                 AdminOpKind::RotateKeys { overlap_s, .. } => {
                     ensure!(*overlap_s <= 600, "overlap_s is {overlap_s}, but must be at most 600");
                 }
-                AdminOpKind::Read { for_ms } => {
+                AdminOpKind::Read { for_ms } | AdminOpKind::ReadAvailable { for_ms } => {
                     ensure!(*for_ms < length_ms, "a read operation of {for_ms} ms does not fit within the run")
                 }
                 AdminOpKind::Policy { .. }

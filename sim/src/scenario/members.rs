@@ -317,6 +317,24 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
+        name: "reads-during-leader-transfers",
+        what: "Each node in turn is drained while new leaders are slow to start, and queries must still return every \
+               record body.",
+        expected: Expected::Good,
+        seen: &["a node was drained", "leadership was handed over"],
+        bounds: MOVES,
+        build: |seed| {
+            let drain = |draft: PlanBuilder, node: u64| {
+                draft.order(1_000 + node * 7_000, AdminOpKind::Drain { node, for_ms: 3_500 })
+            };
+            (1..=3)
+                .fold(PlanBuilder::three(seed), drain)
+                .order(7_500, AdminOpKind::ReadAvailable { for_ms: 22_000 })
+                .at(7_500, 20_000, wait("lead.begin", 2_000))
+                .done()
+        },
+    },
+    Scenario {
         name: "orders-that-would-stop-groups",
         what: "While one of three nodes is drained, requests to drain the second node and to remove the third must be \
                refused.",

@@ -13,6 +13,7 @@ use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::settings::quarantine::{HoldEffect, QuarantineRule, QuarantineSpec, QuarantineWhen};
 use nethical_protocol::sometimes;
 
+use super::reading::Bodies;
 use super::{CLOCK_ERROR, Workload, agent_name, approvals, in_force};
 use crate::administrator::Execute;
 use crate::check::hold::seen_before;
@@ -52,7 +53,12 @@ impl Workload {
             }
             AdminOpKind::Erase { agent } => return self.erase(agent_name(agent), &mut rng).await,
             AdminOpKind::Hijack { agent, for_ms } => return self.hijack(agent_name(agent), for_ms, &mut rng).await,
-            AdminOpKind::Read { for_ms } => return self.read_repeatedly(for_ms, &mut rng).await,
+            AdminOpKind::Read { for_ms } => {
+                return self.read_repeatedly(for_ms, Bodies::MayBeUnavailable, &mut rng).await;
+            }
+            AdminOpKind::ReadAvailable { for_ms } => {
+                return self.read_repeatedly(for_ms, Bodies::MustBeAvailable, &mut rng).await;
+            }
             AdminOpKind::Keep { routine_s, notable_s } => return self.keep(routine_s, notable_s, &mut rng).await,
             AdminOpKind::LegalHold { agent, for_ms } => {
                 return self.legal_hold(agent_name(agent), for_ms, &mut rng).await;

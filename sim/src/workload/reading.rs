@@ -20,9 +20,16 @@ const PAGE: usize = 30;
 /// Number of pages after which the reader restarts from the first entry.
 const PAGES: u32 = 8;
 
+/// What a reader expects of the bodies of audit records.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Bodies {
+    MayBeUnavailable,
+    MustBeAvailable,
+}
+
 impl Workload {
     /// Reads the oldest entries repeatedly for `for_ms`. Each page is requested from a random node.
-    pub async fn read_repeatedly(self, for_ms: u64, rng: &mut ChaCha12Rng) {
+    pub(super) async fn read_repeatedly(self, for_ms: u64, bodies: Bodies, rng: &mut ChaCha12Rng) {
         let until = self.fleet.clock().now() + Duration::from_millis(for_ms);
         let mut cursor = None;
         let mut pages = 0;
@@ -43,9 +50,20 @@ impl Workload {
                     self.fleet.sightings().note(Owner::Group(id.log.group), node, || format!("a page with entry {id}"));
                 }
                 self.check_against_history(&page.entries);
+                if bodies == Bodies::MustBeAvailable {
+                    self.check_available(&page.entries);
+                }
                 pages += 1;
                 cursor = (page.more && pages % PAGES > 0).then_some(page.cursor);
             }
+        }
+    }
+
+    /// Checks that no body was reported as unavailable.
+    fn check_available(&self, entries: &[EntryView]) {
+        if let Some(entry) = entries.iter().find(|entry| entry.body_state.as_deref() == Some("unavailable")) {
+            let what = format!("the body of {} is unexpectedly in state unavailable", entry.decision_id);
+            self.fleet.watch().violated("erasure", what);
         }
     }
 

@@ -24,7 +24,7 @@ use nethical_audit_store::expiry;
 use nethical_env::timeout;
 use nethical_ledger::command::HeaderV1;
 use nethical_protocol::ids::{GroupId, NodeId};
-use nethical_protocol::{always, sometimes};
+use nethical_protocol::{always, probe, sometimes};
 
 use crate::audit::Failure;
 use crate::audit::reader::messages::{OpenBodiesRequestV1, OpenBodiesResponseV1, OpenedBodyV1};
@@ -87,10 +87,11 @@ impl Opened {
 pub async fn open(reader: &Arc<AuditReader>, group: GroupId, records: &[(u64, &[u8])]) -> Vec<Opened> {
     let mut opened: Vec<Opened> = records.iter().map(|(_, stored)| without_body(stored)).collect();
     let sealed: Vec<usize> = (0..records.len()).filter(|at| body::sealed_for(records[*at].1).is_some()).collect();
+    let max_wait = if probe::planted("reader-times-out-early") { Duration::from_millis(800) } else { TIMEOUT };
     let mut left = sealed.as_slice();
     while let Some(asked) = left.get(..left.len().min(ASKED_MAX)).filter(|asked| !asked.is_empty()) {
         let indexes: Vec<u64> = asked.iter().map(|at| records[*at].0).collect();
-        match call_leader(&reader.replicas, group, &OpenBodiesRequestV1 { group: group.0, indexes }, TIMEOUT).await {
+        match call_leader(&reader.replicas, group, &OpenBodiesRequestV1 { group: group.0, indexes }, max_wait).await {
             Ok(bodies) if !bodies.is_empty() => {
                 let answered = bodies.len().min(asked.len());
                 asked.iter().zip(bodies).for_each(|(at, answered)| opened[*at] = Opened::of(answered));
