@@ -89,6 +89,10 @@ pub const PLANTED: &[(&str, &str)] = &[
         "A query reports record bodies as unavailable instead of waiting for a leadership transfer.",
     ),
     (
+        "destroyed-kek-accepted",
+        "A node stores a delayed copy of a key-encryption key that it has reported as destroyed.",
+    ),
+    (
         "erased-before-all-answered",
         "An erasure is reported as complete although a replica may still store the key-encryption key.",
     ),

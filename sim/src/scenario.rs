@@ -271,9 +271,17 @@ mod tests {
             for entry in &plan.faults {
                 match &entry.fault {
                     Fault::StopAt { place, .. } | Fault::WaitAt { place, .. } => {
-                        let own = tier::PLACES.iter().chain(&cold::PLACES).chain(&keys::PLACES).chain(&text::PLACES);
-                        let mut places = crate::plan::swarm::PLACES.iter().chain(&disk::PLACES).chain(own).chain(&members::PLACES);
-                        assert!(places.any(|known| known == place), "{}: {place}", scenario.name);
+                        let lists: [&[&str]; 8] = [
+                            &crate::plan::swarm::PLACES,
+                            &tier::PLACES,
+                            &cold::PLACES,
+                            &keys::PLACES,
+                            &text::PLACES,
+                            &disk::PLACES,
+                            &members::PLACES,
+                            &erasure::PLACES,
+                        ];
+                        assert!(lists.concat().contains(&place.as_str()), "{}: {place}", scenario.name);
                     }
                     Fault::Buggify { name, .. } => {
                         let is_known = crate::plan::swarm::BUGGIFIED.contains(&name.as_str())

@@ -16,6 +16,7 @@ use nethical_audit::keys::subject::kek_id;
 use nethical_audit::keys::{Keyring, TenantKeys};
 use nethical_env::{Disk, Scope};
 use nethical_protocol::ids::{GroupId, NodeId};
+use nethical_protocol::probe;
 
 use crate::runtime::key_file::Slots;
 
@@ -58,6 +59,7 @@ impl KeyFileState {
 
     fn forbids(&self, key: &KeyEncryptionKey) -> bool {
         self.promised.get(&key.group).is_some_and(|least| key.order < *least)
+            && !probe::planted("destroyed-kek-accepted")
     }
 }
 

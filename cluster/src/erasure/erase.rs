@@ -346,6 +346,7 @@ async fn answer(
             Err("cannot store the key-encryption key: its partition is not assigned to this node".into())
         }
         KekRequestV1::Put { order, key, .. } => {
+            nethical_env::pass(&*erasure.env.clock, "ring.received").await;
             keys.put(KeyEncryptionKey { group: group.0, order, key }).await?;
             Ok(KekResponseV1::Kept)
         }

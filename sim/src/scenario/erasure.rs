@@ -1,14 +1,21 @@
 //! Scenarios in which an agent's audit records are erased. Leaders lose power at each step of an
 //! erasure, replicas are down, and disks are lost.
 
-use super::draft::{PlanBuilder, stop};
+use nethical_protocol::ids::GroupId;
+
+use super::draft::{PlanBuilder, stop, wait};
 use super::{Expected, LONG, Scenario};
-use crate::plan::AdminOpKind;
 use crate::plan::fault::Fault;
+use crate::plan::{AdminOpKind, Plan};
 
 const ERASED: &str = "a subject's key was erased";
 const COMPLETE: &str = "an erasure was complete";
 const DESTROYED: &str = "a key-encryption key was destroyed";
+
+/// Fault injection points that only these scenarios use.
+///
+/// - `ring.received`: a node has received a new key-encryption key, and has not stored it yet.
+pub const PLACES: [&str; 1] = ["ring.received"];
 
 /// The erasure scenarios.
 pub const SCENARIOS: &[Scenario] = &[
@@ -43,6 +50,15 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
+        name: "erased-key-arrives-late",
+        what: "Copies of a key-encryption key are delayed until an erasure has destroyed that key, and no node may \
+               store them.",
+        expected: Expected::Good,
+        seen: &[ERASED, COMPLETE, DESTROYED],
+        bounds: LONG,
+        build: key_arrives_late,
+    },
+    Scenario {
         name: "erasure-of-a-lost-disk",
         what: "A node loses its disk while agents are erased, and must fetch its key-encryption keys from other \
                replicas.",
@@ -57,4 +73,29 @@ pub const SCENARIOS: &[Scenario] = &[
 fn erasing(draft: PlanBuilder) -> PlanBuilder {
     let at = [(8_000, 0), (11_000, 1), (14_000, 0), (17_000, 2)];
     at.into_iter().fold(draft, |draft, (at_ms, agent)| draft.order(at_ms, AdminOpKind::Erase { agent }))
+}
+
+/// Starts a plan with five nodes and one partition. Also returns a node that has no replica of the
+/// partition and does not lead the control group.
+fn one_partition(seed: u64) -> (PlanBuilder, u64) {
+    let draft = PlanBuilder::five(seed).fleet(|fleet| fleet.partitions = 1);
+    let mut taken = draft.placed(GroupId(GroupId::FIRST_PARTITION));
+    taken.push(draft.placed(GroupId::CONTROL)[0]);
+    let other = draft.others(&taken)[0];
+    (draft, other)
+}
+
+/// Builds a plan in which one erasure creates a key-encryption key and a second erasure destroys
+/// it, while the leader's first attempts to distribute that key are still delayed.
+fn key_arrives_late(seed: u64) -> Plan {
+    let (draft, other) = one_partition(seed);
+    // The disks are checked once, when the erasure is reported as complete. A slow node delays that
+    // report until the copies have arrived.
+    let slow = Fault::Gray { from: vec![other], to: draft.others(&[other]), delay_ms: 2_500 };
+    draft
+        .at(7_500, 3_500, wait(PLACES[0], 12_000))
+        .order(8_000, AdminOpKind::Erase { agent: 0 })
+        .at(13_500, 11_000, slow)
+        .order(14_000, AdminOpKind::Erase { agent: 1 })
+        .done()
 }
