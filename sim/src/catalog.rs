@@ -93,6 +93,10 @@ pub const PLANTED: &[(&str, &str)] = &[
         "A node stores a delayed copy of a key-encryption key that it has reported as destroyed.",
     ),
     (
+        "erasure-trusts-stale-topology",
+        "A leader with an outdated topology completes an erasure without asking a new replica.",
+    ),
+    (
         "erased-before-all-answered",
         "An erasure is reported as complete although a replica may still store the key-encryption key.",
     ),

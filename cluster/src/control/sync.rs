@@ -117,6 +117,7 @@ fn applied_here(client: &ControlClient) -> Vec<(u32, u64)> {
 /// `Some(false)` if the view is up to date, and `None` on failure.
 async fn fetch_once(client: &Arc<ControlClient>) -> Option<bool> {
     let clock = &client.env.clock;
+    nethical_env::pass(&**clock, "topology.poll").await;
     let after = client.rules.fetched_revision();
     let known = client.rules.view().revision();
     let applied = applied_here(client);

@@ -126,6 +126,7 @@ async fn fetch_missing_key(erasure: &Erasure, replica: &PartitionReplica) -> Res
         {
             sometimes!(true, "a replica fetched a key-encryption key that it lacked");
             erasure.keys.ring_keys.put(KeyEncryptionKey { group: group.0, order, key }).await.map_err(broken)?;
+            nethical_env::pass(&*erasure.env.clock, "ring.fetched").await;
             return Ok(ReconcileResult::Requeue);
         }
     }
@@ -307,6 +308,9 @@ async fn settle(
 /// partition's keys. The check is needed because a leader with an outdated topology may not know of
 /// a node that has just received a key.
 fn covers(erasure: &Erasure, group: GroupId, asked: &[u64]) -> bool {
+    if probe::planted("erasure-trusts-stale-topology") {
+        return true;
+    }
     let is_asked = |node: &NodeId| asked.contains(&node.0) || probe::planted("former-holders-not-asked");
     erasure.topology.is_current() && erasure.topology.holders(group).iter().all(is_asked)
 }

@@ -45,6 +45,7 @@ pub async fn run(membership: Arc<Membership>) {
         if is_heard && !leaves {
             continue;
         }
+        nethical_env::pass(&*clock, "topology.poll").await;
         let peers = known_peers(&membership.replicas);
         let answers = join_all(peers.iter().map(|peer| membership.rpc.call(*peer, &TopologyRequestV1 {}, ROUND))).await;
         for response in answers.into_iter().filter_map(|answer| answer.ok().flatten().flatten()) {

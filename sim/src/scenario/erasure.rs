@@ -3,7 +3,7 @@
 
 use nethical_protocol::ids::GroupId;
 
-use super::draft::{PlanBuilder, stop, wait};
+use super::draft::{PlanBuilder, cut, stop, wait};
 use super::{Expected, LONG, Scenario};
 use crate::plan::fault::Fault;
 use crate::plan::{AdminOpKind, Plan};
@@ -15,7 +15,9 @@ const DESTROYED: &str = "a key-encryption key was destroyed";
 /// Fault injection points that only these scenarios use.
 ///
 /// - `ring.received`: a node has received a new key-encryption key, and has not stored it yet.
-pub const PLACES: [&str; 1] = ["ring.received"];
+/// - `ring.fetched`: a replica has fetched and stored a key-encryption key that it lacked.
+/// - `topology.poll`: a node is about to ask the control group or its peers for changes.
+pub const PLACES: [&str; 3] = ["ring.received", "ring.fetched", "topology.poll"];
 
 /// The erasure scenarios.
 pub const SCENARIOS: &[Scenario] = &[
@@ -59,6 +61,15 @@ pub const SCENARIOS: &[Scenario] = &[
         build: key_arrives_late,
     },
     Scenario {
+        name: "erasure-with-a-stale-topology",
+        what: "A new replica loses power after it has fetched the key-encryption key, and a leader with an outdated \
+               topology must not complete an erasure without that replica.",
+        expected: Expected::Good,
+        seen: &[ERASED, COMPLETE, "ring.fetched", "an erasure waited for a replica"],
+        bounds: LONG,
+        build: stale_leader,
+    },
+    Scenario {
         name: "erasure-of-a-lost-disk",
         what: "A node loses its disk while agents are erased, and must fetch its key-encryption keys from other \
                replicas.",
@@ -93,9 +104,35 @@ fn key_arrives_late(seed: u64) -> Plan {
     // report until the copies have arrived.
     let slow = Fault::Gray { from: vec![other], to: draft.others(&[other]), delay_ms: 2_500 };
     draft
-        .at(7_500, 3_500, wait(PLACES[0], 12_000))
+        .at(7_500, 3_500, wait("ring.received", 12_000))
         .order(8_000, AdminOpKind::Erase { agent: 0 })
         .at(13_500, 11_000, slow)
         .order(14_000, AdminOpKind::Erase { agent: 1 })
         .done()
+}
+
+/// Builds a plan in which a follower misses the start of a replica move, and becomes the leader
+/// while an erasure is waiting for the new replica.
+fn stale_leader(seed: u64) -> Plan {
+    let (draft, new) = one_partition(seed);
+    let group = GroupId(GroupId::FIRST_PARTITION);
+    let replicas = draft.placed(group);
+    let leader = replicas[0];
+    let control_leader = draft.placed(GroupId::CONTROL)[0];
+    let (stale, informed) =
+        if replicas[1] == control_leader { (replicas[2], replicas[1]) } else { (replicas[1], replicas[2]) };
+    let delay = |node, place: &str, wait_ms| Fault::WaitAt { node, place: place.to_owned(), permille: 1_000, wait_ms };
+
+    // The follower receives no topology until it is restarted.
+    let draft = draft.seconds(40).at(7_500, 15_000, delay(stale, "topology.poll", 600_000));
+    let draft = draft.at(24_000, 500, Fault::Kill { node: stale });
+
+    // The new replica loses power before it has the audit log, so it does not become a voter.
+    let draft = draft.order(9_000, AdminOpKind::Move { group: group.0, to: new });
+    let draft = draft.at(8_500, 6_000, delay(new, "copy.leaves", 3_000));
+    let draft = draft.at(8_500, 6_000, stop(new, "ring.fetched", 1, 19_000));
+
+    // The other follower misses the leader's last entries, so it cannot win the election.
+    let draft = draft.order(13_000, AdminOpKind::Erase { agent: 0 });
+    draft.at(16_500, 1_000, cut(&[leader], &[informed])).at(17_000, 2_500, Fault::Kill { node: leader }).done()
 }
