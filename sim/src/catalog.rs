@@ -64,6 +64,14 @@ pub const PLANTED: &[(&str, &str)] = &[
     ("stale-evaluation-accepted", "An evaluation that used an outdated policy or agent state is accepted."),
     ("log-time-from-wall", "Entries are timestamped with the leader's uncorrected wall clock."),
     (
+        "expiry-from-unchecked-clock",
+        "A hold's expiry time is computed from the leader's clock, even if that clock is wrong.",
+    ),
+    (
+        "expiry-without-clock-quorum",
+        "A clock that is behind the only other known clock is used to compute expiry times.",
+    ),
+    (
         "dedup-eviction-re-executes",
         "A request is executed instead of refused, although its id may have been evicted from the deduplication table.",
     ),

@@ -22,6 +22,7 @@ use nethical_protocol::control::{AckState, ControlAck, EraseSpec};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{ControlRevision, GroupId, KeyedId, NodeId};
 use nethical_protocol::limits::ENTRY_BYTES_MAX;
+use nethical_protocol::probe;
 use nethical_protocol::settings::retention::{LegalHoldSpec, LegalScope};
 use nethical_protocol::size::encoded_bytes;
 use nethical_protocol::topology::Topology;
@@ -82,6 +83,7 @@ fn stamp(client: &ControlClient, change: &ControlCommandV1) -> Result<u64, Probl
         _ => false,
     };
     match client.clock_monitor.agreed_ns(clock, nodes) {
+        Err(_) if probe::planted("expiry-from-unchecked-clock") => Ok(clock.wall_ns()),
         Err(problem) if lapses => Err(problem),
         stamp => Ok(stamp.unwrap_or(0)),
     }

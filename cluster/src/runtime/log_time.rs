@@ -149,7 +149,7 @@ impl ClockMonitor {
     pub fn agreed_ns(&self, clock: &dyn Clock, cluster_nodes: usize) -> Result<u64, Problem> {
         let own_ns = self.base_ns(clock, cluster_nodes)?;
         let agreeing = self.walls(clock, cluster_nodes).agreeing();
-        if !has_clock_quorum(agreeing, cluster_nodes) {
+        if !has_clock_quorum(agreeing, cluster_nodes) && !probe::planted("expiry-without-clock-quorum") {
             let detail = format!(
                 "the current time is uncertain: only {agreeing} of {cluster_nodes} clocks are known \
                 to agree with this node's; check the nodes' clocks"

@@ -2,10 +2,12 @@
 //! each Raft entry, must keep increasing. Budgets and holds must follow log time instead of the
 //! wall clocks.
 
+use nethical_protocol::ids::GroupId;
+
 use super::draft::{PlanBuilder, quarantine};
 use super::{Bounds, Expected, LONG, Scenario, USUAL};
-use crate::plan::Plan;
 use crate::plan::fault::Fault;
+use crate::plan::{AdminOpKind, Plan};
 
 const OFF: &str = "a leader whose clock was off gave its partition up";
 const HOUR_MS: i64 = 3_600_000;
@@ -58,6 +60,25 @@ pub const SCENARIOS: &[Scenario] = &[
             PlanBuilder::three(seed)
                 .fleet(|fleet| fleet.wall_off_ms[1] = 5_000)
                 .each(3, 9_000, 5_000, 1_500, |turn| kill(turn * 2))
+                .done()
+        },
+    },
+    Scenario {
+        name: "temporary-hold-on-a-slow-clock",
+        what: "A temporary hold is requested while one node is down and the control group's leader has a clock that \
+               is an hour behind, and the hold must not expire early.",
+        expected: Expected::Good,
+        seen: &["a hold on a tenant or the cluster was enforced"],
+        bounds: LONG,
+        build: |seed| {
+            let draft = PlanBuilder::three(seed);
+            let control = draft.placed(GroupId::CONTROL);
+            // The clock jumps after the elections have ended and the readings of the third node's
+            // clock have expired. The wrong clock is then the median of the two known clocks.
+            draft
+                .at(8_000, 12_000, Fault::Kill { node: control[2] })
+                .at(13_000, 4_000, jump(control[0], -HOUR_MS))
+                .order(14_000, AdminOpKind::Stop { for_ms: 12_000, lapses: true })
                 .done()
         },
     },
