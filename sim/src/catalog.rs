@@ -71,6 +71,11 @@ pub const PLANTED: &[(&str, &str)] = &[
         "expiry-without-clock-quorum",
         "A clock that is behind the only other known clock is used to compute expiry times.",
     ),
+    ("clock-compared-at-probe-time", "A wall clock jump is not detected until the next round of clock probes."),
+    (
+        "log-time-stays-behind",
+        "Log time stays behind for the rest of a term after the leader's slow clock is corrected.",
+    ),
     (
         "dedup-eviction-re-executes",
         "A request is executed instead of refused, although its id may have been evicted from the deduplication table.",

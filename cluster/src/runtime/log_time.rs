@@ -55,6 +55,9 @@ pub struct ClockMonitor {
     /// The latest log time of any partition on this node, or a later time that an operator has
     /// confirmed.
     latest_ns: AtomicU64,
+    /// This node's wall clock at the last round of probes, as in [`Probe::origin_ns`]. Only the
+    /// injected bug `clock-compared-at-probe-time` uses it.
+    own_origin_ns: AtomicU64,
 }
 
 struct Probe {
@@ -84,6 +87,9 @@ impl ClockMonitor {
     pub fn record_own_clock(&self, clock: &dyn Clock) {
         let latest_ns = self.latest_ns.load(Ordering::Relaxed);
         let wall_ns = clock.wall_ns();
+        if probe::planted("clock-compared-at-probe-time") {
+            self.own_origin_ns.store(wall_ns.saturating_sub(clock.now().as_nanos() as u64), Ordering::Relaxed);
+        }
         if latest_ns > 0 && wall_ns.saturating_sub(latest_ns) <= self.jump_max_ns {
             self.record_past_time(wall_ns);
         }
@@ -205,7 +211,12 @@ impl ClockMonitor {
     fn walls(&self, clock: &dyn Clock, cluster_nodes: usize) -> WallClocks {
         let now = clock.now();
         let own_ns = clock.wall_ns();
-        let ahead = |probe: &Probe| probe.origin_ns + now.as_nanos() as i128 - i128::from(own_ns);
+        let own_origin_ns = if probe::planted("clock-compared-at-probe-time") {
+            i128::from(self.own_origin_ns.load(Ordering::Relaxed))
+        } else {
+            i128::from(own_ns) - now.as_nanos() as i128
+        };
+        let ahead = |probe: &Probe| probe.origin_ns - own_origin_ns;
         let probes = self.probes.lock();
         let fresh = probes.iter().filter(|(_, probe)| now.saturating_sub(probe.at) <= PROBE_AGE_MAX);
         let ahead_ns: BTreeMap<NodeId, i128> = fresh.map(|(node, probe)| (*node, ahead(probe))).collect();
@@ -332,7 +343,7 @@ impl LogTimeStamper {
         let cluster_nodes = (self.cluster_nodes)();
         let Some(majority_ns) = self.monitor.majority_ns(clock, cluster_nodes) else { return };
         self.is_confirmed = cluster_nodes > 1;
-        if majority_ns > self.estimate_ns {
+        if majority_ns > self.estimate_ns && !probe::planted("log-time-stays-behind") {
             self.estimate_ns = majority_ns;
             self.at = clock.now();
         }

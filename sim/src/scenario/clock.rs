@@ -31,6 +31,18 @@ fn off_to_lead(seed: u64, by_ms: i64) -> Plan {
         .done()
 }
 
+/// Gets node 1 elected while its clock is behind by `behind_ms` and is the median of the known
+/// clocks. All nodes are killed after 8 seconds. Node 1 restarts first, node 2 restarts after
+/// `outage_ms`, and node 3 stays down. The clock is corrected six seconds after node 2 restarts,
+/// and node 3 restarts shortly afterwards.
+fn elected_while_behind(seed: u64, behind_ms: i64, outage_ms: u64) -> PlanBuilder {
+    PlanBuilder::of(seed, &[0, 1, 2], 6)
+        .at(8_000, 1_000, Fault::Kill { node: 1 })
+        .at(8_000, outage_ms, Fault::Kill { node: 2 })
+        .at(8_000, outage_ms + 7_000, Fault::Kill { node: 3 })
+        .at(8_500, outage_ms + 5_500, jump(1, -behind_ms))
+}
+
 /// The clock scenarios, in the order in which they are listed.
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
@@ -48,6 +60,40 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &["a node's clock was too far off to lead", OFF],
         bounds: LONG,
         build: |seed| off_to_lead(seed, -HOUR_MS),
+    },
+    Scenario {
+        name: "clock-jumps-between-probes",
+        what: "A new leader's clock jumps an hour ahead between two clock probes, and the leader must not begin its \
+               term with that time.",
+        expected: Expected::Good,
+        seen: &["log time was ahead of a new leader's clock", "a node's clock was too far off to lead"],
+        bounds: LONG,
+        build: |seed| {
+            // Log time is ahead of node 1's clock, so the node tries to begin its terms every
+            // 50 ms. One of these attempts follows each jump closely.
+            elected_while_behind(seed, HOUR_MS, 3_000).each(3, 14_000, 950, 300, |_| jump(1, 2 * HOUR_MS)).done()
+        },
+    },
+    Scenario {
+        name: "slow-clock-is-corrected",
+        what: "A leader begins its term with a slow clock that is then corrected, and the next leader must \
+               recognize retries of the requests that were decided afterwards.",
+        expected: Expected::Good,
+        seen: &["a request from the future was decided", "a repeated request was recognised in apply"],
+        bounds: LONG,
+        build: |seed| {
+            // The outage is longer than the clock's error, so log time is not ahead of the clock.
+            // If log time stayed seven seconds behind, the next term would evict each request id
+            // three seconds after its decision. The second outage delays retries for longer.
+            let withhold = Fault::WaitAt { node: 1, place: "reply.before".to_owned(), permille: 1_000, wait_ms: 1_500 };
+            elected_while_behind(seed, 7_000, 9_000)
+                .seconds(44)
+                .knob("dedup.window-ms", 10_000)
+                .work(|work| work.clients = 12)
+                .at(29_000, 2_000, withhold)
+                .each(3, 31_000, 0, 3_000, kill)
+                .done()
+        },
     },
     Scenario {
         name: "clock-too-far-off-to-lead",
