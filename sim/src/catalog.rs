@@ -77,6 +77,10 @@ pub const PLANTED: &[(&str, &str)] = &[
         "Log time stays behind for the rest of a term after the leader's slow clock is corrected.",
     ),
     (
+        "control-leaf-has-stale-revision",
+        "The audit records of all configuration changes in one Raft entry start at the same revision.",
+    ),
+    (
         "dedup-eviction-re-executes",
         "A request is executed instead of refused, although its id may have been evicted from the deduplication table.",
     ),

@@ -232,7 +232,8 @@ impl Machine for PartitionMachine {
         }
         let mut results = Vec::with_capacity(applied.len());
         for (applied, command) in applied.into_iter().zip(entry.commands) {
-            let control_before = revision;
+            let control_before =
+                if probe::planted("control-leaf-has-stale-revision") { revision_before } else { revision };
             if let OutcomeV1::ControlApplied { revision: applied } = applied.outcome {
                 revision = applied;
             }

@@ -128,6 +128,22 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
+        name: "limit-changes-share-an-entry",
+        what: "A limit changes repeatedly while proposals stall, so that one Raft entry contains several \
+               configuration changes.",
+        expected: Expected::Good,
+        seen: &["an entry held several commands"],
+        bounds: LONG,
+        build: |seed| {
+            // A leader proposes the pending changes again after two seconds, with any newer ones.
+            // Both commands are queued during a longer stall, and then share the next entry.
+            let draft = (0..18).fold(PlanBuilder::three(seed).seconds(40), |draft, turn| {
+                draft.order(8_500 + turn * 900, AdminOpKind::Purse { cap: 1_900 + turn })
+            });
+            draft.at(8_000, 16_000, wait("propose.before", 7_000)).done()
+        },
+    },
+    Scenario {
         name: "compaction-with-nodes-away",
         what: "Limits change and API keys are revoked while one node is isolated and another is down, and both nodes \
              must catch up from a compacted history without accepting a revoked key.",
