@@ -81,6 +81,10 @@ pub const PLANTED: &[(&str, &str)] = &[
         "The audit records of all configuration changes in one Raft entry start at the same revision.",
     ),
     (
+        "snapshot-position-not-restored",
+        "A state machine that loads a snapshot keeps its old log position until the next entry.",
+    ),
+    (
         "dedup-eviction-re-executes",
         "A request is executed instead of refused, although its id may have been evicted from the deduplication table.",
     ),

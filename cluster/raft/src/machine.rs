@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 
 use nethical_env;
 use nethical_env::Fault;
-use nethical_protocol::{always, sometimes};
+use nethical_protocol::{always, probe, sometimes};
 
 use super::snapshot::SnapshotStore;
 use super::types::{
@@ -120,7 +120,7 @@ impl Adapter {
 /// immediately, because the next entry may not arrive for a long time.
 fn restore(machine: &mut dyn Machine, meta: &SnapshotMeta, body: &[u8]) -> Result<(), Fault> {
     machine.restore(body)?;
-    if let Some(last) = &meta.last_log_id {
+    if let Some(last) = meta.last_log_id.as_ref().filter(|_| !probe::planted("snapshot-position-not-restored")) {
         machine.passed(term_of(last), last.index);
     }
     Ok(())

@@ -290,6 +290,18 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
+        name: "idle-replicas-load-snapshots",
+        what: "A node restarts from snapshots that cover the entire logs of idle partitions, and its replicas must \
+               report the same positions as their peers.",
+        expected: Expected::Good,
+        seen: &["a snapshot was written"],
+        bounds: LONG,
+        build: |seed| {
+            let draft = PlanBuilder::mostly_idle(seed).seconds(30).knob("snapshot.log-bytes", 0);
+            draft.at(14_000, 500, Fault::Kill { node: 2 }).done()
+        },
+    },
+    Scenario {
         name: "rot-in-a-snapshot",
         what: "Bits flip in one node's snapshots, so the node loses the state that they contained.",
         expected: Expected::Good,

@@ -57,6 +57,15 @@ impl PlanBuilder {
         Self::of(seed, &[0, 1, 2, 0, 0], 4)
     }
 
+    /// Like [`Self::three`], but with eight partitions and only three agents, so that most
+    /// partitions receive no requests.
+    pub fn mostly_idle(seed: u64) -> Self {
+        Self::of(seed, &[0, 1, 2], 8).work(|work| {
+            work.spread_agents = 2;
+            work.single_agents = 1;
+        })
+    }
+
     /// Creates a plan with one node for each element of `regions`. The elements are indexes into
     /// [`REGIONS`].
     pub fn of(seed: u64, regions: &[usize], partitions: u32) -> Self {
