@@ -139,6 +139,10 @@ impl Workload {
                 if problem.code.class() == Class::Refused {
                     self.history.refused(&answer.request_id, problem.code);
                 }
+                if problem.code == Code::Internal {
+                    let request_id = &answer.request_id;
+                    self.history.contradicted(format!("request {request_id} failed with an internal error: {problem}"));
+                }
             }
         }
     }
