@@ -85,6 +85,10 @@ pub const PLANTED: &[(&str, &str)] = &[
         "A state machine that loads a snapshot keeps its old log position until the next entry.",
     ),
     (
+        "duplicate-needs-local-record",
+        "A duplicate request fails if the leader has not yet copied the original's audit record.",
+    ),
+    (
         "dedup-eviction-re-executes",
         "A request is executed instead of refused, although its id may have been evicted from the deduplication table.",
     ),

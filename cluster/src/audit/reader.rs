@@ -17,6 +17,7 @@ use nethical_protocol::api::*;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{DecisionId, GroupId, NodeId};
 use nethical_protocol::limits::FRAME_BYTES_MAX;
+use nethical_protocol::probe;
 
 use crate::api::Handlers;
 use crate::audit::reader::messages::{
@@ -178,6 +179,12 @@ impl AuditReader {
                 ),
             )
         };
+        if probe::planted("duplicate-needs-local-record")
+            && let Some(local) = self.local_leaves(group, index, 1).await
+            && !local.is_ok_and(|found| !found.records.is_empty())
+        {
+            return Err(broken("it is not on this node".to_owned()));
+        }
         let records = self.record(group, index).await?;
         let absent = || {
             Problem::new(

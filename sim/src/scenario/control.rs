@@ -275,6 +275,28 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
+        name: "retries-ahead-of-the-audit-log",
+        what: "A node installs a snapshot and becomes the leader before it has copied the audit log, and must \
+               answer retries with records from other replicas.",
+        expected: Expected::Good,
+        seen: &["a leader's snapshot was installed", "a recorded outcome was answered again"],
+        bounds: LONG,
+        build: |seed| {
+            let draft = PlanBuilder::of(seed, &[0, 1, 2], 1).seconds(40).work(|work| {
+                work.clients = 100;
+                work.again_permille = 600;
+                work.pause_ms = (3_000, 10_000);
+            });
+            let node = draft.leader(0);
+            draft
+                .knob("snapshot.keep-entries", 0)
+                .knob("snapshot.log-bytes", 4 * 1024)
+                .at(8_000, 8_000, Fault::Kill { node })
+                .at(15_000, 8_000, wait("copy.leaves", 15_000))
+                .done()
+        },
+    },
+    Scenario {
         name: "retries-after-a-long-pause",
         what: "Clients repeat requests after several seconds, with a deduplication window of 15 seconds.",
         expected: Expected::Good,
