@@ -89,6 +89,10 @@ pub const PLANTED: &[(&str, &str)] = &[
         "A duplicate request fails if the leader has not yet copied the original's audit record.",
     ),
     (
+        "repaired-segment-not-backed-up",
+        "A segment that was corrupt during a full backup is not uploaded after its repair.",
+    ),
+    (
         "dedup-eviction-re-executes",
         "A request is executed instead of refused, although its id may have been evicted from the deduplication table.",
     ),

@@ -215,6 +215,7 @@ impl Writer<'_> {
         let mut lacking = self.manifest.segments.iter().filter(|(_, segment)| segment.file.is_none()).peekable();
         let whole = if lacking.peek().is_some() { self.term.source.store.whole_segments() } else { Vec::new() };
         lacking.any(|(first, segment)| whole.contains(&(*first, segment.next)))
+            && !probe::planted("repaired-segment-not-backed-up")
     }
 
     /// Runs one backup round: uploads the new data, writes a head, and deletes objects that are no

@@ -1,6 +1,8 @@
 //! Scenarios that end in a disaster followed by a restore. The references in parentheses are issue
 //! numbers from other systems that had the bug that the scenario tests for.
 
+use nethical_protocol::ids::GroupId;
+
 use super::draft::{PlanBuilder, stop};
 use super::{Expected, LONG, Scenario, USUAL};
 use crate::plan::fault::Fault;
@@ -69,6 +71,32 @@ pub const SCENARIOS: &[Scenario] = &[
                 .at(12_000, 2_000, Fault::Power { nodes: vec![1] })
                 .at(20_500, 4_000, Fault::DoubtfulStore { permille: 400 })
                 .order(10_000, AdminOpKind::Erase { agent: 1 })
+                .disaster(Disaster::DisksLost)
+                .done()
+        },
+    },
+    Scenario {
+        name: "rot-during-a-full-backup",
+        what: "A leader writes a full backup while one of its audit segments is corrupt, and must upload the \
+               segment after repairing it.",
+        expected: Expected::Good,
+        seen: &["a damaged audit segment was repaired", FETCHED, RESTORED],
+        bounds: LONG,
+        build: |seed| {
+            // Disable the scrubber, so that the backup is first to detect the corruption. Keep the
+            // whole Raft log, so that no later leader needs to write another full backup.
+            let draft = PlanBuilder::of(seed, &[0, 1, 2], 1)
+                .knob("scrub.every-ms", 3_600_000)
+                .knob("snapshot.keep-entries", 1_000_000)
+                .knob("snapshot.pinned-segments", 1_000);
+            let node = draft.leader(0);
+            let others = draft.others(&[node]);
+            // Without a head object, the next leader that reaches the store writes a full backup.
+            let heads = format!("{:05}/heads/", GroupId::FIRST_PARTITION);
+            draft
+                .at(13_000, 14_000, Fault::away_store(&others))
+                .at(14_000, 2_000, Fault::Rot { node, file: "segment".to_owned() })
+                .each(2, 15_000, 100, 100, |_| Fault::lost_object(&heads))
                 .disaster(Disaster::DisksLost)
                 .done()
         },
