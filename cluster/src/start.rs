@@ -477,7 +477,11 @@ impl Starter {
         nethical_env::pass(&*self.handles.env.clock, "partition.start").await;
         self.handles.keys.ring_keys.reopen(id);
         let (store, barrier) = self.audit_store(id, seed).await?;
-        let first_era = self.handles.topology.now().id_of(id, 0).log.era;
+        let first_era = if probe::planted("first-leaf-in-current-era") {
+            store.log().era
+        } else {
+            self.handles.topology.now().id_of(id, 0).log.era
+        };
         let machine = Arc::new(Mutex::new(PartitionMachine::begun_in(first_era, store.clone())?));
         let group = self.group_of(id, replica, log, machine.clone(), barrier).await?;
         let source = Source { store: store.clone(), machine: StateMachine::Partition(machine.clone()) };

@@ -93,6 +93,10 @@ pub const PLANTED: &[(&str, &str)] = &[
         "A segment that was corrupt during a full backup is not uploaded after its repair.",
     ),
     (
+        "first-leaf-in-current-era",
+        "A replica that is added after a restore puts the current era into its log's first leaf.",
+    ),
+    (
         "dedup-eviction-re-executes",
         "A request is executed instead of refused, although its id may have been evicted from the deduplication table.",
     ),

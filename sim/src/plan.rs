@@ -119,6 +119,9 @@ pub enum Disaster {
     /// All machines lose power. After the cluster has been restored, they start again with their
     /// old data.
     DeadReturn,
+    /// All disks are lost. After the cluster has been restored, a replica of the first partition
+    /// moves to another node. Only scenarios use this kind.
+    DisksLostThenMove,
 }
 
 /// The machines of a run and the network between them.

@@ -127,6 +127,9 @@ impl Run {
         ensure!(self.until(|run| run.not_leading().is_empty()).await, "not ready: {}", self.not_leading().join("; "));
         sometimes!(true, "a cluster was restored");
         self.check_holds(&before).await?;
+        if disaster == Disaster::DisksLostThenMove {
+            self.move_first_partition().await?;
+        }
         self.check_convergence().await;
         self.check_segments_repair().await;
         self.check_offloaded().await;
@@ -393,6 +396,23 @@ impl Run {
         }
         self.check_new_decisions().await;
         self.workload.history = history;
+        Ok(())
+    }
+
+    /// Moves a replica of the first partition to a node that has none, and waits until the new
+    /// replica has started.
+    async fn move_first_partition(&self) -> Checked {
+        let group = GroupId(GroupId::FIRST_PARTITION);
+        let fleet = &self.workload.fleet;
+        let has_replica =
+            |node: NodeId| fleet.node(node).is_some_and(|running| running.handles.replicas.partition(group).is_some());
+        let to = fleet.nodes().into_iter().find(|node| !has_replica(*node));
+        let to = to.ok_or_else(|| format!("every node already has a replica of partition {group}"))?;
+
+        let order = AdminOpKind::Move { group: group.0, to: to.0 };
+        let at_ms = self.now().as_millis() as u64;
+        Box::pin(self.workload.clone().order(0, AdminOp { at_ms, order })).await;
+        ensure!(self.until(|_| has_replica(to)).await, "partition {group} did not move to node {to} after the restore");
         Ok(())
     }
 

@@ -40,6 +40,15 @@ pub const SCENARIOS: &[Scenario] = &[
         build: |seed| PlanBuilder::five(seed).disaster(Disaster::Survivors).done(),
     },
     Scenario {
+        name: "a-replica-moves-after-a-restore",
+        what: "A replica moves to another node after a restore, and the new replica must have the same audit log as \
+               the others.",
+        expected: Expected::Good,
+        seen: &[RESTORED],
+        bounds: LONG,
+        build: |seed| PlanBuilder::five(seed).seconds(30).disaster(Disaster::DisksLostThenMove).done(),
+    },
+    Scenario {
         name: "disks-from-the-past",
         what: "All disks are rolled back to an older copy, and the nodes must neither make decisions nor fork an audit \
                log.",
