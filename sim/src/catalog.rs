@@ -97,6 +97,10 @@ pub const PLANTED: &[(&str, &str)] = &[
         "A replica that is added after a restore puts the current era into its log's first leaf.",
     ),
     (
+        "rollback-checked-per-group",
+        "A partition passes the check for rolled-back disks without waiting for the other groups.",
+    ),
+    (
         "dedup-eviction-re-executes",
         "A request is executed instead of refused, although its id may have been evicted from the deduplication table.",
     ),

@@ -28,6 +28,7 @@ use nethical_audit::tree::{Hash, verify_inclusion};
 use nethical_cluster::backup::offline::Offline;
 use nethical_cluster::backup::repository::BackupResult;
 use nethical_cluster::backup::restore::{RestoreReport, Restored};
+use nethical_cluster::runtime::backup_state::BackupCheck;
 use nethical_env::{Clock, Scope, timeout};
 use nethical_fakes::MemoryDisk;
 use nethical_protocol::action::Action;
@@ -262,6 +263,15 @@ impl Run {
         let stored = fleet.backup().all();
         fleet.power_on_all();
         fleet.clock().sleep(WATCHED).await;
+        // A partition that passes the startup check may write new records under ids that clients
+        // have already received, even if its own backup is no newer than its disks.
+        for (node, running) in fleet.running_nodes() {
+            let checks = running.handles.replicas.backup.clearances();
+            let passed = fleet.partitions().find(|group| checks.get(group) == Some(&BackupCheck::Cleared));
+            if let Some(group) = passed {
+                return Err(format!("{who} passed the startup check for partition {group} on node {node}"));
+            }
+        }
         let action = self.workload.action(SPREAD, HELD, &mut self.rng);
         let decided = self.ask_all(vec![action]).await;
         fleet.power_off_all();

@@ -58,6 +58,15 @@ pub const SCENARIOS: &[Scenario] = &[
         build: |seed| PlanBuilder::three(seed).disaster(Disaster::Rollback).done(),
     },
     Scenario {
+        name: "idle-partitions-are-rolled-back",
+        what: "All disks are rolled back, and partitions whose backups are no newer than their disks must not pass \
+               the startup check either.",
+        expected: Expected::Good,
+        seen: &["disks from the past were noticed", RESTORED],
+        bounds: LONG,
+        build: |seed| PlanBuilder::mostly_idle(seed).seconds(30).disaster(Disaster::Rollback).done(),
+    },
+    Scenario {
         name: "dead-nodes-return",
         what: "The old nodes return after a restore, and must neither make decisions nor write anything (CockroachDB \
                74134).",
