@@ -418,11 +418,14 @@ impl ErasuresRequestV1 {
             let state = machine.ledger.erasure_state();
             let past = machine.ledger.subjects().past().to_vec();
             drop(machine);
+            let unreadable =
+                replica.unreadable_segments.lock().iter().map(|((ended, _), why)| (ended.0, why.clone())).collect();
             GroupErasureV1 {
                 group: replica.group.id().0,
                 state,
                 awaiting: replica.ring_awaiting.lock().iter().map(|node| node.0).collect(),
                 in_backup: !past.is_empty() && !erasure.replicas.backup.has_deleted_keks(replica.group.id(), &past),
+                unreadable,
             }
         };
         ErasuresResponseV1 { groups: led.map(of).collect() }

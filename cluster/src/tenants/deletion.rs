@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use nethical_audit::filter::Filter;
 use nethical_audit::leaf::LeafV1;
+use nethical_audit_store::offload::AWAY;
 use nethical_audit_store::search::{Order, Search};
 use nethical_ledger::subject::SubjectId;
 use nethical_protocol::error::{Code, Problem};
@@ -55,18 +56,57 @@ message! {
         /// Index of the first audit leaf to examine.
         pub from: u64,
     }
+
+    /// One page of the search for a deleted tenant's agents.
+    #[derive(Default)]
+    struct AgentsPageV1 {
+        /// The agents whose encryption keys still exist.
+        pub agents: Vec<KeyedId>,
+        /// Index of the first leaf after this page.
+        pub reached: u64,
+        /// Whether the page ends at the end of the log.
+        pub is_end: bool,
+        /// If set, the page's leaves were not examined because an offloaded segment is lost or
+        /// corrupt. Contains the error message.
+        pub unreadable: Option<String>,
+    }
 }
 
 leader_responses! {
-    /// The agents found, the index of the first leaf that was not examined, and whether the search
-    /// reached the end of the log.
-    AgentsLeftResponseV1 = (Vec<KeyedId>, u64, bool);
+    /// The next page of the search.
+    AgentsLeftResponseV1 = AgentsPageV1;
 }
 
-/// The index of the next audit leaf to examine, keyed by the revision that deleted the tenant and
-/// by the partition. A search resumes from this index instead of starting over, because reading
-/// audit records that were offloaded to the backup may take longer than one call allows.
-type Cursors = BTreeMap<(ControlRevision, GroupId), u64>;
+/// The progress of each search, keyed by the revision that deleted the tenant and by the partition.
+type Cursors = BTreeMap<(ControlRevision, GroupId), Cursor>;
+
+/// The progress of the search in one audit log. A search resumes instead of starting over, because
+/// reading audit records that were offloaded to the backup may take longer than one call allows.
+#[derive(Default)]
+struct Cursor {
+    /// Index of the next leaf to examine.
+    next: u64,
+}
+
+impl Cursor {
+    /// Calls `erase_page` with the first leaf index of each remaining page. Succeeds only if the
+    /// whole log has been examined.
+    async fn finish<F>(&mut self, erase_page: impl Fn(u64) -> F) -> Result<(), Problem>
+    where
+        F: Future<Output = Result<AgentsPageV1, Problem>>,
+    {
+        loop {
+            let page = erase_page(self.next).await?;
+            if let Some(why) = page.unreadable {
+                return Err(Problem::new(Code::NotReady, why));
+            }
+            if page.is_end {
+                return Ok(());
+            }
+            self.next = page.reached;
+        }
+    }
+}
 
 /// Completes pending tenant deletions whenever this node leads the control group. Runs until the
 /// node stops.
@@ -109,8 +149,8 @@ async fn complete(tenants: &Arc<Tenants>, ending: &DeletedTenant, cursors: &mut 
     // the others.
     let mut result = Ok(());
     for group in partitions {
-        let from = cursors.entry((ending.revision, group)).or_default();
-        result = result.and(give_up_agents_of(tenants, ending, group, from).await);
+        let cursor = cursors.entry((ending.revision, group)).or_default();
+        result = result.and(cursor.finish(|from| erase_page(tenants, ending, group, from)).await);
     }
     result?;
     give_up(tenants, ending, Vec::new(), true).await?;
@@ -118,23 +158,19 @@ async fn complete(tenants: &Arc<Tenants>, ending: &DeletedTenant, cursors: &mut 
     Ok(())
 }
 
-async fn give_up_agents_of(
+/// Requests the destruction of the keys of the agents in the page that starts at leaf `from`.
+async fn erase_page(
     tenants: &Arc<Tenants>,
     ending: &DeletedTenant,
     group: GroupId,
-    from: &mut u64,
-) -> Result<(), Problem> {
-    loop {
-        let request = AgentsLeftRequestV1 { group, tenant: ending.event.id, ended: ending.revision, from: *from };
-        let (agents, reached, is_end) = call_leader(&tenants.replicas, group, &request, TIMEOUT).await?;
-        for part in agents.chunks(AGENTS_MAX) {
-            give_up(tenants, ending, part.to_vec(), false).await?;
-        }
-        if is_end {
-            return Ok(());
-        }
-        *from = reached;
+    from: u64,
+) -> Result<AgentsPageV1, Problem> {
+    let request = AgentsLeftRequestV1 { group, tenant: ending.event.id, ended: ending.revision, from };
+    let page: AgentsPageV1 = call_leader(&tenants.replicas, group, &request, TIMEOUT).await?;
+    for part in page.agents.chunks(AGENTS_MAX) {
+        give_up(tenants, ending, part.to_vec(), false).await?;
     }
+    Ok(page)
 }
 
 async fn give_up(
@@ -172,9 +208,19 @@ async fn left(tenants: &Tenants, replica: &PartitionReplica, request: &AgentsLef
     let from = Some(request.from);
     let order = Order::Ascending;
     let search = Search { filter, order, from, limit: RECORDS_MAX, bytes_max: BYTES_MAX };
-    let Ok(found) = replica.store.search(&tenants.reader.index_cache, &search).await else {
-        return Err(retry_later_error());
+    let found = match replica.store.search(&tenants.reader.index_cache, &search).await {
+        Ok(found) => found,
+        Err(error) if error.kind() == AWAY => return Err(Problem::new(Code::NotReady, error.to_string()).into()),
+        Err(error) => {
+            let segment = replica.store.next_download(request.from, &filter).ok_or_else(retry_later_error)?;
+            let why = error.to_string();
+            replica.unreadable_segments.lock().insert((request.ended, segment.end), why.clone());
+            return Ok(AgentsPageV1 { reached: segment.end, unreadable: Some(why), ..AgentsPageV1::default() });
+        }
     };
+    let was_read = |end: u64| request.from < end && end <= found.reached;
+    replica.unreadable_segments.lock().retain(|(ended, end), _| *ended != request.ended || !was_read(*end));
+
     let mut agents = BTreeSet::new();
     for hit in &found.hits {
         let Ok(leaf) = LeafV1::decode(&hit.leaf) else { return Err(retry_later_error()) };
@@ -186,5 +232,5 @@ async fn left(tenants: &Tenants, replica: &PartitionReplica, request: &AgentsLef
         machine.ledger.subjects().key(&id).1.is_some()
     };
     let agents = agents.into_iter().filter(has_key).collect();
-    Ok((agents, found.reached, found.is_end))
+    Ok(AgentsPageV1 { agents, reached: found.reached, is_end: found.is_end, unreadable: None })
 }

@@ -9,12 +9,14 @@
 //! so every fetched file is verified against the seal again.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 use std::sync::{OnceLock, Weak};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
 
 use nethical_audit::body::sealed_for;
+use nethical_audit::filter::Filter;
 use nethical_audit::leaf::LeafV1;
 use nethical_audit::retention::class_of;
 use nethical_audit::segment::search::SearchHead;
@@ -165,6 +167,15 @@ impl AuditStore {
             Some(SegmentAge { first: segment.first(), next: segment.next, last_ns })
         };
         self.inner.lock().closed.iter().filter_map(age_of).collect()
+    }
+
+    /// Returns the leaf range of the next segment that an ascending search from leaf `from` has to
+    /// download.
+    pub fn next_download(&self, from: u64, filter: &Filter) -> Option<Range<u64>> {
+        let may_match = |segment: &&Arc<Closed>| {
+            segment.next > from && segment.offloaded.as_ref().is_some_and(|summary| summary.head.admits(filter))
+        };
+        self.inner.lock().closed.iter().find(may_match).map(|segment| segment.first()..segment.next)
     }
 
     /// Records why a segment could not be offloaded. The failure is reported in the storage status
