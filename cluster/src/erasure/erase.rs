@@ -549,3 +549,29 @@ fn is_pending(awaits: &PendingErasureStep) -> bool {
 fn broken(error: std::io::Error) -> Problem {
     Problem::new(Code::Internal, format!("cannot update the key-encryption key store: {error}"))
 }
+
+#[cfg(test)]
+mod tests {
+    use nethical_ledger::subject::ErasureState;
+    use nethical_protocol::ids::KeyedId;
+
+    use super::*;
+    use crate::rules::ended::TenantDeletedV1;
+
+    #[test]
+    fn a_stalled_tenant_deletion_names_the_unreadable_segment() {
+        let revision = ControlRevision(7);
+        let tenant = "bank".to_owned();
+        let event =
+            TenantDeletedV1 { tenant, id: KeyedId([1; 16]), reason: String::new(), at_ns: 0, homes: Vec::new() };
+        let state = ErasureState { control_rev: revision, erased_rev: revision, done_rev: revision };
+        let unreadable = vec![(5, "another deletion".to_owned()), (7, "audit records 0 to 255".to_owned())];
+        let report = GroupErasureV1 { group: 2, state, awaiting: Vec::new(), in_backup: false, unreadable };
+
+        let view = view_of_end(&DeletedTenant { revision, event, last: None }, &Reports::from([(2, Some(report))]));
+
+        assert_eq!(view.state, "erasing");
+        let pending = view.awaiting.iter().find(|pending| pending.group == 2).expect("the partition is listed");
+        assert!(pending.step.contains("audit records 0 to 255"), "{pending:?}");
+    }
+}

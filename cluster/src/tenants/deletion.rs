@@ -234,3 +234,34 @@ async fn left(tenants: &Tenants, replica: &PartitionReplica, request: &AgentsLef
     let agents = agents.into_iter().filter(has_key).collect();
     Ok(AgentsPageV1 { agents, reached: found.reached, is_end: found.is_end, unreadable: None })
 }
+
+#[cfg(test)]
+mod tests {
+    use parking_lot::Mutex;
+
+    use super::*;
+
+    /// Searches a log of three segments with ten leaves each. Returns the result and the first leaf
+    /// index of each requested page.
+    async fn search(cursor: &mut Cursor, lost: Option<u64>) -> (Result<(), String>, BTreeSet<u64>) {
+        let requested = Mutex::new(BTreeSet::new());
+        let erase_page = |from: u64| {
+            requested.lock().insert(from);
+            let unreadable = (lost == Some(from)).then(|| "the segment is lost".to_owned());
+            let page = AgentsPageV1 { agents: Vec::new(), reached: from + 10, is_end: from == 20, unreadable };
+            std::future::ready(Ok(page))
+        };
+        let result = cursor.finish(erase_page).await;
+        (result.map_err(|problem| problem.detail), requested.into_inner())
+    }
+
+    #[tokio::test]
+    async fn the_search_continues_after_a_lost_segment_but_succeeds_only_once_it_is_back() {
+        let mut cursor = Cursor::default();
+        let stalled = Err("the segment is lost".to_owned());
+
+        assert_eq!(search(&mut cursor, Some(0)).await, (stalled.clone(), [0, 10, 20].into()));
+        assert_eq!(search(&mut cursor, Some(0)).await, (stalled, [0, 20].into()), "segment 10 is downloaded once");
+        assert_eq!(search(&mut cursor, None).await, (Ok(()), [0, 20].into()));
+    }
+}
