@@ -484,6 +484,7 @@ fn view_of_end(ending: &DeletedTenant, reports: &Reports) -> ErasureView {
             let group = GroupId::CONTROL.0;
             let step = "the list of the tenant's agents that have records".to_owned();
             awaiting.push(PendingErasureStep { group, step, nodes: Vec::new() });
+            awaiting.extend(reports.values().flatten().filter_map(|report| unreadable_segment(*revision, report)));
             "erasing"
         }
         (true, Some(last)) => {
@@ -501,6 +502,13 @@ fn view_of_end(ending: &DeletedTenant, reports: &Reports) -> ErasureView {
         state: state.to_owned(),
         awaiting,
     }
+}
+
+/// Describes the first unreadable segment in a partition that stalls the deletion at `revision`.
+fn unreadable_segment(revision: ControlRevision, report: &GroupErasureV1) -> Option<PendingErasureStep> {
+    let (_, why) = report.unreadable.iter().find(|(ended, _)| *ended == revision.0)?;
+    let step = format!("an audit segment to be put back into the object store ({why})");
+    Some(PendingErasureStep { group: report.group, step, nodes: Vec::new() })
 }
 
 fn view_of(revision: ControlRevision, erasure: &ErasureV1, reports: &Reports) -> ErasureView {

@@ -6,8 +6,13 @@
 //! records. A partition responds only after it has stopped deciding actions for the tenant, so the
 //! list of agents is complete once every audit log has been read to the end. A new control group
 //! leader restarts the search, but agents that were already found are not listed again.
+//!
+//! The search continues after an offloaded segment that is lost or corrupt, but the deletion does
+//! not complete until that segment has been read. An agent may have records only in that segment,
+//! and its key would still decrypt any other copy of the segment's file.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -86,6 +91,8 @@ type Cursors = BTreeMap<(ControlRevision, GroupId), Cursor>;
 struct Cursor {
     /// Index of the next leaf to examine.
     next: u64,
+    /// The ranges of leaves before `next` that could not be read and must be retried.
+    skipped: Vec<Range<u64>>,
 }
 
 impl Cursor {
@@ -97,14 +104,27 @@ impl Cursor {
     {
         loop {
             let page = erase_page(self.next).await?;
-            if let Some(why) = page.unreadable {
-                return Err(Problem::new(Code::NotReady, why));
+            if page.unreadable.is_some() {
+                self.skipped.push(self.next..page.reached);
             }
             if page.is_end {
-                return Ok(());
+                break;
             }
             self.next = page.reached;
         }
+
+        let mut result = Ok(());
+        for range in &mut self.skipped {
+            while range.start < range.end {
+                let page = erase_page(range.start).await?;
+                if let Some(why) = page.unreadable {
+                    result = result.and(Err(Problem::new(Code::NotReady, why)));
+                    break;
+                }
+                range.start = if page.is_end { range.end } else { page.reached };
+            }
+        }
+        result
     }
 }
 
