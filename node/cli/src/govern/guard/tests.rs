@@ -94,6 +94,17 @@ fn started(cluster: &Arc<Cluster>, command: &str) -> Arc<Authorizer> {
     Arc::new(Authorizer::with(cluster.clone(), &args, args.pins(cluster.directory.path())))
 }
 
+#[test]
+fn the_admin_token_is_rejected() {
+    let admin_token = "5f".repeat(32);
+    let args = Line::parse_from(["guard", "--token", admin_token.as_str(), "--", "books"]).guard;
+
+    let Err(error) = Authorizer::new(&args) else { panic!("the admin token was accepted") };
+
+    let message = error.to_string();
+    assert!(message.contains("nethical key create") && !message.contains(&admin_token), "{message}");
+}
+
 /// Passes a server message through the guard, and returns the line that the client receives.
 async fn shown(exchange: &Exchange, line: &str) -> String {
     match exchange.answer(line).await {
