@@ -1,5 +1,14 @@
 //! Integrations that ask a cluster to authorize the actions of local agents, and enforce the
 //! decisions: `nethical hook` for coding agents, and `nethical guard`, a proxy for MCP servers.
 
+use nethical_protocol::control::KEY_PREFIX;
+
 pub mod guard;
 pub mod hook;
+
+/// Returns `true` if `token` has the form of an API key or a JWT. Any other text may be the admin
+/// token, which an agent must not have.
+fn is_key_or_jwt(token: &str) -> bool {
+    let token = token.trim();
+    token.starts_with(KEY_PREFIX) || (token.starts_with("ey") && token.matches('.').count() == 2)
+}

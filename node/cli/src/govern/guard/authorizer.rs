@@ -32,6 +32,7 @@ use crate::connect::certificates::trusted;
 use crate::connect::http::Admin;
 use crate::connect::sender::Decider;
 use crate::connect::session::directory;
+use crate::govern::is_key_or_jwt;
 use crate::output::{Exit, stop};
 
 /// Maximum number of tools on one page of a tool list.
@@ -79,8 +80,18 @@ pub struct Authorizer {
 }
 
 impl Authorizer {
-    /// Creates an authorizer. It connects to the cluster on first use.
+    /// Creates an authorizer. It connects to the cluster on first use. Fails if the token may be the admin
+    /// token.
     pub fn new(args: &GuardArgs) -> anyhow::Result<Self> {
+        if args.token.as_deref().is_some_and(|token| !token.is_empty() && !is_key_or_jwt(token)) {
+            return Err(stop(
+                Exit::Usage,
+                "the value of --token or $NETHICAL_TOKEN is not an API key or a JWT. If it is the admin token, the \
+                 agent could approve its own actions: use a key from `nethical key create NAME --role gateway \
+                 --tenant TENANT`",
+            ));
+        }
+
         let servers = args.endpoint.iter().map(|server| Admin::new(server, args.token.clone()));
         let servers: Vec<Admin> = servers.collect::<anyhow::Result<_>>()?;
         let origins: Vec<String> = servers.iter().map(Admin::origin).collect();

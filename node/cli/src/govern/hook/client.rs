@@ -17,7 +17,6 @@ use reqwest::Method;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use nethical_protocol::control::KEY_PREFIX;
 use nethical_protocol::ids::DecisionId;
 use nethical_protocol::request::{HOOK_DECISION_HEADER, HOOK_REMOVED_EVENT};
 
@@ -26,6 +25,7 @@ use super::event::Event;
 use crate::connect::http::{Admin, cause};
 use crate::connect::local::{self, LAPTOP_ENDPOINT};
 use crate::files::read_text;
+use crate::govern::is_key_or_jwt;
 use crate::output::{print_line, remark};
 
 /// If a node has not responded after this long, the request is also sent to the next node (hedged
@@ -279,10 +279,8 @@ impl Hook {
 /// which an agent inherits when it is started from an administrator's shell.
 fn key_from_variable(name: &str) -> anyhow::Result<String> {
     let value = std::env::var(name).map_err(|_| anyhow::anyhow!("${name} is not set to an API key"))?;
-    let key = value.trim();
-    let is_jwt = key.starts_with("ey") && key.matches('.').count() == 2;
     anyhow::ensure!(
-        key.starts_with(KEY_PREFIX) || is_jwt,
+        is_key_or_jwt(&value),
         "${name} is not an API key or a JWT. If it is the admin token, the agent could approve its own actions: \
          set it to a key from `nethical key create NAME --role agent --agent AGENT --tenant TENANT`"
     );
