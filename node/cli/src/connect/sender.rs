@@ -324,6 +324,17 @@ mod tests {
     }
 
     #[test]
+    fn administrative_requests_use_the_given_ca_file() {
+        let empty = tempfile::NamedTempFile::new().expect("a file");
+        let endpoint = vec!["https://127.0.0.1:1".to_owned()];
+        let target = TargetArgs { endpoint, protocol: None, ca: empty.path().to_owned(), token: None, batch: 1 };
+
+        let error = target.admin().expect_err("the file is not a CA certificate");
+
+        assert!(error.to_string().contains("contains no certificate"), "{error}");
+    }
+
+    #[test]
     fn an_http_address_maps_to_the_quic_address_of_the_same_node() {
         let nodes =
             vec![node(1, "127.0.0.1:8001", "127.0.0.1:9001"), node(2, "http://127.0.0.1:8002", "127.0.0.1:9002")];
