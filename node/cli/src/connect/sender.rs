@@ -101,7 +101,15 @@ impl TargetArgs {
     /// QUIC.
     pub fn admin(&self) -> anyhow::Result<Option<Admin>> {
         let first = self.endpoint.iter().find(|endpoint| !endpoint.starts_with("quic://"));
-        first.map(|endpoint| Admin::new(endpoint, self.token.clone())).transpose()
+        first.map(|endpoint| self.admin_for(endpoint)).transpose()
+    }
+
+    fn admin_for(&self, endpoint: &str) -> anyhow::Result<Admin> {
+        if endpoint.starts_with("https://") {
+            // Unlike `Admin::with_ca`, this suggests --ca if the file is missing.
+            read_ca(&self.ca)?;
+        }
+        Admin::with_ca(endpoint, self.token.clone(), Some(self.ca.as_path()))
     }
 
     /// Creates the tenants in `tenants` that do not exist yet, so that a first run works without
@@ -201,7 +209,7 @@ impl TargetArgs {
                 servers.push(resolve(server.trim_end_matches('/')).await?);
                 continue;
             }
-            let admin = Admin::new(endpoint, self.token.clone())?;
+            let admin = self.admin_for(endpoint)?;
             let status = admin.call(GetStatus {}).await?;
             let server = quic_server_of(&admin.address(), &status);
             let hint = || format!("{endpoint} did not report its QUIC address; specify it as quic://host:port");
