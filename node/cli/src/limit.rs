@@ -397,6 +397,15 @@ mod tests {
     }
 
     #[test]
+    fn a_plan_cannot_be_combined_with_a_burst_or_a_period() {
+        let plan = ["x", "a", "b", "--plan", "standard"];
+        assert!(Line::try_parse_from(plan).is_ok());
+        for flag in ["--burst", "--period"] {
+            assert!(Line::try_parse_from(plan.into_iter().chain([flag, "5"])).is_err(), "{flag}");
+        }
+    }
+
+    #[test]
     fn the_example_flags_produce_the_expected_specs() {
         let line =
             Line::parse_from(["x", "airline", "per-agent", "--rate", "60", "--period", "60", "--key", "agent,tool"]);
