@@ -98,10 +98,11 @@ pub struct SetArgs {
     kind: KindArgs,
     /// Period that --rate refers to, such as 60 (seconds), 90s or 5m.
     #[arg(long = "period", value_name = "TIME", default_value = "60", value_parser = when::seconds)]
+    #[arg(conflicts_with = "plan")]
     period_s: u64,
     /// Maximum amount that a rate limit allows at once after an idle period. Defaults to the value
     /// of --rate.
-    #[arg(long, value_name = "N", conflicts_with_all = ["budget", "rolling", "lifetime", "concurrency"])]
+    #[arg(long, value_name = "N", conflicts_with_all = ["plan", "budget", "rolling", "lifetime", "concurrency"])]
     burst: Option<String>,
     /// Time window that --budget or --rolling refers to, such as 3600 (seconds), 1h or 7d; 1d is a
     /// UTC day. A budget also accepts day, week or month, which are calendar periods in --timezone.
