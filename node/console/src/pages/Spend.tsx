@@ -240,7 +240,7 @@ function BudgetFields() {
         label="Name"
         name="id"
         required
-        defaultValue="monthly-budget"
+        placeholder="monthly-budget"
         hint="An existing limit with this name will be replaced."
       />
       <div className="form-grid">
