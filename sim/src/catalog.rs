@@ -219,6 +219,7 @@ pub const PLANTED: &[(&str, &str)] = &[
         "only-copy-forgotten",
         "A leader that lacks the backup's manifest does not look for the files of segments offloaded to the backup.",
     ),
+    ("home-store-ignored", "A partition is backed up to the main object store although its home has its own."),
 ];
 
 /// Observations that production code reports to the simulator. Each has a name and a description.

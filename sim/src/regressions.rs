@@ -34,6 +34,7 @@ pub const ALL: &[Regression] = &[
     regression("former-holders-not-asked", "a-node-leaves", ""),
     regression("silent-node-forgotten", "a-silent-node-is-replaced", ""),
     regression("residency-ignored", "records-stay-at-home", ""),
+    regression("home-store-ignored", "records-stay-at-home", ""),
     regression("forward-outside-residency", "records-stay-at-home", ""),
     regression("query-outside-residency", "records-stay-at-home", ""),
     regression("zones-ignored", "a-zone-dies", ""),

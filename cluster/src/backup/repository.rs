@@ -33,6 +33,7 @@ use nethical_audit::tree::Hash;
 use nethical_audit_store::host::Pair;
 use nethical_env::{BackupStores, BlockingPool, Env, Fault, ObjectError, ObjectStorage, Scope, run_blocking};
 use nethical_protocol::ids::{ControlRevision, GroupId};
+use nethical_protocol::probe;
 use nethical_protocol::topology::Topology;
 use nethical_raft::group::RESTORED_POSITION;
 
@@ -498,7 +499,8 @@ impl Repository {
     /// Fails if no store is in a region that the home's data residency allows. The message names
     /// the settings to change.
     pub fn group(&self, topology: &Topology, group: GroupId) -> Result<GroupBackup, String> {
-        let Some(home) = topology.home_of(group).map(|home| &home.spec) else {
+        let home = topology.home_of(group).filter(|_| !probe::planted("home-store-ignored"));
+        let Some(home) = home.map(|home| &home.spec) else {
             return Ok(self.group_in(&self.stores.main, group));
         };
         let main = home.allows(&self.location.region).then_some(&self.stores.main);
