@@ -2,14 +2,19 @@
 //! disaster.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::{Arc, OnceLock};
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
 
 use nethical_cluster::backup::offline::Offline;
 use nethical_cluster::backup::repository::Repository;
 use nethical_cluster::runtime::options::BackupLocation;
-use nethical_env::{BackupStores, InlinePool, Scope};
+use nethical_env::{BackupStores, InlinePool, ObjectError, ObjectInfo, ObjectStorage, Scope};
 use nethical_fakes::{DiskImage, MemoryDisk, MemoryKv};
-use nethical_protocol::ids::NodeId;
+use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::ring::RingNode;
 
 use super::keyring::SimKeyring;
@@ -34,6 +39,46 @@ pub(super) struct SimBackup {
     location: Option<BackupLocation>,
     /// Id and nodes of the restored cluster. It is unset until the restore.
     restored: OnceLock<([u8; 32], Vec<RingNode>)>,
+    uploads: Arc<Mutex<Uploads>>,
+}
+
+/// The name of the first object that was uploaded for each Raft group and store. A store is
+/// identified by the name of its home, or by `None` for the main store.
+pub type Uploads = BTreeMap<(GroupId, Option<String>), String>;
+
+/// A handle that records which store an upload was addressed to. The stores share their objects and
+/// faults, so the object's name does not reveal the store.
+struct ObservedStore {
+    inner: Arc<dyn ObjectStorage>,
+    home: Option<String>,
+    uploads: Arc<Mutex<Uploads>>,
+}
+
+impl ObjectStorage for ObservedStore {
+    fn put(&self, name: &str, bytes: Bytes) -> BoxFuture<'static, Result<(), ObjectError>> {
+        if let Some(group) = group_of_object(name) {
+            self.uploads.lock().entry((group, self.home.clone())).or_insert_with(|| name.to_owned());
+        }
+        self.inner.put(name, bytes)
+    }
+
+    fn get(&self, name: &str, range: Range<u64>) -> BoxFuture<'static, Result<Bytes, ObjectError>> {
+        self.inner.get(name, range)
+    }
+
+    fn list(&self, directory: &str) -> BoxFuture<'static, Result<Vec<ObjectInfo>, ObjectError>> {
+        self.inner.list(directory)
+    }
+
+    fn remove(&self, name: &str) -> BoxFuture<'static, Result<(), ObjectError>> {
+        self.inner.remove(name)
+    }
+}
+
+/// Returns the Raft group that owns `CLUSTER/backup/GROUP/…` or `CLUSTER/backup/keys/GROUP/…`.
+fn group_of_object(name: &str) -> Option<GroupId> {
+    let number = name.split('/').skip(2).find(|part| *part != "keys")?;
+    number.parse().ok().map(GroupId)
 }
 
 impl SimBackup {
@@ -49,7 +94,12 @@ impl SimBackup {
             keys_url: None,
             home_urls: homes.map(|home| (home, URL.to_owned())).collect(),
         });
-        Self { store: SimStore::new(!plan.seed, clock, trace), location, restored: OnceLock::new() }
+        Self {
+            store: SimStore::new(!plan.seed, clock, trace),
+            location,
+            restored: OnceLock::new(),
+            uploads: Arc::default(),
+        }
     }
 
     pub fn location(&self) -> Option<BackupLocation> {
@@ -64,9 +114,12 @@ impl SimBackup {
     /// backup.
     pub fn attach(&self, node: NodeId, scope: &Scope) -> Option<BackupStores> {
         let location = self.location.as_ref()?;
-        let main = self.store.attach(node, scope.clone());
-        let homes = location.home_urls.iter().map(|(home, _)| (home.clone(), main.clone())).collect();
-        Some(BackupStores { main, keys: None, homes })
+        let inner = self.store.attach(node, scope.clone());
+        let store_of = |home: Option<String>| -> Arc<dyn ObjectStorage> {
+            Arc::new(ObservedStore { inner: inner.clone(), home, uploads: self.uploads.clone() })
+        };
+        let homes = location.home_urls.iter().map(|(home, _)| (home.clone(), store_of(Some(home.clone())))).collect();
+        Some(BackupStores { main: store_of(None), keys: None, homes })
     }
 }
 
@@ -74,6 +127,11 @@ impl Fleet {
     /// Returns the object store that contains the backup.
     pub fn backup(&self) -> &SimStore {
         &self.inner.backup.store
+    }
+
+    /// Returns the stores to which each Raft group's objects have been uploaded so far.
+    pub fn uploads(&self) -> Uploads {
+        self.inner.backup.uploads.lock().clone()
     }
 
     /// Returns the environment for an offline command that works on the backup and on `disk`, using
