@@ -33,7 +33,7 @@ use crate::backup::repository::{
 use crate::backup::source::{SEGMENTS, STATE, Source};
 use crate::backup::term::Term;
 use crate::backup::{Backups, clearance};
-use crate::runtime::backup_state::BackupCheck;
+use crate::runtime::backup_state::{BackupCheck, Progress};
 use crate::runtime::message::Message;
 
 /// How often to check whether a backup round is due.
@@ -312,13 +312,7 @@ impl Writer<'_> {
         let Term { backups, source, .. } = self.term;
         self.has_garbage = true;
         self.is_damaged = false;
-        backups.replicas.backup.update(self.backup.group, |progress| {
-            progress.wants_base = false;
-            // A segment that is not in the manifest is uploaded again.
-            for first in std::mem::take(&mut progress.corrupt_segments) {
-                self.manifest.segments.remove(&first);
-            }
-        });
+        backups.replicas.backup.update(self.backup.group, |progress| begin_base(progress, &mut self.manifest));
         let clock = &*backups.env.clock;
         let pool = &*backups.env.blocking_pool;
         let base = source.write_base(&self.backup, self.era.number, &mut self.manifest, clock, pool).await?;
@@ -441,6 +435,15 @@ impl Writer<'_> {
     }
 }
 
+/// Consumes the pending requests for a new base. Corrupt segments are removed from `manifest`, so
+/// that the base uploads them again.
+fn begin_base(progress: &mut Progress, manifest: &mut ManifestV1) {
+    progress.wants_base = false;
+    for first in std::mem::take(&mut progress.corrupt_segments) {
+        manifest.segments.remove(&first);
+    }
+}
+
 /// Describes the offloaded segments that have no file in `manifest`, or returns `None` if there are
 /// none.
 fn describe_loss(manifest: &ManifestV1, is_offloaded: impl Fn(u64) -> bool) -> Option<String> {
@@ -471,6 +474,24 @@ fn without_only_copies(mut garbage: Vec<String>, manifest: &ManifestV1, found: &
 mod tests {
     use super::*;
     use crate::backup::repository::{BlobV1, SegmentV1};
+    use crate::runtime::backup_state::BackupState;
+
+    #[test]
+    fn a_corrupt_segment_is_removed_from_the_manifest_before_the_next_base() {
+        let group = GroupId(2);
+        let blob = || BlobV1 { name: "segments/1-aa".to_owned(), bytes: 9 };
+        let segment = |next| SegmentV1 { next, rank: 1, seal: blob(), file: Some(blob()) };
+        let mut manifest = ManifestV1 { segments: [(0, segment(256)), (256, segment(512))].into() };
+        let state = BackupState::new(true);
+        state.update(group, |_| {});
+
+        state.request_upload(group, 256);
+        assert!(state.progress(group).is_some_and(|progress| progress.wants_base));
+        state.update(group, |progress| begin_base(progress, &mut manifest));
+
+        assert_eq!(manifest.segments.into_keys().collect::<Vec<_>>(), [0]);
+        assert_eq!(state.progress(group), Some(Progress::default()), "the segment is uploaded only once");
+    }
 
     #[test]
     fn an_offloaded_segment_without_a_file_is_reported_as_lost() {
