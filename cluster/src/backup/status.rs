@@ -68,7 +68,7 @@ impl ProgressRequestV1 {
             until_ns: Some(progress.at_ns).filter(|at_ns| *at_ns > 0),
             current: is_confirmed && progress.index >= asked.applied,
             excluded: progress.is_excluded,
-            problem: progress.problem.or(progress.loss).or(unset),
+            problem: progress.reported_problem().or(unset),
         };
         (asked.term, backup)
     }

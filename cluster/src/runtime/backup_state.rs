@@ -92,6 +92,13 @@ pub struct Progress {
     pub corrupt_segments: BTreeSet<u64>,
 }
 
+impl Progress {
+    /// Returns the problem that the backup status reports for the group, if any.
+    pub fn reported_problem(&self) -> Option<String> {
+        self.problem.clone().or_else(|| self.loss.clone())
+    }
+}
+
 impl BackupState {
     /// Creates the state of a node that has just started.
     pub fn new(is_configured: bool) -> Self {
@@ -266,5 +273,11 @@ mod tests {
             state.update(GROUP, |progress| progress.rings = rings);
             assert_eq!(state.has_deleted_keks(GROUP, &[7]), is_forgotten);
         }
+    }
+
+    #[test]
+    fn a_lost_segment_is_reported_although_the_last_backup_succeeded() {
+        let progress = Progress { loss: Some("a segment is missing".to_owned()), ..Progress::default() };
+        assert_eq!(progress.reported_problem().as_deref(), Some("a segment is missing"));
     }
 }
