@@ -218,11 +218,7 @@ async fn reconcile(backups: &Backups, replica: &PartitionReplica, memory: &mut M
     if wanted.is_empty() {
         return Ok(());
     }
-    let manifest = newest_manifest(&backup, backups.era()).await.inspect_err(|error| {
-        for first in &wanted {
-            store.record_failed_move(*first, error.to_string());
-        }
-    })?;
+    let manifest = manifest_for_moves(&backup, backups.era(), store, &wanted).await?;
     for first in wanted {
         let stored = manifest.segments.get(&first);
         let was_offloaded = store.is_offloaded(first);
@@ -270,6 +266,21 @@ async fn reconcile(backups: &Backups, replica: &PartitionReplica, memory: &mut M
     Ok(())
 }
 
+/// Reads the manifest that is needed to move the `wanted` segments. If that fails, records a failed
+/// move for each of them.
+async fn manifest_for_moves(
+    backup: &GroupBackup,
+    era: Era,
+    store: &AuditStore,
+    wanted: &[u64],
+) -> BackupResult<ManifestV1> {
+    newest_manifest(backup, era).await.inspect_err(|error| {
+        for first in wanted {
+            store.record_failed_move(*first, error.to_string());
+        }
+    })
+}
+
 /// Result of an attempt to offload a segment.
 enum Placed {
     Offloaded,
@@ -297,4 +308,62 @@ async fn place(backups: &Backups, store: &AuditStore, first: u64, file: BackupRe
         store.install_file(first, bytes, clock).await?;
     }
     Ok(Placed::OnDisk)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::ready;
+    use std::ops::Range;
+
+    use nethical_audit::keys::Keyring;
+    use nethical_audit_store::warm::Tiers;
+    use nethical_env::{BackupStores, InlinePool, ObjectError, ObjectInfo, ObjectStorage};
+    use nethical_fakes::MemoryDisk;
+    use nethical_protocol::ids::LogId;
+
+    use super::*;
+    use crate::backup::repository::HeadId;
+    use crate::runtime::options::BackupLocation;
+
+    struct UnreachableStore;
+
+    fn unavailable<T: Send + 'static>() -> BoxFuture<'static, Result<T, ObjectError>> {
+        ready(Err(ObjectError::Unavailable("no response".to_owned()))).boxed()
+    }
+
+    impl ObjectStorage for UnreachableStore {
+        fn put(&self, _: &str, _: Bytes) -> BoxFuture<'static, Result<(), ObjectError>> {
+            unavailable()
+        }
+
+        fn get(&self, _: &str, _: Range<u64>) -> BoxFuture<'static, Result<Bytes, ObjectError>> {
+            unavailable()
+        }
+
+        fn list(&self, _: &str) -> BoxFuture<'static, Result<Vec<ObjectInfo>, ObjectError>> {
+            unavailable()
+        }
+
+        fn remove(&self, _: &str) -> BoxFuture<'static, Result<(), ObjectError>> {
+            unavailable()
+        }
+    }
+
+    #[tokio::test]
+    async fn an_unreachable_object_store_is_reported_for_every_segment_that_is_due() {
+        let stores = BackupStores { main: Arc::new(UnreachableStore), keys: None, homes: BTreeMap::new() };
+        let location =
+            BackupLocation { url: String::new(), region: String::new(), keys_url: None, home_urls: Vec::new() };
+        let keyring = Keyring { ring_keys: [(1, [1; 32])].into(), ..Keyring::default() };
+        let backup = Repository::new(stores, location, &keyring, Scope::new([1; 32]), Arc::new(InlinePool)).control();
+        let era = Era { number: 1, first_head: HeadId { era: 1, position: (0, 0), serial: 0 } };
+        let log = LogId { group: backup.group, era: 1 };
+        let store = AuditStore::open(Arc::new(MemoryDisk::new()), "test", log).await.expect("an empty log");
+
+        let manifest = manifest_for_moves(&backup, era, &store, &[0, 256]).await;
+
+        assert!(matches!(manifest, Err(BackupError::Unavailable(_))));
+        let failed = Tiers::of(&[store]).failed;
+        assert_eq!(failed.into_iter().map(|(_, first, _)| first).collect::<Vec<_>>(), [0, 256]);
+    }
 }
