@@ -264,7 +264,7 @@ impl ActionOutcome {
     /// if there are more units than an action can reserve.
     pub fn used(amounts: Vec<(String, u64)>) -> Result<Self, Problem> {
         if amounts.len() > COSTS_PER_ACTION_MAX + 1 {
-            let detail = "the reported usage lists more different cost units than an action can reserve";
+            let detail = "the reported usage lists too many cost units";
             return Err(Problem::new(Code::TooLarge, detail));
         }
         let counted = |(unit, amount)| Cost::charged(unit, amount).counted().map(|cost| (cost.unit, cost.amount));

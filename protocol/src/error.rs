@@ -86,8 +86,8 @@ codes! {
     /// A rate limit would be shared by several partitions, but its burst is too small to divide
     /// between them.
     BurstTooSmall = "burst-too-small", Refused, 422,
-        "Increase the rate limit's burst, count it per agent by adding `agent` to the limit's key, or keep the \
-         tenant on one partition by creating it with `--placement single`.";
+        "Increase the rate limit's burst, or add `agent` to its key to limit each agent separately. Alternatively, \
+         create the tenant with `--placement single`, which keeps it on one partition.";
     /// The limit definition is invalid.
     InvalidLimit = "invalid-limit", Refused, 422, "Correct the field named in the error.";
     /// A policy has a syntax error or does not match the schema.
@@ -183,8 +183,8 @@ codes! {
         "Have the agent resubmit the action; to give approvers more time, set @approval_ttl on the rule.";
     /// Differentially private counts were requested, but the tenant has no privacy budget.
     NoPrivacyBudget = "no-privacy-budget", Refused, 422,
-        "Give the tenant a privacy budget: create an enforced limit that covers all of its exports and counts \
-         epsilon_micros (privacy loss, in millionths of epsilon); see docs/concepts/differential-privacy.md.";
+        "Give the tenant a privacy budget: an enforced limit on the unit epsilon_micros. The limit must cover all of \
+         the tenant's exports; see docs/concepts/differential-privacy.md.";
     /// A policy, hold or limit denied an export of differentially private counts.
     ExportDenied = "export-denied", Refused, 403,
         "If the tenant's differential privacy budget is exhausted, request a smaller epsilon or wait for the \

@@ -475,9 +475,9 @@ impl Topology {
                 self.check_placed(&Placement { is_open: true, ..Placement::new(*group, home, Vec::new()) }, wanted)
             }
             Change::PartitionOpened { group } => match self.expect_placement(*group)? {
-                Placement { is_open: false, is_settled: false, .. } => Err(format!(
-                    "partition {group} cannot start serving: its replicas are not confirmed on their nodes yet"
-                )),
+                Placement { is_open: false, is_settled: false, .. } => {
+                    Err(format!("partition {group} cannot start serving: its replicas are still being set up"))
+                }
                 placement => Ok(!placement.is_open),
             },
             Change::PartitionDropped { group } => match self.placement(*group) {
@@ -505,8 +505,8 @@ impl Topology {
             let home = &placement.home;
             let region = self.region(*node);
             return Err(format!(
-                "node {node} is in {region}, outside the residency (allowed regions) of home {home}, the set of \
-                 partitions that contains partition {group}"
+                "node {node} cannot store partition {group}: the data residency of home {home} does not allow region \
+                 {region}"
             ));
         }
         if !placement.is_open {

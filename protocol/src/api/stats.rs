@@ -246,8 +246,7 @@ impl NoiseRequest {
         let malformed = |detail: String| Err(Problem::new(Code::MalformedRequest, detail));
         if !(EPSILON_MICROS_MIN..=EPSILON_MICROS_MAX).contains(&self.epsilon_micros) {
             return malformed(format!(
-                "epsilon_micros (the differential privacy parameter epsilon, in millionths) must be \
-                 {EPSILON_MICROS_MIN} to {EPSILON_MICROS_MAX}"
+                "epsilon_micros must be {EPSILON_MICROS_MIN} to {EPSILON_MICROS_MAX} (1000000 means an epsilon of 1)"
             ));
         }
         if !(1..=PER_AGENT_MAX).contains(&self.per_agent_max) {

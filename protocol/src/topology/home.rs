@@ -233,7 +233,7 @@ impl Topology {
             Some(home) if home.spec == *spec => return Ok(false),
             Some(_) => {
                 return Err(format!(
-                    "home {} exists with other settings; choose a different name for the new set of partitions",
+                    "home {} already exists with different settings; choose another name for the new home",
                     spec.name
                 ));
             }
@@ -270,8 +270,8 @@ impl Topology {
         };
         if is_narrower {
             return Err(format!(
-                "the residency (allowed regions) of home {} can only be widened, because its records may already \
-                 be in any of its regions: create a new home instead",
+                "cannot remove regions from the data residency of home {}, because records may already be stored \
+                 there: create a new home instead",
                 old.name
             ));
         }
@@ -289,10 +289,7 @@ impl Topology {
         }
         residency.iter().try_for_each(|region| check_place_name("region", region))?;
         if !spec.allows(region) {
-            return Err(format!(
-                "home {name} is in {region}, but its residency allows only {} as the location of its data",
-                residency.join(", ")
-            ));
+            return Err(format!("home {name} is in {region}, but its data must stay in {}", residency.join(", ")));
         }
         self.check_survival_goal(spec, None)
     }
@@ -339,8 +336,8 @@ impl Topology {
             if is_domain && !has_clock_quorum(all - lost, all) {
                 let zone = if goal == SurvivalGoal::Zone { format!("zone {zone} of ") } else { String::new() };
                 return refusal(format!(
-                    "{zone}{region} has {lost} of {all} nodes; without them, a new leader could not reach the \
-                     majority of nodes that it needs to check its clock"
+                    "{zone}{region} has {lost} of {all} nodes; the remaining nodes are not a majority, which a new \
+                     leader needs to verify its clock"
                 ));
             }
         }
@@ -359,9 +356,10 @@ impl Topology {
             && slots.iter().all(|slot| home.partition_of(*slot) == Some(*from));
         match *id == self.epoch && home.handoff.is_none() && is_sibling && is_offered {
             true => Ok(true),
-            false => {
-                Err(format!("partition {from} cannot transfer the agents in these hash slots to partition {to} now"))
-            }
+            false => Err(format!(
+                "cannot start moving agents from partition {from} to partition {to}: the request does not \
+                 match the current topology"
+            )),
         }
     }
 
@@ -370,8 +368,7 @@ impl Topology {
         match self.handoffs().find(|handoff| handoff.id == id) {
             Some(handoff) if moved.iter().all(|slot| handoff.slots.binary_search(slot).is_ok()) => Ok(true),
             Some(_) => Err(format!(
-                "some of the hash slots reported as moved are not part of handoff {id} (a transfer of agents \
-                 between partitions)"
+                "cannot complete handoff {id}: the request lists hash slots that this handoff was not moving"
             )),
             None => Ok(false),
         }

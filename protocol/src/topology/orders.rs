@@ -201,11 +201,10 @@ impl Topology {
     fn harm(&self, placement: &Placement, wanted: &[NodeId]) -> Option<String> {
         let home = &placement.home;
         if !wanted.iter().all(|node| self.may_hold(home, *node)) {
-            return Some(format!("leave the residency of home {home} (the regions that its data must stay in)"));
+            return Some(format!("violate the data residency of home {home}"));
         }
         let is_worse = self.penalty(home, wanted).is_less_diverse_than(self.penalty(home, &placement.wanted));
-        is_worse
-            .then(|| "be in fewer regions or zones, or leave the region that is configured for its leader".to_owned())
+        is_worse.then(|| "span fewer regions or zones, or leave its leader's region".to_owned())
     }
 
     /// Returns the partitions that `change` would cause to move, each with its final nodes. The

@@ -104,7 +104,7 @@ impl Residency {
             return Ok(());
         }
         let why = format!(
-            "{region} is outside the residency {}, which limits where the data may be stored",
+            "{region} is outside the residency {}, so the data may not be stored there",
             residency_text(&self.regions)
         );
         match self.written.is_empty() {

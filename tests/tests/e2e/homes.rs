@@ -59,11 +59,14 @@ fn a_home_is_created_used_and_widened_and_invalid_settings_are_refused_with_a_re
     until("the second line of the status", || run(&cluster, "status").1["survival"] == "survives any one region");
     for (line, fragment) in [
         ("cluster home create x --region mars-1", "region mars-1 has no nodes"),
-        ("cluster home create x --region us-east-1 --residency EU_GDPR", "its residency allows only"),
+        ("cluster home create x --region us-east-1 --residency EU_GDPR", "its data must stay in"),
         ("cluster home create x --region eu-west-1 --survive zone", "cannot survive the loss of a zone"),
         ("cluster home create x --region eu-west-1 --survive region --residency EU_GDPR", "the loss of a region"),
-        ("cluster home create eu-west-1 --region eu-west-1 --residency EU_GDPR", "exists with other settings"),
-        ("cluster home set eu-west-1 --residency EU_GDPR", "can only be widened"),
+        (
+            "cluster home create eu-west-1 --region eu-west-1 --residency EU_GDPR",
+            "already exists with different settings",
+        ),
+        ("cluster home set eu-west-1 --residency EU_GDPR", "cannot remove regions"),
         ("cluster home set x --survive region", "are us-east-1, eu-west-1, ap-south-1"),
     ] {
         let (code, _, stderr) = run(&cluster, line);

@@ -181,7 +181,7 @@ fn no_replica_leaves_its_residency_until_an_administrator_widens_it() {
     assert_eq!(regions_of(&topology, "de"), [["de", "ie", "ie"]]);
     let group = topology.partitions_of("de").next().expect("a partition");
     let refused = topology.moved(group, None, NodeId(4), &all(&topology)).expect_err("it is abroad");
-    assert!(refused.contains("leave the residency of home de"), "{refused}");
+    assert!(refused.contains("violate the data residency of home de"), "{refused}");
     assert!(topology.check(&Change::Placed { group, wanted: [1, 2, 4].map(NodeId).into() }).is_err());
     assert!(topology.check_leave(NodeId(2)).expect_err("no spare").ends_with("add a node in de or ie first"));
     make(&mut topology, &Change::PresumedDead { node: NodeId(2), presumed_dead: true });
@@ -194,7 +194,7 @@ fn no_replica_leaves_its_residency_until_an_administrator_widens_it() {
         before: before.clone(),
         spec: resident(regions)(HomeSpec::of_region("de")),
     };
-    assert!(topology.check(&changed(&["de"])).expect_err("narrower").contains("can only be widened"));
+    assert!(topology.check(&changed(&["de"])).expect_err("narrower").contains("cannot remove regions"));
     make(&mut topology, &changed(&["de", "ie", "us"]));
     assert_eq!(topology.check(&changed(&["de", "ie", "us"])), Ok(false), "a repeat");
     assert!(topology.check(&changed(&["ap", "de", "ie", "us"])).expect_err("stale").contains("another request"));
@@ -209,9 +209,9 @@ fn a_home_that_cannot_be_placed_is_refused_with_an_explanation() {
     let in_two = HomeSpec { survive: Some(SurvivalGoal::Region), ..resident(&["a", "b"])(home("a")) };
     for (spec, words) in [
         (home("x"), "region x has no nodes; the cluster has nodes in a, b, c"),
-        (HomeSpec { residency: vec!["b".to_owned()], ..home("a") }, "its residency allows only b"),
+        (HomeSpec { residency: vec!["b".to_owned()], ..home("a") }, "its data must stay in b"),
         (in_two, "requires nodes in 3 regions, but the home can use only 2"),
-        (HomeSpec { name: "b".to_owned(), ..home("a") }, "home b exists with other settings"),
+        (HomeSpec { name: "b".to_owned(), ..home("a") }, "home b already exists with different settings"),
         (HomeSpec { name: "a b".to_owned(), ..home("a") }, "is not a valid home name"),
     ] {
         let refused = topology.check(&Change::HomeCreated(spec)).expect_err(words);
