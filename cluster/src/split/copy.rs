@@ -54,10 +54,7 @@ pub(super) async fn fetch<Q: RpcRequest<Response = PageResponseV1>>(
         let next = request(copy.len() as u64);
         let page = call_leader(&splits.replicas, group, &next, TIMEOUT).await?;
         if page.total != total || page.bytes.is_empty() || copy.len() > SNAPSHOT_BYTES_MAX {
-            return Err(retry_later_error(
-                "the parts of the agent state that was copied between partitions are \
-                inconsistent",
-            ));
+            return Err(retry_later_error("received inconsistent pages while copying agent state between partitions"));
         }
         copy.extend(page.bytes);
     }

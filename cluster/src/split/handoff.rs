@@ -104,12 +104,8 @@ async fn receive(
         if expected_since(replica, id).is_none() {
             copy::apply(replica, leader_state, TransferV1::Expect(id)).await?;
         }
-        let since = expected_since(replica, id).ok_or_else(|| {
-            retry_later_error(
-                "the receiving partition has not registered this handoff (transfer of \
-                agents)",
-            )
-        })?;
+        let since = expected_since(replica, id)
+            .ok_or_else(|| retry_later_error("the receiving partition has not registered this transfer of agents"))?;
         let ReleasedV1 { at_ns, control_rev, first } = released(splits, leader_state, handoff, since).await?;
         let request = |offset| ReleasedPageRequestV1 { group: handoff.from, id, offset };
         let state = copy::fetch(splits, handoff.from, first, request).await?;
@@ -180,8 +176,7 @@ async fn await_time(
     while replica.machine.lock().ledger.now_ns() <= at_ns {
         if splits.env.clock.now() >= until {
             return Err(retry_later_error(
-                "the receiving partition's log time (its newest timestamp) is still behind the source partition's \
-                 log time",
+                "the receiving partition's log time has not caught up with the source partition's yet",
             ));
         }
         splits.env.clock.sleep(TICK_INTERVAL).await;
@@ -214,12 +209,10 @@ impl ReleaseRequestV1 {
         await_revision(&splits, &replica, since).await?;
         copy::apply(&replica, &leader_state, TransferV1::Release { id, slots, since }).await?;
         nethical_env::pass(&*splits.env.clock, "handoff.released").await;
-        Ok(Some(released().ok_or_else(|| {
-            retry_later_error(
-                "the handoff (transfer of agents between partitions) has \
-            ended",
-            )
-        })?))
+        Ok(Some(
+            released()
+                .ok_or_else(|| retry_later_error("this transfer of agents between partitions has already ended"))?,
+        ))
     }
 }
 

@@ -73,7 +73,7 @@ impl RulesCopyRequestV1 {
         let rules = match self.offset {
             0 => copy_rules(&splits, self.group).await?,
             _ => splits.copies.lock().remove(&self.reader).ok_or_else(|| {
-                retry_later_error("the copy of the configuration that was being transferred is no longer cached")
+                retry_later_error("cannot continue sending the configuration: it is no longer cached")
             })?,
         };
         let page = copy::page_of(&rules, self.offset);

@@ -22,8 +22,8 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// corrupt replica.
 const REPAIR_TIMEOUT: Duration = Duration::from_secs(5);
 /// Status message for a replica whose log is missing.
-const LOG_MISSING: &str = "has no log on this node and is waiting for a quorum of other replicas. If there is none, \
-    see docs/operations/disaster-recovery.md";
+const LOG_MISSING: &str = "has no log on this node and is waiting for a quorum of other replicas. If a quorum cannot \
+    be restored, see docs/operations/disaster-recovery.md";
 
 /// Opens the write-ahead log. Returns it together with all Raft groups for which this node has a
 /// log or a salvage file.

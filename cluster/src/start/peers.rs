@@ -90,8 +90,8 @@ impl Starter {
     fn awaited(&self, group: GroupId, survey: &PeerSurvey) -> String {
         if let Some(node) = survey.declined.filter(|_| self.handles.membership.cluster_id.get().is_none()) {
             return format!(
-                "is waiting for a quorum of an existing cluster, because node {node} has data from it. If that data \
-                 is left over from a test cluster, empty that node's data directory"
+                "is waiting for a quorum, because node {node} has data from an existing cluster. If that data is left \
+                 over from a test cluster, empty that node's data directory"
             );
         }
         let silent: Vec<String> = survey.silent.iter().map(|node| format!("node {node}")).collect();
@@ -106,8 +106,8 @@ impl Starter {
                 format!("has lost its data and must rejoin the cluster: {HOW_TO_JOIN}")
             }
             [] => format!(
-                "is not known to be bootstrapped, and cluster.bootstrap is not set on this node. If the cluster \
-                 already exists, {HOW_TO_JOIN}"
+                "was not found on any other node, and this node cannot create it because cluster.bootstrap is not set. \
+                 If the cluster already exists, {HOW_TO_JOIN}"
             ),
             silent => format!("is waiting for {}, which cannot be reached", silent.join(", ")),
         }

@@ -72,7 +72,7 @@ pub async fn list(stats: Arc<Stats>, query: AlarmQuery) -> Result<AlarmList, Pro
     let reported = reported.map(|(node, alarm)| alarm_view(tenant_name(alarm.tenant), node, alarm)).collect();
     let mut alarms = merged(reported);
     for alarm in alarms.iter_mut().filter(|alarm| alarm.sample.is_empty()) {
-        alarm.explanation.push_str("; to see the agents, query a node within their home's data residency regions");
+        alarm.explanation.push_str("; to see the agents, query a node in a region that may store their data");
     }
     name_agents(&stats, &mut alarms).await;
     Ok(AlarmList { alarms, missing_nodes })
@@ -127,7 +127,7 @@ fn explain(alarm: &Alarm) -> String {
         Pattern::DistributedReconnaissance => "agents were each denied access to several unfamiliar resources",
         Pattern::LockstepAgents => "agents repeatedly performed identical actions",
         Pattern::PayloadEntropyShift => {
-            "agents sent payloads whose entropy differs from their own baseline for the same tool"
+            "agents sent payloads with unusual entropy, compared with their earlier calls to the same tool"
         }
     };
     format!("{agents} {what} (baseline {usual}, alarm threshold {needed})")

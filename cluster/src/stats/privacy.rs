@@ -139,7 +139,8 @@ fn check_final(end_hour: u64, now_ns: u64) -> Result<(), Problem> {
     if end_hour > final_hour {
         let latest = rfc3339(final_hour * HOUR_NS);
         return Err(malformed(format!(
-            "`request_id` requires a period that has ended: choose a period that ends at {latest} or earlier"
+            "`request_id` requires a period that has ended, because a retry must return the same counts: choose a \
+             period that ends at {latest} or earlier"
         )));
     }
     Ok(())
@@ -181,8 +182,8 @@ impl Groups {
         };
         if keys.is_empty() {
             return Err(malformed(
-                "name the groups to count (the tools, models, rules or regions) in `groups`; with \
-                differential privacy, deriving them from the data would leak information",
+                "name the groups to count in `groups`, such as the tool names; with differential privacy, the response \
+             must not reveal which groups occur in the data",
             ));
         }
         if keys.iter().sorted().dedup().count() < keys.len() {
@@ -211,9 +212,8 @@ fn is_budget(limit: &LimitSpec) -> bool {
 
 fn no_budget(tenant: &str) -> Problem {
     let detail = format!(
-        "cannot export differentially private statistics without a privacy budget: tenant {tenant} \
-        has no enforced limit in {EPSILON_UNIT} (millionths of epsilon) that covers all of its exports; see \
-        docs/concepts/differential-privacy.md"
+        "cannot export differentially private statistics: tenant {tenant} has no privacy budget. Create an enforced \
+        limit in {EPSILON_UNIT} that covers all of its exports; see docs/concepts/differential-privacy.md"
     );
     Problem::new(Code::NoPrivacyBudget, detail)
 }
@@ -292,8 +292,7 @@ async fn charge(decider: &Decider, action: Action) -> Result<Decision, Problem> 
     let missing = || {
         Problem::new(
             Code::OutcomeUnknown,
-            "cannot export the statistics: no decision was received on \
-        charging the export to the privacy budget",
+            "cannot export the statistics: the request to charge the privacy budget got no response",
         )
     };
     let decision = answer.ok_or_else(missing)?.result?;

@@ -93,7 +93,7 @@ fn confusion_view(of: Confusion) -> ConfusionView {
 fn check_view(Check { name, holds, found, bound }: Check) -> CheckView {
     let detail = match name {
         "false-positives" => {
-            format!("{found} ‰ of negatives were flagged (baseline {bound} ‰); the rates may differ by at most 50 ‰")
+            format!("the false positive rate is {found} ‰ (baseline {bound} ‰); the rates may differ by at most 50 ‰")
         }
         "true-positives" => format!("{found} true positives; must exceed the baseline of {bound}"),
         _ => format!("{found} samples in the gray zone; at least {bound} are required"),

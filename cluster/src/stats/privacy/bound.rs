@@ -55,8 +55,8 @@ impl BoundedSumsRequestV1 {
             return Err(Problem::new(Code::NotReady, detail).retry_after_ms(1_000).into());
         }
         if grouped.has_overflowed {
-            let detail = "an hour of this period has too many distinct rows to attribute every decision to its \
-                          agent, which differential privacy requires; choose another period";
+            let detail = "differential privacy needs per-agent counts, but one hour of this period had too many \
+                          distinct rows to store them all; choose another period";
             return Err(Problem::new(Code::TooLarge, detail).into());
         }
         check_no_arrival(&replica.machine.lock().ledger.ownership().arrivals_ns, self.query.hours)?;
@@ -105,8 +105,8 @@ fn check_no_arrival(arrivals_ns: &[u64], hours: (u64, u64)) -> Result<(), Proble
     let Some(at_ns) = arrivals_ns.iter().find(|at_ns| checked.contains(&(**at_ns / HOUR_NS))) else { return Ok(()) };
     let hour = *at_ns / HOUR_NS;
     Err(malformed(format!(
-        "agents moved between partitions at {}, so each agent's contribution to the counts cannot be capped; choose \
-         a period that ends by {} or starts at {} or later",
+        "agents moved between partitions at {}, so differential privacy cannot cap each agent's \
+         counts; choose a period that ends by {} or starts at {} or later",
         rfc3339(*at_ns),
         rfc3339(hour * HOUR_NS),
         rfc3339((hour + 2).saturating_mul(HOUR_NS)),
