@@ -164,7 +164,7 @@ impl HttpTransport {
         let base = base.trim_end_matches('/');
         if base.starts_with("https://") && authorities.is_empty() {
             return Err(ClientError::NotSent(format!(
-                "{base} uses TLS, but no certificate of the cluster's certificate authority was given"
+                "{base} uses TLS, but the cluster's CA certificate was not given"
             )));
         }
         if !base.starts_with("http://") && !base.starts_with("https://") {

@@ -111,7 +111,7 @@ fn granted(decision: &Decision, can: &Capabilities) -> Result<Ruling, String> {
     // decision. The node then cannot report the decision's obligations.
     if decision.verdict == Verdict::Restrict && decision.revision.bundle.is_empty() {
         return Err(
-            "the obligations of this decision are no longer known, because the node no longer has its policy bundle"
+            "the obligations of this decision are no longer known, because the node no longer has the policy bundle"
                 .to_owned(),
         );
     }

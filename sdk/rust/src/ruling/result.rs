@@ -38,7 +38,7 @@ pub fn readable(content: &str, ruling: Ruling, text: String) -> Result<String, S
 
 /// The message used when the policy allows content only with redaction, but the redacted copy
 /// cannot be substituted.
-pub const NOT_REPLACED: &str = "Denied: the content must be redacted but cannot be replaced with the redacted copy.";
+pub const NOT_REPLACED: &str = "Denied: the content must be redacted, but no usable redacted copy is available.";
 
 /// Extracts the `content` field from an observation's arguments, as JSON text.
 pub fn content_in(args: &str) -> Option<&str> {
