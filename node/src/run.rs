@@ -232,8 +232,8 @@ async fn refused_as_foreign(handles: &NodeHandles, transport: &QuicPeerTransport
     let peers = peers.iter().map(|peer| format!("node {peer}")).collect::<Vec<_>>().join(", ");
     let own = handles.membership.cluster_id.get().map(|id| format!(" (cluster {})", short(id))).unwrap_or_default();
     Some(Refusal::Differs(format!(
-        "most of the other nodes ({peers}) belong to another cluster than this node{own}. Either this node or those \
-         nodes use a data directory, keyring or invitation from a different cluster, such as a test cluster. No data \
+        "most of the other nodes ({peers}) belong to another cluster than this node{own}. Check all nodes for a data \
+         directory, keyring or invitation that is left over from a different cluster, such as a test cluster. No data \
          was exchanged or deleted"
     )))
 }

@@ -59,12 +59,7 @@ impl TaskSupervisor {
     pub async fn restart(&self, node: NodeId, task: String, by: String) -> Result<TaskView, Problem> {
         let reply = self.ask(node, Request::Restart { task, by }).await;
         let task = reply.and_then(|mut tasks| {
-            tasks.pop().ok_or_else(|| {
-                format!(
-                    "node {node} has no such task running \
-            in the background"
-                )
-            })
+            tasks.pop().ok_or_else(|| format!("node {node} has no background task with this name"))
         });
         task.map_err(|why| Problem::new(Code::InvalidChange, why))
     }

@@ -323,7 +323,10 @@ fn print(report: &VerifyReport) -> anyhow::Result<()> {
     if matched + unchecked > 0 {
         let unchecked = unless_zero(
             unchecked,
-            format!("; {unchecked} more could not be checked because the only local copy of their log is too short"),
+            format!(
+                "; {unchecked} more could not be checked because they are newer than the only local copy of their \
+             log"
+            ),
         );
         output::print_line(&format!("{matched} checkpoints in the cluster log match their logs{unchecked}"))?;
     }

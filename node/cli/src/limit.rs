@@ -281,8 +281,8 @@ pub async fn run(command: LimitCommand, format: Format) -> anyhow::Result<()> {
             let ack = args.endpoint.call(PutLimit { body: LimitRequest::from(&args.spec()?) }).await?;
             if args.kind.concurrency.is_some() {
                 remark(
-                    "this limit counts only actions with a reservation (a cost declared in advance), such as those \
-                     from the SDK adapters; it does not count actions from hooks or proxies",
+                    "this limit counts only actions with a reservation; the SDK adapters make reservations, but hooks \
+                     and proxies do not",
                 );
             }
             report(&ack, &format!("limit {}/{}", args.tenant, args.id), format)

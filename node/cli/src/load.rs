@@ -309,7 +309,7 @@ fn missed(latency: &Latency, target_rps: f64, achieved_rps: f64, error_rate: f64
         ));
     }
     if error_rate >= 0.01 {
-        missed.push(format!("{:.2} % of actions failed, but fewer than 1 % may fail", error_rate * 100.0));
+        missed.push(format!("{:.2} % of actions failed, but the failure rate must be below 1 %", error_rate * 100.0));
     }
     missed
 }

@@ -117,8 +117,7 @@ async fn count(args: StatsArgs, format: Format) -> anyhow::Result<()> {
     format.print(&view, || print(&view))?;
     if !view.withheld.is_empty() {
         remark(&format!(
-            "these tenants are omitted because their statistics are only available with --epsilon, which adds noise \
-             for differential privacy: {}",
+            "these tenants are omitted because they require differential privacy (use --epsilon): {}",
             view.withheld.join(", ")
         ));
     }

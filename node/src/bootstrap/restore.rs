@@ -131,8 +131,8 @@ fn check_confirmed(report: &RestoreReport, args: &RestoreArgs, now_ns: u64) -> a
     let lacking = report.partitions.iter().find(|gap| gap.records_missing > 0);
     if let Some(Gap { partition, records_missing, .. }) = lacking.filter(|_| !args.without_missing_records) {
         let why = format!(
-            "the backup of partition {partition} is missing files with {records_missing} old audit records; run \
-             `nethical backup verify` to list them, or add --without-missing-records to restore without them"
+            "the backup of partition {partition} is missing {records_missing} old audit records; run `nethical backup \
+             verify` to list them, or add --without-missing-records to restore without them"
         );
         return Err(stop(Exit::Refused, why));
     }
@@ -140,7 +140,7 @@ fn check_confirmed(report: &RestoreReport, args: &RestoreArgs, now_ns: u64) -> a
         let [now, wrong] = [now_ns, wrong_ns].map(second);
         let why = format!(
             "this machine's clock reads {now}, but the last timestamp in the backup is later: {wrong}. If the clock is \
-             correct, add --confirm-clock to set log time back (log time is the cluster's internal clock)"
+             correct, add --confirm-clock to set the cluster's internal clock back"
         );
         return Err(stop(Exit::Refused, why));
     }

@@ -143,8 +143,8 @@ fn print_gaps(report: &RestoreReport, file: &Path) -> anyhow::Result<()> {
     if report.slots_interrupted > 0 {
         let slots = report.slots_interrupted;
         output::print_line(&format!(
-            "\n{slots} hash slots (groups of agents) were moving between partitions when the backup ended. Those \
-             agents may have lost their quarantines and their recorded usage of limits."
+            "\nThe agents in {slots} hash slots were moving between partitions when the backup ended. Those agents may \
+             have lost their quarantines and their recorded usage of limits."
         ))?;
     }
     for gap in report.partitions.iter().filter(|gap| gap.records_missing > 0) {
@@ -156,9 +156,8 @@ fn print_gaps(report: &RestoreReport, file: &Path) -> anyhow::Result<()> {
     }
     if let Some(wrong_ns) = report.rewound_from_ns {
         output::print_line(&format!(
-            "\nLog time was set back from {} (log time is the cluster's internal clock). Holds (kill switches) and API \
-             keys created while the clocks were wrong will expire correspondingly later than intended. Review \
-             `nethical hold list` and `nethical key list`.",
+            "\nThe cluster's internal clock was set back from {}. Holds and API keys that were created while the clock \
+             was ahead will expire later than intended. Review `nethical hold list` and `nethical key list`.",
             second(wrong_ns)
         ))?;
     }

@@ -118,7 +118,7 @@ fn contradictions(config: &NodeConfig, effective: &[Setting], problems: &mut Vec
         Some(_) => {}
     }
     if config.replicas.is_multiple_of(2) {
-        let message = "use an odd number of replicas: an even number tolerates no more failures than one replica fewer";
+        let message = "use an odd number of replicas: for example, 4 replicas tolerate only one failure, the same as 3";
         add_problem(Severity::Warning, "cluster.replicas", message);
     }
     if config.joined && config.bootstrap {
@@ -159,8 +159,7 @@ fn contradictions(config: &NodeConfig, effective: &[Setting], problems: &mut Vec
     }
     if (1..=86_400).contains(&config.clock_jump_max_s) {
         let message = "clock_jump_max_s must be 0 or above 86400: an idle partition writes a timestamp only once a \
-            day, so with a lower value its next leader would detect a clock jump and wait for an operator to \
-            confirm it";
+            day, and a lower value would mistake that gap for a clock jump";
         add_problem(Severity::Error, "cluster.clock_jump_max_s", message);
     }
     if config.quic_listen == config.peer_listen {

@@ -132,12 +132,12 @@ declare_settings! {
     cluster: String = "cluster.name", Text, REQUIRED,
         "Name of the cluster, which is part of the identifier of every audit log. It cannot be changed.";
     partitions: Option<u32> = "cluster.partitions", Integer(1, 1024), OPTIONAL,
-        "Number of partitions (shards of the agents) that a new cluster starts with. Defaults to one per node.";
+        "Number of partitions in a new cluster. Each partition serves a share of the agents. Defaults to one per node.";
     replicas: u32 = "cluster.replicas", Integer(1, 7), default("3"),
         "Number of nodes that store each partition and vote in its Raft group, once the cluster has that many nodes.";
     replace_after_s: u64 = "cluster.replace_after_s", Integer(0, 1 << 32), default("300"),
-        "Seconds for which a node may be unreachable before other nodes take over its copies of the data, or 0 to \
-        never replace those copies. Must be the same on every node.";
+        "If a node is unreachable for this many seconds, its replicas are rebuilt on other nodes. 0 disables this \
+        replacement. Must be the same on every node.";
     bootstrap: bool = "cluster.bootstrap", Flag, default("false"),
         "Whether the nodes listed under `[[peers]]` may form a new cluster when their data directories are empty.";
     joined: bool = "cluster.joined", Flag, default("false"),
@@ -145,21 +145,21 @@ declare_settings! {
     restored: Option<[u8; 32]> = "cluster.restored", Id, OPTIONAL,
         "Id of a cluster created by `nethical init --restore`. Its nodes load their initial state from the backup.";
     clock_jump_max_s: u64 = "cluster.clock_jump_max_s", Integer(0, 1 << 32), default("172800"),
-        "If the nodes' clocks are more than this many seconds ahead of the last timestamp in the Raft log, the cluster \
-        waits until an operator runs `nethical cluster confirm clock`. Must be above 86400, or 0 for no limit.";
+        "Largest forward clock jump that the cluster accepts, in seconds since the last timestamp in the Raft log. \
+        After a larger jump, the cluster waits until an operator runs `nethical cluster confirm clock`. Must be above \
+        86400, or 0 for no limit.";
     survive: Option<SurvivalGoal> = "home.survive", Word(&["region", "zone"]), OPTIONAL,
-        "Whether this region's home (its set of partitions) must survive the outage of a whole region or only of a \
-        zone. Defaults to region if the nodes' locations allow it, or else to the largest outage that the nodes can \
-        survive.";
+        "The outage that this region's partitions must survive: `region` or `zone`. The default is the largest outage \
+        that the nodes' locations can tolerate.";
     residency: Residency = "home.residency", Regions, REQUIRED,
-        "Regions, or presets such as EU_GDPR, that the records of this region's home (its set of partitions) must stay \
-        in. ANYWHERE allows all regions.";
+        "Regions in which this region's partitions may store their data. A preset such as EU_GDPR stands for several \
+        regions. ANYWHERE allows all regions.";
     storage_redaction: Redaction = "home.storage_redaction", Word(&["none", "minimal", "standard", "aggressive"]), default("none"),
-        "Minimum level at which personal data and secrets are masked in actions before this region's home (its set of \
-        partitions) stores them.";
+        "Minimum redaction level for the actions that this region's partitions store. Redaction masks personal data \
+        and secrets.";
     privacy_mode: PrivacyMode = "home.privacy_mode", Word(&["standard", "differential"]), default("standard"),
         "Whether statistics show exact counts (standard) or counts with random noise (differential). This is the \
-        default for new tenants in this region's home (its set of partitions).";
+        default for new tenants on this region's partitions.";
     node: NodeId = "node.id", Integer(1, u64::MAX), REQUIRED,
         "Id of this node. It must never be reused for another node.";
     region: String = "node.region", Region, REQUIRED,
@@ -169,8 +169,9 @@ declare_settings! {
     data_dir: PathBuf = "node.data_dir", Path, REQUIRED,
         "Directory for the write-ahead log, snapshots and audit log files.";
     ballast_bytes: u64 = "node.ballast_bytes", Integer(0, 1 << 40), default("67108864"),
-        "Size in bytes of a placeholder file that reserves disk space for when the disk is full, or 0 for no such \
-        file. A partition stops making decisions while most of its nodes have less than four times this amount free.";
+        "Size of the ballast file in bytes, or 0 for no file. The file reserves space that the node releases when its \
+        disk is full. A disk counts as nearly full when its free space is below four times this size. A partition \
+        stops making decisions while a majority of its nodes have nearly full disks.";
     undrain_on_start: bool = "node.undrain_on_start", Flag, default("false"),
         "Whether this node returns to service every time it starts, undoing an earlier `nethical node drain`.";
     http_listen: SocketAddr = "listen.http", Listen, default("127.0.0.1:8000"),
@@ -196,8 +197,8 @@ declare_settings! {
     requests_per_second: u32 = "listener.requests_per_second", Integer(0, 10_000_000), default("0"),
         "Maximum number of requests per second that this node accepts from each client address, or 0 for no limit.";
     overload_throttle_percent: u64 = "listener.overload_throttle_percent", Integer(1, 100), default("5"),
-        "A tenant that overloads the node while other tenants are active is throttled to this percentage of its \
-        request rate.";
+        "Percentage of its request rate that a throttled tenant keeps. A tenant is throttled if it overloads the node \
+        while other tenants are active.";
     admin_token: Option<String> = "listener.admin_token", Text, SECRET,
         "Bearer token for administrators. If unset, local callers can request decisions without a credential.";
     developer_token: Option<String> = "listener.developer_token", Text, SECRET,
@@ -232,35 +233,35 @@ declare_settings! {
         "File with the key that decrypts the keyring (keys.keyring), as 64 hex digits. Store it separately from the \
         keyring.";
     kek_command: Option<String> = "keys.kek_command", Text, OPTIONAL,
-        "Shell command that prints the key that decrypts the keyring (keys.keyring), for example by calling a key \
-        management service. Overrides keys.kek.";
+        "Shell command that prints the keyring's decryption key, for example by calling a key management service. \
+        Overrides keys.kek.";
     witnesses: Vec<Witness> = "audit.witnesses", Witnesses, default(""),
         "Comma-separated witnesses, which are independent servers that check and cosign the audit trail. Give each \
         one's URL and public key as `URL VKEY`. Must be the same on every node.";
     warm_after_s: u64 = "audit.warm_after_s", Integer(0, 1 << 40), default("604800"),
-        "An audit log file is compressed further (moved to the warm tier) when its newest record is older than this \
-        many seconds. 0 disables the warm tier.";
+        "Age in seconds at which an audit log file moves to the warm tier, where it is compressed further. A file's \
+        age is that of its newest record. 0 disables the warm tier.";
     cold_after_s: u64 = "audit.cold_after_s", Integer(0, 1 << 40), default("2592000"),
-        "An audit log file in the warm tier is removed from the local disk and read from the backup instead (the cold \
-        tier) when its newest record is older than this many seconds. 0 disables the cold tier.";
+        "Age in seconds at which an audit log file moves from the warm tier to the cold tier. Cold files are removed \
+        from the local disk and read from the backup. 0 disables the cold tier.";
     archive_after_s: u64 = "audit.archive_after_s", Integer(0, 1 << 40), default("34560000"),
-        "Audit log files older than this many seconds are stored only in the backup, without an index for text search \
-        (the archive tier). 0 disables the archive tier.";
+        "Age in seconds at which an audit log file moves to the archive tier. Archived files are stored only in the \
+        backup, and have no index for text search. 0 disables the archive tier.";
     copy_bytes_per_s: u64 = "audit.copy_bytes_per_s", Integer(1, 1 << 40), default("67108864"),
-        "Maximum rate, in bytes per second, at which this node copies audit log files from other nodes when it starts \
-        to store a partition.";
+        "Maximum rate, in bytes per second, at which this node copies audit log files from other nodes to build a new \
+        replica.";
     backup: Option<StoreLocation> = "backup.url", Objects, default(""),
         "Object store for the backup and for old audit log files (the cold and archive tiers): file:///DIRECTORY, \
         s3://, gs:// or az://BUCKET/PREFIX. If empty, there is no backup. Must be the same on every node.";
     backup_region: String = "backup.region", Text, default("unknown"),
-        "Region of the object store at backup.url. A home (a set of partitions) uses the store only if the home's data \
-        may be stored in this region.";
+        "Region of the object store at backup.url. A partition is backed up there only if its data residency setting \
+        allows this region.";
     backup_keys: Option<StoreLocation> = "backup.keys_url", Objects, default(""),
-        "Separate object store for the keys that protect the backup's encryption keys. It must not retain deleted \
-        objects, so that destroyed keys cannot be recovered. If empty, the keys are stored with the data.";
+        "Separate object store for the backup's key-encryption keys. This store must delete objects permanently, or \
+        destroyed keys could be recovered. If empty, the keys are stored with the data.";
     backup_homes: HomeStores = "backup.home_urls", ObjectsByHome, default(""),
-        "Comma-separated `HOME=URL` pairs that each give a home (a set of partitions) its own backup store, in a \
-        region where the home's data may be stored.";
+        "Comma-separated `HOME=URL` pairs. Each pair gives one home's partitions their own backup store. Choose a \
+        store in a region that the home's data residency setting allows.";
     otlp_url: Option<String> = "traces.otlp_url", Url, default(""),
         "URL of an OpenTelemetry collector that receives a span for each decision, such as \
         http://127.0.0.1:4318/v1/traces. If empty, tracing is disabled.";

@@ -31,18 +31,13 @@ const WITHOUT_EFFECT: &[(&str, &str)] = &[
     ("NETHICAL_ENABLE_MERKLE", "the audit trail is always a Merkle tree"),
     (
         "NETHICAL_ENABLE_ML_BLENDING",
-        "blending of a model's score into the risk score is set per tenant, with `nethical \
-        tenant put --model-blending`",
+        "use `nethical tenant put --model-blending` to include a model's score in a tenant's risk scores",
     ),
     ("NETHICAL_ENABLE_OTEL", USE_OTLP_URL),
     ("NETHICAL_ENABLE_PERFORMANCE_OPTIMIZATION", "caching and batching are always enabled"),
     ("NETHICAL_ENABLE_QUARANTINE", "agents can always be quarantined"),
     ("NETHICAL_ENABLE_QUOTA", "configured limits are always applied"),
-    (
-        "NETHICAL_ENABLE_SHADOW_MODE",
-        "shadow scoring (risk scores that are only compared, not enforced) is always \
-        enabled",
-    ),
+    ("NETHICAL_ENABLE_SHADOW_MODE", "alternative risk scores are always computed for comparison"),
     ("NETHICAL_ENABLE_SLA_MONITORING", "service levels are always measured"),
     ("NETHICAL_EPSILON", "the privacy parameter epsilon is chosen per query (docs/concepts/differential-privacy.md)"),
     ("NETHICAL_LOGICAL_DOMAIN", "use tenants to separate workloads"),

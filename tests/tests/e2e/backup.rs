@@ -236,9 +236,9 @@ fn slow_a_restore_resets_a_wrong_log_time_that_an_operator_confirmed() {
     zoo.until("nethical backup status --wait", "contains all decisions and changes");
     zoo.machines.kill("zoo");
     zoo.machines.set_clocks_ahead(0);
-    zoo.refuses("--restore $BACKUP --cluster zoo", "--confirm-clock to set log time back");
+    zoo.refuses("--restore $BACKUP --cluster zoo", "--confirm-clock to set the cluster's internal clock back");
 
-    assert!(zoo.follow("Reset a wrong log time").contains("Log time was set back from"));
+    assert!(zoo.follow("Reset a wrong log time").contains("internal clock was set back from"));
     zoo.check_admin_changes(&revoked);
     assert_eq!([zoo.verdict("early", "mail"), zoo.verdict("late", "mail")], ["deny", "allow"]);
     assert_eq!(zoo.ask("late", "read", leaked["key"].as_str().expect("a key"))["status"], 401);

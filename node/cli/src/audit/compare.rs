@@ -50,7 +50,7 @@ pub async fn run(journal: &Path, endpoint: &EndpointArgs, format: Format) -> any
     let report = Report { ok, sent, acknowledged, recorded, allowed, unacknowledged, violations };
     let text = format!(
         "{sent} requests sent, {acknowledged} acknowledged, {recorded} recorded in the audit trail ({unacknowledged} \
-         of them without an acknowledgement to the client)"
+         of the recorded ones were never acknowledged)"
     );
     format.line(&report, &text)?;
     ensure!(ok, "{}", report.violations.join("; "));

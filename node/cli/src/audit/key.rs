@@ -130,10 +130,7 @@ pub async fn run(command: KeyCommand, format: Format) -> anyhow::Result<()> {
 
 fn remark_on_missing(keys: &VerifierKeys) {
     for node in &keys.missing_nodes {
-        output::remark(&format!(
-            "node {node} did not respond, so the key with which it cosigns audit checkpoints may \
-            be missing from this list"
-        ));
+        output::remark(&format!("node {node} did not respond, so its cosigning key may be missing from this list"));
     }
 }
 

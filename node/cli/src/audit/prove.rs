@@ -78,8 +78,8 @@ pub async fn run(args: ProveArgs, format: Format) -> anyhow::Result<()> {
     match &proven.cluster {
         Some(cluster) => print_cluster(cluster),
         None => output::print_line(
-            "\nthe cluster log does not cover this checkpoint yet (the cluster log collects the \
-            checkpoints of all partitions)",
+            "\nthis checkpoint has not yet been added to the cluster log, which collects the checkpoints of all \
+            partitions",
         ),
     }
 }
@@ -175,8 +175,8 @@ fn check_receipt(view: &ReceiptView, asked: DecisionId, keys: &VerifierKeys) -> 
     let origin = later.unwrap_or(asked.log).origin(&keys.cluster);
     ensure!(
         !LeafV1::decode(&leaf).is_ok_and(|leaf| leaf.era != asked.log.era),
-        "the proof is not for the requested decision: its record and the decision id are from different eras (each \
-         restore from a backup starts a new era)"
+        "the proof is not for the requested decision: the record and the decision id are from different eras, so the \
+         cluster was restored from a backup between the two"
     );
     ensure!(
         proof.index == asked.leaf_index,
@@ -235,7 +235,7 @@ fn check_cluster(
     let newest = VerifierKey::parse(&keys.cluster_log).context("invalid verifier key of the cluster log")?;
     let origin = newest.name().to_owned();
     let log = LogId::of_origin(&keys.cluster, &origin).filter(|log| log.group == GroupId::CONTROL);
-    ensure!(log.is_some(), "the receipt names {origin} as the cluster log, but that is not the name of a cluster log");
+    ensure!(log.is_some(), "expected the verifier key of the cluster log, but got the key of {origin}");
     let proof = Proof::parse(&view.proof).context("invalid cluster log proof")?;
     let signed_by = known.generations.may_have_signed(&of.origin, leaf.key_id, proof.index);
     signed_by.map_err(|why| anyhow::anyhow!("record {} of the cluster log is invalid: {why}", proof.index))?;

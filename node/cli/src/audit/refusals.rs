@@ -10,8 +10,8 @@ use crate::output::{self, Format};
 use crate::when::time;
 
 /// The description and examples at the end of `nethical audit refusals --help`.
-pub const EXAMPLES: &str = "A request is refused if it fails with an error. Such a request produces no decision, so it \
-    is not in the audit trail. Each node keeps the most recent refusals in memory until it restarts. The content of \
+pub const EXAMPLES: &str = "A refusal is a request that failed with an error instead of getting a decision. Refusals \
+    are not in the audit trail. Each node keeps the most recent refusals in memory until it restarts. The content of \
     the requests is not stored.\n\n\
     Exits with 10 if a node did not respond. That node's refusals are then missing from the list.\n\n\
     Examples:\n  nethical audit refusals --tenant bank\n  \

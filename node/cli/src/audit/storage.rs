@@ -17,8 +17,8 @@ pub const EXAMPLES: &str = "Audit records are stored in files called segments, w
     erased or expired bodies are removed. If a backup is configured (backup.url), segments older than \
     audit.cold_after_s are removed from the nodes' disks and read from the object store instead. Segments older than \
     audit.archive_after_s move to the archive tier, which has no index for text search.\n\n\
-    The RATIO column is the uncompressed size of the leaves and encrypted bodies divided by the size of their files. \
-    The PACKED column is the compression ratio of the leaves alone.\n\n\
+    The RATIO column is the overall compression ratio: the records' uncompressed size divided by their file size. The \
+    PACKED column is the compression ratio of the leaves alone.\n\n\
     Exits with 10 if a segment could not be moved between tiers or a node does not respond.\n\n\
     To set how long a tenant's records are kept, run `nethical tenant put NAME --retention routine=30d,notable=7y`.\n\n\
     Examples:\n  nethical audit storage\n  \
@@ -83,7 +83,7 @@ fn print(found: &TierList) -> anyhow::Result<()> {
         ))?;
     }
     if !found.kept_on_nodes.is_empty() {
-        let why = "no backup store is in a region where their data may be stored (data residency)";
+        let why = "their data residency does not allow the region of any backup store";
         output::print_line(&format!(
             "old audit segments of partitions {:?} stay on the nodes instead of moving to the \
             backup: {why}",

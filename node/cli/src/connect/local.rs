@@ -73,7 +73,7 @@ pub fn default_endpoint() -> &'static str {
         (true, None) => return LAPTOP_ENDPOINT,
         (true, Some(_)) => NOTICE_PRINTED.call_once(|| {
             remark(&format!(
-                "using `nethical dev`; to use the node that `nethical hook install` started, add \
+                "connecting to the `nethical dev` cluster; to use the node that `nethical hook install` started, add \
                 --endpoint {LAPTOP_ENDPOINT}"
             ))
         }),

@@ -264,10 +264,7 @@ fn one_of(list: &PolicyList, given: &str) -> anyhow::Result<String> {
         (Some(digest), None) => Ok(digest.clone()),
         (None, _) => Err(stop(
             Exit::Failed,
-            format!(
-                "no digest starts with {given} among the stored policy bundles; \
-            see `nethical policy list`"
-            ),
+            format!("no stored policy bundle has a digest that starts with {given}; see `nethical policy list`"),
         )),
         (Some(_), Some(_)) => Err(stop(
             Exit::Usage,

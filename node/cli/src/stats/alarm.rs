@@ -10,7 +10,7 @@ use crate::when::time;
 /// The text that follows the options in `nethical stats alarms --help`.
 pub const HELP: &str = "Collects the alarms of all nodes. Alarms only inform you; they never cause an action to be \
     blocked. A node loses its alarms when it restarts.\n\n\
-    Exits with 10 if a node did not respond. Alarms that only that node raised are missing from the list.\n\n\
+    Exits with 10 if a node did not respond. The list may then be missing that node's alarms.\n\n\
     Examples:\n  nethical stats alarms\n  nethical stats alarms --tenant airline -o json";
 
 /// Runs the command.

@@ -14,7 +14,7 @@ pub const HELP: &str = "Nethical scores the risk of each action with fixed rules
     A score of 700 or more counts as a prediction that the action will be denied. The prediction is correct if the \
     policy's verdict was block or terminate. Each node's counts reset when it restarts. The comparison does not \
     affect decisions.\n\n\
-    Exits with 10 if a node did not respond. The counts of that node are missing.\n\n\
+    Exits with 10 if a node did not respond. The comparison then omits that node's counts.\n\n\
     Examples:\n  nethical stats scorers\n  nethical stats scorers --tenant airline -o json";
 
 /// Runs the command.

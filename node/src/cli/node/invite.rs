@@ -167,7 +167,8 @@ fn only_host(found: &MemberList) -> anyhow::Result<String> {
     if hosts.all(host::is_loopback) {
         return Ok("127.0.0.1".to_owned());
     }
-    let message = "the cluster has nodes on other machines; set --host to an address at which they reach the new node";
+    let message = "the cluster has nodes on other machines; set --host to an address that they can use to reach the \
+     new node";
     Err(stop(Exit::Usage, message))
 }
 
@@ -176,8 +177,8 @@ fn only_host(found: &MemberList) -> anyhow::Result<String> {
 fn describe_homes(Invitation { region, home, homes, .. }: &Invitation) -> String {
     let users = match homes.is_empty() {
         true => format!(
-            "No existing home (set of partitions) may store records in {region}, because of data residency. The node \
-             receives only configuration and tenant names."
+            "Data residency prevents the existing partitions from storing records in {region}. The node receives only \
+             configuration and tenant names."
         ),
         false => format!("These homes (sets of partitions) may store records on the node: {}.", homes.join(", ")),
     };

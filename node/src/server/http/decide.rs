@@ -49,7 +49,7 @@ endpoints! {
     SettleReservation: POST "/v1/decisions/{decision_id}/outcome" Json, Assert => outcome,
         |description| {
             description.path::<DecisionId>("decision_id").body::<request::schema::Outcome>();
-            description.json::<OutcomeAnswer>(200, "The outcome was accepted, or repeats an earlier settlement.");
+            description.json::<OutcomeAnswer>(200, "The outcome was accepted, or had already been reported.");
         };
 
     /// Submit content that an agent is about to read, together with its source. If the observation

@@ -86,8 +86,7 @@ async fn read(receive: &mut RecvStream, user: &Mutex<User>) -> Result<Option<Fra
         Err(_) => {
             return Err(Problem::new(
                 Code::MalformedFrame,
-                "timed out waiting for the rest of the frame (request \
-            message) from the client",
+                "timed out waiting for the client to send the rest of the request",
             ));
         }
     }

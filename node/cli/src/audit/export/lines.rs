@@ -57,8 +57,8 @@ impl Lines {
         let mut file = open.with_context(|| format!("opening {}; is its directory writable?", path.display()))?;
         if file.metadata()?.len() < progress.bytes {
             return refuse(
-                "is shorter than its progress file says, so the export cannot resume; restore the exported file, or \
-                 choose another file",
+                "is shorter than the length recorded in its progress file, so the export cannot resume; restore the \
+                 exported file, or choose another file",
             );
         }
         file.set_len(progress.bytes)?;

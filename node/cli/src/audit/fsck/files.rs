@@ -127,9 +127,8 @@ fn check_directory(directory: &Path, report: &mut Report) -> anyhow::Result<()> 
         let bytes = std::fs::read(directory.join(&segment));
         report.segments += 1;
         if first > end {
-            let reason = "these audit entries are missing: neither their segment file nor its seal (the recorded \
-                hashes of the file) exists"
-                .to_owned();
+            let reason =
+                "these audit entries are missing: their segment file and its recorded hashes were not found".to_owned();
             report.damage.push(damaged(name(end), end, Some(first - 1), reason));
         }
         let Some(seal) = seal else {
@@ -197,8 +196,8 @@ fn print(report: &Report) -> anyhow::Result<()> {
         ))?;
     }
     output::print_line(&format!(
-        "read {segments} segments in {replicas} log replicas, and checked {sealed} of them against their seals \
-            (recorded hashes)"
+        "read {segments} segments in {replicas} log replicas, and checked {sealed} segments against their recorded \
+            hashes"
     ))
 }
 

@@ -19,12 +19,12 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The description and examples at the end of `nethical audit key rotate --help`.
 pub const EXAMPLES: &str = "Without --node, rotates the cluster's signing key and distributes the new key to every \
-    node. Both keys then sign each checkpoint (an audit log's size and root hash) for a week, or for the duration of \
-    --overlap, so verifiers that only have the old key continue to work. During that time, give the verifiers the new \
-    key from `nethical audit key vkey`. After the overlap, every node destroys the old key. If a node is down, the \
-    output lists it, and the node destroys the old key when it comes back.\n\n\
-    With --node, immediately replaces the key with which that node adds its own signature to checkpoints. The private \
-    key never leaves the node.\n\n\
+    node. During an overlap period, the old and new keys both sign each audit checkpoint. Verifiers that only have the \
+    old key therefore keep working. The overlap lasts a week unless you set --overlap. During the overlap, give the \
+    verifiers the new key from `nethical audit key vkey`. After the overlap, every node destroys the old key. If a \
+    node is down, the output lists it, and the node destroys the old key when it comes back.\n\n\
+    With --node, immediately replaces that node's own key, which it uses to cosign checkpoints. The private key never \
+    leaves the node.\n\n\
     Old checkpoints and proofs of decisions can still be verified, because all earlier public keys are kept.\n\n\
     Examples:\n  nethical audit key rotate --reason yearly\n  \
     nethical audit key rotate --overlap 30d\n  \

@@ -47,8 +47,8 @@ const AGENT_DEFAULT: &str = "mcp-client";
 const UNANSWERED: &str = "Denied: the Nethical cluster did not answer, and no call is allowed without a decision.";
 /// The denial message for a changed tool definition that the policy allowed but no person approved.
 /// Such a change always requires a person's approval.
-const UNAPPROVED: &str = "Denied: the MCP server's tool definitions have changed, which requires a person's approval, \
-    but the policy does not request one. Add a rule that escalates `change_mcp_tools`.";
+const UNAPPROVED: &str = "Denied: the MCP server's tool definitions have changed. A person must approve the change, \
+    but the policy does not ask for approval. Add a rule that escalates `change_mcp_tools`.";
 
 /// The tenant and agents that an API key is restricted to.
 #[derive(Default, Deserialize)]

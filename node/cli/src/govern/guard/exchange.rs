@@ -114,8 +114,7 @@ impl Exchange {
             let (tool, arguments) = message.call().map_err(unreadable)?;
             if let Some(why) = self.authorizer.withheld(&tool) {
                 return Err(format!(
-                    "Denied: the tool is withheld (hidden by Nethical) until the MCP client requests \
-                    the list of tools again. {why}"
+                    "Denied: the tool is withheld until the MCP client requests the list of tools again. {why}"
                 ));
             }
             self.authorizer.tool(&tool, arguments)

@@ -86,11 +86,7 @@ impl Pins {
     pub fn read(&self) -> anyhow::Result<Pinned> {
         let Some(text) = read_text_if_exists(&self.file)? else { return Ok(Pinned::default()) };
         serde_json::from_str(&text).with_context(|| {
-            format!(
-                "{} is corrupt; remove it (the file stores the MCP tool \
-            definitions that were accepted earlier)",
-                self.file.display()
-            )
+            format!("the list of accepted MCP tool definitions in {} is corrupt; remove it", self.file.display())
         })
     }
 

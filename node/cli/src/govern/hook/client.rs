@@ -281,8 +281,8 @@ fn key_from_variable(name: &str) -> anyhow::Result<String> {
     let value = std::env::var(name).map_err(|_| anyhow::anyhow!("${name} is not set to an API key"))?;
     anyhow::ensure!(
         is_key_or_jwt(&value),
-        "${name} is not an API key or a JWT. If it is the admin token, the agent could approve its own actions: \
-         set it to a key from `nethical key create NAME --role agent --agent AGENT --tenant TENANT`"
+        "${name} is not an API key or a JWT. Do not use the admin token, which would let the agent approve its own \
+         actions. Use a key from `nethical key create NAME --role agent --agent AGENT --tenant TENANT`"
     );
     Ok(value)
 }

@@ -22,9 +22,9 @@ const READY_WAIT: std::time::Duration = std::time::Duration::from_secs(2);
 const PROJECT_SETTINGS: [&str; 2] = [".claude/settings.json", ".claude/settings.local.json"];
 
 /// The description and example at the end of `nethical doctor --help`.
-pub const HELP: &str = "For each hook that `nethical hook install` added to a coding agent, checks the agent's \
-    settings file, the Nethical nodes and the API key. Requests a decision for a test tool call, which is recorded in \
-    the audit trail. If a hook has been removed, raises the alarm `hook-bypassed`.\n\n\
+pub const HELP: &str = "Checks each hook that `nethical hook install` added to a coding agent. The checks cover the \
+    agent's settings file, the Nethical nodes and the API key. The command requests a decision for a test tool \
+    call, which is recorded in the audit trail. A removed hook raises the alarm `hook-bypassed`.\n\n\
     Exits with 10 if a check fails.\n\n\
     Example:\n  nethical doctor";
 

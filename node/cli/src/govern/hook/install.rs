@@ -156,7 +156,7 @@ fn check(options: &HookOptions, targets: &[(CodingAgent, PathBuf)]) -> anyhow::R
     let refusal = if targets.is_empty() {
         "no coding agent was found; specify one of claude-code, codex, copilot or gemini"
     } else if options.headless && targets.iter().any(|(coder, _)| *coder != CodingAgent::ClaudeCode) {
-        "--headless supports only claude-code, because other agents cannot resume at a tool call"
+        "--headless supports only claude-code, because other agents cannot pause for an approval and resume later"
     } else if !options.token_variable.iter().all(|name| is_name(name) && !name.starts_with("nth_")) {
         "--token-variable expects the name of an environment variable, not an API key"
     } else {

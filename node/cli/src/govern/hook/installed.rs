@@ -54,8 +54,7 @@ fn load_from(path: &Path) -> anyhow::Result<Vec<Installed>> {
     let Some(text) = read_text_if_exists(path)? else { return Ok(Vec::new()) };
     serde_json::from_str(&text).with_context(|| {
         format!(
-            "{} is corrupt; remove it (the file lists the installed hooks) \
-        and run `nethical hook install` again",
+            "the list of installed hooks in {} is corrupt; remove it and run `nethical hook install` again",
             path.display()
         )
     })

@@ -49,7 +49,7 @@ endpoints! {
     EvaluateManyAuthZen: POST "/access/v1/evaluations" Json, Decide => evaluations,
         |description| {
             description.parameter::<EvaluationMode>("query", "mode", MODE_IN_QUERY).body::<AuthZenEvaluations>();
-            description.json::<AuthZenDecisions>(200, "The decisions in order, or one decision if there is no list.");
+            description.json::<AuthZenDecisions>(200, "The decisions in order, or one if `evaluations` is omitted.");
         };
 
     /// Find the subjects that would currently be allowed to perform an action on a resource.
@@ -78,7 +78,7 @@ endpoints! {
 
     /// List the OpenID AuthZEN endpoints of this node.
     AuthZenConfiguration: GET "/.well-known/authzen-configuration" None, Open => discovery::configuration,
-        |description| { description.json::<Object>(200, "The endpoint URLs, with the host name of this request."); };
+        |description| { description.json::<Object>(200, "The endpoint URLs, built from the request's host name."); };
 }
 
 /// OpenAPI description of the `mode` query parameter.

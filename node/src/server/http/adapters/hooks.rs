@@ -84,7 +84,7 @@ fn describe(description: &mut Description) -> &mut Description {
     description.query::<Setup>().body::<Event<'static>>();
     description.json::<Object>(
         200,
-        "The response in the agent's hook format, in which `{}` lets the tool run. The `Nethical-Decision` header \
+        "The response, in the agent's hook format. An empty object lets the tool run. The `Nethical-Decision` header \
          contains the decision id.",
     );
     description.response::<Object>("default", "application/json", "The request failed, and the tool must not run.")

@@ -84,7 +84,7 @@ async fn evaluations_and_candidates_may_not_multiply_a_large_context() {
         });
         body[name] = many;
         let response = rig.post(path, &body).await;
-        assert!(response.status == 413 && response.body.contains("evaluations share"), "{path}: {response:?}");
+        assert!(response.status == 413 && response.body.contains("bytes of shared fields"), "{path}: {response:?}");
     }
     assert!(rig.script.actions().is_empty());
 }

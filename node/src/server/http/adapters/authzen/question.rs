@@ -203,8 +203,8 @@ pub fn check_expansion(call: &Call, count: usize, shared: &[JsonField<'_>]) -> R
         return Ok(());
     }
     let detail = format!(
-        "{count} evaluations share {shared_bytes} bytes of fields, which makes the request too large once those fields \
-         are copied into each evaluation; send at most {fit} evaluations per request"
+        "the request is too large: its {shared_bytes} bytes of shared fields are copied into each of its {count} \
+         evaluations; send at most {fit} evaluations per request"
     );
     Err(Problem::new(Code::TooLarge, detail))
 }
