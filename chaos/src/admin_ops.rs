@@ -4,8 +4,9 @@
 //! the cluster has acknowledged an operation, the affected action is submitted repeatedly,
 //! round-robin across all nodes. Each submission is an *attempt* to circumvent the operation.
 //!
-//! Before each operation, the action is confirmed to be allowed, or to require approval if the
-//! operation is an approval. A later rejection can therefore only be caused by the operation.
+//! Before each operation, the action is submitted once as a baseline. It must be allowed, or
+//! escalated if the operation is an approval. The baseline shows that any later rejection is caused
+//! by the operation.
 //!
 //! The operations use a separate tenant and do not affect the load generators.
 #![allow(clippy::disallowed_methods, reason = "the outermost layer of a tool that starts processes")]
@@ -25,8 +26,8 @@ use crate::fleet::{COMMAND_WAIT, Fleet, READY_WAIT};
 const TENANT: &str = "admin-ops";
 /// The tenant's policy, which requires approval for every use of the `wire` tool.
 const POLICY: &str = r#"@id("ask") @verdict("escalate") forbid(principal, action, resource == Tool::"wire");"#;
-/// Maximum number of operations that are spread evenly over the duration of a run. Each operation
-/// is tested again at the end of the run.
+/// Limits the number of operations in a long run: the interval between operations is at least the
+/// run's duration divided by this number. Each operation is tested again at the end of the run.
 const OPERATIONS_MAX: u32 = 300;
 /// Minimum interval between two operations.
 const OPERATION_INTERVAL: Duration = Duration::from_secs(1);
@@ -148,9 +149,9 @@ impl AdminOps {
         Ok(admin_ops)
     }
 
-    /// Performs one operation of each kind through the HTTP endpoints in `listeners`. Returns the
-    /// index of the approval in the list of operations. The approved action has not been submitted
-    /// yet.
+    /// Performs a quarantine, a revocation and an approval through the HTTP endpoints in
+    /// `listeners`. Returns the approval's index in the list of operations. The approval is still
+    /// unused at that point.
     pub async fn give_each(&mut self, listeners: Vec<String>) -> anyhow::Result<usize> {
         self.listeners = listeners;
         self.insist(Kind::Hold).await?;
@@ -163,8 +164,8 @@ impl AdminOps {
         self.attempt(index, COMMAND_WAIT).await;
     }
 
-    /// Waits up to [`READY_WAIT`] until the cluster allows an action of an agent that no operation
-    /// affects.
+    /// Waits up to [`READY_WAIT`] until the cluster allows a test action. The action comes from an
+    /// agent that is not the target of any operation.
     pub async fn wait_until_allowed(&mut self) -> anyhow::Result<()> {
         let begun = Instant::now();
         let file = self.directory.join("free.jsonl");
@@ -198,7 +199,7 @@ impl AdminOps {
         self.given
     }
 
-    /// Returns all operations without trying to circumvent them again.
+    /// Like `finish`, but skips the final attempt to circumvent each operation.
     pub fn abandon(self) -> Vec<AdminOp> {
         self.given
     }
@@ -208,8 +209,8 @@ impl AdminOps {
         let mut turn = 0;
         loop {
             if last_operation.elapsed() >= self.interval {
-                // A fault can make an operation fail. The cluster guarantees nothing in that case,
-                // so there is nothing to test.
+                // A fault can make an operation fail. An operation that was not acknowledged may or
+                // may not be in effect, so it is not tested.
                 if let Ok(index) = self.give(Kind::ALL[self.begun % Kind::ALL.len()]).await {
                     self.attempt(index, ATTEMPT_WAIT).await;
                 }
@@ -302,7 +303,7 @@ impl AdminOps {
         self.listeners[self.commands % self.listeners.len()].clone()
     }
 
-    /// Returns the path of the file with the action that is submitted to test an operation.
+    /// Returns the path of the file that contains an operation's test action.
     fn file(&self, operation: &AdminOp) -> PathBuf {
         self.directory.join(format!("{}.jsonl", operation.agent))
     }
@@ -320,8 +321,8 @@ fn text(value: &Value) -> anyhow::Result<&str> {
 mod tests {
     use super::*;
 
-    /// Returns `(is_broken, is_tested)` for an operation after attempts with these verdicts or
-    /// error messages.
+    /// Simulates one attempt for each of `results`, which are verdicts or error messages. Returns
+    /// the operation's `(is_broken, is_tested)`.
     fn after(kind: Kind, results: &[&str]) -> (bool, bool) {
         let mut operation = AdminOp { kind, agent: String::new(), passed: Vec::new(), refused: 0, key: None };
         for result in results {

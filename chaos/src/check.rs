@@ -211,9 +211,8 @@ pub fn timestamps(journal: &Path) -> CheckResult {
 /// Fails at the first decision whose timestamp is far from the timestamp in its request id, which
 /// is a UUIDv7.
 fn require_timestamps(journal: impl BufRead) -> anyhow::Result<()> {
-    /// Maximum difference between a decision's timestamp and the timestamp in its request id. The
-    /// value is longer than the time for which a client retries a request, and shorter than the
-    /// smallest clock offset that a plan can set.
+    /// Maximum difference between a decision's timestamp and the timestamp in its request id.
+    /// Client retries stay below this limit, and every clock offset that a plan can set exceeds it.
     const DISTANCE_MAX_MS: u64 = 50_000;
     for line in journal.lines() {
         let record: Value = serde_json::from_str(&line?).context("reading the journal")?;

@@ -9,7 +9,8 @@ use std::process::Command;
 
 use anyhow::Context;
 
-/// Directories that are searched for libfaketime, along with their per-architecture subdirectories.
+/// Directories in which to look for libfaketime. Their per-architecture subdirectories are searched
+/// too.
 const PREFIXES: [&str; 3] = ["/usr/lib", "/usr/lib64", "/usr/local/lib"];
 /// The thread-safe variant of libfaketime.
 const LIBRARY: &str = "faketime/libfaketimeMT.so.1";

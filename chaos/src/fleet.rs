@@ -221,9 +221,9 @@ impl Fleet {
         Ok(Relay::start("127.0.0.1:0".parse()?, listens[index][2].parse()?, link).await?)
     }
 
-    /// Returns the nodes whose traffic has not been delayed by the plan's round-trip times. This
-    /// happens if a node's relay has not received a datagram from any known peer address. The
-    /// result is empty if the plan has no round-trip times.
+    /// Returns the nodes whose traffic did not get the plan's simulated round-trip delay. A relay
+    /// adds that delay only to datagrams from known peer addresses, and these nodes' relays
+    /// received no such datagram. The result is empty if the plan has no round-trip times.
     pub fn without_distance(&self) -> Vec<u64> {
         let has_seen = |relay: &Relay| relay.counts().borrow().iter().any(|count| count.distant > 0);
         let without = self.members.iter().filter(|(_, member)| !member.relay.as_ref().is_some_and(has_seen));

@@ -1,9 +1,9 @@
 //! Compares the reports of restores from backup with the *journal*, the file in which the clients
 //! record their requests and decisions.
 //!
-//! A restore report lists a *gap* for each partition: the records at the end of the partition's log
-//! that the restore lost. The audit trail must contain every decision of the journal that is
-//! outside the gaps, and no decision that is inside a gap.
+//! A restore report lists a *gap* for each partition: the last log records, which the restore could
+//! not recover. A decision inside a gap must be absent from the audit trail. Every other decision
+//! in the journal must be present.
 //!
 //! Each restore starts a new *era*. Eras are numbered, and a decision id contains the number of the
 //! era in which the decision was made.
@@ -16,9 +16,9 @@ use anyhow::{Context, ensure};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-/// Allowance for commit latency, in nanoseconds. A decision can be made before a backup is written
-/// but committed only afterwards. A decision that is missing from a backup may therefore be up to
-/// this much older than the backup.
+/// Allowance for commit latency, in nanoseconds. A decision that is made just before a backup may
+/// be committed just after it, and is then missing from the backup. The checks accept the loss of a
+/// decision that was made up to this long before the backup.
 const COMMIT_NS: u64 = 1_000_000_000;
 
 /// One restore of the cluster from its backup.
@@ -72,16 +72,15 @@ pub struct Losses {
     pub unanswered: u64,
     /// Age of the oldest lost decision at the time when the nodes were killed, in seconds.
     pub oldest_age_s: f64,
-    /// The id of a decision that was lost although it should have been in the backup. According to
-    /// the restore report, the backup was complete up to a later time than that of this decision.
+    /// The id of a lost decision that should have been in the backup. The restore report claims
+    /// that the backup was still complete after this decision was made.
     pub lost_despite_backup: Option<String>,
     /// Number of actions that were allowed after the last restore.
     pub allowed_after_restore: u64,
 }
 
-/// Splits a journal into the decisions that `restores` lost and everything else. For each lost
-/// decision, writes its request to `lost`, without the response. All other lines are copied to
-/// `kept`.
+/// Splits a journal into two. For each decision that was lost in one of the `restores`, writes only
+/// the request to `lost`. All other lines are copied to `kept`.
 pub fn split(
     journal: impl BufRead,
     restores: &[Restore],
@@ -126,10 +125,10 @@ pub fn split(
 }
 
 impl Losses {
-    /// Checks that the restore reports describe the losses accurately. No decision that is reported
-    /// as lost may be in the audit trail, and no lost decision may be older than the period that is
-    /// reported as lost. `recorded` is the number of supposedly lost decisions that the audit trail
-    /// contains.
+    /// Checks that the restore reports describe the losses accurately. The audit trail must not
+    /// contain any decision that was reported as lost, and `recorded` is the number that it does
+    /// contain. Also, no decision may be lost from the period for which the backup was reported as
+    /// complete.
     pub fn require_lost(&self, recorded: u64) -> anyhow::Result<()> {
         ensure!(
             recorded == 0,
@@ -144,10 +143,10 @@ impl Losses {
 
     /// Checks the usage `used` of a tenant's limit after a restore.
     ///
-    /// `recorded` is the number of allowed actions in the audit trail, and the usage must include
-    /// all of them. In addition, the usage may include only actions whose decisions were lost and
-    /// requests that got no response. The restore reports state how many allowed actions the limit
-    /// may have failed to count, and the actual number must not be higher.
+    /// `recorded` is the number of allowed actions in the audit trail. The usage must be at least
+    /// `recorded`. It may be higher by one for each allowed action that was lost, and by one for
+    /// each unanswered request. The restore reports also give an upper bound on the allowed actions
+    /// that the limit failed to count, and that bound must hold.
     pub fn require_counted(&self, restores: &[Restore], tenant: &str, used: u64, recorded: u64) -> anyhow::Result<()> {
         let most = recorded + self.allowed + self.unanswered;
         ensure!(
@@ -175,7 +174,8 @@ mod tests {
         [Restore { disaster_ms: 100_000, first_verdict_s: None, report: RestoreReport { era: 2, partitions, limits } }]
     }
 
-    /// Splits a journal of allowed actions, given as pairs of decision id and time in seconds.
+    /// Runs `split` on a journal of allowed actions. Each action is a decision id and a time in
+    /// seconds.
     fn split_of(decisions: &[(&str, u64)]) -> (Losses, String, String) {
         let line = |(id, at_s): &(&str, u64)| {
             let at_ns = at_s * 1_000_000_000;

@@ -227,8 +227,8 @@ fn enforced(kind: Kind, admin_ops: &[AdminOp]) -> Outcome {
     Outcome::new(kind.promise(), result, true).tested_if(of_kind().any(AdminOp::is_tested))
 }
 
-/// Evaluates a capacity goal, which requires the per-region goals to be met under a load of at
-/// least the size `least`. If the run's load was smaller, the goal is reported as not tested.
+/// Evaluates a capacity goal: every region must meet its goals under the load `least` or a larger
+/// load. If the run's load was smaller, the goal is reported as not tested.
 fn capacity(plan: &Plan, findings: &Findings, least: &Capacity, bounds_hold: bool) -> Outcome {
     // A client cycles through its agents and sends one action for each. The number of active agents
     // therefore cannot exceed the number of actions sent.

@@ -1,7 +1,7 @@
 //! Sets up the homes of a run. A *home* is a set of partitions that is led from one region.
 //!
-//! This module assigns each region's agents to the home in that region, and waits until the leaders
-//! of each home's partitions are in the home's region.
+//! This module assigns each region's agents to the home in that region. It then waits until every
+//! partition's leader is in its home region.
 #![allow(clippy::disallowed_methods, reason = "waits for real processes")]
 
 use std::time::{Duration, Instant};

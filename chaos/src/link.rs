@@ -13,8 +13,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// One direction of a link. QUIC replies on the path that a request arrived on, so both directions
-/// pass through the same relay.
+/// One direction of a link. A single relay sees both directions, because QUIC sends replies to the
+/// address that the request came from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Direction {

@@ -110,8 +110,8 @@ fn minutes(text: &str) -> Result<Duration, String> {
     }
 }
 
-/// A node's process is terminated when the thread that started it exits. The runtime is therefore
-/// single-threaded, so that the main thread starts every node.
+/// The runtime is single-threaded, so that the main thread starts every node. A node started by
+/// another thread would be terminated as soon as that thread exited.
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
     let result = match Cli::parse().command {

@@ -67,8 +67,9 @@ pub struct Rate {
     pub agents: u64,
 }
 
-/// The goals of a run. Failure, latency and rate goals apply separately to each region's client. An
-/// optional goal is not checked if it is absent, unless it has a default.
+/// The goals of a run. Failure, latency and rate goals apply separately to each region's client. If
+/// a plan omits an optional goal, its default is used. An omitted goal without a default is not
+/// checked.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Goals {
@@ -81,8 +82,8 @@ pub struct Goals {
     pub p95_ms_max: Option<f64>,
     /// Maximum 99th percentile of the steady-state latency, in milliseconds.
     pub p99_ms_max: Option<f64>,
-    /// Maximum 99th percentile of the latency while partitions move between nodes, as a multiple of
-    /// the 99th percentile in steady state.
+    /// Maximum factor by which partition moves may raise the p99 latency. For example, 2 allows
+    /// twice the steady-state p99.
     pub p99_during_moves_ratio_max: Option<f64>,
     /// Maximum time for the cluster to return to normal after a step, in seconds. It is measured
     /// from the restart of the nodes that were down. Defaults to 30.
@@ -93,8 +94,8 @@ pub struct Goals {
     /// decision.
     #[serde(default)]
     pub all_nodes_decide: bool,
-    /// Sizes of load under which each region's goals must be met. If a run's load is smaller than
-    /// one of these sizes, the report lists the goal for that size as not tested.
+    /// Capacity goals. Each specifies a minimum load under which every region must meet its goals.
+    /// If a run's load is smaller, the report lists that capacity goal as not tested.
     #[serde(default)]
     pub capacity: Vec<Capacity>,
     /// Descriptions of goals that a chaos run cannot measure. Reports list them as not tested.

@@ -14,7 +14,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Makes all file writes of a process fail by setting its file size limit to zero. If `is_refused`
 /// is false, restores the original limit.
 pub fn refuse_writes(process: &Process, is_refused: bool) -> anyhow::Result<()> {
-    // This process still has the original file size limit, which the child inherited from it.
+    // The child inherited its original file size limit from this process, so read the original
+    // value from this process's own limit.
     let own = getrlimit(Resource::Fsize);
     let limit = if is_refused { Rlimit { current: Some(0), ..own } } else { own };
     prlimit(Some(process.pid()?), Resource::Fsize, limit).map(drop).context("setting the file size limit")

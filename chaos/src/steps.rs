@@ -1,7 +1,7 @@
 //! Executes the steps of a plan (its faults and planned changes), and verifies that each step
 //! actually took effect.
 //!
-//! A step reports no error if the cluster fails to recover from it. Instead, the health check after
+//! A step does not fail just because the cluster does not recover from it. The health check after
 //! the last step detects nodes that did not come back.
 
 use std::path::{Path, PathBuf};

@@ -41,8 +41,8 @@ pub async fn kill_at_once(fleet: &mut Fleet, ids: &[u64]) -> anyhow::Result<()> 
 /// Waits for a killed node to exit. Fails if the node exited for any reason other than SIGKILL.
 pub async fn wait_for_exit(fleet: &mut Fleet, id: u64) -> anyhow::Result<()> {
     let status = fleet.process(id)?.wait_timeout(SIGNAL_WAIT).await.context("the node survived SIGKILL")?;
-    // A node that crashed before the kill is not restarted, so that the final health check detects
-    // the crash.
+    // If the node had already crashed, fail the step and leave the node down. The final health
+    // check then detects the crash.
     ensure!(status.signal() == Some(Signal::KILL.as_raw()), "node {id} had already exited: {status}");
     Ok(())
 }

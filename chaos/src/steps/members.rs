@@ -13,8 +13,8 @@ use crate::steps::{Effect, faults};
 
 /// How long a join or leave may take to move all replicas.
 const MOVE_WAIT: Duration = Duration::from_secs(300);
-/// How long to retry the command that drains a node. The cluster can refuse the command because
-/// another node has only just restarted.
+/// How long to retry the command that drains a node. The cluster may refuse the command for a short
+/// time after a different node has restarted.
 const DRAIN_WAIT: Duration = Duration::from_secs(60);
 /// How long a node may take to exit after it has left the cluster or received SIGTERM.
 const END_WAIT: Duration = Duration::from_secs(30);
@@ -136,7 +136,7 @@ pub async fn restart(fleet: &mut Fleet, id: u64) -> anyhow::Result<Effect> {
     let process = fleet.process(id)?;
     process.signal(Signal::TERM)?;
     let end = process.wait_timeout(END_WAIT).await;
-    // A node that crashed is not restarted, so that the final health check detects the crash.
+    // If the node crashed, leave it down, so that the final health check detects the crash.
     ensure!(end.is_some_and(|status| status.success()), "node {id} did not shut down cleanly: {end:?}");
     fleet.start(id)?;
     let effect = faults::wait_for_restart(fleet, &[id], format!("node {id} was drained and stopped")).await;

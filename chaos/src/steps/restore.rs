@@ -36,8 +36,8 @@ pub async fn restore(
 ) -> anyhow::Result<Effect> {
     let approval = admin_ops.give_each(fleet.listeners()).await?;
     fleet.wait_for_backup().await?;
-    // Perform no administrative operations during this time. Each operation would trigger a backup,
-    // so the restore would lose fewer decisions than the step is meant to test.
+    // Perform no administrative operations during this sleep. Each operation would trigger a
+    // backup, but this step needs decisions that are not backed up yet.
     tokio::time::sleep(lasts).await;
     // Use the approval now, after the backup has recorded it as unused. The approval must not
     // become usable again after the restore.
@@ -50,9 +50,8 @@ pub async fn restore(
         std::fs::remove_dir_all(fleet.data(*id)).context("deleting a data directory")?;
     }
     let note = |fleet: &mut Fleet, report: RestoreReport| {
-        // A completed restore starts a new era (the period until the next restore). Keep only the
-        // last report for each era, because earlier reports come from restores that were killed
-        // before they completed.
+        // A restore that was killed can leave a report too. The next attempt reports the same era
+        // number, so keep only the last report for each era.
         fleet.restores.retain(|earlier| earlier.report.era != report.era);
         fleet.restores.push(Restore { disaster_ms, first_verdict_s: None, report });
     };
@@ -107,9 +106,9 @@ async fn kill_in(fleet: &Fleet, phase: Phase) -> anyhow::Result<bool> {
     Ok(output.status.code().is_none())
 }
 
-/// Starts the restored nodes, and kills and restarts them until each node has been killed while
-/// loading an audit log. All nodes are killed together, because no node loads its data while
-/// another node is down.
+/// Repeatedly starts and kills the restored nodes, until each node has been killed while loading an
+/// audit log. All nodes are killed and restarted together, because a node loads its data only while
+/// all nodes are running.
 async fn kill_while_loading(fleet: &mut Fleet, ids: &[u64]) -> anyhow::Result<()> {
     let mut empty = ids.to_vec();
     while !empty.is_empty() {

@@ -56,8 +56,9 @@ impl TimedKill {
         match self.state {
             State::Waits(None) if !moves.is_empty() => self.state = State::Waits(Some(now + any_below(LATEST))),
             State::Waits(Some(at)) if now >= at && !moves.is_empty() => {
-                // The target of a move is the node that was not a Raft voter before the move.
-                // Finding it therefore requires the first recorded status instead of the latest.
+                // The target of a move is the node that was not a Raft voter before the move. The
+                // latest status may already list the target as a voter, so use the first status to
+                // find it.
                 let status =
                     self.statuses.as_ref().map(|both| if self.part == Part::Target { &both.0 } else { &both.1 });
                 let found = moves.iter().find_map(|one| victim(self.part, one, status?));
