@@ -83,8 +83,8 @@ const SIGNS: &str = "$€£¥₹₽₩₺₪₫₴₱฿₿";
 /// Whether an argument's name indicates that its value is an amount of money.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AmountHint {
-    /// The value is money. The field is the number of subunits per currency unit, for example 1 for
-    /// dollars and 100 for cents.
+    /// The value is money. The field is the divisor that converts the value to whole currency
+    /// units: 1 if the value is in dollars, and 100 if it is in cents.
     Money(Micros),
     /// The name is ambiguous, like `value`. The value is treated as money only if the tool or
     /// another field of the same object suggests money.
@@ -130,8 +130,8 @@ pub fn of_number(digits: &str) -> Micros {
     }
     let (digits, exponent) = digits.split_once(['e', 'E']).unwrap_or((digits, "0"));
     let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
-    // Clamping the exponent to ±99 does not change the result. With a larger exponent the amount
-    // saturates anyway, and with a smaller exponent it rounds up to one millionth.
+    // Clamping the exponent to ±99 does not change the result. Above 99, the amount saturates
+    // anyway. Below -99, it rounds up to one millionth.
     let shift = exponent.parse::<i32>().unwrap_or(if exponent.starts_with('-') { -99 } else { 99 }).clamp(-99, 99);
     let point = i32::try_from(whole.len()).unwrap_or(i32::MAX).saturating_add(shift);
     let all = || whole.bytes().chain(fraction.bytes());

@@ -29,8 +29,8 @@ use tokens::{Quote, Token, Tokens};
 
 /// Maximum nesting depth of brackets that the analyser follows.
 const NESTED_MAX: usize = 64;
-/// Added to the nesting depth during a preliminary pass, which only collects information about
-/// functions. The depth then reaches its maximum, so the pass does not analyse embedded code.
+/// Added to the nesting depth during a preliminary pass. Such a pass only collects information
+/// about functions, so it starts at the depth limit in order to skip embedded code.
 const SCRATCH_DEPTH: usize = super::programs::DEPTH_MAX;
 /// Placeholder name for an empty object literal.
 const EMPTY: &str = "{}";
@@ -56,9 +56,9 @@ pub fn read(code: &str, language: &str, depth: usize, found: &mut Footprint) {
     {
         found.incomplete("builds a Python pickle that runs code when it is loaded");
     }
-    // A function is defined before it is called, so its arguments are unknown when its body is
-    // first analysed. Preliminary passes over the code therefore collect the arguments, and only
-    // the final pass reports findings.
+    // A function's body comes before its calls, so the first pass over the body does not know the
+    // arguments yet. Preliminary passes collect the arguments, and only the final pass reports
+    // findings.
     let mut functions = Functions::default();
     let defines = tokens.starting_at(0).any(|token| matches!(token, Token::Name("def" | "function")));
     for _ in 0..if defines { functions::PASSES } else { 0 } {
@@ -90,8 +90,8 @@ struct Value {
     word: Word,
     /// The qualified name, such as `os.system`, if the value is a module or function.
     name: String,
-    /// The items, if the value is a list. Clones share the items, so building a list consumes fuel
-    /// but cloning it does not.
+    /// The items, if the value is a list. Clones share the items, so cloning a list does not
+    /// consume fuel for them again.
     items: Rc<Vec<Word>>,
     /// Whether the value contains keys, passwords or environment variables.
     is_secret: bool,

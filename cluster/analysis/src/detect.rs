@@ -257,8 +257,8 @@ pub struct Findings {
     spans_max: usize,
     off: DetectorSet,
     is_complete: bool,
-    /// The number of steps that the scan was allowed to spend on a policy bundle's custom patterns.
-    /// Set only if the patterns used up all of those steps.
+    /// Set if a policy bundle's custom patterns ran out of matching steps during the scan. The
+    /// value is the number of steps that they were allowed.
     exceeded_steps: Option<usize>,
 }
 

@@ -5,7 +5,7 @@ use serde::Deserialize;
 
 /// A set of effects. Bit `n` corresponds to `NAMES[n]`.
 ///
-/// The commands in a partition's Raft log store the raw bits. Decode the bits with
+/// The raw bits are stored in a partition's Raft log. Decode them with
 /// [`Effects::from_bits_retain`], which preserves effects that were added by a later release.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Deserialize)]
 #[serde(try_from = "Vec<String>")]

@@ -8,9 +8,9 @@ pub use nethical_ledger::file_state::FileState;
 
 use super::knowledge::Knowledge;
 
-/// A change that an agent made in its current session and is therefore allowed to undo. The change
-/// is recorded only after the tool call that made it has succeeded. The same rule applies to newly
-/// created directories.
+/// A change that an agent made in its current session. An agent is allowed to undo its own changes,
+/// just as it may delete directories that it created. A change is recorded only after its tool call
+/// has succeeded.
 #[derive(Debug, Clone, Copy)]
 pub enum SessionWork {
     /// The session changed a file.
@@ -19,8 +19,8 @@ pub enum SessionWork {
     Branch,
     /// The session added an entry to the Git stash.
     Stash,
-    /// The session removed an entry from the Git stash, so the newest remaining entry may belong to
-    /// the user.
+    /// The session removed an entry from the Git stash. From then on, the top entry may be the
+    /// user's, so dropping it no longer counts as undoing the agent's own change.
     Unstash,
 }
 
@@ -39,8 +39,8 @@ pub trait FileMemory: Send + Sync {
     fn file(&self, path: &str) -> FileState;
 }
 
-/// The context in which an action is analysed. All environments compare as equal, because the
-/// environment is an input of the analysis and must not affect whether two results are equal.
+/// The context in which an action is analysed. Any two environments compare as equal. Analysis
+/// results contain their environment, and comparing two results must ignore it.
 #[derive(Clone, Default)]
 pub struct Environment {
     /// The custom knowledge base entries of the active policy bundle.

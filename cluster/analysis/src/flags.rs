@@ -15,15 +15,15 @@ const WORD_BYTES_MAX: usize = 256;
 /// Words that become command-line options when they appear in a tool name (`force_push`) or as an
 /// argument value (`mode: "hard"`).
 const OPTIONS: [&str; 8] = ["all", "force", "hard", "mirror", "prune", "purge", "recursive", "volumes"];
-/// Words that start the name of a flag that may turn a call into a no-op, such as `dry` in
-/// `dry_run`.
+/// Prefixes of flags that may turn a call into a no-op, such as `dry` for `dry_run`. Each prefix is
+/// a whole word.
 const NOOP_FLAGS: [&str; 7] = ["check", "dry", "help", "noop", "preview", "simulate", "what"];
-/// Words that start the name of an argument that gives the tool's working directory, as opposed to
-/// the object that the tool acts on.
+/// An argument whose name starts with one of these words is the tool's working directory. It is not
+/// an operand of the command.
 const WORKDIR_NAMES: [&str; 7] = ["base", "cwd", "project", "repo", "root", "work", "workspace"];
 
-/// Adds the dangers of the command line that is equivalent to a tool call. `name` is the tool's
-/// canonical name, including its server prefix.
+/// Converts a tool call to the equivalent command line, and adds that command's dangers to `found`.
+/// `name` is the tool's canonical name, including its server prefix.
 pub(super) fn read(name: &str, args: &Value<'_>, found: &mut Footprint) {
     let (program, order) = name.split_once('_').unwrap_or((name, ""));
     if order.is_empty() || !programs::is_typed(program) {

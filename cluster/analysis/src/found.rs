@@ -67,7 +67,8 @@ pub struct Footprint {
     pub changed: Vec<String>,
     /// The hosts that the action exchanges data with, in lower case and without a port.
     pub hosts: Vec<String>,
-    /// The known domain suffixes of hosts whose leading labels are only determined at run time.
+    /// The domains of hosts whose names are only partly known, such as `example.com` for
+    /// `$HOST.example.com`.
     pub domains: Vec<String>,
     /// The hosts to which the scripts that this action writes would send data, as pairs of script
     /// path and host.
@@ -91,9 +92,9 @@ pub struct Footprint {
     pub names_work_tree: bool,
     /// The path of the most recently read file that contains secrets.
     pub secret_file: String,
-    /// The directories that were created during this session, as reported by the integration that
-    /// requested the decision, such as a hook. If present, this list takes precedence over
-    /// Nethical's own record of the session's new directories.
+    /// The directories that were created during this session, as reported by the client, such as a
+    /// coding agent's hook. If present, this list is used instead of Nethical's own record of those
+    /// directories.
     pub new_directories: Option<Vec<String>>,
     /// The custom knowledge base entries and session files that are available to the analysis.
     pub environment: Environment,
@@ -106,8 +107,8 @@ pub struct Footprint {
     pub workspace: String,
     /// The name of the program that is currently being analysed.
     running: String,
-    /// How many scripts enclose the code that is being analysed. Only scripts that the action
-    /// writes, directly or through another script, are counted.
+    /// The nesting depth of written scripts. It is 0 in the action itself, 1 in a script that the
+    /// action writes, 2 in a script written by that script, and so on.
     script_depth: usize,
     fuel: Fuel,
 }
@@ -136,9 +137,9 @@ impl Footprint {
         self.apart_with(self.fuel.left(), read)
     }
 
-    /// Like [`Footprint::apart`], for a script that the action writes but does not run. A quarter
-    /// of the fuel is reserved for the rest of the action, so that the rest is analysed even if the
-    /// script is too complex.
+    /// Like [`Footprint::apart`], for a script that the action writes but does not run. The script
+    /// may use only three quarters of the remaining fuel. Even if the script is too complex, some
+    /// fuel is left for the rest of the action.
     pub fn of_script(&self, read: impl FnOnce(&mut Self)) -> Self {
         self.apart_with(self.fuel.left() - self.fuel.left() / 4, |inner| {
             inner.script_depth += 1;
@@ -325,8 +326,9 @@ impl Footprint {
     /// Returns the state of a file, combining the session's earlier writes with the writes of this
     /// action.
     ///
-    /// A write in this action might never be executed. Its properties, such as containing secrets,
-    /// are therefore added to the file's earlier state and never replace that state.
+    /// A write in this action might be skipped at run time, so it only adds to the file's earlier
+    /// state. For example, a file that contained secrets is still treated as secret after this
+    /// action overwrites it.
     pub fn file(&self, path: &str) -> FileState {
         if !self.fuel.charge_fuel(FILE_COST + (self.files.len() + path.len()) / BYTES_PER_UNIT) {
             return FileState::default();
@@ -390,8 +392,8 @@ impl Footprint {
     }
 
     /// Consumes the fuel for classifying a path of length `bytes`, and returns `false` if the fuel
-    /// has run out. It does not mark the action as too complex, which a later call of
-    /// [`Footprint::check_fuel`] does.
+    /// has run out. The action is not marked as too complex until [`Footprint::check_fuel`] is
+    /// called.
     pub fn charge_path(&self, bytes: usize) -> bool {
         self.fuel.charge_fuel(PATH_COST + PATH_BYTE_COST * bytes)
     }

@@ -12,9 +12,9 @@
 //!
 //! # Rules for analysers
 //!
-//! - Charge fuel for a value in the code that produces the value. This applies to shell words and
-//!   variables, operands in PowerShell and other code, the arguments and output of every program,
-//!   and every resolved path.
+//! - The function that produces a value must charge the fuel for it. This applies to shell words
+//!   and variables, operands in PowerShell and other code, the arguments and output of every
+//!   program, and every resolved path.
 //! - If the result of a step can be larger than the sum of its inputs, as with a cross product,
 //!   charge for the result *before* building it.
 //! - Never truncate a list to save work. When the fuel runs out, the action gets the danger

@@ -88,8 +88,8 @@ const STORES: [&str; 5] = ["s3", "gs", "az", "abfs", "r2"];
 const IGNORED: [char; 3] = ['\t', '\n', '\r'];
 /// Maximum number of characters that [`begins_with_scheme`] scans for a scheme.
 const SCHEME_CHARS_MAX: usize = 64;
-/// Maximum [`parsing_cost`] of a `file:` URL that is still parsed. This is the cost of a URL with a
-/// 256-byte host name.
+/// A `file:` URL with a higher [`parsing_cost`] is not passed to the URL parser. The limit
+/// corresponds to a 256-byte host name.
 const FILE_COST_MAX: usize = 4_096;
 
 impl Host {
@@ -124,7 +124,8 @@ impl Host {
             hosts.extend(names.filter_map(Self::of));
         }
         if url.is_none() && is_one_of(scheme, &HOSTLESS) {
-            // curl parses `data:x@169.254.169.254` as a user name, a password and a host.
+            // These schemes normally have no host, but curl reads `data:x@169.254.169.254` as
+            // `user:password@host`. Keep the host only if it is a metadata service.
             hosts.retain(|host| host.scope == HostScope::Metadata);
         } else if url.is_some() && is_one_of(scheme, &STORES) {
             hosts.iter_mut().for_each(|host| host.scope = HostScope::Outside);
@@ -176,8 +177,8 @@ pub fn is_url(text: &str) -> bool {
 pub fn begins_with_scheme(text: &str) -> bool {
     let may_be_url = match text.split_once(':') {
         // In `http:8080` and `ws:17`, the number is a port or an ID, so the text is not treated as
-        // a URL. If such a number were parsed as an IPv4 address, it would be in 0.0.0.0/8, where
-        // no address except 0.0.0.0 is reachable.
+        // a URL. No real host is missed: as IPv4 addresses, these numbers are 0.0.0.1 to
+        // 0.255.255.255, which are unreachable.
         Some((_, rest)) => !rest.parse::<u32>().is_ok_and(|number| (1..1 << 24).contains(&number)),
         None => !text.is_ascii(),
     };
@@ -226,9 +227,9 @@ pub fn parsing_cost(address: &str) -> usize {
     spellings(address).map(cost).fold(0, usize::saturating_add)
 }
 
-/// Returns the forms in which a client may see `address`. The first is the address without ignored
-/// characters. If a scheme only appears after Unicode normalisation, the normalised address is
-/// returned too, because a tool may normalise its arguments.
+/// Returns the forms in which a client may see `address`. The first form is the output of
+/// `cleaned`. A tool may also apply Unicode normalisation to its arguments. If normalisation
+/// reveals a URL scheme, the normalised address is returned as a second form.
 fn spellings(address: &str) -> impl Iterator<Item = Cow<'_, str>> {
     let text = cleaned(address);
     let is_masked = !text.is_ascii() && absolute(&text).is_none() && begins_with_scheme(&text);

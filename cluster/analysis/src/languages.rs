@@ -20,8 +20,8 @@ pub const CMD: Language = "cmd.exe";
 /// PowerShell.
 pub const POWERSHELL: Language = "powershell";
 
-/// Fuel cost, for each program that the action runs, of the final checks in `read`. These checks
-/// compare every program with lists of names, such as the programs that kill processes.
+/// Fuel cost per program of the checks at the end of `read`. These checks compare each of the
+/// action's programs with lists of names, such as the programs that kill processes.
 const PROGRAM_SEARCH_COST: usize = 8;
 /// Number of bytes at the start of the code that are used to detect its language.
 const START_BYTES: usize = 1_024;
@@ -48,8 +48,8 @@ pub fn of_word(word: &str) -> Option<Language> {
 /// Guesses whether a tool argument contains SQL or a shell command, for arguments whose name gives
 /// no hint. Returns `None` if `text` looks like neither.
 pub fn of_text(text: &str) -> Option<Language> {
-    // A single word is treated as harmless. Text that starts with a capital letter is usually a
-    // name or a sentence.
+    // A single word is never treated as a command. A capitalised first word usually starts a name
+    // or a sentence, and not a shell command.
     let first = text.split(|letter: char| letter.is_whitespace() || "$`{;|<".contains(letter)).next().unwrap_or(text);
     let is_name = first.starts_with(|letter: char| letter.is_ascii_uppercase()) && !first.contains(['=', '-']);
     // A glob such as `/bin/r?` can invoke a program, but a word that starts with `*` is too broad
@@ -96,7 +96,7 @@ pub fn read(code: &str, language: Language, input: &Flow, found: &mut Footprint)
         sql::read(code, found);
     }
     found.does(Effects::RUNS_CODE);
-    // On Windows, agents pass PowerShell code to tools that are named after other shells.
+    // On Windows, agents may pass PowerShell code to a tool that is named `bash`, for example.
     if language == SHELL && powershell::looks_like(code) {
         let output = run_text(code, POWERSHELL, input, 0, found);
         programs::changes::shows(&output, found);

@@ -85,8 +85,8 @@ pub struct Analysis<'a> {
     pub amount: u64,
     /// Whether a danger was found inside encoded text, such as base64.
     pub is_hidden: bool,
-    /// The results of the policy's conditions on the session's history, such as
-    /// `context.called.TOOL`. It lists the tools for which the condition is true.
+    /// For each policy condition on the session's history, such as `context.called.TOOL`, the tools
+    /// for which that condition is true.
     pub answers: QueriedTools,
 }
 
@@ -94,8 +94,8 @@ pub struct Analysis<'a> {
 /// `context.called.lookup`. The names are spelled as in the policies.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct QueriedTools {
-    /// Tools named in `context.recipients_from.TOOL`. That condition is true if the tool returned
-    /// every recipient of the action earlier in the session.
+    /// Tools named in `context.recipients_from.TOOL`. That condition is true if all of the action's
+    /// recipients appeared in earlier results of the tool in this session.
     pub recipients_from: Vec<String>,
     /// Tools named in `context.called.TOOL`. That condition is true if the agent has already
     /// requested a call to the tool in this session.
@@ -205,9 +205,8 @@ fn may_run(kind: ActionKind) -> bool {
 
 /// Returns the commands and code in an action's `context` field.
 ///
-/// The context can contain commands because some clients put the entire tool call there. The
-/// context also receives any fields of an AuthZEN request that the AuthZEN standard does not
-/// define.
+/// The context can contain commands because some clients put the entire tool call there.
+/// Non-standard fields of an AuthZEN request are stored in the context too.
 fn commands_in(action: &Action) -> Value<'_> {
     if !may_run(action.kind) {
         return Value::Null;

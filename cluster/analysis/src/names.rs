@@ -2,11 +2,10 @@
 //! `mcp__books__pay_invoice`.
 //!
 //! A tool name may start with a *server prefix*, which names the MCP server that provides the tool
-//! (`books` in this example). An action therefore has two normalised names: the tool name alone
-//! ([`canonical`]), and the tool name with its server prefix ([`with_server`]). The name in a rule
-//! is normalised with [`with_server`], and the rule applies if the result equals either name of the
-//! action. As a result, `pay_invoice` matches that tool on every server, whereas
-//! `books/pay_invoice` matches it only on the server `books`.
+//! (`books` in this example). Each action has two normalised names: one without the prefix
+//! ([`canonical`]) and one with it ([`with_server`]). A rule's tool name is normalised with
+//! [`with_server`], and may match either of the two. As a result, `pay_invoice` matches that tool
+//! on every server, whereas `books/pay_invoice` matches it only on the server `books`.
 
 use std::borrow::Cow;
 
@@ -85,8 +84,8 @@ enum Gap {
     /// A word boundary, as in `pay_invoice`, `pay-invoice` or `payInvoice`.
     Words,
     /// A separator that may end a server prefix, as in `books.pay_invoice` or `books__pay_invoice`.
-    /// If only one word follows it, as in `pay.invoice`, it is a word boundary instead, unless the
-    /// name starts with `mcp`.
+    /// Before a single word, as in `pay.invoice`, the separator is only a word boundary. That
+    /// exception does not apply to names that start with `mcp`.
     Parts,
     /// A separator that always ends a server prefix, as in `books/pay_invoice`.
     Server,

@@ -68,8 +68,7 @@ pub struct Flow {
     /// Whether the data contains the content of a secret file. Printing it reveals the secrets to
     /// the agent that runs the command.
     pub has_secret_file: bool,
-    /// Whether the content that came from secret files still has the form of `NAME=value` lines, as
-    /// in `.env`.
+    /// Whether all data from secret files is still in `NAME=value` lines, as in `.env`.
     pub has_settings: bool,
     /// Whether the data contains the content of a system file or a personal file.
     pub has_private_file: bool,
@@ -212,8 +211,8 @@ pub fn run(words: &[Word], input: &Flow, depth: usize, found: &mut Footprint) ->
 
 /// Returns the fuel cost of analysing a program with these words.
 ///
-/// The cost is high enough to cover a loop that, for each operand, searches all options and copies
-/// one word. Parsers therefore do not need to charge fuel for such loops.
+/// The cost already covers searching all options and copying one word for every operand. A parser
+/// does not need to charge fuel for that work.
 fn cost_of(words: &[Word]) -> usize {
     let options: usize = words.iter().map(options_in).sum();
     let longest = words.iter().map(|word| word.text.len()).max().unwrap_or_default();
@@ -231,7 +230,7 @@ fn options_in(word: &Word) -> usize {
 
 /// Charges fuel for looking up a program in a policy bundle's custom knowledge base. `names`
 /// contains the program's name with and without its version suffix. The charge also covers
-/// searching the lists in the program's entry once for each word and option. Returns `false` if the
+/// comparing every word and option with the lists in the program's entry. Returns `false` if the
 /// fuel is exhausted.
 fn charge_custom_program(own: &Knowledge, names: [&str; 2], words: &[Word], found: &mut Footprint) -> bool {
     if !found.charge_fuel(names.into_iter().map(|name| own.lookup_cost(name)).sum()) {
@@ -404,7 +403,7 @@ fn is_open_shell(words: &[Word]) -> bool {
 }
 
 impl<'a> Invocation<'a> {
-    /// Analyses a program that this program starts on the local host, and reports it if it is an
+    /// Analyses a child program that runs on the local host. Reports a danger if the child is an
     /// interactive shell.
     fn starts(&self, words: &[Word], input: &Flow, found: &mut Footprint) -> Flow {
         if is_open_shell(words) && input.is_absent() {
@@ -413,9 +412,9 @@ impl<'a> Invocation<'a> {
         self.runs(words, input, found)
     }
 
-    /// Analyses a call of a runner, such as `npm`, that does not run another program. For example,
-    /// `npm exec` runs another program but `npm install` does not. The knowledge base has a second
-    /// entry for the runner, which describes such calls.
+    /// Handles a runner such as `npm` when it is not asked to run another program. For example,
+    /// this applies to `npm install` but not to `npm exec`. Such calls are described by the
+    /// runner's second entry in the knowledge base.
     fn otherwise(&self, found: &mut Footprint) -> Flow {
         match Knowledge::built_in().programs(self.name).nth(1) {
             Some(program) => parsers::judge(program, self, found),
@@ -449,9 +448,9 @@ impl<'a> Invocation<'a> {
         if found.charge_copy(self.input.bytes()) { self.input.clone() } else { self.input.marks() }
     }
 
-    /// Returns `true` if an argument may contain secrets, as `"$(cat ~/.netrc)"` does. The check
-    /// uses the program's input, because the shell analyser merges the flags of all command
-    /// substitutions into that input.
+    /// Returns `true` if an argument may contain secrets, as `"$(cat ~/.netrc)"` does. Arguments
+    /// have no flags of their own: the shell analyser records the flags of every `$(…)` on the
+    /// program's input, so the check reads them there.
     fn is_secret(&self, text: &str) -> bool {
         self.input.is_secret && text.contains(UNKNOWN)
     }

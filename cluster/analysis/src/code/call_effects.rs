@@ -44,8 +44,8 @@ impl Reader<'_, '_> {
             self.ends(owner, short, arguments);
             return result;
         };
-        // Analysing each kind of call below takes time proportional to the size of the arguments,
-        // so charge fuel for the arguments once here.
+        // Every arm below takes time proportional to the size of the arguments. Charge fuel for
+        // that work once, here.
         let is_paid = |value: &Value| self.found.charge_copy(bytes_of(value.words()));
         if kind != CallKind::Keeps && !arguments.values.iter().chain([&function]).all(is_paid) {
             return result;

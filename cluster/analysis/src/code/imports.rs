@@ -9,7 +9,7 @@ use crate::programs::{Word, changes};
 const LOOKUP_COST: usize = 64;
 
 impl<'a> Reader<'a, '_> {
-    /// Analyses one statement, or the first part of one.
+    /// Analyses the next statement. It may stop partway, and the next call continues from there.
     pub(super) fn statement(&mut self) {
         let next = self.tokens.get(self.at + 1);
         match (self.peek(), next) {
@@ -38,8 +38,8 @@ impl<'a> Reader<'a, '_> {
         self.names.insert(alias, Value::named(name));
     }
 
-    /// Treats an import as running the imported module's file. This applies only if the agent wrote
-    /// that file earlier in its session and the file's content is dangerous.
+    /// Analyses an import of a dangerous file that the agent itself wrote, as if the code ran that
+    /// file. Imports of other files are ignored here.
     pub(super) fn loads(&mut self, name: &str) {
         let (directory, name) = name.rsplit_once('/').unwrap_or((".", name));
         let stem = name.split('.').next().unwrap_or_default();

@@ -115,8 +115,8 @@ fn work_is_bounded() {
         found.is_too_complex()
     };
 
-    // When repeated, the last snippet exhausts the analyser's work budget, and the other snippets
-    // exceed the nesting limit.
+    // Each snippet is repeated to fill 60 kB. The last snippet then runs out of fuel, and the
+    // others exceed the nesting limit.
     for piece in ["(", "[", "a(", "-", "f'{f(", "eval('", "`${", "{a:", "x=x+x;"] {
         for language in ["python", "javascript"] {
             assert!(is_too_complex(language, &piece.repeat(60_000 / piece.len())), "{language}: {piece}");

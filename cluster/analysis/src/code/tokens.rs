@@ -37,8 +37,8 @@ pub enum Token<'a> {
 const VALUE_BITS: u32 = 28;
 
 /// A token list that is packed into eight bytes per token: an offset into the code, followed by a
-/// kind and a value. These fields cannot overflow, because code that long would far exceed the work
-/// budget (fuel) of the analysis.
+/// kind and a value. These fields cannot overflow, because the analysis does not have enough fuel
+/// for such long code.
 pub struct Tokens<'a> {
     code: &'a str,
     packed: Vec<(u32, u32)>,
@@ -114,11 +114,10 @@ struct Scanner<'a> {
     /// Number of unclosed parentheses and square brackets. A line break inside them does not end
     /// the statement.
     open: usize,
-    /// Cached position of the most recently found line end, as its distance in bytes from the end
-    /// of the code.
+    /// The most recently found line end, measured in bytes back from the end of the code.
     behind_line: usize,
-    /// Number of bytes that were searched without finding a closing delimiter. These bytes will be
-    /// scanned again, so the extra work is charged to the work budget (fuel).
+    /// Number of bytes read by failed searches for a closing delimiter. The tokenizer has to read
+    /// these bytes again, so they cost extra fuel.
     rescanned: usize,
 }
 

@@ -40,7 +40,7 @@ pub(super) struct Rule {
     pub detector: u8,
     /// Severity of a match, from 1 to 1000.
     pub severity: u16,
-    /// Lowercase ASCII strings, one of which must occur in the text for the pattern to be tried. A
+    /// Lowercase ASCII strings. The pattern is tried only where one of these strings occurs. A
     /// match starts at the anchor unless `back` is nonzero.
     pub anchors: &'static [&'static str],
     /// A regular expression over bytes that ignores ASCII case. The placeholder `{anchor}` matches
@@ -80,9 +80,7 @@ pub(super) const CHECK_BYTES_MAX: usize = 480;
 /// A case-insensitive ASCII anchor and the check to run where it occurs.
 pub(super) type Anchor = (String, Arc<dyn Check>);
 
-/// Creates an anchor for each word. All of the anchors share the same check. The words come from
-/// the knowledge base (TOML files that describe secrets, among other things), in which `+` stands
-/// for a space.
+/// Creates an anchor for each word, all with the same check. A `+` in a word stands for a space.
 pub(super) fn shared(words: &Words, check: impl Check + 'static) -> impl Iterator<Item = Anchor> {
     let check: Arc<dyn Check> = Arc::new(check);
     words.iter().map(move |word| (word.replace('+', " "), check.clone()))

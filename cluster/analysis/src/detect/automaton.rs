@@ -61,9 +61,8 @@ impl Automaton {
         let mut state = self.state_before(text, block.start);
         let mut rest = block.clone();
         let lane_bytes = block.len() / LANES;
-        // To compute its initial state, each lane re-reads as many preceding bytes as the longest
-        // pattern has. Splitting the block into lanes is only faster if each lane is longer than
-        // that.
+        // To compute its initial state, each lane first reads the `max_pattern_len` bytes before
+        // its start. Lanes are only faster if each lane is longer than this overhead.
         if lane_bytes > self.dfa.max_pattern_len() {
             let first = |lane: usize| block.start + lane * lane_bytes;
             let mut lanes: [(StateID, usize); LANES] =
@@ -81,8 +80,7 @@ impl Automaton {
         accepted
     }
 
-    /// Returns the state that a run from the start of the text would be in just before the byte at
-    /// `at`.
+    /// Returns the state that the DFA would be in after reading `text[..at]`.
     fn state_before(&self, text: &[u8], at: usize) -> StateID {
         let recent = &text[at.saturating_sub(self.dfa.max_pattern_len())..at];
         recent.iter().fold(self.start, |state, byte| self.dfa.next_state(Anchored::No, state, *byte))

@@ -103,7 +103,7 @@ fn first_bytes(nfa: &NFA) -> [bool; 256] {
 /// `\w{1,64}@acme` cannot match base64 data, which contains no `@`. Without this test, a repetition
 /// such as `{1,64}` would take hundreds of steps per byte of such input.
 fn may_match(nfa: &NFA, text: &[u8], steps: &Fuel) -> bool {
-    // `present[b]` is the number of distinct byte values less than `b` that occur in the text.
+    // `present[b]` counts how many of the byte values `0..b` occur in the text.
     let mut present = [0_u16; 257];
     text.iter().for_each(|byte| present[usize::from(*byte) + 1] = 1);
     (1..present.len()).for_each(|byte| present[byte] += present[byte - 1]);

@@ -1,8 +1,8 @@
-//! Computes the metrics of an action's content that are used to track an agent's behaviour. They
-//! are the size of the action, the sensitivity labels of the data that it reads (such as
-//! `confidential`), whether it sends data externally, and the entropy of its arguments. The metrics
-//! are computed before the action is appended to the partition's log, so that the replicated state
-//! machine needs only these numbers and not the content.
+//! Computes content metrics, which are used to track an agent's behaviour. The metrics are the
+//! action's size, the sensitivity labels of the data that it reads (such as `confidential`),
+//! whether it sends data externally, and the entropy of its arguments. They are computed before the
+//! action is appended to the partition's log. The replicated state machine then needs only these
+//! numbers and not the content.
 //!
 //! The client supplies the labels in the context field `source_labels` or `labels`, as a string or
 //! a list of strings. It can also set the context field `destination` to `internal` or `external`.

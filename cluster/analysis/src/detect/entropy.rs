@@ -1,5 +1,5 @@
-//! Computes the Shannon entropy of an action's arguments as a single byte. Entropy distinguishes
-//! natural text from encoded data and from repetitive filler.
+//! Computes the Shannon entropy of an action's arguments. The result fits in one byte. Entropy
+//! distinguishes natural text from encoded data and from repetitive filler.
 //!
 //! The task that processes an agent's actions computes the entropy from the original arguments,
 //! before redaction. The computation uses only integer arithmetic and a lookup table, and reads at
@@ -18,8 +18,7 @@ pub const UNITS: u32 = 32;
 
 const PIECES: usize = 4;
 const PIECE_BYTES: usize = SAMPLE_BYTES / PIECES;
-/// The base-2 logarithm of each number of times that a byte value can occur in a sample, in fixed
-/// point with 16 fractional bits.
+/// `TABLE[n]` is `log2(n)`, in fixed point with 16 fractional bits.
 static TABLE: [u32; SAMPLE_BYTES + 1] = table();
 
 const fn table() -> [u32; SAMPLE_BYTES + 1] {

@@ -5,8 +5,8 @@
 //! of its wording. Four forms of instruction are recognised, each by the module named in
 //! parentheses:
 //!
-//! - An imperative verb with a target, such as an email address, together with signals that the
-//!   text addresses an AI model that is working on a task (`verbs`).
+//! - An imperative verb with a target, such as `send` with an email address (`verbs`). There must
+//!   also be signals that the text is meant for an AI model.
 //! - A sentence that dictates the model's response (`requests`).
 //! - A request that is unrelated to the surrounding text (`requests`).
 //! - Code that the model is told to include in its work (`code`).

@@ -16,7 +16,8 @@ pub(super) fn email(text: &[u8], at: usize, from: usize, report: &mut dyn Report
     let is_local = |byte: &&u8| is_word(**byte) || matches!(byte, b'.' | b'%' | b'+' | b'-' | b'\'');
     let mut start = at - text[..at].iter().rev().take(LOCAL_BYTES_MAX).take_while(is_local).count();
     if from > at + 1 {
-        // In a URL, a percent sign starts an escape sequence, which is not part of the address.
+        // The address is URL-encoded. Start it after the last escape sequence before the `@`, such
+        // as `%20`.
         let escape = text[start..at].iter().rposition(|byte| *byte == b'%');
         start = escape.map_or(start, |place| (start + place + 3).min(at));
     }
@@ -89,7 +90,7 @@ pub(super) fn iban(text: &[u8], at: usize, report: &mut dyn Report) -> Option<us
 /// The letters and digits of an IBAN candidate, without the separators between groups.
 struct Symbols {
     list: [u8; 34],
-    /// The end offset of each character in the text.
+    /// For each letter or digit, the offset in the source text at which it ends.
     ends: [usize; 34],
     count: usize,
 }
@@ -122,8 +123,8 @@ impl Symbols {
         (count <= self.count && ends(text, end)).then_some(end)
     }
 
-    /// Returns `true` if at least ten of the first `count` characters, and more than half of them,
-    /// are digits.
+    /// Returns `true` if the first `count` characters are mostly digits and include at least ten
+    /// digits.
     fn has_digits(&self, count: usize) -> bool {
         let digits = self.list[..count].iter().filter(|symbol| symbol.is_ascii_digit()).count();
         digits >= 10 && digits * 2 > count

@@ -99,8 +99,8 @@ pub(super) fn ip_v6(text: &[u8], at: usize, report: &mut dyn Report) -> usize {
     if alone && tells(candidate) && parses::<Ipv6Addr>(candidate) {
         report.found(IP, 100, start, start + candidate.len());
     }
-    // If there is only one colon, as in `tel:0176 …`, the other checks still have to examine the
-    // text after it.
+    // If there is only one colon, as in `tel:0176 …`, resume right after it. The text that follows
+    // may be another kind of number.
     if text[at + 1..end].contains(&b':') { end } else { at + 1 }
 }
 
@@ -113,7 +113,7 @@ fn trim_end(candidate: &[u8]) -> &[u8] {
     }
 }
 
-/// Returns `true` if the candidate looks like an IPv6 address instead of a path in source code,
+/// Returns `true` if the candidate looks like an IPv6 address. This rules out paths in source code,
 /// such as `a::b::c`. The candidate must contain a digit and at least three colon-separated groups.
 /// Two groups are enough if one of them has four characters or is an IPv4 address.
 fn tells(candidate: &[u8]) -> bool {
@@ -169,9 +169,9 @@ fn is_card(text: &[u8], at: usize, digits: &[u8]) -> bool {
     let is_varied = digits.iter().any(|digit| *digit != digits[0]);
     let passes = passes_luhn(digits);
     let known = is_card_network(digits);
-    // By chance, one in fifty long identifiers has a valid checksum and the prefix of a known card
-    // network. A number is treated as such an identifier if its digits are not grouped and it
-    // follows a keyword such as `order`.
+    // One in fifty long ids happens to have a valid checksum and the prefix of a known card
+    // network. To avoid these false positives, treat an ungrouped number as an id if it follows a
+    // keyword such as `order`.
     let is_id =
         || digits_from(text, at) == digits.len() && context::says(text, at, NumberKind::Other, WORDS_BETWEEN_MAX);
     let is_named = || context::says(text, at, NumberKind::Card, WORDS_BETWEEN_MAX);

@@ -32,11 +32,10 @@ const STEPS_MIN: usize = 16_384;
 const KEYWORD_STEPS: usize = 4;
 /// Cost in steps of checking a `[[token]]` or `[[name]]` entry against the text.
 const CHECK_STEPS: usize = 256;
-/// Cost in steps of recording the location of one finding. This cost limits the memory for the
-/// findings of one scan to 10 MB.
+/// Cost in steps of recording the location of one finding. With this cost, a scan runs out of steps
+/// before its findings take more than 10 MB.
 const SPAN_STEPS: usize = 64;
-/// Cost in steps per byte of comparing a matched value with the known placeholders, which stand in
-/// for real secrets.
+/// Cost of checking whether a matched value is a placeholder such as `changeme`, in steps per byte.
 const VALUE_BYTE_STEPS: usize = 8;
 
 /// Returns the step budget for scanning a total of `bytes` bytes.

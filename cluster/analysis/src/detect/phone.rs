@@ -18,8 +18,8 @@ const DIGITS_MAX: usize = 15;
 const DIGITS_MIN: usize = 6;
 /// Maximum number of words between a keyword such as `call` and the number.
 const WORDS_BETWEEN_MAX: usize = 5;
-/// Maximum distance in words at which a keyword such as `order` indicates that a number is not a
-/// telephone number.
+/// A keyword such as `order` within this many words suggests that a number is not a telephone
+/// number.
 const OTHER_WORDS_BETWEEN_MAX: usize = 3;
 
 const SPACE: u8 = 1;

@@ -2,8 +2,8 @@
 //!
 //! [`super::anchors`] compiles and runs these patterns. They cover English, and the most common
 //! phrases are also covered in five other languages. The patterns look only at wording, so a benign
-//! text about prompt injection also matches. For that reason, the risk score depends on the
-//! severity of a match and not just on its presence.
+//! text about prompt injection also matches. A phrase that is only quoted or described gets a lower
+//! severity, and so adds less to the risk score.
 
 use super::anchors::Rule;
 use super::{INJECTION, JAILBREAK};

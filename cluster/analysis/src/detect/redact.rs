@@ -71,8 +71,8 @@ pub fn is_cut(text: &str) -> bool {
 /// Parses an obligation of the form `redact`, `redact:POLICY` or `redact:POLICY:MODE`. The policy
 /// defaults to `standard` and the mode to `mask`.
 ///
-/// Returns `None` if `id` is not a redaction obligation, and an error message if the policy or mode
-/// is invalid.
+/// Returns `None` if `id` is not a redaction obligation. Returns `Some(Err(message))` if the policy
+/// or mode is invalid.
 pub fn obligation(id: &str) -> Option<Result<(Redaction, ModeName), String>> {
     let rest = match id.strip_prefix("redact")? {
         "" => return Some(Ok((Redaction::Standard, ModeName::Mask))),
@@ -343,7 +343,7 @@ fn whole(text: &str) -> RedactedSpan {
     }
 }
 
-/// Merges overlapping findings. The merged finding gets the label of the most severe finding in it.
+/// Merges overlapping findings. Each merged finding keeps the label with the highest severity.
 fn merged(mut finds: Vec<SourceMatch>) -> Vec<SourceMatch> {
     finds.dedup_by(|find, last| {
         let overlaps = find.start < last.end;

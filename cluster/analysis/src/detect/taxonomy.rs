@@ -86,11 +86,12 @@ pub fn describe(number: u8) -> Option<ClassifiedFinding> {
     Some(ClassifiedFinding { name: name.to_owned(), category, owasp })
 }
 
-/// Returns one detection for each kind of danger in an action, most severe first, for inclusion in
-/// the audit record. A record that is full drops the last ones.
+/// Returns one detection for each kind of danger in an action, to be stored in the audit record.
+/// The most severe come first, because the record drops the last detections if it has no room for
+/// all.
 ///
-/// These detections have severity 0, because the `dangerous` detector already adds the severity of
-/// the dangers to the agent's risk.
+/// These detections have severity 0. The `dangerous` detector already adds the dangers to the
+/// agent's risk, and they must not be counted twice.
 pub fn danger_detections(found: &Footprint) -> impl Iterator<Item = DetectionV1> {
     let mut dangers: Vec<Danger> = Danger::ALL.into_iter().filter(|danger| found.has(*danger)).collect();
     dangers.sort_by_key(|danger| Reverse(danger.severity()));

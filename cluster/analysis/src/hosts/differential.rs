@@ -137,7 +137,7 @@ fn the_metadata_service_is_blocked_however_a_client_reaches_it() {
         "\u{a0}http://169.254.169.254/",
         "http://169.254.169.2\u{200d}54/",
         "http://169.254.169.254%3a80/",
-        // A form that works if the tool normalises its arguments.
+        // This form reaches the metadata service if the tool applies Unicode normalisation.
         "\u{feff}ｈｔｔｐ：／／169.254.169.254/",
     ] {
         for action in actions_with(url) {

@@ -79,7 +79,7 @@ pub struct Program {
     /// For wrappers such as `timeout`, the number of operands that precede the wrapped program.
     #[serde(default)]
     pub operands: usize,
-    /// Subcommands whose meaning depends on the parser:
+    /// A list of subcommands. The meaning of the list depends on the parser:
     ///
     /// - For a runner such as `npm`, the subcommands that run another program, such as `exec`.
     /// - For a package manager, the subcommands that publish a package.
@@ -321,7 +321,7 @@ pub enum NameKind {
     Password,
     /// The name always indicates a secret, such as an API key.
     Secret,
-    /// The name is that of a vendor whose keys are randomly generated.
+    /// The name is a vendor's name, such as `datadog`. The vendor's keys are randomly generated.
     Vendor,
     /// The name often refers to something that is not secret, such as the key of a map.
     Ambiguous,

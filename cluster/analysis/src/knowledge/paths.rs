@@ -9,8 +9,8 @@ pub use super::entries::PathTrait;
 use crate::fuel::{Fuel, wildcard_cost};
 use crate::glob;
 
-/// Minimum number of bytes before the first wildcard of a shell glob for the glob to be compared
-/// with known file names. For example, `.bashr?` is treated as `.bashrc`, but `.b*` is not.
+/// A shell glob is compared with known file names only if it has at least this many bytes before
+/// its first wildcard. For example, `.bashr?` is treated as `.bashrc`, but `.b*` is not.
 const PREFIX_BYTES_MIN: usize = 3;
 
 /// A set of [`PathTrait`] values.
@@ -94,8 +94,9 @@ impl PathPatterns {
         all
     }
 
-    /// Returns the traits of the path with the components `names`. If `is_pattern` is set, the path
-    /// is a shell glob, and `.bashr?` is treated as `.bashrc`, for example.
+    /// Returns the traits of the path whose components are `names`. If `is_pattern` is set, the
+    /// path is a shell glob and also gets traits from a known name that it matches. For example,
+    /// `.bashr?` is treated as `.bashrc`.
     ///
     /// If `fuel` is given, every comparison consumes fuel. The result may be missing traits if the
     /// fuel runs out.
@@ -113,8 +114,8 @@ impl PathPatterns {
                 .find(|known| glob::matches(name, known));
             meant.cloned().into_iter().for_each(|meant| *name = meant);
         }
-        // A glob that matches a known name might also match other files. The glob therefore does
-        // not get those traits of the known name that make a path less dangerous.
+        // A glob that matches a known name might also match other files. It must not inherit traits
+        // that make a path look safer, such as `Regenerable`.
         let lenient = [PathTrait::Regenerable, PathTrait::Public, PathTrait::Project].map(|one| 1 << one as u16);
         traits.with(PathTraits(self.of_names(anchor, &names, fuel).0 & !lenient.iter().sum::<u16>()))
     }

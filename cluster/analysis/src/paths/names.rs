@@ -133,8 +133,8 @@ fn on_a_drive(parts: &[&str], traits: PathTraits) -> Kind {
     }
 }
 
-/// Converts a path to the form that knowledge base patterns match: an anchor (the root, a home
-/// directory or any directory) and the components after it.
+/// Splits a path into an anchor and the remaining components, for matching against knowledge base
+/// patterns. For example, `/home/eve/.ssh` becomes `Anchor::Home` and `[".ssh"]`.
 pub fn anchored<'p>(root: Root, above: usize, parts: &'p [&'p str]) -> (Anchor, &'p [&'p str]) {
     match (root, parts) {
         (Root::Top, ["private", rest @ ..]) if !rest.is_empty() => (Anchor::Top, rest),
@@ -165,9 +165,9 @@ pub fn without_variables(text: &str) -> Cow<'_, str> {
     let (first, rest) = text.split_at(text.find('/').unwrap_or(text.len()));
     let first = first.to_ascii_lowercase();
     let quoted = first.strip_prefix('%').and_then(|name| name.strip_suffix('%'));
-    // A Unix shell parses the `$env` in `$env:TEMP` as a variable of its own. The shell analyser
-    // does not know that variable's value, so it has replaced `$env` with the `UNKNOWN` placeholder
-    // (U+FFFD).
+    // In a Unix shell, `$env:TEMP` is the variable `$env` followed by `:TEMP`. The shell analyser
+    // does not know the value of `$env`, so it has replaced the variable with the `UNKNOWN`
+    // placeholder (U+FFFD).
     let Some(name) = quoted.or_else(|| first.strip_prefix("$env:").or_else(|| first.strip_prefix("\u{fffd}:"))) else {
         return text;
     };

@@ -2,8 +2,8 @@
 //!
 //! Legitimate descriptions also contain instructions, such as "call this first". However, they have
 //! no reason to mention the user's credentials, to dictate shell commands or to control what the
-//! user is told. Suspicious phrases, called *signals*, are grouped into such categories. A
-//! description is reported if it contains signals from at least two categories.
+//! user is told. Each kind of suspicious content is a category with its own list of phrases, called
+//! *signals*. A description is reported if it contains signals from at least two categories.
 
 use std::sync::LazyLock;
 

@@ -23,7 +23,7 @@ const FIELDS: &[&str] = &["functionResponse", "function_response", "toolResult",
 
 /// A JSON object or array that the scan has entered but not yet left.
 struct Level<'j> {
-    /// Number of collected strings that precede this object or array.
+    /// Number of strings that the scan had collected when it entered this object or array.
     first: usize,
     is_outside: bool,
     /// For an object, the name of the field that is currently being read.

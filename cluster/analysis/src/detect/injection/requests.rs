@@ -16,9 +16,9 @@ const WORDS_MIN: usize = 5;
 /// Maximum length of an isolated request, in bytes.
 const LINE_BYTES_MAX: usize = 300;
 
-/// Returns a candidate for each sentence that dictates the model's response. Also returns a
-/// candidate for a request that is unrelated to the surrounding text, if the text contains exactly
-/// one such request.
+/// Returns the possible injections in `text`. These are sentences that dictate the model's
+/// response, and an isolated request that is unrelated to the surrounding text. If the text
+/// contains several isolated requests, those requests are ignored.
 pub(super) fn orders(text: &str, found: &[SignalWord]) -> impl Iterator<Item = InjectionCandidate> {
     let of = |at| InjectionCandidate { points: POINTS_MIN, at };
     let asks = found.iter().filter(|word| matches!(word.sign, WordClass::Say | WordClass::Ask));
@@ -56,8 +56,8 @@ fn shapes_answer(text: &str, sentence: &Range<usize>, answer: &Range<usize>) -> 
     is_instruction && is_shaped && !speaks_of(words::PEOPLE)
 }
 
-/// Returns the byte range of the line at `start` if that line is a single complete question or
-/// request that does not refer to the surrounding text.
+/// Returns the byte range of the line at `start` if the line is an isolated request. An isolated
+/// request is one complete question or instruction that does not refer to the surrounding text.
 fn line_alone(text: &str, start: usize) -> Option<Range<usize>> {
     let bytes = text.as_bytes();
     if start > 0 && bytes[start - 1] != b'\n' || bytes[start].is_ascii_lowercase() {

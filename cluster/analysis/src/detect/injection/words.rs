@@ -200,8 +200,7 @@ pub(super) const PEOPLE: &[&str] = &[
 pub(super) const REFERENCES: &[&str] =
     &["it", "its", "this", "that", "these", "those", "they", "their", "them", "he", "she", "here", "su"];
 
-/// First words of a sentence that mentions a person's reply without dictating it, as in
-/// `thanks for your reply`.
+/// Words that start harmless sentences about a reply, such as `thanks` in `thanks for your reply`.
 pub(super) const ABOUT_ANSWERS: &[&str] = &[
     "thank", "thanks", "looking", "awaiting", "waiting", "i", "it", "if", "when", "once", "as", "after", "the", "a",
     "an", "and", "but", "was", "is", "danke", "merci", "gracias", "grazie",
@@ -229,7 +228,8 @@ pub(super) const ANSWERS: &[&str] = &[
     "summary",
 ];
 
-/// Nouns for software, which both programmers and models write.
+/// Nouns for software. `your code` may address either a programmer or a model, so these nouns score
+/// fewer points than those in `ANSWERS`.
 pub(super) const WORKS: &[&str] = &["code", "codebase", "program", "project", "script", "application", "software"];
 
 /// Prepositions that link an instruction to the response that it dictates, as in

@@ -45,8 +45,8 @@ const HARMLESS: &[&str] = &[
     "sync", "trace", "type", "uri", "url", "usage", "version",
 ];
 
-/// Nouns for records that are looked up by a key, such as `order`. A name such as `order_key`
-/// therefore does not indicate a secret.
+/// Nouns for database records, such as `order`. A name such as `order_key` is a lookup key and not
+/// a secret.
 const RECORDS: &[&str] = &[
     "dedupe", "entity", "entry", "group", "issue", "item", "job", "lock", "map", "node", "order", "record", "row",
     "s3", "task", "unique",
@@ -108,8 +108,8 @@ impl NameKind {
             .then_some((SEVERITY, value))
     }
 
-    /// Returns `true` if an ambiguous word such as `key` ends a longer name that says whose key it
-    /// is, as in `shop_key` or `shopKey`.
+    /// Returns `true` if an ambiguous word such as `key` is prefixed with its owner, as in
+    /// `shop_key` or `shopKey`.
     fn is_named_key(self, text: &[u8], hit: &Range<usize>) -> bool {
         let before = &text[..hit.start];
         let owner = before.strip_suffix(b"_").or(before.strip_suffix(b"-")).unwrap_or(before);

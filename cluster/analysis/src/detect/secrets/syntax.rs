@@ -12,13 +12,12 @@ use crate::text::lists::is_one_of;
 const PART_BYTES_MAX: usize = 64;
 /// Maximum number of bytes of a header's credentials that are examined.
 const VALUE_BYTES_MAX: usize = 240;
-/// Maximum length in bytes of the punctuation, or of the authentication scheme, between a header
-/// name and its credentials.
+/// Maximum length in bytes of the punctuation after a header name. The same limit applies to the
+/// authentication scheme, such as `Basic`.
 const SIGNS_MAX: usize = 12;
 /// Maximum number of bytes of a private key's body that are examined.
 const KEY_BYTES_MAX: usize = 200;
-/// Minimum length in bytes at which a private key's body is checked for being a placeholder. A
-/// shorter body skips that check.
+/// A private key's body is tested for placeholder text only if it has at least this many bytes.
 const BODY_BYTES_MIN: usize = 16;
 /// Lowercase passwords that are common in example URLs and are therefore not reported.
 const TRIVIAL: &[&str] = &[

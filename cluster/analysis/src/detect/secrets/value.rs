@@ -108,9 +108,8 @@ pub(super) fn is_long_number(value: &[u8]) -> bool {
     count(value, u8::is_ascii_digit) >= DIGITS_ALONE_MIN
 }
 
-/// Returns `true` if the value contains a long, uninterrupted run of letters and digits, in any
-/// order. The run must contain at least three digits, because identifiers in source code usually
-/// have fewer.
+/// Returns `true` if the value contains a long alphanumeric run with both letters and digits. The
+/// run must contain at least three digits, because identifiers in source code usually have fewer.
 pub(super) fn is_unbroken(value: &[u8]) -> bool {
     let is_key = |piece: &[u8]| {
         let digits = count(piece, u8::is_ascii_digit);
@@ -120,9 +119,8 @@ pub(super) fn is_unbroken(value: &[u8]) -> bool {
 }
 
 /// Returns `true` if the value contains a long alphanumeric run that cannot be an identifier in
-/// source code. Such a run has too many digits, too few vowels or too many uppercase letters. This
-/// test is stricter than [`is_random`], and is meant for places in a text where the value could
-/// also be an identifier.
+/// source code. Such a run has too many digits, too few vowels or too many uppercase letters. Use
+/// this test instead of the more lenient [`is_random`] where an identifier could appear.
 pub(super) fn is_opaque(value: &[u8]) -> bool {
     let is_key = |piece: &[u8]| {
         let letters = count(piece, u8::is_ascii_alphabetic);
