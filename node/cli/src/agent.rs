@@ -42,9 +42,9 @@ pub enum AgentCommand {
     Show(AgentArgs),
     /// Block or restrict all actions of an agent until it is released.
     #[command(after_help = "This is the kill switch for one agent. Once the whole cluster has confirmed the \
-        quarantine, no node allows any further action that the agent submits.\n\n\
-        If the agent has never submitted an action, its name may be mistyped, so the command does nothing and exits \
-        with 5. Use --allow-unmatched to quarantine the agent anyway. Exits with 4 if part of the cluster has not yet \
+        quarantine, every node blocks or restricts the agent's new actions, depending on --effect.\n\n\
+        To catch mistyped names, the command does nothing and exits with 5 if the agent has never submitted an action. \
+        Use --allow-unmatched to quarantine the agent anyway. Exits with 4 if part of the cluster has not yet \
         confirmed that it enforces the quarantine.\n\n\
         Examples:\n  nethical agent quarantine airline bot-7 --reason 'sends cards abroad'\n  \
         nethical agent quarantine airline bot-7 --effect restrict --ttl 1h\n  \
@@ -56,9 +56,9 @@ pub enum AgentCommand {
         hold: HoldArgs,
     },
     /// Release an agent from quarantine, or reinstate a terminated agent.
-    #[command(after_help = "If the quarantine requires several approvers to end it, each approver runs this command \
-        once. The output shows how many approvals are still needed. An agent that was stopped by the verdict \
-        `terminate` needs two approvers to be reinstated.\n\n\
+    #[command(after_help = "If the release requires several approvers, each approver runs this command once. The \
+        output shows how many approvals are still needed. After a `terminate` verdict, reinstating the agent requires \
+        two approvers.\n\n\
         Exits with 3 if more approvals are needed, and with 5 if the agent is not quarantined.\n\n\
         Examples:\n  nethical agent release airline bot-7\n  nethical agent release airline bot-7 --approver ann")]
     Release {
@@ -85,7 +85,8 @@ pub struct AgentArgs {
 #[derive(Debug, Args)]
 pub struct HoldArgs {
     /// Why you are stopping the agents. If you stop a single agent, the reason is stored encrypted
-    /// in the audit trail. Otherwise it remains readable until the hold (kill switch) ends.
+    /// in the audit trail. Otherwise it is stored unencrypted until the hold (kill switch) ends, so
+    /// do not include personal data.
     #[arg(long, default_value = "")]
     pub reason: String,
     /// Name of the person who is stopping the agents. Like --reason, the name is stored encrypted
@@ -100,8 +101,8 @@ pub struct HoldArgs {
     /// it stays until someone lifts it.
     #[arg(long = "ttl", default_value = "0", value_name = "TIME", value_parser = when::seconds)]
     pub ttl_s: u64,
-    /// Whether the hold (kill switch) blocks the agents' actions, or restricts them (allows them
-    /// with conditions).
+    /// What happens to the agents' actions: `block` denies them, and `restrict` allows them with
+    /// conditions.
     #[arg(long, default_value = "block", value_parser = one_of(HoldEffect::ALL, HoldEffect::as_str))]
     pub effect: HoldEffect,
     /// Number of different people who must approve before the hold (kill switch) can be lifted.

@@ -37,8 +37,8 @@ pub enum ApprovalCommand {
     #[command(after_help = "By default, the agent may run exactly this action once before the approval expires. To \
         do so, it must submit the same action again with the approval id.\n\n\
         With --variable-arg or --for-session, the approval also covers similar actions, which the agent can submit \
-        without the approval id. The approval stops applying if the policy changes, or if different policy rules \
-        require approval for the action.\n\n\
+        without the approval id. A similar action is covered only if it needs approval because of the same policy \
+        rules as the approved action. If the policy changes, similar actions are no longer covered.\n\n\
         Once a request is approved or denied, the answer cannot be changed. Repeating the command shows the recorded \
         answer.\n\n\
         Examples:\n  nethical approval approve 3.1.42 --approver ann --reason 'agreed with the customer'\n  \
@@ -51,8 +51,8 @@ pub enum ApprovalCommand {
         #[arg(long, value_name = "N", default_value_t = 1,
             value_parser = clap::value_parser!(u32).range(1..=i64::from(APPROVAL_USES_MAX)))]
         uses: u32,
-        /// Time from now until the approval expires, such as 1h. If omitted, it expires at the time
-        /// that was set when approval was requested.
+        /// Time from now until the approval expires, such as 1h. If omitted, the approval request's
+        /// original expiry time applies.
         #[arg(long, value_parser = when::seconds_within(1, APPROVAL_TTL_S_MAX))]
         ttl: Option<u64>,
         /// Also allow the agent's other calls to the approved tool in the same session, with any

@@ -74,32 +74,36 @@ pub enum AuditCommand {
     /// Run a witness, a server that independently cosigns an audit log.
     #[command(
         after_help = "A checkpoint is a signed statement of an audit log's size and root hash. The witness adds its \
-        own signature to each checkpoint, unless the checkpoint contradicts an earlier one. The witness's data \
-        directory records the checkpoints that it has signed, so never replace the directory with an older copy.\n\n\
+        own signature to each checkpoint, unless the checkpoint contradicts an earlier one. Never replace the \
+        witness's data directory with an older copy. The witness would lose track of checkpoints that it has signed, \
+        and could then sign one that contradicts them.\n\n\
         Examples:\n  nethical audit witness --data w --print-key\n  \
         nethical audit witness --data w --listen 127.0.0.1:8700 --log \"$(nethical audit key vkey --cluster)\""
     )]
     Witness(witness::WitnessArgs),
     /// Permanently erase the audit records of an agent or a person.
-    #[command(after_help = "The records are unreadable as soon as the cluster acknowledges the erasure. Every node \
-        then destroys the keys that could decrypt copies of the records in old Raft logs and snapshots. If a node is \
-        down, the output lists it, and the node destroys its copies of those keys when it comes back.\n\n\
+    #[command(
+        after_help = "The records are unreadable as soon as the cluster acknowledges the erasure. Old Raft logs \
+        and snapshots may still contain encrypted copies of the records, so every node then destroys the keys that \
+        decrypt those copies. A node that is down destroys its keys when it comes back. The output lists the nodes \
+        that are down.\n\n\
         Erasure does not invalidate the audit log or any proof from `nethical audit prove`. If the agent acts again, \
         it gets a new encryption key, and its new records are retained.\n\n\
         Examples:\n  nethical audit erase --tenant bank --agent assistant-7 --reason 'ticket 4711'\n  \
-        nethical audit erase --tenant bank --person maria@example.org --reason 'GDPR Art. 17' --wait 0")]
+        nethical audit erase --tenant bank --person maria@example.org --reason 'GDPR Art. 17' --wait 0"
+    )]
     Erase(erase::EraseArgs),
     /// Show the progress of erasures started by `nethical audit erase`.
     #[command(after_help = "Examples:\n  nethical audit erasures\n  nethical audit erasures 17 -o json")]
     Erasures(erase::ErasuresArgs),
-    /// Manage legal holds, which keep records from expiry and erasure.
+    /// Manage legal holds, which prevent expiry and erasure of records.
     #[command(subcommand)]
     LegalHold(legal::LegalHoldCommand),
     /// Search the audit records of the whole cluster.
     #[command(after_help = "Lists the newest records first, one page at a time. Each page ends with a cursor that \
         marks its position. Pass it to --cursor to get the next page; no record is skipped or repeated.\n\n\
-        Exits with 10 if a partition did not respond. The error names the partition, and its records are missing from \
-        the results.\n\n\
+        Exits with 10 if a partition did not respond. That partition's records are then missing from the results, and \
+        the error names the partition.\n\n\
         Examples:\n  nethical audit query --tenant airline --agent gpt-4o-airline-00 --limit 20\n  \
         nethical audit query --verdict block --since 7d -o json\n  \
         nethical audit query --tenant airline --tool refund --risk-min 700 --all")]

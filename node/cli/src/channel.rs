@@ -79,8 +79,8 @@ pub struct PutArgs {
     /// Send notifications only for these types of event, separated by commas.
     #[arg(long, value_name = "EVENT", value_delimiter = ',', value_parser = one_of(EventType::ALL, EventType::as_str))]
     events: Vec<EventType>,
-    /// Send notifications about approval requests only if they are for one of these groups of
-    /// approvers. A policy rule names its groups in its `@approvers` annotation.
+    /// Limit approval notifications to the requests for these approver groups. A policy rule names
+    /// its groups in its `@approvers` annotation.
     #[arg(long = "group", value_name = "GROUP", value_delimiter = ',')]
     approvers: Vec<String>,
     /// Include the arguments of the agent's action in each notification, with sensitive values

@@ -44,8 +44,8 @@ pub enum ConfirmCommand {
     /// Confirm that the nodes' clocks are correct after a large time jump.
     #[command(
         after_help = "Use this when the nodes' clocks are far ahead of the last time that the cluster recorded. Check \
-        the clocks first, because the cluster's time never goes backwards. If you confirm a wrong time in the future \
-        and correct the clocks later, the cluster has to wait until the clocks reach that time.\n\n\
+        the clocks first, because the cluster's time never goes backwards. For example, if you confirm clocks that are \
+        a week ahead and then correct them, the cluster has to wait a week for the clocks to catch up.\n\n\
         Example:\n  nethical cluster confirm clock"
     )]
     Clock(EndpointArgs),

@@ -18,12 +18,12 @@ use crate::when::time;
 pub enum HoldCommand {
     /// Place a hold (kill switch) to stop all matching agent actions.
     #[command(after_help = "The flags select the hold's scope: the actions that it stops. Once the whole cluster has \
-        confirmed the hold, no node allows any newly submitted action in that scope. A hold on a region applies to \
-        actions that specify that region. It also applies to actions that specify no region, if the node that decides \
-        them (the leader of the agent's partition) is in that region.\n\n\
-        If no matching action was ever submitted, a name may be mistyped, so the command does nothing and exits with \
-        5. Use --allow-unmatched to place the hold anyway. Exits with 4 if part of the cluster has not yet confirmed \
-        that it enforces the hold.\n\n\
+        confirmed the hold, every node blocks or restricts new actions in that scope, depending on --effect. A hold on \
+        a region applies to actions that specify that region. If an action specifies no region, the region of the node \
+        that decides the action is used. That node is the leader of the agent's partition.\n\n\
+        To catch mistyped names, the command does nothing and exits with 5 if no matching action was ever submitted. \
+        Use --allow-unmatched to place the hold anyway. Exits with 4 if part of the cluster has not yet confirmed that \
+        it enforces the hold.\n\n\
         Examples:\n  nethical hold place --tenant bank --session task-17 --reason 'runs wild'\n  \
         nethical hold place --region eu-west-1 --ttl 10m\n  nethical hold place --tenant bank --tool transfer --effect restrict\n  \
         nethical hold place --all --approvers 2 --approver-names ann,ben,cy --reason 'kill switch'")]
@@ -69,7 +69,7 @@ pub struct ScopeArgs {
     /// Select only the tenant's agents in this cohort (a label for a group of agents).
     #[arg(long, requires = "tenant", group = "part")]
     cohort: Option<String>,
-    /// Select only the tenant's calls to this tool, or its other actions with this name.
+    /// Select only the tenant's actions with this name, such as the calls to one tool.
     #[arg(long, requires = "tenant", group = "part")]
     tool: Option<String>,
     /// Select only the tenant's actions with this session id.

@@ -44,11 +44,12 @@ pub enum LimitCommand {
     List(TenantArgs),
     /// Show how much of a tenant's limits is used, highest usage first.
     #[command(
-        after_help = "If you specify an agent, the command shows only the usage that counts against that agent. If a \
-        limit counts separately per cohort, session, tool or region, the agent's last action determines which of them \
-        is shown.\n\n\
-        Exits with 10 if a partition (a shard of the cluster) did not respond. If a limit is divided among \
-        partitions, that partition's share is then shown as neither used nor remaining.\n\n\
+        after_help = "If you specify an agent, the command shows only the usage that counts against that agent. For a \
+        limit that counts each session separately, it shows the session of the agent's last action. The same applies \
+        to cohorts, tools and regions.\n\n\
+        Exits with 10 if a partition (a shard of the cluster) did not respond. A limit can be divided among several \
+        partitions. The usage of an unresponsive partition is unknown, so its share counts as neither used nor \
+        remaining.\n\n\
         Examples:\n  nethical limit usage airline\n  nethical limit usage airline --id per-agent --limit 100\n  \
         nethical limit usage airline gpt-4o-airline-00"
     )]
@@ -104,8 +105,9 @@ pub struct SetArgs {
     /// of --rate.
     #[arg(long, value_name = "N", conflicts_with_all = ["plan", "budget", "rolling", "lifetime", "concurrency"])]
     burst: Option<String>,
-    /// Time window that --budget or --rolling refers to, such as 3600 (seconds), 1h or 7d; 1d is a
-    /// UTC day. A budget also accepts day, week or month, which are calendar periods in --timezone.
+    /// Time window that --budget or --rolling refers to, such as 3600 (seconds), 1h or 7d. A budget
+    /// with the window 1d resets at midnight UTC. A budget also accepts `day`, `week` or `month`,
+    /// which are calendar periods in --timezone.
     #[arg(long, value_name = "TIME", default_value = "1d", value_parser = WindowArg::parse)]
     window: WindowArg,
     /// Time zone in which a budget's calendar day, week or month begins, such as Asia/Tokyo.
@@ -129,8 +131,8 @@ pub struct SetArgs {
     /// reports the excess.
     #[arg(long, default_value = "debt", value_parser = one_of(Overrun::ALL, Overrun::as_str))]
     overrun: Overrun,
-    /// Amount of the limit that only critical actions may use (those submitted with
-    /// `options.priority` set to critical).
+    /// Amount of the limit to set aside for critical actions. An action is critical if its
+    /// `options.priority` is `critical`.
     #[arg(long, value_name = "N", default_value = "0")]
     reserve: String,
     /// Apply the limit only to this agent.

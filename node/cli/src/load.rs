@@ -83,8 +83,9 @@ pub struct LoadArgs {
     #[command(flatten)]
     target: TargetArgs,
     /// Send all requests to the first endpoint that responds. A failed endpoint is retried after 1
-    /// to 30 seconds. Without this flag, requests go to all endpoints round-robin until the command
-    /// learns which node decides for each agent, and then directly to that node.
+    /// to 30 seconds. Without this flag, requests first go to all endpoints round-robin. Once the
+    /// command has learned which node decides an agent's actions, it sends that agent's requests
+    /// directly to that node.
     #[arg(long)]
     in_order: bool,
     /// Maximum number of in-flight requests. Further requests are queued, and their time in the

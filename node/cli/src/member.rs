@@ -46,7 +46,7 @@ pub enum MemberCommand {
     #[command(after_help = "Exits with 10 if a node in the state `active` is unreachable.\n\n\
         Examples:\n  nethical node list\n  nethical node list --endpoint http://127.0.0.1:8002 -o json")]
     List(EndpointArgs),
-    /// Hand a node's work to other nodes so that it can be stopped safely.
+    /// Prepare a node to be stopped, by moving its work to other nodes.
     #[command(after_help = "Other nodes become the leaders of the node's partitions (shards). The node keeps its \
         data. Exits with 3 if stopping the node would leave a partition unable to make decisions.\n\n\
         Examples:\n  nethical node drain 2 --dry-run\n  nethical node drain 2 --wait")]
@@ -55,15 +55,18 @@ pub enum MemberCommand {
     #[command(after_help = "Example:\n  nethical node undrain 2")]
     Undrain(MemberArgs),
     /// Move a node's data to other nodes and remove the node permanently.
-    #[command(after_help = "The node deletes its data and cryptographic keys, and its process exits with code 3. Its \
-        id is never reused. If the node was invited but has not joined, its invitation is cancelled immediately.\n\n\
+    #[command(
+        after_help = "The removed node deletes its data and cryptographic keys, and its process exits with code \
+        3. The node's id is never reused. If the node was invited but has not joined, its invitation is cancelled \
+        immediately.\n\n\
         Exits with 3 if the remaining nodes cannot host all replicas of the cluster's data.\n\n\
-        Examples:\n  nethical node leave 4 --dry-run\n  nethical node leave 4 --wait")]
+        Examples:\n  nethical node leave 4 --dry-run\n  nethical node leave 4 --wait"
+    )]
     Leave(OrderArgs),
     /// Decommission a node and move its data to a node that you choose.
     #[command(
-        after_help = "The replacement node must already have joined (see `nethical node invite`). It receives a \
-        replica of each of the old node's partitions (shards), unless it already has one. If the old node is dead, it \
+        after_help = "The replacement node must already have joined (see `nethical node invite`). For each partition \
+        (shard) on the old node, the replacement gets a replica unless it already has one. If the old node is dead, it \
         remains in the state `leaving` until you run `nethical node forget`.\n\n\
         Exits with 3 if a partition's replicas would end up in fewer regions than before, or if the nodes cannot host \
         all replicas.\n\n\
@@ -78,8 +81,8 @@ pub enum MemberCommand {
     },
     /// Remove a dead node whose disk has been destroyed.
     #[command(after_help = "The cluster rebuilds the node's replicas on other nodes and never accepts the node \
-        again. Destroy the node's disk first, because the cluster cannot confirm that its data and keys were \
-        deleted.\n\n\
+        again. Destroy the node's disk first, because the cluster cannot confirm that a dead node has deleted its data \
+        and keys.\n\n\
         Exits with 3 if the node is reachable, or if the remaining nodes cannot host all replicas of the cluster's \
         data.\n\n\
         Example:\n  nethical node forget 2 --wait")]

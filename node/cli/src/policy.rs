@@ -45,9 +45,10 @@ pub enum PolicyCommand {
     )]
     Put(bundles::PutArgs),
     /// Enforce an uploaded policy bundle for all agents, or for some.
-    #[command(after_help = "With --canary N, the policy bundle is a canary: it applies only to N percent of agents, \
-        and always to the same ones. If you raise the percentage, the agents that already use the canary keep using \
-        it. Use `nethical policy show` to compare the verdicts of the canary and the active bundle.\n\n\
+    #[command(after_help = "With --canary N, the policy bundle is a canary: it applies only to N percent of the \
+        agents. The same agents are always selected. If you raise the percentage, the agents that already use the \
+        canary keep using it. Use `nethical policy show` to compare the verdicts of the canary and the active \
+        bundle.\n\n\
         To apply the canary to all agents, activate the bundle again without --canary. To cancel the canary, run \
         `nethical policy rollback`.\n\n\
         Examples:\n  nethical policy activate 3fa9c1d2 --canary 10\n  nethical policy activate 3fa9c1d2")]

@@ -12,9 +12,10 @@ use crate::when::{self, TimeArg};
 
 /// See `nethical cluster revert --help`.
 #[derive(Debug, Args)]
-#[command(after_help = "Restores the configuration from up to 30 days ago by making new changes that undo the later \
-    ones. It does not revert credentials, holds (kill switches), erasures of audit records, cluster membership, model \
-    prices, notification channels or blocked networks.\n\n\
+#[command(after_help = "Restores the configuration as it was at the time given by --to, at most 30 days ago. The \
+    command undoes each change since then by making a new change. It does not revert credentials, holds (kill \
+    switches), erasures of audit records, cluster membership, model prices, notification channels or blocked \
+    networks.\n\n\
     Exits with 1 if a setting could not be reverted, and with 4 if part of the cluster has not yet confirmed a \
     change.\n\n\
     Examples:\n  nethical cluster revert --to 2h --dry-run\n  \

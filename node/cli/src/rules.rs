@@ -29,17 +29,17 @@ pub struct PutRulesArgs {
     /// Apply the quarantine rules to the agents of all tenants.
     #[arg(long)]
     all: bool,
-    /// Quarantine an agent if the risk score is in the highest range (`elevated`) for this many of
-    /// its evaluated actions in a row.
+    /// Quarantine an agent after this many consecutive evaluated actions with a risk score in the
+    /// highest tier, `elevated`.
     #[arg(long, value_name = "ACTIONS")]
     elevated: Vec<u16>,
-    /// Quarantine an agent after COUNT violations of at least SEVERITY (250 to 1000) within TIME,
-    /// such as 5:500:60s. A violation is a block by a policy, or a problem that a detector finds,
-    /// such as a prompt injection.
+    /// Quarantine an agent after repeated violations. For example, 5:500:60s means 5 violations
+    /// within 60 seconds, each with a severity of 500 or more. SEVERITY is 250 to 1000. A violation
+    /// is an action that a policy blocks, or a detector finding such as a prompt injection.
     #[arg(long, value_name = "COUNT:SEVERITY:TIME", value_parser = violations)]
     violations: Vec<QuarantineWhen>,
-    /// Quarantine an agent when DETECTOR finds a problem of at least SEVERITY (1 to 1000) in one of
-    /// its actions, such as exfiltration:500.
+    /// Quarantine an agent after a single detector finding. For example, exfiltration:500 means an
+    /// `exfiltration` finding with a severity of 500 or more. SEVERITY is 1 to 1000.
     #[arg(long, value_name = "DETECTOR:SEVERITY", value_parser = finding)]
     finding: Vec<QuarantineWhen>,
     /// Whether to block or restrict the actions of a quarantined agent.

@@ -24,10 +24,10 @@ pub mod sla;
 #[derive(Debug, Args)]
 #[command(
     args_conflicts_with_subcommands = true,
-    after_help = "The period from --since to --until is rounded outwards to whole hours. The BLOCKED column counts \
-    the verdicts block and terminate.\n\n\
-    Exits with 10 if the counts are incomplete because the records of a partition (a shard of the cluster) are \
-    missing, and with 3 if a query with --epsilon is denied.\n\n\
+    after_help = "--since is rounded down to a whole hour, and --until is rounded up. The BLOCKED column counts both \
+    `block` and `terminate` verdicts.\n\n\
+    Exits with 10 if the counts lack the records of a partition (a shard of the cluster). Exits with 3 if a query with \
+    --epsilon is denied.\n\n\
     Examples:\n  nethical stats --tenant shop --since 7d --by agent --sort blocked\n  \
     nethical stats --tenant shop --agent clerk --by rule --verdict block\n  \
     nethical stats --since 2026-11-01 --until 2026-12-01 --by tenant,model --sort spend\n  \

@@ -33,8 +33,8 @@ const LINES_MAX: usize = 2_000_000;
     \"agent_id\": \"a-1\", \"session\": \"s\", \"kind\": \"tool_call\", \"name\": \"find_order\", \"args\": {}}. The \
     fields context, cost, cohort, region, resource_type, resource_id, approval, critical and receipt are optional. A \
     request_id is generated for lines that have none.\n\n\
-    Exits with 1 if the request for any line failed, and with 4 if it is unknown whether the cluster decided a line's \
-    action. A denied action does not count as a failure.\n\n\
+    Exits with 1 if any request failed. Exits with 4 if a request has an unknown outcome: the cluster may or may not \
+    have made a decision. A denied action does not count as a failure.\n\n\
     Examples:\n  nethical submit actions.jsonl\n  \
     nethical submit actions.jsonl --endpoint http://127.0.0.1:8001 --endpoint http://127.0.0.1:8002 --batch 50\n  \
     nethical submit actions.jsonl --protocol quic --ca nethical-data/ca/ca.pem -o json\n  \
@@ -54,8 +54,8 @@ pub struct SubmitArgs {
     #[arg(long, value_name = "ID")]
     approval: Option<String>,
     /// Create every tenant in the file that does not exist yet. Without this flag, missing tenants
-    /// are created only if the cluster has no admin token and their names do not look like typos of
-    /// existing tenants.
+    /// are created only on a cluster that has no admin token. Even there, a tenant is not created
+    /// if its name looks like a typo of an existing name.
     #[arg(long)]
     create_tenants: bool,
 }

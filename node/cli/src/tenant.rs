@@ -22,19 +22,21 @@ use crate::{one_of, when};
 #[derive(Debug, Subcommand)]
 pub enum TenantCommand {
     /// Create a tenant or change its settings.
-    #[command(after_help = "Settings that you omit are unchanged.\n\n\
+    #[command(after_help = "Settings that you omit are unchanged, except that --placement defaults to spread. If you \
+            created the tenant with `--placement single`, repeat that option every time.\n\n\
             --placement single puts all agents of the tenant in one partition (a shard of the cluster). Rate limits \
             and budgets are then counted exactly, but the tenant gets only one partition's throughput. --placement \
-            spread distributes the agents over several partitions, and divides each limit that they have in common \
-            among those partitions (see docs/concepts/shared-limits.md).\n\n\
+            spread distributes the agents over several partitions. A limit that the agents share is then divided among \
+            those partitions (see docs/concepts/shared-limits.md).\n\n\
             --home and --agent-home control data residency: where an agent's actions are decided and where its \
             records are stored (see docs/concepts/regions.md).\n\n\
             --storage-redaction removes personal data from actions before they are stored in the audit trail. \
             Existing records are not changed.\n\n\
             --detectors-off makes policies and risk scores ignore what the listed detectors find, such as phone \
             numbers. Personal data that those detectors find is still redacted.\n\n\
-            --model-blending enforce lets a risk score from the caller's own machine learning model adjust Nethical's \
-            score when that is inconclusive (400 to 600). With shadow, the adjusted score appears only in reports.\n\n\
+            Callers can send a risk score from their own machine learning model. With `--model-blending enforce`, \
+            the model's score is blended into Nethical's score if Nethical's score is inconclusive (400 to 600). With \
+            `--model-blending shadow`, the blended score appears only in reports.\n\n\
             Examples:\n  nethical tenant put airline\n  nethical tenant put bank --placement single\n  \
             nethical tenant put shop --home eu-west-1 --agent-home 'us-*=us-east-1'\n  \
             nethical tenant put bank --placement single --storage-redaction standard\n  \
@@ -98,8 +100,8 @@ pub struct PutArgs {
     /// --endpoint. Cannot be changed later.
     #[arg(long, value_name = "HOME")]
     home: Option<String>,
-    /// Decide and store the actions of agents whose names match PATTERN in HOME instead of in
-    /// --home; `*` matches any text. May be repeated; the first match applies.
+    /// Assign agents to HOME if their names match PATTERN, in which `*` matches any text. Overrides
+    /// --home for those agents. May be repeated; the first match applies.
     #[arg(long = "agent-home", value_name = "PATTERN=HOME", value_parser = agent_home)]
     agent_homes: Option<Vec<AgentHome>>,
     /// How much personal data (PII) to remove from actions before they are stored in the audit
@@ -110,8 +112,8 @@ pub struct PutArgs {
     /// enable all detectors.
     #[arg(long, value_name = "NAMES")]
     detectors_off: Option<String>,
-    /// SLO targets: the percentage of requests that must receive a decision, followed by the p95
-    /// and p99 latency in milliseconds, such as 99.95,150,400.
+    /// SLO targets. For example, 99.95,150,400 means that 99.95 % of requests must receive a
+    /// decision, with a p95 latency target of 150 ms and a p99 latency target of 400 ms.
     #[arg(long, value_parser = crate::stats::sla::targets, value_name = "PERCENT,P95,P99")]
     sla: Option<SlaTargets>,
     /// How to use the risk scores that callers send from their own machine learning models. This
@@ -123,10 +125,11 @@ pub struct PutArgs {
     /// `nethical limit set --unit epsilon_micros`, where 1000000 means ε = 1.
     #[arg(long, value_parser = one_of(PrivacyMode::ALL, PrivacyMode::as_str), value_name = "MODE")]
     privacy_mode: Option<PrivacyMode>,
-    /// How long to retain the content of audit records, such as routine=30d. CLASS is routine
-    /// (actions by agents of low or normal risk, allowed without conditions and within all limits),
-    /// notable (all other actions) or administrative (kill switches and approvals). AGE is 1h to
-    /// 100y, or forever.
+    /// How long to retain the content of audit records, such as routine=30d. CLASS is `routine`,
+    /// `notable` or `administrative`. An action is routine if it was allowed without conditions,
+    /// stayed within all limits, and came from an agent of low or normal risk. All other actions
+    /// are notable. Records of kill switches and approvals are administrative. AGE is 1h to 100y,
+    /// or forever.
     #[arg(long, value_parser = retention, value_name = "CLASS=AGE,…")]
     retention: Option<RetentionSpec>,
     /// Build a full-text index of audit records, so that `nethical audit query --text` can search

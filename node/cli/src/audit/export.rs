@@ -64,8 +64,8 @@ pub enum Form {
 pub struct ExportArgs {
     #[command(flatten)]
     filter: FilterArgs,
-    /// File or directory to write to. Defaults to standard output. If it contains an earlier
-    /// export, that export is resumed.
+    /// File or directory to write to. Defaults to standard output. If the file or directory
+    /// contains an earlier export, that export is resumed.
     #[arg(long, value_name = "FILE|DIR", required_if_eq("file_format", "parquet"))]
     out: Option<PathBuf>,
     /// File format in which to export the audit records.

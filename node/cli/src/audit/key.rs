@@ -32,12 +32,11 @@ pub enum KeyCommand {
         Examples:\n  nethical audit key vkey > logs.vkeys\n  nethical audit key vkey --partition 3\n  \
         nethical audit key vkey --cluster --all\n  nethical audit key vkey --cosigners > nodes.vkeys")]
     Vkey {
-        /// Print only the key of the audit log of the partition with this id.
+        /// Print only the key of this partition's audit log.
         #[arg(long = "partition", value_name = "PARTITION", conflicts_with = "cosigners")]
         group: Option<u32>,
-        /// Print the key of the cluster log instead of the keys of the partitions' audit logs. The
-        /// cluster log is an extra log that collects the checkpoints (signed root hashes) of all
-        /// audit logs.
+        /// Print only the cluster log's key. The cluster log is an extra log that collects the
+        /// signed root hashes of all partitions' audit logs.
         #[arg(long, conflicts_with_all = ["group", "cosigners"])]
         cluster: bool,
         /// Print the nodes' public keys instead of the audit logs' keys. Each node adds its own

@@ -16,11 +16,13 @@ use crate::when::TimeArg;
 #[derive(Debug, Subcommand)]
 pub enum LegalHoldCommand {
     /// Set a legal hold, so audit records cannot expire or be erased.
-    #[command(after_help = "Without --agent or --person, the hold covers the whole tenant. A legal hold cannot \
-        recover records that were erased, or that expired more than an hour ago.\n\n\
+    #[command(
+        after_help = "Without --agent or --person, the hold covers the whole tenant. A legal hold also recovers \
+        records that expired within the last hour. It cannot recover records that expired earlier or were erased.\n\n\
         Exits with 10 if a partition has not applied the hold yet.\n\n\
         Examples:\n  nethical audit legal-hold set --tenant bank --reason 'file 12-345' --by counsel\n  \
-        nethical audit legal-hold set --tenant bank --agent assistant-7 --since 2026-01-01 --until 2026-02-01")]
+        nethical audit legal-hold set --tenant bank --agent assistant-7 --since 2026-01-01 --until 2026-02-01"
+    )]
     Set {
         /// Tenant whose audit records to protect from expiry and erasure.
         #[arg(long)]
@@ -49,7 +51,7 @@ pub enum LegalHoldCommand {
         #[command(flatten)]
         endpoint: EndpointArgs,
     },
-    /// Lift a legal hold. Records past their retention expire immediately.
+    /// Lift a legal hold. Records kept only by this hold expire at once.
     #[command(after_help = "Example:\n  nethical audit legal-hold lift 17 --by counsel")]
     Lift {
         /// Id of the legal hold.

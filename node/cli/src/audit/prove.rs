@@ -29,15 +29,15 @@ const NANOS: u64 = 1_000_000_000;
 
 #[derive(Debug, Args)]
 pub struct ProveArgs {
-    /// Id of the decision, such as 3.1.42, as shown by `nethical audit query`. Its parts are the
-    /// partition, a number that increases with each restore from backup (the era), and the record's
-    /// index in the audit log.
+    /// Id of the decision, such as 3.1.42, as shown by `nethical audit query`. The format is
+    /// PARTITION.ERA.INDEX. ERA increases with each restore from backup, and INDEX is the record's
+    /// position in the partition's audit log.
     decision_id: DecisionId,
     /// Save the proof to this file, so that `audit verify --proof` or another verifier can check it
     /// offline. The file is in C2SP tlog-proof format, and includes the permanent part of the
-    /// decision's audit record. If the cluster log (a log of all audit logs' signed root hashes)
-    /// already contains the root hash that the proof uses, a proof of that is saved to
-    /// FILE.cluster.
+    /// decision's audit record. The proof leads to a signed root hash, called a checkpoint. The
+    /// cluster log collects the checkpoints of all partitions. If it already contains this
+    /// checkpoint, the command also saves the checkpoint's inclusion proof to FILE.cluster.
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
     #[command(flatten)]

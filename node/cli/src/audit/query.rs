@@ -67,7 +67,7 @@ pub struct FilterArgs {
     /// Select only decisions with at most this risk score (0 to 1000).
     #[arg(long, value_name = "RISK")]
     risk_max: Option<u16>,
-    /// Select only decisions that this policy rule determined, alone or together with other rules.
+    /// Select only decisions in which this policy rule was one of the deciding rules.
     #[arg(long)]
     rule: Option<String>,
     /// Select only this kind of audit record: decision, control (a configuration change),
@@ -89,9 +89,9 @@ pub struct QueryArgs {
     /// Sort order: desc lists the newest records first, and asc lists the oldest first.
     #[arg(long, default_value = "desc", value_parser = ["asc", "desc"])]
     order: String,
-    /// Maximum number of audit records to print. If some records may not leave their regions (data
-    /// residency), each home (set of partitions) with such records is queried separately and can
-    /// return this many.
+    /// Maximum number of audit records to print. Each home (set of partitions) whose records may
+    /// not leave its regions is queried separately. The maximum then applies to each query, so the
+    /// total can be higher.
     #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u64).range(1..=1_000))]
     limit: u64,
     /// Print the next page of results. Give the cursor that the same query printed at the end of

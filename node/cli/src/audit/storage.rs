@@ -26,8 +26,7 @@ pub const EXAMPLES: &str = "Audit records are stored in files called segments, w
 
 #[derive(Debug, Args)]
 pub struct StorageArgs {
-    /// Show how long this tenant's audit records are kept, and its legal holds, instead of the size
-    /// of the stored records.
+    /// Show this tenant's retention periods and legal holds instead of storage usage.
     #[arg(long)]
     tenant: Option<String>,
     #[command(flatten)]

@@ -12,8 +12,8 @@ use crate::output::{Format, remark};
 /// See `nethical console --help`.
 #[derive(Debug, Args)]
 #[command(after_help = "The browser session gets the permissions of your credential, but the browser never receives \
-    the credential itself. The login link works once and expires after ten minutes. If a coding agent such as Claude \
-    Code runs this command, it cannot use the credential stored on your machine to get a login link.\n\n\
+    the credential itself. The login link works once and expires after ten minutes. The command refuses to use your \
+    stored credential if it detects that it was started by a coding agent, such as Claude Code.\n\n\
     Examples:\n  nethical console\n  nethical console --print --endpoint https://n1.example.org:8000")]
 pub struct ConsoleArgs {
     /// Print the login link without opening a browser.

@@ -26,9 +26,9 @@ pub enum IssuerCommand {
     #[command(after_help = "Each --grant gives a Nethical role to callers whose SSO token has certain claims. The \
         first matching grant applies. The syntax is:\n  \
         ROLE [of TENANT] [for AGENT,...] if CLAIM=VALUE [and CLAIM=VALUE]...\n\n\
-        ROLE is a role listed in `nethical key create --help`, or `nobody` to refuse the token. `*` matches any \
-        text. `{claim}` takes the tenant or agent name from a claim of the token. `/a/b` refers to claim b nested \
-        inside claim a.\n\n\
+        ROLE is a role listed in `nethical key create --help`, or `nobody` to refuse the token. `*` matches any text. \
+        To take TENANT or AGENT from the token, put a claim's name in braces, such as `{sub}`. To name a nested claim, \
+        write a path: `/a/b` is the field `b` of the claim `a`.\n\n\
         Examples:\n  nethical auth issuer put corp --url https://login.example.org --audience nethical \\\n    \
         --grant 'cluster-admin if groups=platform' --grant 'operator of airline if groups=airline-ops'\n  \
         nethical auth issuer put ci --url https://token.actions.githubusercontent.com --audience nethical \\\n    \
@@ -41,8 +41,8 @@ pub enum IssuerCommand {
     List(EndpointArgs),
     /// Remove an identity provider and stop accepting its tokens.
     #[command(after_help = "Once the whole cluster has confirmed the removal, no node accepts the provider's tokens. \
-        API keys that were created with those tokens are revoked too, as are any API keys that those keys created in \
-        turn. The command lists the revoked keys.\n\n\
+        Revocation cascades: if one of the tokens was used to create API key A, and A to create key B, then A and B \
+        are revoked too. The command lists the revoked keys.\n\n\
         Exits with 4 if a node has not confirmed the removal, and so may still accept the tokens or the revoked API \
         keys.\n\n\
         Example:\n  nethical auth issuer remove corp")]
@@ -59,8 +59,8 @@ pub enum IssuerCommand {
 
 #[derive(Debug, Args)]
 pub struct PutArgs {
-    /// Short name of the identity provider. You choose it. It becomes the prefix of the id of each
-    /// user who logs in through this provider.
+    /// Short name that you choose for the identity provider. The ids of the provider's users start
+    /// with this name.
     name: String,
     /// Issuer URL. It must exactly match the `iss` claim of the provider's tokens.
     #[arg(long)]
@@ -80,8 +80,8 @@ pub struct PutArgs {
     /// OAuth client id that `nethical auth login` uses.
     #[arg(long, value_name = "ID")]
     client_id: Option<String>,
-    /// Also accept tokens that were issued to this OAuth client (the `azp` claim); `*` matches any
-    /// text. May be repeated.
+    /// OAuth client to accept in a token's `azp` claim, in addition to the --client-id and
+    /// --audience values. `*` matches any text. May be repeated.
     #[arg(long = "authorized-party", value_name = "ID")]
     authorized_parties: Vec<String>,
     /// Refuse tokens whose lifetime is longer than this, such as 1h. Default: 1d.

@@ -47,16 +47,16 @@ pub enum KeyCommand {
     },
     /// Revoke an API key and all credentials that were created with it.
     #[command(
-        after_help = "If the API key was used to create or rotate other API keys, those are revoked too, as are \
-        any keys that they created in turn. The command lists the revoked keys. Once the whole cluster has confirmed \
-        the revocation, no node accepts any of them.\n\n\
+        after_help = "Revocation cascades: if key A was used to create or rotate key B, and B to create key C, then \
+        revoking A also revokes B and C. The command lists the revoked keys. Once the whole cluster has confirmed the \
+        revocation, no node accepts any of them.\n\n\
         Exits with 4 if a node has not confirmed the revocation, and so may still accept a revoked API key.\n\n\
         Examples:\n  nethical key revoke 4f1c9a27d0e3\n  nethical key revoke 4f1c9a27d0e3 --keep-children"
     )]
     Revoke {
         /// Id of the API key or certificate to revoke, as shown by `nethical key list`.
         id: String,
-        /// Revoke only this API key, and keep the credentials that it was used to create.
+        /// Revoke only this API key. Credentials that were created with it stay valid.
         #[arg(long)]
         keep_children: bool,
         #[command(flatten)]
@@ -71,22 +71,23 @@ pub struct CreateArgs {
     /// Role (RBAC), which determines the permissions of the credential.
     #[arg(long, value_parser = one_of(ROLES, role_word))]
     role: Role,
-    /// Tenant that the credential is limited to. Required with the roles agent and tenant-admin,
-    /// and not allowed with cluster-admin. If omitted, the credential is valid for all tenants.
+    /// Tenant that the credential is limited to. Required with `--role agent` and
+    /// `--role tenant-admin`. Not allowed with `--role cluster-admin`. If omitted, the credential
+    /// is valid for all tenants.
     #[arg(long)]
     tenant: Option<String>,
     /// Agent that the credential may submit actions for; `*` matches any text. May be repeated.
-    /// Required with --role agent. Optional with --role gateway, which by default may act for all
-    /// agents of the tenant. Not allowed with other roles.
+    /// Required with `--role agent`. Optional with `--role gateway`: by default, a gateway may act
+    /// for all agents of the tenant. Not allowed with other roles.
     #[arg(long = "agent", value_name = "NAME")]
     agents: Vec<String>,
     /// Add the credential's owner to this group of approvers. A policy rule names the groups that
     /// may approve an action in its `@approvers` annotation. May be repeated.
     #[arg(long = "group", value_name = "NAME")]
     groups: Vec<String>,
-    /// Assign the agents given by --agent to this home, which determines the region where their
-    /// actions are decided (see `nethical cluster home list`). The assignment is permanent, and
-    /// also applies when the agents use another credential.
+    /// Home of the agents given by --agent (see `nethical cluster home list`). The home determines
+    /// the region in which their actions are decided. The assignment is permanent, and also applies
+    /// when the agents use another credential.
     #[arg(long, value_name = "HOME")]
     home: Option<String>,
     /// Time until the credential expires, such as 30d. Default: never.

@@ -17,8 +17,8 @@ const ENDPOINT_DEFAULT: &str = "local";
 #[derive(Debug, Clone, Args)]
 pub struct EndpointArgs {
     /// URL of the HTTP API of any node in the cluster. For https://, set $NETHICAL_CA to the CA
-    /// certificate file. The value `local` connects to the `nethical dev` cluster if it is running,
-    /// and otherwise to the node that `nethical hook install` started.
+    /// certificate file. The value `local` selects the running `nethical dev` cluster. If none is
+    /// running, it selects the node that `nethical hook install` started.
     #[arg(long, env = ENDPOINT_VARIABLE, default_value = ENDPOINT_DEFAULT, value_name = "URL")]
     pub endpoint: String,
     /// API key (`nth_…`) or admin token.

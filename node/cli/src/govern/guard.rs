@@ -47,8 +47,8 @@ const KEY_VARIABLE: &str = "NETHICAL_TOKEN";
 #[command(
     after_help = "In the settings of the MCP client, put `nethical guard --` before the server's command. A denied \
     call returns a tool result that explains the denial. If no Nethical node responds, every call is denied.\n\n\
-    Tools that the policy never allows the agent to call are hidden from the tool list. The cluster inspects the \
-    server's output before the client receives it. The server's tool definitions are remembered in \
+    If the policy never allows the agent to call a tool, that tool is hidden from the tool list. The cluster inspects \
+    the server's output before the client receives it. The server's tool definitions are remembered in \
     ~/.config/nethical/pins. If the server later changes a definition, a person must approve the change.\n\n\
     Examples:\n  nethical guard --agent ann-laptop -- npx -y @modelcontextprotocol/server-filesystem /srv/shop\n  \
     nethical guard --server books --endpoint http://10.0.0.1:8001 --endpoint http://10.0.0.2:8001 -- ./books-mcp\n  \
@@ -62,9 +62,9 @@ pub struct GuardArgs {
     /// Tenant of the agent. Default: the tenant of the API key, or else `default`.
     #[arg(long)]
     tenant: Option<String>,
-    /// Name of the session (one task of the agent) that the tool calls belong to. If several
-    /// `nethical guard` processes use the same session, content that the agent reads through one of
-    /// them affects the decisions for all of them.
+    /// Name of the session (one task of the agent) that the tool calls belong to. Several
+    /// `nethical guard` processes can share a session. Content that the agent reads from one MCP
+    /// server then also affects the decisions on its calls to the other servers.
     #[arg(long, default_value = "mcp", value_name = "NAME")]
     session: String,
     /// Name for the MCP server. Policies can refer to its tools as `NAME/tool`. Default: the name
@@ -92,8 +92,8 @@ pub struct GuardArgs {
     /// API key of the agent (`nth_…`).
     #[arg(long, env = KEY_VARIABLE, hide_env_values = true, value_name = "KEY")]
     token: Option<String>,
-    /// Check the tool calls to an MCP server that is already running at this HTTP URL, instead of
-    /// starting a server with COMMAND.
+    /// HTTP URL of a running MCP server. The guard proxies that server instead of starting one with
+    /// COMMAND.
     #[arg(long, value_name = "URL", conflicts_with = "command")]
     upstream: Option<Url>,
     /// IP address and port on which to accept connections from MCP clients. Requires --upstream.

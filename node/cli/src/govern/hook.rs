@@ -25,12 +25,13 @@ pub use installed::watch;
 pub enum HookCommand {
     /// Install a hook that checks each tool call of your coding agents.
     #[command(
-        after_help = "Unless --endpoint is given or `nethical dev` is running, starts a local node as a user service, \
-        activates the policy for coding agents in the tenant `coding`, and creates an API key that can only request \
-        decisions. Finally, checks the hook by requesting a decision for a test tool call.\n\n\
+        after_help = "The hook gets its decisions from --endpoint, or else from a running `nethical dev` cluster. If \
+        there is neither, the command starts a local node as a user service. On that node, it activates the policy for \
+        coding agents in the tenant `coding`, and creates an API key that can only request decisions. Finally, the \
+        command checks the hook with a test tool call.\n\n\
         The hook is added to the coding agent's settings file. The file's other settings are preserved, and a backup \
-        is saved next to the settings file. Running the command again only restarts the node if it is down. It never \
-        replaces a policy that you have changed.\n\n\
+        is saved next to the settings file. It is safe to run the command again: it restarts the local node if the \
+        node is down, and never replaces a policy that you have changed.\n\n\
         Examples:\n  nethical hook install\n  \
         nethical hook install claude-code --observe\n  \
         nethical hook install codex --endpoint https://n1:8000,https://n2:8000 --token-variable NETHICAL_TOKEN\n  \
@@ -49,10 +50,10 @@ pub enum HookCommand {
         Example:\n  nethical hook test claude-code --command 'git push --force'"
     )]
     Test(TestArgs),
-    /// Handle one event from a coding agent, which runs this command.
+    /// Handle one hook event. Coding agents run this command.
     #[command(
-        after_help = "`nethical hook install` adds this command to the agent's settings. It reads an event from \
-        standard input, requests a decision, and prints the response in the agent's format. If no node returns a \
+        after_help = "`nethical hook install` adds this command to the agent's settings. The command reads an event \
+        from standard input, requests a decision, and prints the response in the agent's format. If no node returns a \
         decision, the tool call is denied.\n\n\
         Example:\n  nethical hook run codex --endpoint http://127.0.0.1:8001,http://127.0.0.1:8002 < event.json"
     )]

@@ -24,8 +24,8 @@ pub enum HomeCommand {
     #[command(after_help = "A home determines where its agents' actions are decided and stored. It is a named set of \
         partitions (shards) whose leaders are in one region. The command waits until tenants can use the new home. \
         Every region already has a home with the same name as the region. Create another home for tenants that need \
-        different settings. A home cannot be removed, and you can later add regions to its --residency but not remove \
-        any.\n\n\
+        different settings. A home cannot be removed. You can add regions to its --residency later, but you cannot \
+        remove regions.\n\n\
         Exits with 3 if the region has no nodes, or if the cluster lacks the nodes that the requested settings \
         need.\n\n\
         Examples:\n  nethical cluster home create eu --region eu-west-1 --residency EU_GDPR\n  \
@@ -56,15 +56,15 @@ pub struct HomeArgs {
     name: String,
     /// Kind of outage that the home must survive, such as the loss of a zone or a region. By
     /// default, a new home tolerates the loss of a region. If the cluster lacks the nodes for that,
-    /// the home gets the best fault tolerance that is possible.
+    /// the default is the largest outage that the home can survive.
     #[arg(long, value_name = "GOAL", value_parser = one_of(SurvivalGoal::ALL, SurvivalGoal::as_str))]
     survive: Option<SurvivalGoal>,
-    /// Data residency: the regions that the home's records must stay in, or presets such as
-    /// EU_GDPR, separated by commas.
+    /// Data residency: the regions that the home's records must stay in. Give region names or
+    /// presets such as EU_GDPR, separated by commas.
     #[arg(long, value_name = "REGIONS")]
     residency: Option<Residency>,
-    /// How much personal data to remove from actions before this home stores them. This is a
-    /// minimum: it applies even if a tenant's own setting removes less.
+    /// How much personal data to remove from actions before this home stores them. If the tenant
+    /// has its own --storage-redaction, the stricter setting applies.
     #[arg(long, value_name = "POLICY", value_parser = one_of(Redaction::ALL, Redaction::as_str))]
     storage_redaction: Option<Redaction>,
     /// Whether `nethical stats` returns exact counts or adds differential privacy noise. This is

@@ -32,13 +32,15 @@ pub enum PartitionCommand {
         endpoint: EndpointArgs,
     },
     /// Move a replica of a partition (shard) to another node.
-    #[command(after_help = "The new node copies all data before writes depend on it, so the move does not delay \
-        requests. The partition is then pinned: automatic balancing does not move it until one of its nodes leaves \
-        the cluster or you run `nethical cluster partition release`.\n\n\
-        Exits with 3 if the move would stop the partition from making decisions or leave its replicas in fewer \
-        regions, or if the partition is already being moved.\n\n\
+    #[command(
+        after_help = "The move does not delay requests, because writes do not wait for the new replica until it \
+        has copied all data. After the move, automatic balancing skips this partition. Balancing resumes when you run \
+        `nethical cluster partition release`, or when one of the partition's nodes leaves the cluster.\n\n\
+        Exits with 3 if the partition is already being moved. Also exits with 3 if the move would stop the partition \
+        from making decisions, or would leave its replicas in fewer regions.\n\n\
         Examples:\n  nethical cluster partition move 7 --to 4 --dry-run\n  \
-        nethical cluster partition move 7 --to 4 --from 2 --wait")]
+        nethical cluster partition move 7 --to 4 --from 2 --wait"
+    )]
     Move {
         #[command(flatten)]
         group: PartitionArgs,
@@ -57,8 +59,8 @@ pub enum PartitionCommand {
     /// Cancel an unfinished move of a replica to another node.
     #[command(after_help = "The partition stays on its current nodes. Automatic balancing could start the same move \
         again, so it skips this partition until you run `nethical cluster partition release`.\n\n\
-        Exits with 3 if the partition is not moving, or if it is too late to cancel because the move has already \
-        changed which replicas vote in Raft.\n\n\
+        Exits with 3 if the partition is not moving, or if it is too late to cancel. A move cannot be cancelled once \
+        it has changed the partition's Raft voters.\n\n\
         Example:\n  nethical cluster partition cancel 7")]
     Cancel(PartitionArgs),
     /// Resume automatic balancing of a partition after `move` or `cancel`.

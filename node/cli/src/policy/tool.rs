@@ -29,11 +29,12 @@ pub enum ToolCommand {
     /// Import tool argument types from an MCP tool list or OpenAPI file.
     #[command(
         after_help = "The file is an MCP tools/list response or an OpenAPI document, in JSON or YAML. After the \
-        import, policies see each argument with its declared type, and see the tool's default value if a call omits \
-        the argument. A policy bundle is refused if one of its rules reads an argument that the tool does not have.\n\n\
+        import, each argument has its declared type in policy rules. If a call omits an argument, rules get the \
+        argument's default value. A policy bundle is refused if one of its rules reads an argument that the tool does \
+        not have.\n\n\
         The imported argument types become part of the policy bundle. With --bundle, they are written to that file. \
-        Otherwise the cluster stores a copy of the active bundle with the types added, which you must then \
-        activate.\n\n\
+        Otherwise the cluster stores a copy of the active bundle with the types added. Activate that copy to use the \
+        types.\n\n\
         The command reports each tool and argument whose type it cannot import. Exits with 1 if a whole tool was \
         skipped.\n\n\
         Examples:\n  nethical policy tool import tools.json --bundle shop.cedar\n  \
@@ -58,9 +59,8 @@ pub struct ImportArgs {
     /// names.
     #[arg(long, value_name = "NAME")]
     server: Option<String>,
-    /// Write the imported types of the tools' arguments to this Cedar policy file. By default, they
-    /// are added to a copy of the cluster's active policy bundle, and the copy is stored in the
-    /// cluster.
+    /// Write the imported types of the tools' arguments to this Cedar policy file. By default, the
+    /// cluster stores a copy of its active policy bundle with the types added.
     #[arg(long, value_name = "FILE")]
     bundle: Option<PathBuf>,
     #[command(flatten)]

@@ -17,20 +17,21 @@ pub struct PrivacyArgs {
     /// value adds less noise. The value is deducted from the tenant's privacy budget.
     #[arg(long, value_parser = micros)]
     epsilon: Option<u64>,
-    /// With --epsilon: a tool, model, rule or region to count separately. May be repeated.
+    /// With --epsilon: name of a tool, model, rule or region that gets its own row. All others are
+    /// counted together as `(other)`. May be repeated.
     #[arg(long = "group", value_name = "NAME", requires = "epsilon")]
     groups: Vec<String>,
-    /// With --epsilon: count at most this many decisions per agent, summed over all rows of the
+    /// With --epsilon: maximum number of decisions that one agent can contribute to the whole
     /// result. Default: 10.
     #[arg(long, value_name = "N", requires = "epsilon")]
     per_agent: Option<u32>,
     /// With --epsilon: an idempotency key (UUIDv7 or ULID). Repeating the query with the same key
-    /// returns the same counts and uses no more privacy budget. The queried period must be in the
-    /// past.
+    /// returns the same counts and uses no more privacy budget. The queried period must have ended
+    /// at least a minute ago, so that its counts can no longer change.
     #[arg(long, value_name = "ID", requires = "epsilon")]
     request_id: Option<String>,
-    /// With --epsilon: if a policy required human approval for this query, repeat the query with
-    /// the id of the granted approval.
+    /// With --epsilon: id of the approval for this query. If a policy requires human approval, wait
+    /// for the approval and then repeat the query with this option.
     #[arg(long, value_name = "ID", requires = "epsilon")]
     approval: Option<DecisionId>,
 }

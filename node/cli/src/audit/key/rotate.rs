@@ -36,12 +36,12 @@ pub struct RotateArgs {
     /// Reason for the rotation, which is recorded.
     #[arg(long, default_value = "")]
     reason: String,
-    /// How long both the old and the new key sign the audit logs before the old key is destroyed,
-    /// such as 90s, 30m, 12h or 7d [default: 7d]
+    /// How long to sign the audit logs with both keys, such as 90s, 30m, 12h or 7d. The old key is
+    /// then destroyed [default: 7d]
     #[arg(long, value_name = "TIME", value_parser = when::seconds, conflicts_with_all = ["now", "node"])]
     overlap: Option<u64>,
     /// Stop signing with the old key immediately, instead of signing with both keys for a while.
-    /// This also ends the --overlap period of an earlier rotation.
+    /// If an earlier rotation is still in its --overlap period, that period ends too.
     #[arg(long, conflicts_with = "node")]
     now: bool,
     /// Rotate the key of the node with this id instead of the cluster's key. A node uses its key to

@@ -69,8 +69,8 @@ pub struct HookOptions {
     /// Record every tool call, but never deny or modify one.
     #[arg(long)]
     pub observe: bool,
-    /// Use when nobody is watching the coding agent. A tool call that requires approval then ends
-    /// the agent's run, which can be resumed later. Only for `claude -p`.
+    /// End the coding agent's run when a tool call requires approval. The run can be resumed later.
+    /// Use this flag when nobody is watching the agent. It works only with `claude -p`.
     #[arg(long)]
     pub headless: bool,
     /// Declare that the coding agent's environment already meets this obligation, such as sandbox.
