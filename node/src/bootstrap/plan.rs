@@ -45,8 +45,8 @@ pub struct Plan {
     /// later.
     #[arg(long, value_name = "NAME", value_parser = name, required_unless_present = "restore")]
     pub name: Option<String>,
-    /// Comma-separated regions in which the nodes run. Each region gets a home with the same name,
-    /// which is the set of partitions whose leaders run in that region.
+    /// Comma-separated regions in which the nodes run. Each region gets a home with the same name.
+    /// A home is a set of partitions whose leaders run in one region.
     #[arg(long = "region", value_name = "REGIONS", required = true, value_delimiter = ',',
         value_parser = host::region)]
     pub regions: Vec<String>,
@@ -64,12 +64,12 @@ pub struct Plan {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1024))]
     pub partitions: Option<u32>,
     /// Whether the cluster must survive the outage of a whole region or only of an availability
-    /// zone. Defaults to region if the nodes' locations allow it, or else to the largest outage
-    /// that the nodes can survive.
+    /// zone. Defaults to the largest outage that the cluster can survive, given the regions and
+    /// zones of its nodes.
     #[arg(long, value_name = "GOAL", value_parser = one_of(SurvivalGoal::ALL, SurvivalGoal::as_str))]
     pub survive: Option<SurvivalGoal>,
-    /// Comma-separated regions, or presets such as EU_GDPR, that records must stay in (data
-    /// residency).
+    /// Data residency: the regions that records must stay in. Give region names or presets such as
+    /// EU_GDPR, separated by commas.
     #[arg(long, value_name = "REGIONS", default_value = ANYWHERE)]
     pub residency: Residency,
     /// Bearer token for administrators. By default, a random token is generated.
@@ -87,8 +87,8 @@ pub struct Plan {
     /// nodes share.
     #[arg(long, value_name = "URL", value_parser = StoreLocation::parse)]
     pub backup: Option<StoreLocation>,
-    /// Region in which the --backup store is located. Required with --residency, which must allow
-    /// this region.
+    /// Region in which the --backup store is located. Required if you set both --backup and
+    /// --residency. The region must be one that --residency allows.
     #[arg(long, value_name = "REGION", requires = "backup", value_parser = host::region)]
     pub backup_region: Option<String>,
 }

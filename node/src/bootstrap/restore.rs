@@ -54,9 +54,8 @@ pub struct RestoreArgs {
     /// directory decrypt the backup.
     #[arg(long, value_name = "DIR", requires = "restore")]
     pub cluster: Option<PathBuf>,
-    /// Restore without the data of the partitions with these comma-separated ids, because their
-    /// backup is lost. All their audit records, usage counted against limits, and holds (kill
-    /// switches) are discarded.
+    /// Comma-separated ids of partitions whose backup is lost. The cluster is restored without
+    /// their data: their audit records, limit counters and holds (kill switches) are discarded.
     #[arg(long = "without-partition", value_name = "IDS", requires = "restore", value_delimiter = ',')]
     pub without: Vec<u32>,
     /// Restore even if some old audit log files are missing from the backup. The records in those

@@ -36,7 +36,7 @@ pub enum BackupCommand {
     #[command(
         after_help = "Before you restore a cluster, run this command on every node whose data is still available. It \
         works even if the cluster never had a backup.\n\n\
-        Exits with 10 if the node's copy of a partition or of other cluster data could not be saved.\n\n\
+        Exits with 10 if some of the node's data could not be saved.\n\n\
         Example:\n  nethical backup save --config node-1/config.toml --to /mnt/shared/zoo"
     )]
     Save {
@@ -51,7 +51,8 @@ pub enum BackupCommand {
 /// Selects the node whose settings and keyring a backup command uses.
 #[derive(Debug, Args)]
 pub struct NodeFile {
-    /// Configuration file of the node whose backup settings and encryption keys to use.
+    /// Configuration file of a node. The command uses that node's backup settings and encryption
+    /// keys.
     #[arg(long, value_name = "FILE")]
     config: PathBuf,
 }

@@ -37,8 +37,7 @@ pub enum ConfigCommand {
 #[command(
     after_help = "A file whose name ends in .env may contain any subset of the settings. Any other file must be a \
     complete node configuration in TOML.\n\n\
-    Exits with 0 if there are no errors, 3 if the settings conflict with the regions that data must stay in (data \
-    residency), and 1 for other errors.\n\n\
+    Exits with 0 if there are no errors, 3 if the settings violate data residency, and 1 for other errors.\n\n\
         Examples:\n  nethical config check /etc/nethical/node.toml\n  nethical config check zoo/node-*/config.toml config/*.env -o json"
 )]
 pub struct CheckArgs {

@@ -25,9 +25,10 @@ use nodes::DevCommand;
 #[derive(Debug, Args)]
 #[command(
     args_conflicts_with_subcommands = true,
-    after_help = "Node k listens on port --http-base + k for HTTP, --quic-base + k for QUIC, and --quic-base + \
-    100 + k for connections from other nodes. By default, each node is in a different region, and each region has its \
-    own set of partitions (a home). Use --region to put all nodes in one region.\n\n\
+    after_help = "Each node adds its id to --http-base and --quic-base to get its ports. For example, with the bases \
+    8000 and 9000, node 2 serves HTTP on port 8002 and QUIC on port 9002. Other nodes connect to it on its QUIC port \
+    plus 100, here 9102. By default, each node is in a different region, and each region has its own set of partitions \
+    (a home). Use --region to put all nodes in one region.\n\n\
     Programs on this machine can request decisions without a credential. All other requests need the token in \
     DIR/admin-token, which `nethical` commands run by the same user find automatically.\n\n\
     --sample creates three tenants and does not touch other tenants. It sets prices for the models that it uses, \

@@ -22,14 +22,14 @@ use crate::bootstrap::invitation::{JoinFile, Ports, ports};
 #[derive(Debug, Args)]
 #[command(
     after_help = "Run this command on the machine that has the cluster directory, which `nethical init` or `nethical \
-    dev` created. The directory must contain the key of the certificate authority, or CA (ca/ca-key.pem) and at least \
-    one node directory, such as node-1. The CA key is not needed on any node's host.\n\n\
+    dev` created. The directory must contain the certificate authority's key, ca/ca-key.pem, and at least one node \
+    directory, such as node-1. The nodes themselves do not need that key.\n\n\
     The invitation file contains secrets and is valid for one node. Copy it to the new node's host, run \
     `nethical node join` there, and then delete the file. To revoke an unused invitation, run \
     `nethical node leave ID`.\n\n\
     A home is a named set of partitions, and can restrict the regions that its data is stored in. The new node stores \
-    records only for homes that allow the node's region. The first node in a region also creates a home for that \
-    region. The output lists these homes.\n\n\
+    records only for homes that allow the node's region. The output lists those homes. If the node is the first in its \
+    region, it also creates a home for that region.\n\n\
     A node on a new host uses the same ports as the existing nodes. A node that shares its host with other nodes \
     gets the next free ports.\n\n\
     Examples:\n  nethical node invite --region eu-west-1\n  \

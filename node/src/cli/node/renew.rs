@@ -17,10 +17,10 @@ use crate::config::Layers;
 /// See `nethical node renew-certificate --help`.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Run this command on the machine that has the directory that `nethical init` or `nethical dev` \
-    created, including the key of the certificate authority (ca/ca-key.pem). Then copy each node's cert.pem and \
-    key.pem to its host, replacing the old files. A running node reloads them within ten seconds. The nodes of \
-    `nethical dev` read the files in place, so there is nothing to copy.\n\n\
+    after_help = "Run this command on the machine that has the cluster directory, which `nethical init` or `nethical \
+    dev` created. The directory must contain the certificate authority's key, ca/ca-key.pem. Afterwards, copy each \
+    node's cert.pem and key.pem to its host, replacing the old files. A running node loads the new files within ten \
+    seconds. The nodes of `nethical dev` read the files in place, so there is nothing to copy.\n\n\
     Examples:\n  nethical node renew-certificate --cluster zoo\n  nethical node renew-certificate 2 --cluster zoo"
 )]
 pub struct RenewArgs {
