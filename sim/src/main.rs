@@ -53,7 +53,7 @@ enum Command {
         #[command(flatten)]
         show: Show,
     },
-    /// Reduce a failing simulation to the fewest faults that still fail.
+    /// Find the fewest faults that still make a simulation fail.
     Shrink {
         /// File that describes the failing simulation, written by `run --plan`. If omitted, the
         /// simulation is generated from --seed.
@@ -78,7 +78,7 @@ enum Command {
     /// random plans rarely trigger are tested with a scenario, which ignores --from, --seeds and
     /// --seconds.
     Mutants(MutantArguments),
-    /// Count how many runs reach each situation that tests should cover.
+    /// For each situation that tests must cover, count the runs that reach it.
     Coverage(FuzzArguments),
     /// Run the predefined tests (scenarios) and check their results.
     Scenarios(command::scenarios::Arguments),

@@ -47,8 +47,8 @@ pub struct BenchArguments {
     /// Number of consecutive seeds to run, starting at --from.
     #[arg(long, default_value_t = 20)]
     seeds: u64,
-    /// Number of times to run each seed. Only the run with the lowest CPU time is reported, because
-    /// other programs disturbed it least.
+    /// Number of times to run each seed. To reduce noise from other programs, only the run with the
+    /// lowest CPU time is reported.
     #[arg(long, default_value_t = 1)]
     repeat: u32,
     /// Output format.
