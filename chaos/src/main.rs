@@ -29,8 +29,8 @@ struct Cli {
 enum Command {
     /// Inject faults into a test cluster and check that nothing is lost.
     #[command(
-        after_help = "Exits with 0 if all checks passed, with 1 if the cluster violated one of its guarantees or \
-        missed a goal that the test plan sets, and with 10 if the run did not test everything in the plan.\n\n\
+        after_help = "Exits with 0 if all checks passed. Exits with 1 if the cluster violated one of its guarantees or \
+        missed a goal of the test plan. Exits with 10 if the run did not test everything in the plan.\n\n\
         Examples:\n  nethical-chaos run --plan kill-leaders --minutes 5\n  \
         nethical-chaos run --plan my-plan.toml --binary target/release/nethical --report out/today"
     )]
