@@ -19,7 +19,7 @@ pub const SUBMISSION_BYTES_MAX: usize = 64 * 1024;
 /// Maximum size in bytes of a response, which contains either cosignature lines or a log size.
 pub const ANSWER_BYTES_MAX: usize = 16 * 1024;
 
-/// A log's new checkpoint, with a proof that it extends the tree of `old` leaves.
+/// A log's new checkpoint, with a proof that it extends the earlier tree of size `old`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Submission {
     /// Size of the last checkpoint that the witness signed, or 0 if it has not signed any.
@@ -81,9 +81,8 @@ pub enum Refusal {
     /// The checkpoint is not signed by a trusted key of its log.
     #[error("the checkpoint is not signed by a trusted key of its log")]
     NotSigned,
-    /// The submission conflicts with the tree that the witness last signed. Either its old size
-    /// differs from that tree's size, or its checkpoint has the same size as that tree but a
-    /// different root.
+    /// The submission conflicts with the tree that the witness last signed. Either `old` is not the
+    /// size of that tree, or the new checkpoint has the same size but a different root.
     #[error(
         "the submitted checkpoint conflicts with the last one that this witness cosigned, which covers {size} \
          records"

@@ -52,7 +52,7 @@ impl LogAppender {
         self.store.trail.push(record.clone());
     }
 
-    /// Resumes from a snapshot that covers `leaves` leaves. Returns `None` if `hashes` is not a
+    /// Resumes from a snapshot of a log whose size is `leaves`. Returns `None` if `hashes` is not a
     /// valid frontier for a tree of that size.
     pub fn restore(&mut self, leaves: u64, hashes: Vec<Hash>) -> Option<()> {
         self.frontier = Frontier::from_hashes(leaves, hashes)?;
@@ -70,8 +70,8 @@ impl LogAppender {
         Some(())
     }
 
-    /// Returns `true` once the tree built by replaying the Raft log has been compared with the
-    /// stored segments, or if no leaves were stored.
+    /// Returns `true` once the replay of the Raft log has caught up with the stored segments and
+    /// the two Merkle roots have been compared. Also returns `true` if no leaves were stored.
     pub fn has_passed_stored(&self) -> bool {
         self.stored.is_none()
     }

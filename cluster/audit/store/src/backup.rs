@@ -36,10 +36,10 @@ pub struct Seed {
 
 /// Returns the seal against which a segment file from another replica must be verified.
 ///
-/// The leaf and body hashes come from `own`, the local seal. For a warm file, the file digests come
-/// from the file's own header and footer. These digests can differ between replicas, if one replica
-/// received the records after some bodies had been dropped. If this replica has lost the body hash
-/// of a tile (256 leaves), the hash in the file's footer is used.
+/// The leaf and body hashes come from `own`, the local seal. If `own` lacks the body hash of a
+/// tile, that hash is taken from a warm file's footer. The digests of a warm file are read from the
+/// file itself, because they can differ between replicas. For example, one replica may have
+/// received the records only after some bodies had been dropped.
 pub(super) fn seal_for(file: &[u8], mut own: SegmentSeal) -> SegmentSeal {
     let header = file.get(..WARM_HEADER_BYTES).and_then(|header| WarmHeader::decode(header).ok());
     match header.zip(WarmFooter::decode_end(file).ok()) {

@@ -92,8 +92,8 @@ pub struct PolicyFactsV1 {
     pub epoch: u64,
     /// The time in the tenant's time zone.
     pub time: LocalTime,
-    /// How much was left of each limit (its quota level), by limit id. The list covers the limits
-    /// that the active, canary or shadow policy bundle refers to.
+    /// The quota level of each limit, by limit id. The level indicates how much of the limit was
+    /// left. Only limits that the active, canary or shadow policy bundle refers to are listed.
     pub bands: Vec<(String, QuotaLevel)>,
     /// First 8 bytes of the digest of the policy bundle that made the decision.
     pub bundle: [u8; 8],
@@ -114,8 +114,9 @@ pub struct AnalysisFactsV1 {
     pub places: [Vec<String>; 5],
     /// The dangers that the analysis found, each with the object that it affects.
     pub findings: Vec<Finding>,
-    /// The tools for which a policy's condition on the session's history (`context.recipients_from`
-    /// or `context.called`) was true.
+    /// The tools for which a condition on the session's history was true. For example, this lists
+    /// `lookup` if a policy tests `context.called.lookup` and the session had called that tool.
+    /// `context.recipients_from` is recorded in the same way.
     pub answers: QueriedTools,
 }
 

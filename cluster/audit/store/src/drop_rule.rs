@@ -57,9 +57,9 @@ impl Rule {
         Self { gone: ledger.subjects().gone(), retention, now_ns, is_current }
     }
 
-    /// Returns `true` if the state that the rule was built from reflects all records in the
-    /// segments on this node. An older state may lack an erasure, so it cannot tell whether a
-    /// missing body was dropped legitimately.
+    /// Returns `true` if the replica had applied every record in its local segments when the rule
+    /// was built. Otherwise the rule may not include a recent erasure, and cannot be used to check
+    /// whether a missing body was dropped legitimately.
     pub fn is_current(&self) -> bool {
         self.is_current
     }
@@ -72,8 +72,8 @@ impl Rule {
 
     /// Returns a value that changes once a day, and whenever a retention period changes.
     ///
-    /// Legal holds do not affect it. A new hold never makes a body droppable, and a lifted hold does
-    /// so only after the grace period, which the daily change covers.
+    /// Legal holds do not affect the value. Placing a hold never makes a body droppable. Lifting a
+    /// hold can, but only after a grace period, so the daily check is soon enough.
     fn expiry_stamp(&self) -> u64 {
         self.retention.periods_stamp().wrapping_add(self.now_ns / sweep_interval_ns())
     }
@@ -87,9 +87,8 @@ impl Rule {
         self.has_expired(leaf, sealed_for).then_some(Reason::Expired)
     }
 
-    /// Returns `true` if `reason` is a valid explanation for a missing body. A body can be both
-    /// erased and expired, so a valid reason may differ from the one that [`Rule::may_drop`]
-    /// returns now.
+    /// Returns `true` if the body may be dropped for the given `reason`. A body that is both erased
+    /// and expired has two valid reasons, although [`Rule::may_drop`] returns only one.
     pub fn permits(&self, leaf: &LeafV1, sealed_for: Option<BodyKeyIds>, reason: Reason) -> bool {
         match reason {
             Reason::Erased => sealed_for.is_some_and(|sealed_for| self.is_gone(leaf, sealed_for)),
@@ -103,8 +102,8 @@ impl Rule {
         self.retention.is_past_retention(record.tenant, record.class, record.at_ns, self.now_ns)
     }
 
-    /// Creates a rule in which one subject's keys with a generation lower than `below` are
-    /// destroyed.
+    /// Creates a rule for a log in which `subject` has been erased. The subject's keys from
+    /// generations before `below` count as destroyed.
     #[cfg(test)]
     pub fn for_tests(tenant: KeyedId, subject: KeyedId, below: u32) -> Self {
         let gone = BTreeMap::from([(SubjectId { tenant, subject }, below)]);
@@ -125,7 +124,8 @@ impl Rule {
 }
 
 /// Records when each segment was last checked for expired bodies, keyed by the segment's first leaf
-/// index. A check may need a download, so an erasure or a legal hold does not invalidate it.
+/// index. A check can require a download, so it is repeated only once a day or when a retention
+/// period changes. Erasures and legal holds do not trigger a new check.
 #[derive(Debug, Default)]
 pub struct Stamps(Mutex<BTreeMap<u64, u64>>);
 

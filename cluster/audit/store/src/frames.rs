@@ -41,8 +41,8 @@ pub(super) enum Frame {
 }
 
 impl SegmentLayout {
-    /// Returns the combined size in bytes of the leaves and bodies in a hot segment of `leaves`
-    /// leaves, excluding headers and end markers.
+    /// Returns the combined size in bytes of a hot segment's leaves and bodies, excluding headers
+    /// and end markers. `leaves` is the number of leaves in the segment.
     pub(super) fn hot_raw_bytes(&self, leaves: u64) -> u64 {
         let marks = (END_MARK_BYTES * self.index.frames().len()) as u64;
         let around = HEADER_BYTES as u64 + marks + leaves * RECORD_HEAD_BYTES as u64;
@@ -82,7 +82,7 @@ impl FrameLocation {
         self.span.first_index
     }
 
-    /// Reads the frame. The result includes at least the bodies of the leaves in `leaves`.
+    /// Reads the frame. Bodies outside the index range `leaves` may be omitted.
     pub(super) async fn read(&self, file: &dyn File, leaves: Range<u64>) -> io::Result<Frame> {
         let whole = || file.read_at(self.span.offset, self.bytes());
         let Some((packed, _)) = self.warm else { return Ok(Frame::Hot(self.span, whole().await?)) };

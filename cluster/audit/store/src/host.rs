@@ -26,8 +26,8 @@ pub type Pair = (Vec<u8>, Vec<u8>);
 pub struct SegmentOffer {
     /// The segment's seal (its hashes), in the same encoding as in the manifest file.
     pub seal: Vec<u8>,
-    /// Consistency proof between two sizes of the log's Merkle tree: the size at the end of this
-    /// segment, and the size that the requesting replica specified.
+    /// Merkle consistency proof that the segment belongs to the log. It shows that the tree ending
+    /// with this segment is a prefix of the tree whose size the requester specified.
     pub proof: Vec<Hash>,
     /// Length of the segment file in bytes.
     pub file_bytes: u64,
@@ -59,7 +59,7 @@ pub trait Host: Replicas {
     /// Fetches a chunk of a segment file, starting at byte offset `at`. Returns `None` if the node
     /// has no file with this digest or does not respond.
     fn part(&self, node: NodeId, log: LogId, first: u64, digest: Hash, at: u64) -> BoxFuture<'_, Option<Bytes>>;
-    /// Sleeps for as long as the rate limit on segment copies requires for `bytes` bytes.
+    /// Sleeps long enough to keep a transfer of this size within the rate limit for segment copies.
     fn throttle(&self, bytes: usize) -> BoxFuture<'_, ()>;
     /// Shuts down the node after a disk failure.
     fn end(&self, error: &io::Error);

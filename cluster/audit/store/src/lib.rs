@@ -104,8 +104,8 @@ pub struct AuditStore {
     /// Tracks reads of offloaded segments from the object store.
     fetches: offload::Fetches,
     /// Size of the largest checkpoint that this replica has cosigned. The replica never cosigns a
-    /// smaller checkpoint. It cosigns only leaves that are durable, so after a restart the
-    /// recovered log has at least this many leaves.
+    /// smaller checkpoint. This also holds across restarts: the replica cosigns only durable
+    /// leaves, so the recovered log is never shorter than a checkpoint that it has cosigned.
     pub vouched: Mutex<u64>,
 }
 
@@ -530,8 +530,8 @@ pub async fn remove(disk: &dyn Disk, log: LogId) -> io::Result<()> {
         for name in &names {
             disk.remove(&format!("{dir}/{name}")).await?;
         }
-        // An empty listing may mean that the directory does not exist, and syncing it would then
-        // fail.
+        // Skip the sync if the listing was empty. The directory may not exist, and syncing a
+        // missing directory fails.
         if !names.is_empty() {
             disk.sync_dir(&dir).await?;
         }

@@ -67,8 +67,8 @@ pub(super) struct Summary {
 /// directory, so its disk space is freed when the last reader closes it.
 #[derive(Clone)]
 pub(super) struct Fetched {
-    /// The segment's metadata, as read from the fetched file. It may differ from the metadata of
-    /// the files that the replicas stored before they offloaded the segment.
+    /// The segment's metadata, as read from the fetched file. The backup's file may differ from the
+    /// one that this replica offloaded, so the metadata may differ too.
     pub(super) segment: Arc<Closed>,
     pub(super) layout: Arc<SegmentLayout>,
     pub(super) file: Arc<dyn File>,
@@ -121,8 +121,8 @@ impl Closed {
 }
 
 impl Summary {
-    /// The stub lists the segment's oldest record for each tenant and retention class. This returns
-    /// those records whose retention period has ended.
+    /// Returns the records in `oldest` whose retention period has ended. `oldest` lists the
+    /// segment's oldest record for each combination of tenant and retention class.
     fn outlived(&self, rule: &Rule) -> impl Iterator<Item = &OldestRecord> {
         self.oldest.iter().filter(|oldest| rule.is_past_retention(oldest))
     }
@@ -184,8 +184,8 @@ impl AuditStore {
         self.moves.lock().failed_offloads.insert(first, why);
     }
 
-    /// Discards the failures from [`AuditStore::record_failed_move`], except those of the segments
-    /// that are still `due`.
+    /// Clears the failures recorded by [`AuditStore::record_failed_move`] for all segments that are
+    /// not listed in `due`.
     pub fn retain_failed_moves(&self, due: &[u64]) {
         self.moves.lock().failed_offloads.retain(|first, _| due.contains(first));
     }

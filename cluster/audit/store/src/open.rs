@@ -75,8 +75,8 @@ pub(super) async fn recover(disk: &dyn Disk, cluster: &str, log: LogId, inner: I
     }
     start.take_open().await?;
     let mut inner = start.inner;
-    // An interrupted download of a segment from another replica can be resumed only if that segment
-    // starts at the current end of the log.
+    // Remove partial downloads that cannot be resumed. Only the download of the next segment, which
+    // starts at the current end of the log, is kept.
     let next = format!("{:020}-", inner.tree.size());
     for name in parts.iter().filter(|name| !name.starts_with(&next)) {
         disk.remove(&format!("{}/{name}", dir_of(log))).await?;
@@ -119,8 +119,8 @@ struct Start<'a> {
     files: BTreeMap<u64, String>,
     /// First leaf index of each warm file.
     warm: BTreeSet<u64>,
-    /// First leaf index of each stub file (the metadata of an offloaded segment) that recovery has
-    /// not used.
+    /// The stub files that recovery has not loaded, by first leaf index. A stub stores the metadata
+    /// of an offloaded segment.
     stubs: BTreeSet<u64>,
     seals: Seals,
     inner: Inner,
@@ -203,10 +203,9 @@ impl Start<'_> {
     /// Reads the seal and layout from a hot segment file. Returns `None` unless the header and
     /// footer are valid and match the segment's position in the log.
     ///
-    /// A segment is synced before the next segment is created and before its seal is written to the
-    /// manifest. Its footer can therefore be trusted if the next segment or the seal exists. The
-    /// last segment may not have been synced, in which case its footer can be on disk while some
-    /// frames are not.
+    /// The footer can be trusted if the next segment or the seal in the manifest exists, because
+    /// both are written only after this segment has been synced. If neither exists, a power loss
+    /// may have left the footer on disk without some of the frames.
     async fn read_closed(
         &self,
         first: u64,
@@ -359,7 +358,8 @@ impl Start<'_> {
             report_cut(name, &scan, bytes.len() as u64 - valid);
         }
         let Some(writer) = scan.into_writer() else {
-            // The segment is complete, but it is inconsistent with the files that follow it.
+            // Records cannot be appended to this file, because it already has a footer. It was not
+            // accepted as a closed segment either, so set it aside.
             self.quarantine_file(name).await?;
             return Ok(None);
         };

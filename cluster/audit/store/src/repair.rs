@@ -73,9 +73,9 @@ impl AuditStore {
         after_repair
     }
 
-    /// Rebuilds a hot segment, preferring a different replica on each attempt. If a replica sends
-    /// an altered body, this is detected only at the end, when the digest of the complete file does
-    /// not match. Several attempts may therefore be needed.
+    /// Rebuilds a hot segment, preferring a different replica on each attempt. Several attempts may
+    /// be needed, because only the digest of the complete file reveals that a replica has sent an
+    /// altered body.
     async fn try_peers(
         &self,
         others: &Peers<'_>,
@@ -117,8 +117,8 @@ impl AuditStore {
         let header = target.seal.meta.encode();
         bytes.get_mut(..header.len())?.copy_from_slice(&header);
         let scan = SegmentScan::new(&bytes).ok()?;
-        // Convert the scan into a segment writer only to obtain its index, which has the offsets of
-        // all frames up to the last valid record.
+        // The writer is not used for writing. It provides the offsets of all frames up to the last
+        // valid record.
         scan.into_writer().map(|writer| writer.index())
     }
 
@@ -179,7 +179,7 @@ impl AuditStore {
 
     /// Collects the records of one tile (256 leaves) for a warm file, and also returns how many
     /// were fetched from other replicas. The leaves and bodies must match the hashes that the seal
-    /// stores for the tile. A body may be missing only if this replica's state permits dropping it.
+    /// stores for the tile. A body may be missing only if `rule` allows it to be dropped.
     pub(super) async fn tile_to_move(
         &self,
         target: &Target,

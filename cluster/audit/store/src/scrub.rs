@@ -17,8 +17,8 @@ use nethical_protocol::{probe, sometimes};
 use super::*;
 use crate::drop_rule::Rule;
 
-/// Maximum number of bytes to read after the last frame. This exceeds the size of any footer, so
-/// that trailing garbage is detected.
+/// Maximum number of bytes to read after the last frame. The value is larger than any footer, so
+/// the read also reveals any garbage after the footer.
 const FOOTER_READ_MAX: u64 = 16 * 1024 * 1024;
 
 /// Throttles background disk I/O so that it does not delay decisions.
@@ -30,7 +30,7 @@ pub struct RateLimit<'a> {
 }
 
 impl RateLimit<'_> {
-    /// Sleeps for the time that `bytes` bytes take at the configured rate.
+    /// Sleeps long enough to keep a transfer of this size within the configured rate.
     pub async fn spend(&self, bytes: usize) {
         self.clock.sleep(cost_of(bytes as u64, self.bytes_per_s)).await;
     }
@@ -185,7 +185,7 @@ impl AuditStore {
     }
 }
 
-/// Returns `false` if the body has been dropped although `rule` requires it to be retained.
+/// Returns `true` if the body is present, or if it was dropped for a reason that `rule` permits.
 pub(super) fn may_be_stored(rule: &Rule, leaf: &[u8], stored: &[u8]) -> bool {
     let Some(gone) = dropped(stored) else { return true };
     LeafV1::decode(leaf).is_ok_and(|leaf| rule.permits(&leaf, gone.sealed_for(), gone.reason))

@@ -163,8 +163,9 @@ struct Walk<'a> {
     text_filter: Option<TextFilter<'a>>,
     /// Combined size in bytes of the text indexes used so far.
     text_bytes: usize,
-    /// Set when the search has used up its size or time budget for text indexes, or has reached an
-    /// offloaded segment that must be downloaded. The search then continues with no other segment.
+    /// If set, the search stops after the current segment. It is set when the search exhausts its
+    /// size or time budget for text indexes, or reaches an offloaded segment that must be
+    /// downloaded.
     has_asked: bool,
     found: SearchResult,
     size: u64,
@@ -231,8 +232,8 @@ impl AuditStore {
             return Ok(());
         }
         let (segment, fetched) = match &segment.offloaded {
-            // A download may fail or time out, so return the hits found so far first. The next page
-            // starts at this segment.
+            // This segment must be downloaded, which may fail or time out. End the page here, so
+            // that the caller gets the hits found so far. The next page starts at this segment.
             Some(_) if !walk.found.hits.is_empty() => {
                 walk.has_asked = true;
                 return Ok(());
@@ -291,9 +292,9 @@ impl AuditStore {
         inner.closed_with(index).map_or(LeafSource::Missing, |segment| LeafSource::Closed(segment.clone()))
     }
 
-    /// Looks up the candidates in the part of a closed segment that has not been searched yet.
-    /// Returns their leaf indexes in ascending order, and the zone maps (time and risk ranges) of
-    /// the segment's frames.
+    /// Looks up the search filter in a closed segment's index, skipping the leaves that have
+    /// already been checked. Returns the candidate leaf indexes in ascending order, and the range
+    /// of times and risk scores in each frame.
     async fn candidates(
         &self,
         cache: &IndexCache,
@@ -325,7 +326,8 @@ impl AuditStore {
         Ok((positions.iter().map(|position| segment.first() + u64::from(position)).collect(), zones))
     }
 
-    /// Returns `true` if the segment's text index rules out all of its unchecked leaves.
+    /// Returns `true` if the segment's text index shows that none of the remaining leaves can match
+    /// the text query.
     async fn lacks_words(&self, walk: &mut Walk<'_>, segment: &Closed) -> bool {
         if walk.text_filter.is_none() {
             return false;
@@ -529,8 +531,8 @@ impl<'a> Walk<'a> {
     }
 
     /// Advances the cursor to `reached`, unless the search has already finished. `zone` contains
-    /// the time range of the leaves that the cursor passes. Log time never decreases within a log,
-    /// so one end of that range is the cursor's new timestamp.
+    /// the time range of the leaves that the cursor passes. The cursor's new timestamp is the end
+    /// of that range in an ascending search, and its start in a descending search.
     fn pass(&mut self, reached: u64, zone: Option<ZoneMap>) {
         if !self.is_over() {
             self.found.reached = reached;

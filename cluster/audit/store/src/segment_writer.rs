@@ -181,8 +181,8 @@ impl AuditStore {
     }
 
     /// Encodes as many records as fit in the open segment. Returns the bytes to append and the
-    /// number of records consumed. A power failure can leave a full segment without a footer. Such
-    /// a segment accepts no records and is then closed by the caller.
+    /// number of records consumed. A power failure can leave a full segment without a footer. In
+    /// that case no records are consumed, and the caller closes the segment.
     fn take(&self, records: &[NewRecord<'_>]) -> (Chunk, usize) {
         let mut inner = self.inner.lock();
         let inner = &mut *inner;

@@ -7,8 +7,8 @@
 //! completed, *closed* hour is stored in a file. Each completed day also gets a file, so that a
 //! query over a long period reads few files.
 //!
-//! A missing or corrupt file is rebuilt from its leaves. If the leaves of an hour exist only in the
-//! backup, a new replica copies that hour's file from another replica instead.
+//! A missing or corrupt file is rebuilt from its leaves. If an hour's leaves exist only in the
+//! backup, a new replica does not rebuild that hour's file but copies it from another replica.
 
 use std::io;
 use std::ops::Range;
@@ -59,7 +59,8 @@ pub struct HourFile {
 }
 
 impl AuditStore {
-    /// Locks the aggregates. On first use, this lists their files on disk.
+    /// Locks the aggregates. On first use, this also scans the disk for their hourly and daily
+    /// files.
     async fn lock_sums(&self) -> io::Result<tokio::sync::MappedMutexGuard<'_, Sums>> {
         let mut guard = self.sums.lock().await;
         if self.retired.load(Ordering::SeqCst) {
@@ -71,8 +72,8 @@ impl AuditStore {
         Ok(tokio::sync::MutexGuard::map(guard, |sums| sums.as_mut().expect("they are loaded")))
     }
 
-    /// Checks whether the next leaf to aggregate exists only in the backup. If so, returns the
-    /// first leaf index of the hour that is being aggregated. Otherwise, returns `None`.
+    /// Returns the first leaf index of the open hour if the next leaf to aggregate exists only in
+    /// the backup. Returns `None` otherwise.
     pub async fn offloaded_hour(&self) -> Option<u64> {
         let leaves = self.lock_sums().await.ok()?.open.leaves.clone();
         self.is_offloaded(leaves.end).then_some(leaves.start)
@@ -86,9 +87,9 @@ impl AuditStore {
         Some(HourFile { hour: block.hours.start, leaves: (first, block.leaves.end), bytes })
     }
 
-    /// Completes the hour that is being aggregated by adopting another replica's file for that
-    /// hour. Returns `false` if the file does not start at that hour's first leaf, or covers leaves
-    /// that are not in the local log.
+    /// Closes the open hour with a file copied from another replica, instead of aggregating the
+    /// hour's leaves locally. Returns `false` if the file does not start at the hour's first leaf,
+    /// or if it covers leaves that are not in the local log.
     ///
     /// # Errors
     /// Fails on a disk I/O error or if this replica has been stopped.

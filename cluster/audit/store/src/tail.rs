@@ -125,9 +125,9 @@ impl AuditTail {
         inner.records.get(at as usize).cloned()
     }
 
-    /// Returns the index of the tail's first record, and up to `limit` matching records within
-    /// `stretch` in the requested order. The scan holds the lock, but only briefly, because the
-    /// segment writer keeps the tail small.
+    /// Scans the range `stretch` in the requested order and returns up to `limit` matching records.
+    /// Also returns the index of the tail's first record. The scan holds the lock, but only
+    /// briefly, because the segment writer keeps the tail small.
     pub fn matching(
         &self,
         stretch: Range<u64>,
@@ -171,7 +171,7 @@ impl AuditTail {
         *self.end.borrow()
     }
 
-    /// Waits until the log has at least `leaves` leaves.
+    /// Waits until the log's size is at least `leaves`.
     pub async fn reach(&self, leaves: u64) {
         // This cannot fail, because the sender lives as long as the tail.
         let _ = self.end.subscribe().wait_for(|end| *end >= leaves).await;

@@ -73,9 +73,9 @@ impl AuditStore {
         self.with_tiles(|tree, tiles| tree.inclusion_proof(index, size, tiles)).await
     }
 
-    /// Returns the consistency proof between the trees of the first `old` and the first `new`
-    /// leaves (RFC 6962, section 2.1.2). Returns `None` if the log has fewer than `new` leaves or
-    /// `old` is greater than `new`.
+    /// Returns the consistency proof from tree size `old` to tree size `new` (RFC 6962, section
+    /// 2.1.2). Returns `None` if the log has fewer than `new` leaves or `old` is greater than
+    /// `new`.
     ///
     /// # Errors
     /// Fails if a segment is unreadable or corrupt.

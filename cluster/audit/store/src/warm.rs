@@ -119,8 +119,8 @@ impl AuditStore {
         hot.filter_map(|segment| segment.aged()).filter(|segment| segment.last_ns < before_ns).collect()
     }
 
-    /// Returns the first leaf index of each warm segment that has not been checked with `rule`, and
-    /// of each segment with an unfinished move.
+    /// Lists the segments that need maintenance, by first leaf index. These are the warm segments
+    /// that have not been checked against `rule`, and the segments whose move is unfinished.
     pub fn unswept(&self, rule: &Rule) -> Vec<u64> {
         let inner = self.inner.lock();
         let moves = self.moves.lock();
@@ -157,8 +157,8 @@ impl AuditStore {
             self.compute_body_roots(&target).await.map_err(to_message)?;
             return Ok(None);
         }
-        // A body may be dropped because of an earlier log record, such as an erasure. That record
-        // must be durable before the body is removed.
+        // The rewrite may drop a body because the log contains an erasure record. Sync the log
+        // first, so that a crash cannot lose the erasure record after the body is gone.
         let durable = nethical_env::timeout(rate_limit.clock, BARRIER_TIMEOUT, self.barrier(self.trail.end())).await;
         durable.ok_or("timed out waiting for the newest audit records to be synced to disk")?.map_err(to_message)?;
         self.moves.lock().under_way = Some(first);
@@ -346,8 +346,8 @@ impl AuditStore {
     }
 
     /// Recomputes the hashes of the record bodies in a hot segment, and adds them to the segment's
-    /// seal. This is needed if the seal was lost from the manifest and rebuilt from the segment's
-    /// footer, because the footer does not store these hashes.
+    /// seal. A seal lacks these hashes if it was lost from the manifest and rebuilt from the
+    /// segment's footer, which does not store them.
     async fn compute_body_roots(&self, target: &Target) -> io::Result<()> {
         let Some(file) = self.open_closed(&target.segment).await? else { return Ok(()) };
         let bytes = file.read_at(0, file.len().await? as usize).await?;

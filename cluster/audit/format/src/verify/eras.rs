@@ -19,8 +19,8 @@ impl Eras {
         self.0.last().map_or(1, |(era, _)| *era)
     }
 
-    /// Returns the number of leaves that survived the restore that ended `era`, or `None` if the
-    /// era has not ended.
+    /// Returns the size of the log at the end of `era`, not counting leaves that the restore lost.
+    /// Returns `None` if the era has not ended.
     pub fn end_of(&self, era: u32) -> Option<u64> {
         self.0.iter().find(|(later, _)| *later > era).map(|(_, first)| *first)
     }

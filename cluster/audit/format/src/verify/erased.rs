@@ -67,8 +67,8 @@ impl Erased {
     }
 
     /// Returns the index of the first leaf whose body was removed and marked as erased, although
-    /// the log records no matching erasure. This is expected in a copy of the log that ends before
-    /// the erasure record.
+    /// the log records no matching erasure. This does not always indicate tampering, because a
+    /// partial copy of the log may end before the erasure record.
     pub fn unexplained(&self) -> Option<u64> {
         self.dropped.values().min().copied()
     }

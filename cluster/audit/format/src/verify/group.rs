@@ -69,8 +69,8 @@ impl<'a> GroupCheck<'a> {
 
     /// Returns the final result. `bad` is the invalid entry that stopped the verification, if any.
     pub(super) fn into_checked(mut self, bad: Option<BadEntry>) -> LogVerification {
-        // Verification stopped at `bad`, so any duplicate decision that was read comes earlier in
-        // the log. Report the duplicate first.
+        // Report the earliest problem. No leaf after `bad` was read, so a duplicate decision, if
+        // there is one, comes first.
         let first_bad = self.decided_twice().or(bad);
         let report = Report {
             ok: first_bad.is_none(),
@@ -83,8 +83,7 @@ impl<'a> GroupCheck<'a> {
         LogVerification { report, hashes: self.hashes, eras: self.eras }
     }
 
-    /// Finds the first leaf that contains a second decision for a request that an earlier leaf
-    /// already decided.
+    /// Finds the first leaf that decides a request for the second time.
     fn decided_twice(&mut self) -> Option<BadEntry> {
         self.requests.sort_unstable();
         let again = self.requests.windows(2).filter(|pair| pair[0].0 == pair[1].0).map(|pair| (pair[1].1, pair[0].1));
@@ -247,8 +246,8 @@ impl<'a> GroupCheck<'a> {
     }
 
     /// Records a client-chosen request id for the duplicate check. An id is skipped if it has no
-    /// timestamp, or a timestamp too far in the future. The cluster treats such an id as issued at
-    /// the time of its decision, so the same id can legitimately get another decision later.
+    /// timestamp, or a timestamp too far in the future. Once one of those ids has left the
+    /// deduplication table, the cluster treats it as new, so a second decision is legitimate.
     fn note_request(&mut self, at: u64, leaf: &LeafV1) {
         if let LeafEvent::Decision(decision) = &leaf.event
             && decision.client_chosen

@@ -40,8 +40,8 @@ use crate::{AuditStore, Closed, Sealed, SegmentLayout, create, dir_of, read_foot
 const PART_BYTES: u64 = 1024 * 1024;
 /// Number of parts requested concurrently, to hide the latency between regions.
 const PARTS_AT_ONCE: usize = 4;
-/// Maximum size of a copied file, in bytes. Segments are closed long before they reach this size,
-/// unless nearly all of their bodies have the maximum length.
+/// Maximum size of a copied file, in bytes. A segment can approach this size only if nearly all of
+/// its bodies have the maximum length.
 const FILE_BYTES_MAX: u64 = 512 * 1024 * 1024;
 
 fn part_bytes() -> u64 {
@@ -194,8 +194,8 @@ impl AuditStore {
     }
 
     /// Verifies a copied file against the hashes in its seal. Returns `None` if the file does not
-    /// match them. If `rule` is up to date, also returns `None` if the file is missing a body that
-    /// must be retained.
+    /// match them. If [`Rule::is_current`] is `true`, the file must also contain every body that
+    /// `rule` requires to be retained.
     pub(crate) async fn check_copy(
         &self,
         file: &dyn File,

@@ -193,10 +193,9 @@ impl Grouped {
     }
 }
 
-/// Fills `split` with the result groups in which a row is counted. If the query groups by the
-/// ethical category or OWASP id of findings, there is one result group for each of the row's
-/// categories and OWASP ids. Otherwise, `split` contains only `group`. The caller reuses `split`
-/// for all rows.
+/// Fills the reusable buffer `split` with the result groups in which a row is counted. Normally
+/// that is only `group`. If the query groups by ethical category or OWASP id, the row is counted
+/// once for each distinct value among its findings.
 fn split_by_taxonomy(group: GroupKey, key: &ArchivedKey, by: &[StatsBy], split: &mut Vec<GroupKey>) {
     split.clear();
     for archived in key.classifications.iter() {

@@ -1,5 +1,5 @@
-//! The table of aggregates for one hour or day. This module defines the row in which each audit
-//! leaf is counted, and what the leaf adds to that row.
+//! The table of aggregates for one hour or day. This module maps each audit leaf to a row and
+//! updates that row's counts.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -11,8 +11,9 @@ use nethical_audit::leaf::{LeafEvent, LeafV1, reason};
 use nethical_ledger::outcome::ApprovalState;
 use nethical_protocol::taxonomy::Classification;
 
-/// Maximum number of rows per tenant and in total. Once a limit is reached, leaves that would need
-/// a new row are counted only by tenant, action kind and verdict.
+/// Maximum number of rows per tenant and in total. Once a limit is reached, no more detailed rows
+/// are created. A leaf without a row is then counted in a coarser row, which is keyed only by
+/// tenant, action kind and verdict.
 const ROWS_MAX: (usize, usize) = (131_072, 524_288);
 /// Maximum number of recent decisions whose row keys are cached. A later leaf that refers to a
 /// decision, such as a report of the actual cost, needs that key to be counted in the same row.
@@ -104,8 +105,8 @@ pub struct Counts {
     pub approvals: [u64; 4],
     /// Amounts charged, by unit.
     pub spend: Vec<(Id, i64)>,
-    /// Leaf index of the newest decision in this row. Its body contains the names that correspond
-    /// to the keyed ids.
+    /// Leaf index of the newest decision in this row. The row's key contains only keyed ids, so the
+    /// names are looked up in this decision's body.
     pub example: u64,
 }
 

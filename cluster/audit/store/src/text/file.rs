@@ -58,7 +58,7 @@ const CACHE_BYTES_MAX: usize = 64 * 1024 * 1024;
 pub struct IndexCoverage {
     /// Index one past the segment's last leaf.
     pub next: u64,
-    /// Tenants whose readable bodies are all indexed.
+    /// The tenants that the index covers. Every readable body of these tenants is indexed.
     pub tenants: BTreeSet<KeyedId>,
 }
 
@@ -121,8 +121,8 @@ impl TextIndexes {
         Ok(texts)
     }
 
-    /// Registers an unusable file as covering no records. Searches then skip the file, and the next
-    /// erasure of a data subject triggers another attempt to remove it.
+    /// Marks an unusable file by registering it with an empty coverage, so that searches skip it.
+    /// The next erasure of a data subject tries again to remove the file.
     fn note_lost(&self, key: Option<FileKey>) {
         let nothing = IndexCoverage { next: 0, tenants: BTreeSet::new() };
         self.known.lock().extend(key.map(|key| (key, (nothing, 0))));
@@ -275,7 +275,8 @@ impl TextIndexes {
     /// Removes the index file of a segment.
     ///
     /// # Errors
-    /// Fails on a disk I/O error. The file is then not used until the node restarts.
+    /// Fails on a disk I/O error. The file may then remain on disk, but searches ignore it until
+    /// the node restarts.
     pub async fn remove(&self, key: FileKey) -> io::Result<()> {
         let _alone = self.files.write().await;
         let is_there = self.covers(key).is_some();
@@ -349,9 +350,9 @@ impl TextIndexes {
         Ok(open_head(&bytes, &self.at_rest))
     }
 
-    /// Lists the encryption keys of data subjects (agents or persons) that any readable index file
-    /// on `disk` refers to, each with its log. This is used to verify that erased data has been
-    /// removed.
+    /// Scans all readable index files on `disk` and lists the data subject keys that they mention,
+    /// each with its log. This is used to verify that an erased agent or person is no longer
+    /// indexed.
     ///
     /// # Errors
     /// Fails on a disk I/O error or if the keyring has no key-encryption key.

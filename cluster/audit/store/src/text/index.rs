@@ -152,8 +152,8 @@ impl Writer {
         positions.optimize();
         let gaps = gaps(&positions);
         let roaring = positions.serialized_size();
-        // A bitmap of a segment's positions never takes much more than 8 KiB. The smaller of the
-        // two encodings is stored, so its length always fits in 15 bits.
+        // The length always fits in 15 bits. The smaller of the two encodings is stored, and the
+        // bitmap encoding never takes much more than 8 KiB.
         let length = if roaring < gaps.len() { roaring as u16 | IS_ROARING } else { gaps.len() as u16 };
         self.bytes.extend([shared as u8, (term.len() - shared) as u8]);
         self.bytes.extend(length.to_le_bytes());
