@@ -82,9 +82,9 @@ pub trait Clock: Send + Sync {
     /// Completes after `wait` of monotonic time.
     fn sleep(&self, wait: Duration) -> BoxFuture<'static, ()>;
 
-    /// Returns the time until the clock reaches the next multiple of `period`. A multiple that is
-    /// an eighth of a period away or closer is skipped, so the result is at most nine eighths of a
-    /// period.
+    /// Returns the time until the clock reaches the next multiple of `period`. If that time is
+    /// `period / 8` or less, one more period is added. For example, with a period of 8 s, the
+    /// result is more than 1 s and at most 9 s.
     ///
     /// Periodic tasks that sleep for this long wake up together, which reduces the wakeups of an
     /// idle node (timer coalescing).
@@ -299,8 +299,7 @@ pub trait File: Send + Sync {
 /// The file that stores the node's keyring.
 pub trait KeyringFile: Send + Sync {
     /// Rewrites the file so that it contains `seed`, or removes the stored seed if `seed` is
-    /// `None`. The seed is the secret of the first key with which this node cosigns audit
-    /// checkpoints.
+    /// `None`. This node's first key for cosigning audit checkpoints is derived from the seed.
     ///
     /// On return, the new file is durable and the old file has been overwritten. A crash at any
     /// point leaves one of the two files intact.
@@ -374,9 +373,9 @@ pub struct ObjectInfo {
 
 /// An object store shared by all nodes of a cluster.
 ///
-/// Objects are immutable, and each object's name is derived from its content. The only exception to
-/// this naming is the object that records which cluster owns the store. Callers must not trust the
-/// bytes that they read. Every implementation limits the duration and size of each call.
+/// Objects are immutable, and each object's name is derived from its content. Only the object that
+/// records which cluster owns the store is named differently. Callers must not trust the bytes that
+/// they read. Every implementation limits the duration and size of each call.
 pub trait ObjectStorage: Send + Sync {
     /// Stores an object, atomically replacing any object with the same name. The object is durable
     /// on return.

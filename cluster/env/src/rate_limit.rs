@@ -47,8 +47,9 @@ impl<K: Hash + Eq> Default for RateLimiter<K> {
 }
 
 impl<K: Hash + Eq> RateLimiter<K> {
-    /// Creates a limiter that allows bursts. A burst may consist of operations with a total cost of
-    /// `tolerance`, plus one more operation.
+    /// Creates a limiter that allows bursts. An idle key may run operations with a total cost of
+    /// `tolerance` at once, plus one more operation. For example, a tolerance of 50 ms allows a
+    /// burst of six operations that cost 10 ms each.
     pub fn new(tolerance: Duration) -> Self {
         Self { tolerance, delay_max: Duration::MAX, arrivals: Mutex::new(LruCache::sparse(KEYS_MAX)) }
     }
@@ -59,13 +60,15 @@ impl<K: Hash + Eq> RateLimiter<K> {
         Self { delay_max, ..self }
     }
 
-    /// Returns the time until a key conforms to its rate again, or `None` if it already does.
+    /// Returns how long a key must wait until it is within its rate limit again, or `None` if it is
+    /// within the limit now.
     pub fn delay(&self, key: &K, now: Duration) -> Option<Duration> {
         let arrival = *self.arrivals.lock().get(key)?;
         self.delay_of(arrival, now)
     }
 
-    /// Charges a key even if it exceeds its rate. Returns the time until it conforms again.
+    /// Charges `cost` to a key, even if the key is over its rate limit. Returns how long the key
+    /// must wait until it is within the limit again.
     pub fn charge(&self, key: K, cost: Duration, now: Duration) -> Duration {
         let mut arrivals = self.arrivals.lock();
         let arrival = arrivals.get_or_insert_mut(key, || now);
@@ -73,10 +76,10 @@ impl<K: Hash + Eq> RateLimiter<K> {
         self.delay_of(*arrival, now).unwrap_or_default()
     }
 
-    /// Charges a key only if it conforms to its rate.
+    /// Charges `cost` to a key, unless the key is over its rate limit.
     ///
     /// # Errors
-    /// Returns the time until the key conforms again.
+    /// If the key is over its rate limit, returns how long it must wait.
     pub fn try_charge(&self, key: K, cost: Duration, now: Duration) -> Result<(), Duration> {
         let mut arrivals = self.arrivals.lock();
         let arrival = arrivals.get_or_insert_mut(key, || now);
@@ -88,7 +91,7 @@ impl<K: Hash + Eq> RateLimiter<K> {
         Ok(())
     }
 
-    /// Charges a key, and sleeps until it conforms to its rate again.
+    /// Charges `cost` to a key, and sleeps until the key is within its rate limit again.
     pub async fn throttle(&self, key: K, cost: Duration, clock: &dyn Clock) {
         let delay = self.charge(key, cost, clock.now());
         clock.sleep(delay).await;

@@ -92,9 +92,10 @@ impl Scope {
         let id = self.inner.next.fetch_add(1, Ordering::Relaxed);
         let work: Pin<Box<dyn Future<Output = F::Output> + Send>> = Box::pin(work);
         let guard = TaskGuard { scope: self.clone(), id };
-        // Insert the entry first, and store the handle only if the entry still exists, because the
-        // task may finish before its handle is stored. No lock may be held while spawning, because
-        // a runtime that has shut down drops the task inside the `spawn` call.
+        // The task may finish and remove its entry before `spawn` returns. Insert the entry first,
+        // and store the handle later only if the entry still exists. Do not hold the lock while
+        // spawning: a runtime that has shut down drops the task inside `spawn`, and the task's
+        // guard would then deadlock on the same lock.
         self.inner.tasks.lock().insert(id, None);
         let work = CURRENT.scope(self.clone(), async move {
             let _guard = guard;
