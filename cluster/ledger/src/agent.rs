@@ -3,9 +3,9 @@
 //! exceed 1 KiB.
 //!
 //! Entries change only when a command is applied. An entry's [`AgentEntry::version`] is a digest of
-//! the fields that policy can see. It shows whether a policy evaluation is still up to date. An
-//! unknown agent is treated as having the entry [`AgentEntry::default`], so creating the entry for
-//! a new agent does not change the version.
+//! the fields that policy can see. If the version has changed since an action was evaluated, the
+//! evaluation is stale. An unknown agent is treated as having the entry [`AgentEntry::default`], so
+//! creating the entry for a new agent does not change the version.
 
 use sha2::{Digest, Sha256};
 

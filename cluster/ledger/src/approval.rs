@@ -65,8 +65,8 @@ pub struct Approval {
 }
 
 impl Approval {
-    /// Returns the log time of the approval's next timer. The first timer expires the approval, and
-    /// the second deletes it.
+    /// Returns the log time of the approval's next timer. This is the expiry time, or the deletion
+    /// time if the expiry time has passed.
     pub fn due_ns(&self, now_ns: u64) -> u64 {
         match self.until_ns > now_ns {
             true => self.until_ns,
@@ -155,8 +155,8 @@ impl Approvals {
         Some(*known)
     }
 
-    /// Invalidates all pending and approved approvals of a tenant by setting their policy revision
-    /// to 0, which is never active.
+    /// Invalidates all pending and approved approvals of a tenant. It sets their policy revision to
+    /// 0, which never matches the active revision.
     pub fn void_all(&mut self, tenant: KeyedId) {
         let open = self.known.iter().filter(|(_, known)| known.agent.tenant == tenant && known.state.is_open());
         let keys: Vec<ApprovalKey> = open.map(|(key, _)| *key).collect();
@@ -174,8 +174,9 @@ impl Approvals {
         open.map(|known| known.until_ns = known.until_ns.min(until_ns)).count()
     }
 
-    /// Moves all timestamps that are later than `now_ns` back to `now_ns`. Pending and approved
-    /// approvals then expire 1 ns after `now_ns` at the latest.
+    /// Adjusts the approvals after log time has been set back to `now_ns`. Later timestamps are
+    /// clamped to `now_ns`. Pending and approved approvals expire 1 ns after `now_ns` at the
+    /// latest.
     pub(crate) fn rewind(&mut self, now_ns: u64) {
         for known in self.known.values_mut() {
             let end_ns = now_ns + u64::from(known.state.is_open());

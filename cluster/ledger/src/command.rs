@@ -129,8 +129,7 @@ pub enum HeaderV1 {
     Puncture(PunctureV1),
     /// Switches to a new key-encryption key, which a quorum of replicas already stores.
     RotateRing(RotationV1),
-    /// Stores the encryption keys of agents and people again, now wrapped with the current
-    /// key-encryption key instead of an older one.
+    /// Re-wraps the encryption keys of agents and people with the current key-encryption key.
     Rewrap(RewrapV1),
     /// Records that every replica has destroyed the retired key-encryption keys with these ids.
     SettleErasures(Vec<u64>),
@@ -172,23 +171,25 @@ pub enum TransferV1 {
     /// a new partition.
     LoadRules {
         /// Whether the new partition starts out owning all hash slots. This is true only for the
-        /// first partition of a home (a named set of partitions). Any other new partition starts
-        /// without slots.
+        /// first partition of a home. Any other new partition starts without slots.
         owns_slots: bool,
     },
     /// Prepares the receiving partition for the handoff with this id. A handoff moves hash slots
-    /// and their agents to another partition. Until it adopts those agents, the receiver records
-    /// all data erasures, which the transferred state may have missed.
+    /// and their agents to another partition. The receiver starts to record data erasures. When the
+    /// agents' state arrives, the receiver applies any erasures that happened while the state was
+    /// in transit.
     Expect(u64),
-    /// Makes the source partition of a handoff stop serving those of the listed hash slots that can
-    /// move. The source keeps an unchanging copy of their state for the receiver.
+    /// Makes the source partition of a handoff stop serving the listed hash slots. Slots that
+    /// cannot move are skipped. The source keeps a frozen copy of the released state for the
+    /// receiver.
     Release {
         /// Id of the handoff.
         id: u64,
         /// The hash slots to hand off if possible.
         slots: Vec<Slot>,
         /// Control revision at which the receiving partition started to record data erasures. The
-        /// source partition must have applied this revision, so that no erasure is missed by both.
+        /// source must apply this revision before it releases the slots. Each erasure is then
+        /// either applied by the source or recorded by the receiver.
         since: ControlRevision,
     },
     /// Makes the receiving partition install the staged state and take ownership of the transferred
@@ -238,7 +239,7 @@ pub struct LeaseGrantV1 {
     pub pinned_ns: u64,
     /// Total usage of the limit that all partitions have reported to the parent.
     pub used: u64,
-    /// The part of `used` that this partition reported.
+    /// This partition's share of `used`.
     pub told: u64,
 }
 
@@ -252,9 +253,8 @@ pub struct RequestKey {
     /// Timestamp embedded in the request id, in milliseconds since the Unix epoch. It is 0 if the
     /// id has no timestamp, in which case the log time of the decision is used.
     pub issued_at_ms: u64,
-    /// Whether the client chose the request id. Otherwise the node generated it. Generated ids are
-    /// deduplicated too, because a node that retries a request internally reuses the id and must
-    /// not cause a second decision.
+    /// `true` if the client chose the request id, and `false` if the node generated it. Generated
+    /// ids are deduplicated too, because a node reuses the id when it retries a request internally.
     pub client_chosen: bool,
 }
 
@@ -300,9 +300,9 @@ pub struct DecideV1 {
     pub cohort: KeyedId,
     /// Keyed id of the tool's canonical name, which is the same however the name is spelled.
     pub tool: KeyedId,
-    /// Sorted keyed ids of the other names under which limits and holds can match the tool. These
-    /// are the name qualified with the tool's server, and every name pattern of a limit or hold
-    /// that matches the tool.
+    /// Sorted keyed ids of the other names under which limits and holds can match the tool. One is
+    /// the tool's name qualified with its server. The others are the name patterns in limits and
+    /// holds that match the tool.
     pub also: Vec<KeyedId>,
     /// Control revision whose tool name patterns were used to compute `also`. If a newer pattern is
     /// in effect when the command is applied, `also` may be incomplete, so the command is rejected
@@ -341,8 +341,8 @@ pub struct DecideV1 {
     pub review: ApprovalInputV1,
     /// Whether the action may use the part of a limit that is reserved for critical actions.
     pub is_critical: bool,
-    /// Whether the action has already waited for the leader to request more units of the shared
-    /// limits that apply to it. See [`Subject::has_asked`](crate::quota::Subject::has_asked).
+    /// Whether the action has already waited for a lease on a shared limit. See
+    /// [`Subject::has_asked`](crate::quota::Subject::has_asked).
     pub has_asked: bool,
     /// Id of the region, used to match holds that apply to a region. Unlike `region`, this id is
     /// the same for all tenants (see `hold::region_id`).
@@ -410,8 +410,8 @@ impl DecideV1 {
 pub struct SettleV1 {
     /// Hash slot of the agent that made the reservation.
     pub slot: Slot,
-    /// The agent's tenant. To detect retries, the settlement is stored among this tenant's requests
-    /// in the deduplication table.
+    /// The agent's tenant. The deduplication table stores the settlement under this tenant, so that
+    /// retries are detected.
     pub tenant: KeyedId,
     /// Leaf index of the decision that created the reservation.
     pub decision: u64,
@@ -420,8 +420,8 @@ pub struct SettleV1 {
     pub content: [u8; 8],
     /// Whether all reserved units are released. If so, `used` is empty.
     pub is_release: bool,
-    /// Actual usage, with at most one entry per unit. A unit that is not listed is treated as fully
-    /// used.
+    /// Actual usage, with at most one entry per unit. If a unit is not listed, its full reserved
+    /// amount is charged.
     pub used: Vec<(KeyedId, u64)>,
 }
 
@@ -431,7 +431,7 @@ impl SettleV1 {
         Self { slot, tenant, decision, content, is_release: true, used: Vec::new() }
     }
 
-    /// Returns the actual usage of `unit`, given that `held` units were reserved.
+    /// Returns the actual usage of `unit`. `held` is the amount that was reserved.
     pub fn used(&self, unit: KeyedId, held: u64) -> u64 {
         match self.used.iter().find(|(named, _)| *named == unit) {
             _ if self.is_release => 0,
@@ -448,8 +448,8 @@ pub struct EvaluationV1 {
     pub verdict: VerdictOrAllow,
     /// The rules that caused the verdict, each identified by the first 8 bytes of the SHA-256 of
     /// its id. The list is sorted and has at most `REASONS_MAX` entries, so it may omit some
-    /// matching rules. Unless policy blocks the action, every obligation and approver group of a
-    /// matching rule also belongs to one of the listed rules.
+    /// matching rules. For an action that policy does not block, omitting a rule never loses an
+    /// obligation or an approver group, because a listed rule has it too.
     pub rules: Vec<[u8; 8]>,
     /// Detector findings, sorted by detector number, followed by the dangers, most severe first.
     pub detections: Vec<DetectionV1>,
@@ -479,8 +479,8 @@ impl Default for VerdictOrAllow {
 pub struct DetectionV1 {
     /// The detector's number, as defined in `nethical_analysis::detect`.
     pub detector: u8,
-    /// Severity from 1 to 1000. It is 0 for a finding that only names a kind of harm (a *danger*,
-    /// such as `deletes_data`) for the audit record.
+    /// Severity from 1 to 1000, or 0 for a *danger*. A danger, such as `deletes_data`, only names a
+    /// kind of harm for the audit record.
     pub severity: u16,
 }
 
@@ -517,11 +517,12 @@ pub struct HoldCommandV1 {
     pub names: Vec<KeyedId>,
     /// The person who requests the release, or [`KeyedId::NONE`]. Ignored when placing a hold.
     pub approver: KeyedId,
-    /// The attributes of the caller's credential that determine which holds the caller may weaken
-    /// or lift.
+    /// The caller's authority, derived from its credential. It determines which holds the caller
+    /// may weaken or lift.
     pub authority: HoldAuthority,
-    /// Latest control revision known to the leader. An approver in `names` cannot use an API key
-    /// that the tenant creates after this revision. Ignored when lifting a hold.
+    /// Latest control revision known to the leader. Approvers in `names` cannot use API keys that
+    /// the tenant creates after this revision, which stops the tenant from impersonating them.
+    /// Ignored when lifting a hold.
     pub control_rev: ControlRevision,
     /// Identifies the agent's encryption key that was used to encrypt the body. It is `None` if the
     /// body is not encrypted.
@@ -544,13 +545,12 @@ pub struct LeaseKey {
     /// Selects one counter of the limit. For example, a limit that counts per user has one counter
     /// for each user, and this is the user's keyed id.
     pub key: KeyedId,
-    /// The tenant that this lease is counted against, because tenants share the capacity of the
-    /// lease table. See [`BucketKey`](crate::quota::BucketKey).
+    /// The tenant that this lease is counted against. All tenants share the capacity of the lease
+    /// table. See [`BucketKey`](crate::quota::BucketKey).
     pub tenant: KeyedId,
     /// For a budget, the start of its calendar window, in nanoseconds of log time since the Unix
-    /// epoch. For other limits it is 0, with one exception. When the parent partition stores a
-    /// lease of a rate limit or rolling window, it sets this field to the start of the lease's
-    /// lifetime.
+    /// epoch. For a rate limit or rolling window, the parent partition stores the start of the
+    /// lease's lifetime here. In all other cases it is 0.
     pub window_ns: u64,
 }
 
@@ -645,17 +645,14 @@ pub struct ActionFactsV1 {
     pub entropy: Option<u8>,
 }
 
-// The remaining types describe approvals. They contain the approval data in a decision, and the
-// approver's answer.
-
 /// The data that a decision needs to create or use an approval.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct ApprovalInputV1 {
     /// Keyed digest of the exact action, excluding the approval id that it refers to.
     /// [`KeyedId::NONE`] means that the action cannot be approved.
     pub digest: KeyedId,
-    /// Leaf index of the approval that the action refers to. If that approval belongs to another
-    /// partition, the value is 0, which never matches a real approval.
+    /// Leaf index of the approval whose id was sent with the action. If that approval belongs to
+    /// another partition, the value is 0, which never matches a real approval.
     pub named: Option<u64>,
     /// An approval that the approver has widened to similar actions, and that covers this action
     /// (see [`ApprovalPatternV1`]). The leader finds such an approval automatically, so the action
@@ -675,13 +672,13 @@ pub struct ApprovalPatternV1 {
     /// Keyed digest of the content that all covered actions have in common. [`KeyedId::NONE`] means
     /// that only the exact action is covered.
     pub digest: KeyedId,
-    /// Keyed ids of the names of the arguments that may have any value. If every entry is
-    /// [`KeyedId::NONE`], all arguments may have any value.
+    /// The arguments that may have any value, identified by the keyed ids of their names. If every
+    /// entry is [`KeyedId::NONE`], all arguments may have any value.
     pub any: [KeyedId; APPROVAL_ANY_MAX],
 }
 
-/// The leader's claim that an action is one of the similar actions that an existing approval
-/// covers.
+/// The leader's claim that an existing approval also covers this action, because the approver
+/// widened it to similar actions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct ApprovalClaimV1 {
     /// Leaf index of the approval.

@@ -6,9 +6,9 @@
 //! leaves of all partitions on that node. The correlator counts distinct agents, so the order in
 //! which partitions deliver their leaves has little effect.
 //!
-//! An *action fingerprint* is a hash of the action's name, kind and resource. It recognises the
-//! same action from different agents. The MAC of the request's content cannot serve this purpose,
-//! because the content includes the agent's name.
+//! An *action fingerprint* is a hash of the action's name, kind and resource. It is the same when
+//! different agents perform the same action. The MAC of the request's content cannot serve this
+//! purpose, because the content includes the agent's name.
 //!
 //! The correlator looks for five patterns, and compares the number of agents in each pattern with
 //! the tenant's usual number (its *baseline*):
@@ -19,8 +19,8 @@
 //!   ordinary traffic does not explain the increase.
 //! - *Distributed reconnaissance*: several agents are each denied access to many resources that
 //!   they have not used before.
-//! - *Lockstep agents*: a minority of the agents performs exactly the same actions in one minute,
-//!   and most of those agents do so again in another minute.
+//! - *Lockstep agents*: a minority of the agents act exactly like each other for one minute, and
+//!   most of that group do so a second time within ten minutes.
 //! - *Payload entropy shift*: several agents send payloads whose entropy differs from that of their
 //!   own earlier payloads for the same tool. The correlator has no access to payloads, but each
 //!   audit leaf contains the payload's entropy (`nethical_analysis::detect::entropy`).
@@ -58,8 +58,8 @@ const CELL_NS: u64 = 60_000_000_000;
 /// Idle time in minutes after which the correlator discards an agent's state. A tenant that has
 /// been idle for this long may be evicted too.
 const IDLE_CELLS: u64 = 15;
-/// Maximum time, in minutes, by which an audit leaf may arrive late. A leaf within this limit is
-/// counted in the current minute, and an older leaf is ignored.
+/// How late an audit leaf may arrive, in minutes. A late leaf within this limit is counted in the
+/// current minute. An older leaf is ignored.
 const LATE_CELLS: u64 = 2;
 
 /// The suspicious pattern that an alarm reports.
@@ -75,8 +75,9 @@ pub enum Pattern {
     LockstepAgents,
     /// Many agents send payloads with an unusual entropy.
     PayloadEntropyShift,
-    /// A coding agent's hook has stopped requesting decisions. The audit log does not show missing
-    /// requests, so the node raises this alarm through [`Correlator::raise`].
+    /// A coding agent's hook has stopped requesting decisions. The correlator cannot detect this,
+    /// because a request that is never sent leaves no audit record. The node calls
+    /// [`Correlator::raise`] instead.
     HookBypassed,
     /// An agent tried to tamper with the controls that govern it, and a built-in rule stopped it.
     Tampering,

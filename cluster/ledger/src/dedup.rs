@@ -14,13 +14,14 @@
 //! and cannot be verified. It may be up to `REQUEST_SKEW_MAX_MS` ahead of *log time*, which is the
 //! timestamp of the current Raft entry. An id that is further ahead is treated as issued at the log
 //! time of its decision. A client with an incorrect clock therefore still gets decisions, and its
-//! retries are recognised for as long as the first attempt is in the table. A client's clock can
-//! never push a low-water mark far ahead of log time.
+//! retries are recognised for as long as the first attempt is in the table. This rule also keeps a
+//! client's clock from raising a low-water mark far into the future, which would make the table
+//! refuse new requests.
 //!
-//! An id without a timestamp is also treated as issued at the log time of its decision. Agents
-//! generate such ids, and many agents reuse them for different requests in every turn of a
-//! conversation. Such an id therefore identifies the same request only for as long as a client may
-//! retry ([`UNDATED_MS`]). After that period, a request with the same id is treated as new.
+//! An id without a timestamp is also treated as issued at the log time of its decision. These ids
+//! come from agents, and many agents reuse an id for a different request in the next turn of a
+//! conversation. To allow this, the table recognises the id only for as long as a client may retry
+//! ([`UNDATED_MS`]). After that period, a request with the same id is treated as new.
 //!
 //! Lookups ignore records at or before the low-water mark, even if their memory has not been freed
 //! yet.
@@ -80,8 +81,8 @@ pub struct Record {
     /// Time at which the request was issued, in milliseconds since the Unix epoch.
     pub issued_at_ms: u64,
     /// The agent's hash slot. If the slot is handed off to another partition, this record moves
-    /// with it. It is `None` for a record of a reservation's end. Such a record never moves,
-    /// because reservation ids refer to this partition's audit log.
+    /// with it. It is `None` if the record is for a settled or expired reservation. Those records
+    /// never move, because a reservation id is a position in this partition's audit log.
     pub slot: Option<Slot>,
     /// The partition whose audit log contains the leaf at `leaf_index`. It is set only if this
     /// record has since moved to another partition.
@@ -280,8 +281,8 @@ impl Dedup {
         self.shares.total()
     }
 
-    /// Returns how far back the table still contains the request ids of every tenant, in
-    /// milliseconds. The value shrinks under load, as records are evicted.
+    /// Returns the length of the recent period for which no tenant's request ids have been evicted,
+    /// in milliseconds. The period gets shorter under load.
     pub fn covered_ms(&self, now_ms: u64) -> u64 {
         let low_water_ms = self.tenants.values().map(|memory| memory.low_water_ms).max().unwrap_or(0);
         now_ms.saturating_sub(low_water_ms.max(self.low_water_ms))
@@ -310,8 +311,8 @@ impl Dedup {
         changed
     }
 
-    /// Frees a few records that are at or before a low-water mark. It starts with this tenant's
-    /// records and continues with the tenant that has the oldest record.
+    /// Frees a few records that a low-water mark has already made obsolete. This tenant's records
+    /// are freed first, followed by the oldest records of any tenant.
     fn free_evicted(&mut self, tenant: KeyedId) {
         for _ in 0..FREED_PER_RECORD {
             let own = self.tenants.get(&tenant);

@@ -41,8 +41,8 @@ pub struct CursorV1 {
     pub waiting: u64,
     /// Error message of the last attempt, or an empty string if that attempt succeeded.
     pub error: String,
-    /// If the receiver has reported that it no longer accepts any messages, the version of the
-    /// channel's configuration at that time.
+    /// Set when the receiver reports that it no longer accepts messages. The value is the channel's
+    /// configuration version at that time. Delivery stays disabled until the version changes.
     pub gone: Option<ControlRevision>,
 }
 
@@ -146,8 +146,8 @@ pub struct DeliveriesV1 {
 }
 
 impl Deliveries {
-    /// Returns the cursor of a channel. If the channel is older than this partition, it initially
-    /// has no cursor here.
+    /// Returns the cursor of a channel. A channel that was created before this partition initially
+    /// has no cursor.
     pub fn cursor(&self, channel: ControlRevision) -> Option<&CursorV1> {
         self.cursors.get(&channel)
     }

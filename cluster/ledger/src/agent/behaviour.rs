@@ -18,9 +18,9 @@
 //! automatic quarantine rules. Exfiltration is the only finding in this module that counts as a
 //! violation.
 //!
-//! Policy cannot see these findings. An action must be evaluated again if a policy input changes
-//! before the action is decided. The profile changes with every action, so concurrent actions would
-//! keep invalidating each other's evaluations.
+//! These findings are deliberately hidden from policy. Whenever a policy input changes, the actions
+//! in flight must be evaluated again. The profile changes with every action, so as a policy input
+//! it would make concurrent actions keep invalidating each other's evaluations.
 //!
 //! This module uses no floats and no clock. Its arithmetic cannot overflow, whatever values a
 //! profile is restored with from a snapshot.
@@ -97,8 +97,8 @@ pub fn number(name: &str) -> Option<u8> {
     NAMES.iter().position(|known| *known == name).map(|position| NOVELTY + position as u8)
 }
 
-/// If the findings show that the agent is stuck in a loop, returns the threshold that it reached,
-/// as a number of consecutive repeated calls.
+/// Checks whether the findings show that the agent is stuck in a loop. If so, returns the number of
+/// consecutive repeated calls at which an agent counts as stuck.
 pub fn stuck(findings: &[DetectionV1]) -> Option<u16> {
     let is_stuck = |found: &DetectionV1| found.detector == REPETITION && found.severity >= MEDIUM_SEVERITY;
     findings.iter().any(is_stuck).then_some(RUNS[1])
@@ -168,8 +168,8 @@ impl Behaviour {
         self.flow.labels(now_ns, session)
     }
 
-    /// Returns how many consecutive repeated calls the agent would have made if its next action, at
-    /// `now_ns`, had this content.
+    /// Predicts the agent's count of consecutive repeated calls, assuming that its next action has
+    /// this content and arrives at `now_ns`.
     pub fn run_with(&self, now_ns: u64, content: [u8; 8]) -> u16 {
         self.again.run_with(now_ns, content)
     }
@@ -182,9 +182,9 @@ impl Behaviour {
 // waiting, so either one ends the run. An agent that polls at intervals of ten seconds or more is
 // therefore never reported.
 
-/// Maximum number of distinct calls in a loop that can be detected.
+/// Length of the longest detectable loop, in distinct calls.
 const KNOWN: usize = 4;
-/// Minimum pause between two calls that ends a run of repeated calls.
+/// A pause of at least this length ends a run of repeated calls.
 const PAUSE_NS: u64 = 10_000_000_000;
 
 /// Run lengths at which repetition is reported with low, medium and extreme severity.

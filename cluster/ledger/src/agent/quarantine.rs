@@ -69,8 +69,8 @@ pub struct RuleCounters {
     /// Number of consecutive actions whose risk score was in the `elevated` tier. Denied actions
     /// that are not violations are skipped.
     pub(crate) elevated: u16,
-    /// The severity of each violation in [`RiskProfile::recent_ns`]. It is 0 if the counters have
-    /// been reset since that violation.
+    /// The severity of each violation in [`RiskProfile::recent_ns`]. Resetting the counters sets
+    /// all entries to 0.
     pub(crate) severities: [u16; RECENT_MAX],
 }
 
@@ -101,8 +101,8 @@ pub(crate) struct RuleInput<'a> {
     /// The risk profile before this action.
     pub risk: &'a RiskProfile,
     pub assessment: &'a Assessment,
-    /// Whether the action counts towards the agent's risk, because it would be allowed or is a
-    /// violation.
+    /// Whether the action counts towards the agent's risk. It counts if it would be allowed or if
+    /// it is a violation.
     pub is_judged: bool,
     pub of_text: &'a [DetectionV1],
     pub of_behaviour: &'a [DetectionV1],

@@ -19,9 +19,9 @@ pub struct ReleaseApprovals {
     /// Number of distinct approvers required. If it is 0, a single caller can release the agent
     /// without being identified.
     pub needed: u8,
-    /// The sorted list of permitted approvers. An empty list permits any approver. If the list is
-    /// shorter than `needed`, which can happen after a termination, every listed person must
-    /// approve and other people provide the remaining approvals.
+    /// The sorted list of permitted approvers. An empty list permits any approver. After a
+    /// termination, the list can be shorter than `needed`. Every listed person must then approve,
+    /// and other people provide the remaining approvals.
     pub names: Vec<KeyedId>,
     /// The sorted list of people who have approved so far.
     pub approved_by: Vec<KeyedId>,
@@ -63,8 +63,9 @@ impl ReleaseApprovals {
         Self { needed: before.needed.max(TERMINATED_APPROVERS), approved_by: Vec::new(), ..before }
     }
 
-    /// Returns `true` if these conditions prevent a caller with this authority from releasing the
-    /// agent alone. Such a caller must not be allowed to weaken the hold either.
+    /// Returns `true` if the caller cannot release the agent alone, because approvers are required
+    /// or because the caller's `authority` is insufficient. In that case the caller must not be
+    /// allowed to weaken the hold either.
     pub fn binds(&self, authority: HoldAuthority) -> bool {
         self.needed > 0 || (self.is_cluster_wide && !authority.is_cluster_wide)
     }
@@ -83,8 +84,8 @@ impl ReleaseApprovals {
         Self { needed, ..kept }
     }
 
-    /// Returns `true` if the approvers that `later` specifies would actually be required after
-    /// merging.
+    /// Returns `true` if merging with `later` would keep the number of approvers and the names that
+    /// `later` requires. [`Self::merged`] describes which conditions take precedence.
     pub fn can_adopt(&self, later: &Self) -> bool {
         let merged = self.clone().merged(Some(later.clone()));
         merged.needed >= later.needed && (later.names.is_empty() || merged.names == later.names)

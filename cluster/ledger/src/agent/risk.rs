@@ -25,8 +25,8 @@ use nethical_protocol::decision::Verdict;
 use crate::command::{DetectionV1, EvaluationV1};
 use crate::outcome::RiskTier;
 
-/// Minimum severity of a violation ("low"). A weaker finding affects only the risk score of the
-/// action in which it was found.
+/// Minimum severity of a violation ("low"). A less severe finding raises the action's risk score
+/// but does not count as a violation.
 pub const VIOLATION_SEVERITY_MIN: u16 = 250;
 /// Severity of an action that policy blocks ("medium").
 pub const BLOCKED_SEVERITY: u16 = 500;
@@ -42,7 +42,8 @@ const HOUR_NS: u64 = 3_600_000_000_000;
 /// reaches 0.
 const DAY_NS: u64 = 24 * HOUR_NS;
 
-/// Half-life of the floor below which benign actions cannot push the score.
+/// Half-life of the score's floor. The floor starts at the score after the last violation, and
+/// benign actions cannot lower the score below it.
 const PEAK_HALF_LIFE_NS: u64 = HOUR_NS;
 
 /// The decay factor 2^(-h/24) for h = 0..=24, in units of 1/65,536 and rounded to the nearest
@@ -73,8 +74,8 @@ pub struct RiskProfile {
 /// [`RiskProfile::learn`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Assessment {
-    /// Risk score of the action. It becomes the agent's score, unless it is below the floor that
-    /// the agent's last violation set.
+    /// Risk score of the action. It becomes the agent's new score, but cannot lower that score
+    /// below the floor set by the agent's last violation.
     pub score: u16,
     /// The five terms of the score, each from 0 to 1000: behaviour, severity, frequency, recency
     /// and decayed history.
@@ -90,8 +91,8 @@ impl Assessment {
     /// Returns `true` if an action with this kind and verdict updates the risk profile.
     ///
     /// Observations are excluded, because an agent is not responsible for the content that it
-    /// reads. Denied actions that are not violations are excluded, because they are not evidence of
-    /// good behaviour.
+    /// reads. A denied action counts only if it is a violation. Otherwise an agent could dilute its
+    /// violation rate by sending requests that are denied.
     pub fn affects_risk(&self, kind: ActionKind, verdict: Verdict) -> bool {
         kind != ActionKind::Observation && (verdict.is_allowed() || self.violates)
     }

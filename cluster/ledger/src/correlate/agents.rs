@@ -10,9 +10,9 @@ use super::{DecidedAction, IDLE_CELLS, Pattern, fold, mix};
 const PROBES: u16 = 4;
 /// Length of the time window for detecting distributed reconnaissance, in minutes.
 const PROBE_CELLS: usize = 15;
-/// Minimum number of actions in one minute for an agent to be checked for acting in lockstep with
-/// other agents. `DISTINCT_ACTIONS_MIN` of those actions must differ from each other. With fewer
-/// actions, identical behaviour could be a coincidence.
+/// An agent is checked for lockstep only if it performs at least this many actions in a minute,
+/// including `DISTINCT_ACTIONS_MIN` different ones. With fewer actions, identical behaviour could
+/// be a coincidence.
 const STEPS_MIN: u16 = 4;
 const DISTINCT_ACTIONS_MIN: u32 = 3;
 
@@ -62,8 +62,8 @@ impl Agent {
         *probes = probes.saturating_add(1);
     }
 
-    /// Returns `true` if the agent had never been seen before and its first action was in the last
-    /// five minutes, which is the time window of [`Pattern::SybilProbing`].
+    /// Returns `true` if the agent was first seen in the last five minutes, which is the time
+    /// window of [`Pattern::SybilProbing`]. An agent that returns after being idle is not new.
     pub fn is_new(&self, cell: u64) -> bool {
         !self.returned && cell < self.first + Pattern::SybilProbing.cells()
     }

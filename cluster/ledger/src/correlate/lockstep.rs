@@ -3,8 +3,8 @@
 //! agent in that minute.
 //!
 //! A single occurrence may be a coincidence, or a script that all agents run. A group is therefore
-//! reported only if most of its agents act in lockstep again within a ten-minute window. A group is
-//! not reported if several agents already shared its signature before that window.
+//! reported only if most of its agents act in lockstep again within a ten-minute window. A
+//! signature that several agents shared before that window counts as routine and is not reported.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -17,13 +17,13 @@ use crate::correlate::baseline::{Baseline, Excess};
 
 /// Minimum number of agents in a group that is reported.
 const CLUSTER_MIN: u64 = 4;
-/// Maximum number of groups of agents per minute that are compared with the groups of later
-/// minutes. The largest groups are chosen.
+/// Maximum number of groups that are checked for lockstep in each minute. The largest groups are
+/// chosen.
 const GROUPS_MAX: usize = 8;
-/// Number of doublings by which the size of a group of agents must exceed the usual group size.
+/// A group is unusually large only if it has at least 2^`OCTAVES` times the usual number of agents.
 const OCTAVES: u32 = 1;
-/// Maximum number of signatures stored per minute. The signatures that the most agents share are
-/// stored first, so any omitted signature has too few agents to matter.
+/// Maximum number of signatures stored per minute. If there are more, those shared by the fewest
+/// agents are omitted.
 const SIGNATURES_MAX: usize = 200;
 /// Size of the Bloom filter of known signatures, in 64-bit words. Each of the filter's two
 /// generations takes 8 KiB and stores 6,500 signatures.
@@ -48,8 +48,8 @@ struct Suspect {
 pub(super) struct Lockstep {
     /// Signatures that several agents shared before the current window.
     known: Filter<SIGNATURES_WORDS>,
-    /// The minute and value of each signature that several agents shared within the current window,
-    /// oldest first.
+    /// The signatures that several agents shared within the current window, as
+    /// `(minute, signature)` pairs, oldest first.
     shared: VecDeque<(u64, u64)>,
     suspects: VecDeque<Suspect>,
     usual: Baseline,
@@ -80,8 +80,8 @@ impl Lockstep {
         found
     }
 
-    /// Records a group of agents as a suspect if it is unusually large. Reports the group if it has
-    /// mostly the same agents as a suspect from an earlier minute.
+    /// Records a group of agents as a suspect if it is unusually large. Reports the group if it
+    /// largely overlaps with a suspect group from an earlier minute.
     fn judge(&mut self, cell: u64, group: &Group) -> Option<(Excess, Vec<KeyedId>)> {
         let excess = self.usual.excess(group.count, CLUSTER_MIN, OCTAVES, 0)?;
         let again = self.suspects.iter().any(|suspect| suspect.cell < cell && overlap(&suspect.sample, &group.sample));

@@ -36,7 +36,8 @@ struct ToolBaseline {
     /// bits.
     mean: u16,
     spread: u16,
-    /// Bitmaps of which of the last eight payloads were outliers above and below the baseline.
+    /// Outlier history of the last eight payloads, one bit per payload. `above` marks the outliers
+    /// above the baseline, and `below` marks those below it.
     above: u8,
     below: u8,
 }
@@ -45,8 +46,7 @@ struct ToolBaseline {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct Payloads {
     tools: [ToolBaseline; TOOLS],
-    /// One more than the minute of the latest payload that was part of an entropy shift. It is 0 if
-    /// there has been no shift.
+    /// The minute of the latest entropy shift, plus one so that 0 can mean "no shift".
     shifted: u64,
 }
 
@@ -99,9 +99,9 @@ impl ToolBaseline {
         self.below = self.below << 1 | u8::from(below);
         self.count = (self.count + 1).min(WEIGHT);
         let weight = i32::from(self.count);
-        // Clamp outliers to the threshold before they update the baseline. A lasting change still
-        // becomes the baseline eventually, and the mean deviation still grows quickly for a tool
-        // whose payloads vary.
+        // Clamp outliers to the threshold before they update the baseline. Despite the clamp, the
+        // mean eventually follows a lasting change, and the deviation grows quickly if a tool's
+        // payloads vary widely.
         let value = if learned { value.clamp(mean - bar, mean + bar) } else { value };
         // The first sample has no mean to deviate from.
         let deviation = if weight == 1 { 0 } else { (value - mean).abs() };

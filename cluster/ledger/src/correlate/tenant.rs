@@ -38,8 +38,8 @@ pub(super) struct Tenant {
     pub last_alarm: [Option<u64>; Pattern::ALL.len()],
     /// The work done so far, measured as the number of actions, agents and table entries visited.
     pub work: u64,
-    /// For each pattern, the earliest minute in which the tenant's agents may be scanned again to
-    /// list some of the agents involved in an alarm.
+    /// For each pattern, the earliest minute in which `found` may scan the agents again. This
+    /// limits the scan, which collects an alarm's sample of agents, to once per minute.
     named: [u64; Pattern::ALL.len()],
     agents: BTreeMap<KeyedId, Agent>,
     /// Agents that were active earlier but have been dropped for being idle.

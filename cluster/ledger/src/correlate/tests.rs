@@ -177,8 +177,8 @@ fn a_minority_in_lockstep_is_found() {
     }
 }
 
-/// Generates agents that send ordinary text until the attack starts. From then on, `tenths` out of
-/// ten payloads have the entropy that `other` returns.
+/// Generates agents that send ordinary text until the attack starts. From then on, each payload
+/// takes its entropy from `other` with a probability of `tenths` / 10.
 fn switchers(
     agents: u64,
     tenths: u64,

@@ -32,9 +32,9 @@ struct Wave {
 }
 
 impl Wave {
-    /// Returns the agents that make the wave suspicious. If the fingerprint has been seen before,
-    /// or at least half of the agents were denied, these are the denied agents. Otherwise they are
-    /// all agents that tried the action.
+    /// Returns the agents that make the wave suspicious. Normally these are the agents that were
+    /// denied. If the fingerprint is new and fewer than half of the agents were denied, every agent
+    /// that tried the action is a suspect.
     fn suspects(&self, is_known: bool) -> &DistinctAgents {
         let mostly_refused = self.refused.count() * 2 >= self.tried.count();
         if mostly_refused || is_known { &self.refused } else { &self.tried }

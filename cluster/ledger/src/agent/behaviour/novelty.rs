@@ -4,8 +4,8 @@
 //! A new pair is reported only if the agent rarely uses new pairs. For example, a new resource is
 //! not unusual for an agent that handles a different customer in every call. The detector therefore
 //! keeps a moving average of the *new-pair rate*, the fraction of actions that use a new pair.
-//! After a new pair, this average needs about 130 allowed actions to fall back below the threshold,
-//! so at most one in 130 allowed actions is reported.
+//! Nothing is reported while that rate is above a threshold. One new pair keeps the rate above the
+//! threshold for about 130 allowed actions, so at most one in 130 allowed actions is reported.
 //!
 //! About one in a thousand new pairs is missed, because its fingerprint collides with a known pair.
 
@@ -17,7 +17,7 @@ const LEARNING: u16 = 128;
 /// Fixed-point scale of the new-pair rate, in which 2^24 represents 100 %.
 const WHOLE: u32 = 1 << 24;
 const WEIGHT: u32 = 64;
-/// Maximum new-pair rate at which new pairs are considered rare.
+/// New pairs are reported only while the new-pair rate is at most this value, about 0.2 %.
 const RARE: u32 = WHOLE / 512;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]

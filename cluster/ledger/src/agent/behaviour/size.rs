@@ -17,12 +17,12 @@ const KINDS: usize = ActionKind::ALL.len();
 const LEARNING: u16 = 64;
 const WEIGHT: u16 = 512;
 /// Minimum distance of a spike from the mean, in standard deviations.
-///
-/// `SCORE_MAX` caps the z-score that one payload can add to the CUSUM. `SLACK` and
-/// `CUSUM_THRESHOLD` are in units of 1/256 of a standard deviation.
 const SPIKE: u32 = 4;
+/// Largest z-score that one payload can add to the CUSUM.
 const SCORE_MAX: i32 = 3;
+/// Amount subtracted from the CUSUM for each payload, in 1/256 of a standard deviation.
 const SLACK: i32 = 3 * 256 / 4;
+/// CUSUM at which growth is reported, in 1/256 of a standard deviation.
 const CUSUM_THRESHOLD: u16 = 12 * 256;
 /// Payloads up to this size are never reported as a spike.
 const SMALL_BYTES: u32 = 1_024;
