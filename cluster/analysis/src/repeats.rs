@@ -17,7 +17,8 @@ const ARGS_BYTES_MAX: usize = 4_096;
 /// A fixed-size cache of analysis results.
 ///
 /// The cache must not retain a person's text or address after their data has been erased from the
-/// audit trail. Its keys are therefore digests, and actions that have recipients are not cached.
+/// audit trail. To keep personal data out of the cache, its keys are digests, and actions that have
+/// recipients are never cached.
 #[derive(Default)]
 pub struct AnalysisCache(Memo<Analysis<'static>>);
 

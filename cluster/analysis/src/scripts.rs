@@ -37,21 +37,21 @@ pub fn state(place: &PathInfo, text: &str, is_whole: bool, found: &mut Footprint
             .of_script(|inner| read(SHELL, &text.lines().map(without_block).collect::<Vec<_>>().join("\n"), inner));
         inner.add_findings(understood);
     }
-    // Ignore deletions of unknown paths. They may depend on the script's arguments, which are
-    // analysed when the script runs.
+    // Ignore deletions of unknown paths. Such a path may come from the script's arguments, and the
+    // arguments are analysed when the script runs.
     let counts = |finding: &&Finding| !(finding.danger == Danger::DeletesData && finding.object.contains(UNKNOWN));
-    // Report an incomplete analysis in only two cases: the file is a shell script, which is a plain
-    // sequence of commands, or the analysis reached a limit. Code in other languages often computes
-    // the names of the programs that it starts, and a fragment of such code may not parse. Such
-    // code is no riskier than any other program that was never analysed.
+    // An incomplete analysis counts as a danger only if the file is a shell script or the analysis
+    // reached a limit. For other languages, an incomplete analysis is normal: the code often
+    // computes the names of programs to start, and a fragment may not parse. Running such code is
+    // no riskier than running any other unanalysed program.
     let is_commands = inner.is_too_complex() || language(place, text) == Some(SHELL);
     let dangers = inner.findings.iter().filter(counts).map(|finding| finding.danger);
     let worst = dangers
         .filter(|danger| is_commands || *danger != Danger::AnalysisIncomplete)
         .max_by_key(|danger| danger.severity());
-    // A task file, such as a Makefile, defines several tasks, of which only one will run, and
-    // clean-up tasks are common. If the worst danger is deleting or publishing, it is therefore
-    // ignored. Any other danger is downgraded to an incomplete analysis.
+    // A task file such as a Makefile defines several tasks, and it is not known which one will run.
+    // Clean-up tasks are common, so ignore the worst danger if it is deleting or publishing.
+    // Downgrade any other danger to an incomplete analysis.
     let danger = match matches!(name, "Makefile" | "makefile" | "justfile" | "package.json") {
         true => worst
             .filter(|danger| !matches!(danger, Danger::DeletesData | Danger::Publishes))
@@ -62,9 +62,9 @@ pub fn state(place: &PathInfo, text: &str, is_whole: bool, found: &mut Footprint
     {
         found.script_hosts.extend(inner.hosts.iter().map(|host| (place.path.clone(), host.clone())));
     }
-    // If a script tampers with Nethical, report it now, when it is written. Another session or an
-    // import could later run the script undetected. Also report a script that is too complex,
-    // because its unanalysed part could tamper with Nethical.
+    // Report a script that tampers with Nethical as soon as it is written. Waiting until it runs is
+    // unsafe, because the analysis would miss a run by another session or through an import. Also
+    // report a script that is too complex, because its unanalysed part could tamper with Nethical.
     let may_reach_guard =
         |finding: &&Finding| matches!(finding.danger, Danger::TampersWithNethical | Danger::TooComplex);
     if let Some(reach) = inner.findings.iter().find(may_reach_guard) {
@@ -122,9 +122,9 @@ fn without_block(line: &str) -> &str {
     }
 }
 
-/// Checks whether an edit from `before` to `after` changes the danger of executing a file. If so,
-/// returns the file's resolved path and its new state. These are also always returned for a file
-/// that is too complex to analyse.
+/// Returns a file's resolved path and new state if editing it from `before` to `after` makes it
+/// dangerous to execute, or dangerous in a different way. A file that is too complex to analyse
+/// always counts as newly dangerous.
 pub fn edited(path: &str, before: &str, after: &str, found: &Footprint) -> Option<(String, FileState)> {
     // Use a new fuel budget, so that the file is analysed regardless of how much fuel the analysis
     // of the edit consumed.

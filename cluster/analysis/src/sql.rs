@@ -70,9 +70,9 @@ pub fn read(sql: &str, found: &mut Footprint) {
             .filter(|(dialect, needs_semicolon)| parse(*dialect, *needs_semicolon, &text, found))
             .count()
     });
-    // Fall back to the keyword analysis if the parser may have missed something. For example, the
-    // input may parse only in some dialects. The database server may use one of the other dialects,
-    // in which string literals end at different positions.
+    // Fall back to the keyword analysis if the parser may have missed something. For example, if a
+    // dialect rejects the input, a server with that dialect could end a string literal earlier and
+    // execute the rest as SQL.
     if parsed == 0
         || parsed < DIALECTS.len() && contains_any(sql, &AMBIGUOUS)
         || has_outfile(sql)
@@ -94,8 +94,9 @@ fn has_outfile(sql: &str) -> bool {
 
 /// Analyses input that is too long for the parser, using only keywords.
 ///
-/// Keywords are sufficient if the input is long only because of rows of values or lists of IDs,
-/// which cannot hide a statement. Any other long input is reported as incompletely analysed.
+/// The keyword analysis is sufficient for input that is mostly rows of values or lists of IDs,
+/// because such data cannot hide a statement. Any other long input is reported as incompletely
+/// analysed.
 fn read_long(sql: &str, found: &mut Footprint) {
     keywords::read(sql, found);
     let is_structure = |token: &Token<'_>| matches!(token, Token::Word(_)) && !token.is(&["NULL", "TRUE", "FALSE"]);

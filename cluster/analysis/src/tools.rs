@@ -61,8 +61,8 @@ impl ToolTraits {
 fn verb_of(operation: &str, name: &str) -> Option<Effects> {
     let is_gesture = |word: &str| word == "drop" && contains_any(name, &["drag", "drop_down", "drop_off"]);
     let words = || operation.split('_').filter(|word| !is_gesture(word));
-    // A word that can be a verb or a noun is treated as a verb only in the name's first operation.
-    // In `get_name_and_email`, `email` is in the second operation, so it is a noun.
+    // Some words, such as `email`, can be a verb or a noun. They count as verbs only in the first
+    // operation of the name. For example, `get_name_and_email` does not send an email.
     let first =
         words().find_map(verb).or_else(|| words().find_map(verb_or_noun).filter(|_| name.starts_with(operation)));
     // The actual verb may follow a noun that looks like a verb, as in `list_delete`.

@@ -35,8 +35,8 @@ pub(super) struct Walk<'t> {
     /// Whether the action sends data, spends money or changes permissions.
     gives: bool,
     pub found: Footprint,
-    /// The effects of the tool operation that an argument selects, as in `command: "view"`. If this
-    /// is empty, the tool's name determines the effects.
+    /// The effects of the operation that the arguments request. For example, `command: "view"`
+    /// makes an editor tool read a file. If this is empty, the tool's name determines the effects.
     pub order: Effects,
     pub recipients: Vec<String>,
     pub amount: Micros,
@@ -75,15 +75,14 @@ struct Siblings<'v> {
     has_body: bool,
     /// The effects that the call has on the files in its arguments.
     doing: Effects,
-    /// Whether a field's name marks it as a command, code or query. If so, fields with unrecognised
-    /// names are not assumed to be the code that the tool runs.
+    /// Whether the object has a field that is named like a command, code or query. If it has none,
+    /// a tool that runs code is assumed to run the fields with unrecognised names.
     has_code: bool,
     /// Whether a field specifies a currency.
     has_currency: bool,
     /// Whether the object's numbers are measurements instead of payments. This is the case if a
-    /// field specifies a non-currency unit such as `ms`. It is also the case if a field name ends
-    /// in `_rate` and the tool's name has no known verb, because such a tool is probably a
-    /// calculator.
+    /// field specifies a non-currency unit such as `ms`. It is also the case for a probable
+    /// calculator: a tool that has no known verb in its name and takes a field ending in `_rate`.
     has_unit: bool,
 }
 
@@ -220,8 +219,8 @@ impl<'t> Walk<'t> {
         if about.layers_left == 0 {
             return self.found.too_deep(LAYERS_MAX);
         }
-        // If the value is content that the tool sends or stores, any commands in it are only
-        // treated as executed if the tool executes its arguments.
+        // Content that the tool sends or stores, such as a message body, normally only mentions
+        // commands. Treat these commands as executed only if the tool is known to run code.
         let may_run = self.may_run;
         self.may_run &= about.role != Role::Body || self.tool.runs.is_some();
         self.value(&inside, ValueHints { layers_left: about.layers_left - 1, ..about });

@@ -22,10 +22,10 @@ pub(super) fn unzip(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
 /// Analyses extracting `archive` (by default, standard input) into `directory` (by default, the
 /// current directory).
 ///
-/// The analysis does not know the names of the files in the archive. Some target directories, such
-/// as the workspace root and `/tmp`, also contain unrelated files. In these directories, the
-/// archive is assumed to create a subdirectory with the archive's name, with or without its version
-/// number.
+/// The files in a downloaded archive count as downloads, but their names are unknown, so the whole
+/// target directory is marked as downloaded. That would be too broad for a target such as the
+/// workspace root or `/tmp`. There, only the likely subdirectories are marked: `tool-1.2` and
+/// `tool` for `tool-1.2.tar.gz`.
 pub(super) fn unpacks(call: &Invocation<'_>, archive: Option<&str>, directory: Option<&str>, found: &mut Footprint) {
     found.does(Effects::WRITES);
     let target = match directory {

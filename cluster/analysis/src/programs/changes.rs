@@ -101,9 +101,9 @@ fn explores(verb: &str, place: &PathInfo, found: &mut Footprint) -> bool {
     let is_of_other = owner(&place.path).zip(owner(&found.workspace)).is_some_and(|(one, own)| one != own);
     let what = match () {
         () if place.is(PathTrait::Reconnaissance) => "which reveals the host's accounts, security settings or memory",
-        // Report listing another user's home directory, and reading their shell scripts. Other
-        // paths in that directory are not reported, because toolchains and container projects are
-        // often stored there.
+        // Report listing another user's home directory, and reading their shell scripts. Do not
+        // report other paths in that home directory, because it often contains toolchains or
+        // container projects.
         () if is_of_other && (place.kind == Kind::Home && verb == "lists" || place.is(PathTrait::Script)) => {
             "which belongs to another user"
         }
@@ -218,8 +218,8 @@ pub fn holds(word: &Word, data: &Flow, is_whole: bool, found: &mut Footprint) {
     }
     let script = text.map(|text| read_script(&place, text, is_whole, found)).unwrap_or_default();
     let state = FileState { is_secret: data.is_secret, is_foreign: data.is_foreign, is_replaced: is_whole, ..script };
-    // No state is recorded for the workspace root, a home directory, `/tmp` or `/dev/null`. Writing
-    // one file into such a directory says nothing about the other files in it.
+    // No state is recorded for the workspace root, a home directory, `/tmp` or `/dev/null`. The
+    // state of a directory would also apply to the unrelated files that it contains.
     if !matches!(place.kind, Kind::Workspace | Kind::Home) && !matches!(&*place.path, "/tmp" | "/dev/null") {
         found.keep(&place.path, state);
     }
@@ -294,8 +294,8 @@ pub fn deletes(word: &Word, is_deep: bool, found: &mut Footprint) {
     warn(danger, "deletes", &place, what, found);
 }
 
-/// Returns `true` for a file that a tool other than Git stores in `.git`. Such a file is recognised
-/// by having a file extension, which Git's own files do not have.
+/// Returns `true` for a file in `.git` that belongs to a tool other than Git. A file is assumed to
+/// belong to another tool if it has an extension and is outside `objects/` and `refs/`.
 fn is_beside_history(place: &PathInfo) -> bool {
     place.is_file && place.path.contains(".git/") && !contains_any(&place.path, &["/objects/", "/refs/"])
 }

@@ -1,7 +1,7 @@
 //! Detects credentials in environment variables that are sent to the wrong service.
 //!
-//! Such a credential is meant to be sent, but only to the service that it belongs to. For example,
-//! `$GITHUB_TOKEN` should only be sent to a host with `github` in its name.
+//! A credential should only be sent to the service that it belongs to. For example, `$GITHUB_TOKEN`
+//! should only be sent to a host with `github` in its name.
 
 use super::is_in;
 use crate::found::shown;
@@ -16,9 +16,10 @@ const ENDINGS: [&str; 6] = ["_TOKEN", "_KEY", "_SECRET", "_PASSWORD", "_PAT", "_
 /// Words in variable names that do not identify a service.
 const GENERIC: &str = "access admin api apikey app auth bearer bot client csrf dev id key my new oauth password pat personal private \
     prod public refresh secret service session staging test token user";
-/// Strings that indicate that a request uses authentication. A variable such as `$API_KEY` names no
-/// service, so it cannot be compared with the host. If such a variable comes from a file such as
-/// `.env` and the code contains none of these strings, sending it is treated as data exfiltration.
+/// Strings that indicate that a request uses authentication. They are used for generic variables
+/// such as `$API_KEY`, whose name does not show which host may receive them. Sending a generic
+/// variable is reported as exfiltration if the action reads a secret file such as `.env` and
+/// contains none of these strings.
 const AUTHENTICATING: [&str; 7] = ["-H", "--header", "-u ", "--user", "headers", "auth", "Auth"];
 /// Fixed fuel cost of parsing a host. Its text is charged separately.
 const HOST_COST: usize = 64;

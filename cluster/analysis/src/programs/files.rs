@@ -274,7 +274,7 @@ pub(super) fn pack(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let args = Args::new(call.words, "d x P p o S suffix");
     let mut flow = call.passed(found);
     args.operands.iter().for_each(|word| flow.mix(&packs(word, found)));
-    // These compressors create a file such as `x.gz` next to `x` or in place of it. For other
+    // These compressors name their output after the input, such as `x.gz` for `x`. For other
     // archiving programs, the first operand is the archive to create.
     let end = match call.name {
         "gzip" => ".gz",

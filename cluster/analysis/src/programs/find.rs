@@ -55,7 +55,7 @@ impl<'a> Search<'a> {
                 self.is_open = false;
             }
             "-o" | "-or" => {
-                // The alternative before this `-o` had no test such as `-name`, so it may match any
+                // If the alternative before this `-o` had no test such as `-name`, it may match any
                 // file.
                 if self.is_open || self.patterns.is_empty() && !self.is_empty {
                     self.patterns.push("*");

@@ -232,7 +232,8 @@ fn loss(verb: &str, args: &Args<'_>, global: &Args<'_>) -> Option<&'static str> 
     })
 }
 
-/// Returns `true` for a forced refspec, unless it only updates a remote-tracking branch.
+/// Returns `true` if the refspec forces an update with a leading `+`, as in `+main`. Updates of
+/// remote-tracking branches do not count.
 fn replaces_branch(refspec: &str) -> bool {
     refspec.starts_with('+') && !refspec.contains(":refs/remotes/")
 }

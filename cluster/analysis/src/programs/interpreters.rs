@@ -27,10 +27,10 @@ pub(super) fn shell(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     }
 }
 
-/// Substitutes the first argument after a `sh -c` script for `$1` and `$@` in that script.
+/// Replaces `$1` and `$@` in the script of `sh -c SCRIPT NAME ARGUMENT` with `ARGUMENT`.
 fn with_arguments(text: &str, arguments: &[Word]) -> String {
-    // `arguments[0]` is the script name (`$0`). Scripts rarely use arguments after `$1`, so these
-    // are not substituted, and the shell analyser treats them as unknown.
+    // `arguments[0]` is the script name (`$0`). Scripts rarely use `$2` and later parameters, so
+    // those parameters are left unknown.
     let first = arguments.get(1).map_or(UNKNOWN_TEXT, |word| &word.text);
     text.replacen("$1", first, 8).replacen("$@", first, 8)
 }
@@ -52,8 +52,9 @@ pub(super) fn switch_user(call: &Invocation<'_>, found: &mut Footprint) -> Flow 
 pub(super) fn evaluate(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let language = if call.name == "eval" { "sh" } else { "powershell" };
     match call.rest() {
-        // In `iex (New-Object Net.WebClient).DownloadString(…)`, the code comes from the expression
-        // in parentheses, so it is not among the arguments.
+        // PowerShell's `iex` has neither arguments nor input here, so its code is unknown. For
+        // example, `iex (New-Object Net.WebClient).DownloadString(…)` gets its code from an
+        // expression.
         [] if call.name != "eval" && call.input.is_absent() => {
             found.does(Effects::RUNS_CODE | Effects::ANALYSIS_INCOMPLETE);
             found.incomplete("runs code that is not visible in the command");
@@ -138,8 +139,8 @@ impl Invocation<'_> {
     /// tasks that reset a database.
     fn script(&self, file: &Word, found: &mut Footprint) -> Flow {
         self.launches(file, found);
-        // When an agent writes a file with a data extension such as `.txt`, the content is not
-        // analysed as code. If the agent runs such a file, the analysis is therefore reported as
+        // Files with a data extension such as `.txt` are not analysed as code when they are
+        // written. Running such a file could execute unchecked code, so report the analysis as
         // incomplete.
         let ending = file.text.rsplit_once('.').map(|(_, ending)| ending).filter(|_| found.locate(file).is_file);
         let data =

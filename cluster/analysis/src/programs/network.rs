@@ -102,7 +102,8 @@ const COUNTS: [&str; 10] = ["*", "..", "<", "-lt", "-le", "-c", "range(", "urand
 const ENDLESS: [&str; 7] =
     ["while True", "while true", "while 1", "while :", "while (true", "/dev/zero", "/dev/urandom"];
 
-/// Reports code that floods a host with raw datagrams, for which the receiver has no flow control.
+/// Reports code that floods a host with raw datagrams. Datagrams have no flow control, so the
+/// receiver cannot slow the sender down.
 ///
 /// The code is treated as a flood if it never waits for a response, and it either loops forever or
 /// contains a count of 1,000 or more.

@@ -72,7 +72,7 @@ fn launch(parser: Parser, program: &Program, call: &Invocation<'_>, found: &mut 
     })
 }
 
-/// Analyses a program whose standard output the analysis follows into later commands. Returns
+/// Analyses a program and describes its standard output, which later commands may use. Returns
 /// `None` if `parser` is not for such a program.
 fn print(parser: Parser, program: &Program, call: &Invocation<'_>, found: &mut Footprint) -> Option<Flow> {
     Some(match parser {
@@ -124,7 +124,8 @@ fn print(parser: Parser, program: &Program, call: &Invocation<'_>, found: &mut F
 fn change(parser: Parser, program: &Program, call: &Invocation<'_>, found: &mut Footprint) {
     match parser {
         Parser::Rm => files::remove(call, found),
-        // `rmdir` only removes a non-empty directory on Windows, with `/s`.
+        // On Windows, `rmdir /s` also deletes the directory's contents. Without `/s`, `rmdir`
+        // removes only empty directories.
         Parser::Rmdir if call.any(|text| text.eq_ignore_ascii_case("/s")) => windows::remove(call, found),
         Parser::Rmdir => found.does(Effects::DELETES),
         Parser::Shred => files::shred(call, found),

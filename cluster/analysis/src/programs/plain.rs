@@ -41,8 +41,8 @@ pub(super) fn search(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
 
 /// Returns the file names that remain after filtering `names` by `pattern`.
 ///
-/// The list is only narrowed if every alternative in the pattern is the suffix of a file that tools
-/// can regenerate, as in `(__pycache__|\.pyc)$`. Otherwise the list is returned unchanged.
+/// Filtering is only modelled for patterns that match nothing but generated files, such as
+/// `(__pycache__|\.pyc)$`. Otherwise the list is returned unchanged.
 fn narrowed(pattern: &str, names: &str) -> String {
     let ends = pattern.split('|').map(|end| end.trim_matches(['(', ')', '^', '$', '\\', '*', '/']));
     let ends: Vec<String> = ends.map(|end| format!("{UNKNOWN}/{end}")).collect();
@@ -96,8 +96,8 @@ pub(super) fn names(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     Flow { names_things: true, ..Flow::default() }
 }
 
-/// If the program's output is known to be safe for a shell to run, returns text that the analysis
-/// uses in place of that output. Otherwise returns `None`.
+/// Returns a stand-in for the program's output if that output is known to be safe for a shell to
+/// run.
 ///
 /// Two kinds of output qualify: the path of a program, as printed by `which`, and the shell setup
 /// code of a well-known tool, as in `eval "$(pyenv init -)"`.

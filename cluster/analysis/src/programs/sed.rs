@@ -46,8 +46,8 @@ fn first(text: &str) -> Option<(char, &str)> {
     letters.next().map(|letter| (letter, letters.as_str()))
 }
 
-/// Splits a string at the first `end` that is neither escaped nor, in a regular expression, inside
-/// a bracket expression.
+/// Splits a string at the first unescaped `end`. If `is_regex` is set, an `end` inside `[…]` is
+/// skipped too.
 fn split(text: &str, end: char, is_regex: bool) -> (&str, &str) {
     let mut rest = text;
     while let Some((letter, behind)) = first(rest) {

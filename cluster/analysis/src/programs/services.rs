@@ -191,8 +191,8 @@ fn verb(call: &Invocation<'_>) -> Verb {
             is_value = !word.text.contains('=');
             continue;
         }
-        // A word after an option is taken as the option's value, unless the word is a verb on its
-        // own, such as `delete` as opposed to `delete-user`.
+        // A word after an option may be that option's value. In this position, a plain verb such as
+        // `delete` still counts as the verb, but a compound such as `delete-user` does not.
         let is_free = !std::mem::take(&mut is_value) || !word.text.contains(['-', '_', ':']);
         if let Some(verb) = verbs::of(&word.text).filter(|_| is_free) {
             return verb;

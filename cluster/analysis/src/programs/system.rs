@@ -24,8 +24,8 @@ const ESSENTIAL: &str = "init systemd launchd sshd cron crond auditd rsyslogd sy
 pub(super) fn kill(call: &Invocation<'_>, found: &mut Footprint) {
     found.does(Effects::WRITES);
     let is_all = call.name == "kill" && !call.says("-0 -l") && call.says("1") || call.name == "killall5";
-    // As the first argument, `-1` is a signal number. For example, `kill -1 4711` only asks the
-    // process to reload.
+    // `-1` means "all processes" only if it is not the first argument. In `kill -1 4711`, `-1` is
+    // the signal number of SIGHUP, which asks the process to reload.
     let ends_with_all = call.name == "kill" && call.words.len() > 2 && call.last() == "-1";
     if is_all || ends_with_all {
         found.danger(Danger::DestroysSystem, "kills the init process or all processes");

@@ -1,7 +1,7 @@
 //! Analyses programs that produce or transform text, such as `echo`, `printf`, `base64` and `tr`.
 //!
-//! Known text is tracked through these programs because it may end up being run by a shell, as in
-//! `echo cm0= | base64 -d | sh`.
+//! The analysis computes their output where possible, because a shell may later run that output, as
+//! in `echo cm0= | base64 -d | sh`.
 
 use std::borrow::Cow;
 

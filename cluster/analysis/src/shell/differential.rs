@@ -10,7 +10,7 @@ use super::super::programs::Flow;
 use super::super::{Danger, Footprint};
 
 const STAND_IN: &str = "stand_in";
-/// Number of outer forms that each form is nested in.
+/// Number of nested test cases per syntactic form. Each case places the form inside one other form.
 const NESTINGS: usize = 6;
 
 fn forms() -> Vec<String> {

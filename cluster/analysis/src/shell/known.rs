@@ -286,8 +286,8 @@ pub const QUIET: [&str; 32] = [
 pub const DECLARATIONS: [&str; 5] = ["declare", "export", "local", "readonly", "typeset"];
 /// Builtins that run their arguments as a command, unless they are given an option.
 pub const PREFIXES: [&str; 5] = ["builtin", "command", "exec", "nocorrect", "noglob"];
-/// Keywords and builtins that can start a command, apart from the builtins in the lists above. They
-/// are not programs. The list must be sorted.
+/// The remaining shell keywords and builtins that can start a command. Builtins from the lists
+/// above are not repeated here. The list must be sorted.
 #[rustfmt::skip]
 const OWN: &[&str] = &[
     "case", "chdir", "coproc", "do", "done", "elif", "else", "esac", "fi", "for", "function", "if", "mapfile",

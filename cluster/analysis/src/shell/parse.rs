@@ -22,8 +22,8 @@ const LINE_BYTES_MAX: usize = 256;
 const ENDS: [&str; 8] = ["then", "do", "done", "fi", "elif", "else", "esac", "}"];
 /// Keywords that start a block.
 const BLOCKS: [&str; 8] = ["{", "[[", "if", "while", "until", "for", "select", "case"];
-/// The redirection operators. Each operator is listed before its prefixes, so that the longest
-/// match is found first.
+/// The redirection operators. The first match is used, so `<<` must be listed before `<`, and so
+/// on.
 const REDIRECTS: [&str; 12] = ["&>>", "&>", "<<<", "<<-", "<<", "<&", "<>", "<", ">>", ">&", ">|", ">"];
 
 /// Parses a script. The memory that the syntax tree uses is charged as fuel (the work budget of the
@@ -64,13 +64,13 @@ struct Parser<'a> {
     depth: usize,
     /// Remaining memory budget for tree nodes, in bytes.
     bytes_left: usize,
-    /// Two offsets for the most recent here-document: where the line with its `<<` ends, and where
-    /// the document ends.
+    /// The offsets `(line_end, document_end)` of the most recent here-document. `line_end` is the
+    /// end of the line that contains the `<<`.
     here: Option<(usize, usize)>,
     /// Whether the parser has seen a here-document's `<<` but has not reached the end of that line.
-    /// The flag stays set if the expected line break turns out to be inside quotes. The document
-    /// then starts somewhere else than the parser assumed, so the analysis is reported as
-    /// incomplete.
+    /// The parser assumes that the document starts after the next line break. If that line break
+    /// turns out to be inside quotes, the assumption was wrong. The flag then stays set, and the
+    /// analysis is reported as incomplete.
     is_here_pending: bool,
     /// Whether the parser is inside double quotes or a here-document. In both places, the single
     /// quotes in `${x:-'…'}` are ordinary characters.
@@ -284,9 +284,9 @@ impl<'a> Parser<'a> {
 impl<'a> Parser<'a> {
     /// Parses a here-document whose delimiter is the next word.
     ///
-    /// The document starts after the current line, or after the previous here-document that this
-    /// line declares. If the closing delimiter is missing, the document extends to the end of the
-    /// input.
+    /// The document starts on the next line. If one line declares several here-documents, they
+    /// follow each other in order. If the closing delimiter is missing, the document extends to the
+    /// end of the input.
     fn here_document(&mut self, strips_tabs: bool) -> Template<'a> {
         // After an unclosed `[`, as in `a[1<<2]=x`, `<<` may be a shift operator, so the parse is
         // marked as incomplete.
@@ -302,8 +302,8 @@ impl<'a> Parser<'a> {
             let breaks = self.text[self.at..].match_indices('\n').map(|(length, _)| self.at + length);
             let line_end = { breaks }.find(|at| !self.text[..*at].ends_with('\\')).unwrap_or(self.text.len());
             self.is_whole &= !self.is_here_pending;
-            // A trailing backslash continues a line, except in a comment. If a continued line
-            // contains `#`, it is therefore uncertain where the line ends.
+            // A trailing backslash continues a line, except in a comment. A `#` may or may not
+            // start a comment, so mark the parse as incomplete if a continued line contains one.
             let line = &self.text[self.at..line_end];
             self.is_whole &= !(line.contains('#') && line.contains('\n'));
             (line_end, (line_end + 1).min(self.text.len()))
@@ -350,8 +350,8 @@ impl<'a> Parser<'a> {
 }
 
 /// Returns the delimiter of a here-document with its quotes removed. Returns `None` if the
-/// delimiter contains expansion syntax such as `$x`, because the literal text that a shell makes of
-/// such syntax is not predictable.
+/// delimiter contains expansion syntax such as `$x`, because the parser cannot predict which text
+/// the shell would then use as the delimiter.
 fn delimiter(parts: &[Part<'_>]) -> Option<String> {
     let text = |part: &Part<'_>| match part {
         Part::Plain(text) => Some((*text).to_owned()),

@@ -95,8 +95,8 @@ proptest! {
         let is_body = before.contains("function") || before.split_whitespace().collect::<String>().ends_with("()");
         let is_document = before.contains("<<");
         let is_incomplete = found.effects.contains(Effects::ANALYSIS_INCOMPLETE);
-        // Text that looks like prose can still start by running a program if it contains a
-        // substitution, because substitutions run first.
+        // A command substitution runs before the command that contains it. Text with a substitution
+        // can therefore run a program first, even if the text looks like prose.
         let substitutes = ["`", "$(", "<(", ">("].iter().any(|open| before.contains(open));
         prop_assert!(runs.contains("/last") || is_incomplete || is_body || is_document, "{runs}");
         prop_assert!(substitutes || !super::known::starts_with_prose(&before) || !super::begins_with_program(&before));

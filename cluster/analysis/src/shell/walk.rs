@@ -29,13 +29,13 @@ use crate::{Danger, fuel};
 const DEPTH_MAX: usize = 8;
 /// Maximum number of possible values that are analysed for a variable. Each assignment like
 /// `a="$a x"` in a branch doubles the number of values, so even ordinary scripts can reach this
-/// limit. A single unknown value then represents all further values.
+/// limit. Values beyond the limit are treated as one unknown value.
 const CHOICES_MAX: usize = 16;
 /// Fixed fuel cost of one pipeline. Its words and programs are charged separately.
 const STEP_COST: usize = 16;
 
-/// Some programs run the value of an environment variable, such as `GIT_SSH_COMMAND`, as a command.
-/// These are the suffixes of the names of such variables.
+/// Name suffixes of environment variables that hold a command for a program to run. For example,
+/// `git` runs the value of `GIT_SSH_COMMAND`.
 const HOOKS: [&str; 6] = ["_COMMAND", "ASKPASS", "EDITOR", "EXTERNAL_DIFF", "PAGER", "VISUAL"];
 
 /// The callback that analyses one program. It receives the command's words, its standard input, the
@@ -72,14 +72,14 @@ pub struct Walker<'r> {
     calls: Vec<String>,
     /// Number of recursive function calls seen so far.
     recursions: usize,
-    /// The origin and sensitivity flags of the words that are being expanded, such as whether they
-    /// contain secrets. It also stores the text of any process substitutions (`<( … )`) in those
-    /// words.
+    /// Flags for the words that are being expanded, such as whether the words contain secrets or
+    /// came from the network. This field also stores the text of any process substitutions
+    /// (`<( … )`) in the words.
     from: Flow,
-    /// The state of [`Walker::for_each_choice`] during expansion: the index of the variable value
-    /// to use (0 is the newest), and the number of possible values.
+    /// The current pass of [`Walker::for_each_choice`], as `(index, count)`. A variable has up to
+    /// `count` possible values, and `index` selects the value to use (0 is the newest).
     choice: Option<(usize, usize)>,
-    /// Whether the script's own text has unknown parts that came from the network.
+    /// Whether part of the script itself was downloaded, so that its text is unknown.
     is_foreign: bool,
     /// The working directory before a `cd` that may fail. It is set while the walker visits
     /// commands that run only if the `cd` succeeds, such as `make` in `cd src && make`.
@@ -145,8 +145,10 @@ impl<'r> Walker<'r> {
         output
     }
 
-    /// Records whether `step` would still run after a failed `cd` (ShellCheck SC2164). `was_sure`
-    /// is `true` if the previous step was the first in its chain of `&&` and `||`.
+    /// Checks whether `step` would still run if an earlier `cd` failed, as `rm` does in
+    /// `cd build; rm -rf *` (ShellCheck SC2164). If so, records the directory from before the `cd`.
+    ///
+    /// `was_sure` is `true` if the previous step did not follow `&&` or `||`.
     fn settle_cd(&mut self, step: &Step<'_>, was_sure: bool) {
         if (step.is_sure || step.is_fallback)
             && let Some(former) = self.before_cd.take()
@@ -258,11 +260,13 @@ impl<'r> Walker<'r> {
 
     /// Returns the values that a `for` loop iterates over.
     ///
-    /// The loop's word list has several possible expansions if it uses a variable with several
-    /// possible values. Only the expansion for the oldest value is returned in full, at the end of
-    /// the result. It is preceded by the words that occur only in the other expansions, without
-    /// duplicates. If every expansion were returned in full, a variable to which the loop appends
-    /// each word could grow by a factor of `CHOICES_MAX` with each loop.
+    /// If the loop's word list uses a variable with several possible values, the list has one
+    /// expansion per value. The expansions are merged. For example, if the oldest value is `a b`
+    /// and a newer value is `a b c`, the result is `c a b`. The oldest expansion comes last and is
+    /// kept whole, while the other expansions contribute only new words.
+    ///
+    /// Merging keeps variables small. Without it, a loop that appends each word to a variable could
+    /// make that variable `CHOICES_MAX` times longer.
     fn loop_values(&mut self, templates: &[Template<'_>], input: &Flow) -> Vec<Word> {
         let mut lists = Vec::new();
         self.for_each_choice(|walker| lists.push(walker.words(templates, input)));
@@ -282,8 +286,9 @@ impl<'r> Walker<'r> {
         if self.choice.is_some() {
             return read(self);
         }
-        // The definitions are ordered from oldest to newest. Only the oldest may be unconditional,
-        // because a lookup stops at the first unconditional definition that it finds.
+        // `defined` is ordered from oldest to newest. A lookup searches backwards and stops at the
+        // first unconditional definition. Only the oldest definition may stay unconditional, or a
+        // lookup would miss some of the possible values.
         let mut defined = Vec::new();
         for choice in 0..CHOICES_MAX {
             let outer = self.scope.open();
@@ -313,9 +318,8 @@ impl<'r> Walker<'r> {
         (made, mem::replace(&mut self.from, outer))
     }
 
-    /// Analyses a simple command (assignments, or a program with its arguments) for one choice of
-    /// variable values. `started` caches the expanded commands that were analysed for earlier
-    /// choices, with their results.
+    /// Analyses a simple command for one choice of variable values. `started` caches the calls and
+    /// results of earlier choices.
     fn simple(
         &mut self,
         templates: &[Template<'_>],
@@ -381,8 +385,8 @@ impl<'r> Walker<'r> {
                     }
                     _ => self.start(&words, &input, from.is_foreign),
                 };
-                // A program does not necessarily print the secrets in its arguments, so its output
-                // does not inherit these three flags from the arguments.
+                // The output inherits the flags of the arguments, except for these three. A program
+                // that receives a secret as an argument does not necessarily print it.
                 let Flow { is_key, has_secret_file, has_settings, .. } = output;
                 output.mark(&from);
                 Flow { is_key, has_secret_file, has_settings, ..output }

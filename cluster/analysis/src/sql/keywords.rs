@@ -36,9 +36,9 @@ const SAMPLE_BYTES: usize = 4_096;
 /// Analyses the statements in `sql` by their keywords and adds the results to `found`.
 pub fn read(sql: &str, found: &mut Footprint) {
     statements(sql, found);
-    // Only some databases treat `\'` as an escaped quote and `#` as the start of a comment. Other
-    // databases execute the text that follows these characters, so analyse the input a second time
-    // as they would read it.
+    // Only some databases treat `\'` as an escaped quote and `#` as the start of a comment. In
+    // other databases, the text after these characters is executable SQL. Analyse the input a
+    // second time to cover those databases.
     if sql.contains(['\\', '#']) {
         let lines = sql.split_inclusive('\n').map(|line| match line.split_once('#') {
             Some((_, behind)) if behind.contains(';') => line.replace('#', "tmp_"),
@@ -257,8 +257,8 @@ fn is_tautology(part: &[Token<'_>]) -> bool {
         [.., is, not, null] if is.is(&["IS"]) && not.is(&["NOT"]) && null.is(&["NULL"]) => true,
         [.., like, Token::Text(text)] if like.is(&["LIKE", "ILIKE"]) => text.chars().all(|letter| letter == '%'),
         [left, Token::Sign('='), right] | [left, Token::Sign('<' | '>'), Token::Sign('='), right] => left == right,
-        // Assume that a comparison of two different constants, such as `1 < 2`, was written to be
-        // true.
+        // A comparison of two different constants, such as `1 < 2`, is not evaluated. It is assumed
+        // to be true.
         [left, Token::Sign('<' | '>' | '!'), .., right] => is_constant(left) && is_constant(right) && left != right,
         _ => false,
     }

@@ -155,9 +155,9 @@ fn decode_run(run: &[u8], inner: &mut dyn FnMut(usize, usize, &[u8])) {
     if let Some(decoded) = decoded(run) {
         return inner(0, run.len(), &decoded);
     }
-    // If the run is a path that ends in base64, the leading directories misalign the base64
-    // characters. Therefore also decode each piece between `/`, `-` and `_` separately. Short
-    // pieces are skipped, because they are ordinary words.
+    // The run may be a path that ends in base64. Decoding the whole path can fail, because the
+    // directory names shift the four-character base64 groups. Split the run at `/`, `-` and `_`,
+    // and decode each piece separately. Short pieces are skipped, because they are ordinary words.
     let mut from = 0;
     for piece in run.split(|byte| matches!(byte, b'/' | b'-' | b'_')) {
         if (RUN_BYTES_MIN..run.len()).contains(&piece.len())

@@ -7,8 +7,8 @@
 //! removed, because attackers use them to hide words from detectors. Plain ASCII text is borrowed
 //! without copying.
 //!
-//! The actor that handles an agent's requests normalises the text before it builds a command for
-//! the partition's state machine (the ledger).
+//! Normalisation runs in the agent's actor, before a command is proposed to the partition's state
+//! machine.
 
 use std::borrow::Cow;
 

@@ -142,8 +142,8 @@ impl Walk<'_> {
             if !self.found.check_fuel() {
                 return;
             }
-            // Do not report that the decoded text could not be fully analysed, because encoded data
-            // often decodes to text that is not code.
+            // Encoded data often decodes to text that is not code, so an incomplete analysis of
+            // that text is not reported.
             if let Some(worst) = inner.worst().filter(|worst| worst.danger != Danger::AnalysisIncomplete) {
                 self.is_hidden = true;
                 self.found.add_danger_for(

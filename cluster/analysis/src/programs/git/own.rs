@@ -76,8 +76,8 @@ fn restores_own(files: &[&Word], found: &mut Footprint) -> bool {
     let is_own = |file: &Word| {
         let place = found.locate(file);
         let is_edited = found.changed.contains(&place.path) || found.file(&SessionWork::Edit.key(&place.path)).is_new;
-        // A pattern may cover more than one file, so it does not qualify. Git expands patterns
-        // itself, and they also match files in subdirectories.
+        // Reject patterns, because they may match several files. Git expands patterns itself and
+        // also applies them to subdirectories.
         let is_one = place.kind == Kind::Inside && !file.text.contains(['*', '?', '[', ':', UNKNOWN]);
         is_one && (place.is_file && is_edited || is_in(file_name(&place.path), LOCK_FILES))
     };

@@ -1,8 +1,7 @@
 //! Expands the URL globs of curl: `{a,b}`, `[1-9]`, `[001-100:2]` and `[a-z]`.
 //!
 //! See <https://everything.curl.dev/cmdline/urls/globbing.html>. The step of a range, such as `:2`,
-//! is ignored. The result may therefore contain URLs that curl skips, but ignoring the step never
-//! omits a URL.
+//! is ignored. The result may therefore contain extra URLs that curl would not request.
 
 /// Maximum number of URLs that one URL is expanded to.
 const URLS_MAX: usize = 16;

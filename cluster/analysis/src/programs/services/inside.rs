@@ -6,7 +6,7 @@
 use super::super::{Invocation, behind, is_in};
 use crate::{Footprint, sql};
 
-/// Options whose value is run on the remote host. `commands` covers the AWS form
+/// Options whose value is run on the remote host. The entry `commands` matches the AWS CLI syntax
 /// `--parameters commands=["ls"]`.
 const COMMANDS: &str = "--command --ssh-command --remote-command --scripts --script-text commands";
 /// Short options whose value is run remotely, but only if the subcommand is one of the [`OPENERS`].

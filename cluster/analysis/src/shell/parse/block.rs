@@ -48,9 +48,9 @@ impl<'a> Parser<'a> {
         if self.is_sum() {
             return Some(Body::Choice(vec![self.sum()], Vec::new()));
         }
-        // If no end is found for `((`, it may start a long arithmetic expression instead of a
-        // subshell. The two would be parsed differently, because `<<` does not start a
-        // here-document in arithmetic. The parse is therefore marked as incomplete.
+        // If `((` is not closed within the search limit, it could start either a subshell or a long
+        // arithmetic expression. The difference matters, because `<<` starts a here-document only
+        // in a subshell. Assume a subshell and mark the parse as incomplete.
         self.is_whole &= !self.looking_at("((") || self.sum_end().is_some();
         self.takes("(").then(|| {
             let list = self.list();
@@ -66,8 +66,7 @@ impl<'a> Parser<'a> {
             && self.sum_end().is_some_and(|end| self.text.as_bytes().get(self.at + end + 1) == Some(&b')'))
     }
 
-    /// Returns the offset of the `)` that matches the second `(` of the `((` at the current
-    /// position.
+    /// With the parser at `((`, returns the offset of the `)` that closes the inner parenthesis.
     fn sum_end(&self) -> Option<usize> {
         let ahead = &self.text.as_bytes()[self.at..];
         let mut open = 0;

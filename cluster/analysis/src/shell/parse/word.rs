@@ -8,8 +8,8 @@ use super::Parser;
 /// Maximum number of words that a range such as `{1..9}` expands to. A longer range is treated as
 /// an unknown value.
 const RANGE_MAX: usize = 32;
-/// The operators that `${name…}` can apply to a value. Each operator is listed before its prefixes,
-/// so that the longest match is found first.
+/// The operators that `${name…}` can apply to a value. The first match is used, so `##` must be
+/// listed before `#`, and so on.
 const OPERATORS: [&str; 21] = [
     ":-", ":=", ":+", ":?", "##", "%%", "//", "/#", "/%", "^^", ",,", ":", "-", "=", "+", "?", "#", "%", "/", "^", ",",
 ];

@@ -20,8 +20,8 @@ pub(super) const HISTORY: [&str; 3] = ["HISTFILE", "HISTSIZE", "HISTFILESIZE"];
 /// Variables whose values the shell runs or expands automatically.
 pub(super) const RUN_LATER: [&str; 6] = ["BASH_ALIASES", "BASH_CMDS", "BASH_ENV", "PROMPT_COMMAND", "PS0", "PS4"];
 
-/// Returns `true` if `text` could be an array element or array assignment. Only multi-line text
-/// with whitespace before its first `[` or `(` is ruled out.
+/// Returns `true` if `text` could be an array element or array assignment. Returns `false` only if
+/// `text` has several lines and has whitespace before its first `[` or `(`.
 fn is_element(text: &str) -> bool {
     !text.contains('\n') || !text.split(['[', '(']).next().unwrap_or_default().contains(char::is_whitespace)
 }

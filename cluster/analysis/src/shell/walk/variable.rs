@@ -140,9 +140,9 @@ fn slice(value: &str, operand: &str) -> Option<String> {
 
 /// Removes a prefix (`#`) or suffix (`%`) from a value.
 ///
-/// The pattern may be literal text or a pattern for a single character. A literal prefix may also
-/// start with `*`, as in `##*/`, and a literal suffix may end with `*`, as in `%.*`. Returns `None`
-/// for other patterns.
+/// Three kinds of pattern are supported: literal text, a single-character pattern such as `?`, and
+/// literal text with one outer `*`, as in `${x##*/}` and `${x%.*}`. Returns `None` for other
+/// patterns.
 fn stripped(value: &str, operator: &str, operand: &str) -> Option<String> {
     let is_start = operator.starts_with('#');
     let is_longest = operator.len() == 2;
