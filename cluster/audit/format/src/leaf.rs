@@ -1,7 +1,7 @@
 //! Leaves of the audit log's Merkle tree. A *leaf* is the permanent part of an audit record,
-//! whereas the record's *body* can be erased. A leaf consists of a header and the outcome of a
-//! state machine command, as it was when the command first ran. The encoding is canonical, so that
-//! independent verifiers can reproduce it.
+//! whereas the record's *body* can be erased. A leaf consists of a header and the original outcome
+//! of a state machine command. The encoding is canonical, so that independent verifiers can
+//! reproduce it.
 //!
 //! Fields are encoded in a fixed order without padding, and integers are little endian. Each list
 //! starts with a `u8` count. A leaf is at most 1 KiB long. It contains only *keyed ids* (HMAC
@@ -72,8 +72,8 @@ pub enum LeafEvent {
     /// The encryption keys of agents or persons were destroyed, so data that was encrypted with
     /// these keys can no longer be decrypted.
     SubjectsErased(Vec<ErasedLeaf>),
-    /// An event that users are notified of and that no other leaf records, such as a budget
-    /// warning.
+    /// A notification for users, such as a budget warning. This kind is used only for events that
+    /// no other leaf records.
     Notice(NoticeLeaf),
 }
 
@@ -123,8 +123,7 @@ pub struct DecisionLeaf {
     pub resource: KeyedId,
     /// The kind of action, as an index into `ActionKind::ALL`.
     pub action_kind: u8,
-    /// Revision of the cluster's configuration that set the active policy, including any canary
-    /// version of the policy.
+    /// The configuration revision that set the active policy and its canary version, if any.
     pub policy_rev: u64,
     /// Latest revision of the cluster's configuration that the Raft group had applied.
     pub control_rev: u64,
@@ -184,8 +183,8 @@ bitflags! {
         /// The policy verdict came from the canary version of the policy instead of the active
         /// version.
         const CANARY = 1 << 3;
-        /// The action was critical, so it was allowed to use the part of each limit that is set
-        /// aside for critical actions.
+        /// The action was critical, so it could use the capacity that limits set aside for critical
+        /// actions.
         const CRITICAL = 1 << 4;
     }
 }
@@ -258,9 +257,9 @@ pub mod reason {
     /// A monetary limit applies, but no price is known for the AI model that the action calls. The
     /// value is the limit's number.
     pub const UNPRICED: u8 = 19;
-    /// The action presented an approval that was not accepted. This code and the next six give the
-    /// cause, in this order: unknown, pending, denied, expired, already used, for a different
-    /// action, and invalidated by a policy change. The value is the approval's leaf index.
+    /// The action presented an approval that was not accepted. The code gives the cause: 20
+    /// unknown, 21 pending, 22 denied, 23 expired, 24 already used, 25 granted for a different
+    /// action, or 26 invalidated by a policy change. The value is the approval's leaf index.
     pub const UNAPPROVED: u8 = 20;
 }
 
@@ -319,8 +318,8 @@ pub struct RepeatedDenialsLeaf {
     pub agent: KeyedId,
     /// Leaf index of the original denial.
     pub decision: u64,
-    /// A lower bound on how often the agent repeated the action since its repetitions were last
-    /// recorded.
+    /// Number of repetitions since the last time that they were recorded. The true number may be
+    /// higher.
     pub count: u64,
 }
 
@@ -382,17 +381,17 @@ pub struct ReservationLeaf {
     pub agent: KeyedId,
     /// Leaf index of the decision that made the reservation.
     pub decision: u64,
-    /// How the reservation ended: 0 committed, 1 released, 2 expired, or 3 settled after its expiry
-    /// had already charged the full amount.
+    /// How the reservation ended: 0 committed, 1 released, 2 expired, or 3 settled late. A late
+    /// settlement arrives after the reservation has expired and been charged in full.
     pub end: u8,
     /// MAC of the content of the settlement request, or the ASCII bytes `expired.` if the
     /// reservation expired without a settlement.
     pub content: [u8; 8],
     /// The costs, as `(unit, reserved amount, used amount)`.
     pub costs: Vec<(KeyedId, u64, u64)>,
-    /// The limits that the reservation counted against, each with a number of uncharged units.
-    /// These units were used in excess of the reservation, but the limit's `overrun` setting
-    /// exempts them from being charged.
+    /// The limits that the reservation counted against, as `(limit, uncharged units)`. Units are
+    /// uncharged if the action used more than it reserved and the limit's `overrun` setting waives
+    /// the excess.
     pub quota: Vec<(QuotaLeaf, u64)>,
 }
 
@@ -400,9 +399,9 @@ impl ReservationLeaf {
     /// The value of `end` for a reservation that was settled after it had expired.
     pub const LATE: u8 = 3;
 
-    /// Returns the amount that this leaf charges for each cost unit. An expiry charges the full
-    /// reserved amount, and a settlement after the expiry refunds the unused part. The amounts of
-    /// such a late settlement are therefore usually negative.
+    /// Returns the amount that this leaf charges for each cost unit. The amount is negative for a
+    /// refund. For example, if a reservation of 10 units expires, all 10 are charged. If a late
+    /// settlement then reports that 7 were used, its leaf charges -3.
     pub fn charged(&self) -> impl Iterator<Item = (KeyedId, i128)> {
         let before = |reserved: u64| if self.end == Self::LATE { i128::from(reserved) } else { 0 };
         self.costs.iter().map(move |(unit, reserved, used)| (*unit, i128::from(*used) - before(*reserved)))

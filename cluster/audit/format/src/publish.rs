@@ -3,8 +3,8 @@
 //!
 //! A *tile* contains 256 hashes from one level of the Merkle tree. An *entry bundle* contains the
 //! leaves whose hashes form one tile at level 0. A *partial tile* has fewer than 256 hashes, and
-//! its path includes their number (its *width*). The content at the path of a tile or bundle
-//! therefore never changes.
+//! its path includes the number of hashes (its *width*). A tile that grows gets a new path, so the
+//! content at a tile or bundle path never changes.
 
 use nethical_protocol::limits::LEAF_BYTES_MAX;
 

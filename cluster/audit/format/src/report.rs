@@ -104,8 +104,8 @@ pub fn renamed(keys: &[VerifierKey], name: &str) -> Vec<VerifierKey> {
     of_logs.filter_map(|key| VerifierKey::new(name, KeyKind::Log, *key.public()).ok()).collect()
 }
 
-/// Verifies a report and returns its manifest. `keys` may contain the key of any log of the cluster
-/// that signed the report.
+/// Verifies a report and returns its manifest. A cluster signs its reports and all its logs with
+/// the same key pair, so `keys` may contain the key of any of its logs.
 pub fn verify(file: &str, keys: &[VerifierKey]) -> Result<Manifest, ReportError> {
     let parts = file.strip_suffix(NOTE_END).and_then(|rest| rest.rsplit_once(NOTE_START));
     let (content, note) = parts.filter(|(_, note)| !note.contains(['<', '>'])).ok_or(ReportError::Unsigned)?;

@@ -35,7 +35,8 @@ pub fn class_of(event: &LeafEvent) -> Option<RetentionClass> {
 }
 
 /// Returns `true` if the action was allowed without conditions, had low or normal risk, and
-/// violated no limit. This includes limits in shadow or soft mode, which only report violations.
+/// violated no limit. Limits in shadow or soft mode never deny an action, but violating one still
+/// makes this function return `false`.
 fn is_routine(found: &DecisionLeaf) -> bool {
     let is_quiet = found.verdict == Verdict::Allow as u8 && found.tier < TIER_HIGH;
     let is_within = found.quota.iter().all(|quota| quota.flags & VIOLATED == 0);

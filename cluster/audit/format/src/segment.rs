@@ -80,8 +80,8 @@ pub struct SegmentRules {
     /// A segment ends whenever the total number of leaves in the log reaches a multiple of this
     /// value.
     pub segment_leaves: u32,
-    /// Once a segment's records total at least this many bytes, the segment ends early, when the
-    /// number of leaves next reaches a multiple of 256.
+    /// Size at which a segment ends early. Once its records total at least this many bytes, the
+    /// segment ends at the next multiple of 256 leaves.
     pub segment_raw_bytes: u64,
 }
 
@@ -209,7 +209,8 @@ impl SegmentMeta {
     /// size thresholds.
     ///
     /// Each restore from a backup starts a new era of the log, and one segment may contain leaves
-    /// of several eras. The header therefore always specifies the log's first era.
+    /// of several eras. No single era describes such a segment, so every header uses the log's id
+    /// from its first era.
     pub fn new(cluster: &str, log: LogId, first_index: u64) -> Self {
         let log = log.first_era();
         Self { cluster_hash: Sha256::digest(cluster).into(), log, first_index, rules: SegmentRules::in_force() }

@@ -3,9 +3,8 @@
 //!
 //! Checkpoints have no timestamps, so a key's validity period cannot be a range of time. It is
 //! instead a range of leaves in the *cluster log*, the audit log that collects the checkpoints of
-//! all partitions. The Raft group that manages the cluster (the *control group*) activates or
-//! retires a key between two leaves of that log. It is therefore known exactly for which leaves
-//! each generation was active. This module handles only public keys.
+//! all partitions. A key is always activated or retired between two leaves of that log, so the
+//! range is exact. This module handles only public keys.
 
 use nethical_protocol::api::{ClusterKeyView, VerifierKeys};
 

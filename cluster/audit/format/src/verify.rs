@@ -1,11 +1,11 @@
 //! Offline verification of the audit trail. The verifier rebuilds each log from its segments and
 //! reports the first invalid entry.
 //!
-//! The verifier trusts only the public keys that it is given and the caller's list of logs, each
-//! given as a [`GroupLog`]. [`Verifier::verify`] reads one segment at a time. It also keeps the
-//! hash of each leaf (32 bytes) in memory, so that the log can be compared with other replicas. It
-//! keeps another 24 bytes for each decision with a client-chosen request id, to detect a second
-//! decision for the same id.
+//! The verifier trusts only two inputs from its caller: the public keys and the list of logs
+//! ([`GroupLog`]). [`Verifier::verify`] reads one segment at a time. It also keeps the hash of each
+//! leaf (32 bytes) in memory, so that the log can be compared with other replicas. It keeps another
+//! 24 bytes for each decision with a client-chosen request id, to detect a second decision for the
+//! same id.
 //!
 //! Three kinds of tampering are not detected:
 //!
@@ -62,8 +62,8 @@ pub struct Verifier<'a> {
     /// empty, roots are compared but signatures are not verified. The cluster log contains the
     /// checkpoints of partition logs, so verifying it also requires the keys of those logs.
     pub keys: &'a [VerifierKey],
-    /// For each signing key, the range of leaves in the cluster log during which the key was
-    /// active. The list is empty if the ranges are unknown.
+    /// The validity period of each signing key, as a range of leaf indexes in the cluster log. The
+    /// list is empty if the ranges are unknown.
     pub generations: &'a Generations,
     /// The source of body keys. If it is set, each encrypted body is decrypted and checked against
     /// the hash commitment in its leaf.
@@ -142,7 +142,7 @@ pub struct BadEntry {
     /// The Raft group whose log contains the entry.
     #[serde(rename = "partition")]
     pub group: u32,
-    /// The log's era, which is the number of the period between two restores from a backup.
+    /// The log's era. Each restore from a backup starts a new era.
     pub era: u32,
     /// Index of the entry. If the problem can only be narrowed down to a range of entries, this is
     /// the start of the range, and `reason` describes the range.

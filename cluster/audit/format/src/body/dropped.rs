@@ -5,7 +5,8 @@
 //! is all remaining bytes. The body's *stored hash* is SHA-256(head ‖ SHA-256(rest)). The
 //! placeholder retains the head and SHA-256(rest), so it has the same stored hash as the body. A
 //! segment's *body roots* are computed from the stored hashes, and therefore remain valid when a
-//! body is dropped. A placeholder also cannot be passed off as the placeholder of a different body.
+//! body is dropped. Substituting the placeholder of a different body changes the body root, and is
+//! detected.
 //!
 //! This module does not decide which bodies to drop.
 

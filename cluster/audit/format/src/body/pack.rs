@@ -29,8 +29,8 @@ pub(super) const ZSTD_1: u8 = 1;
 pub const UNPACKED_BYTES_MAX: usize = 2 * BODY_BYTES_MAX;
 /// The default compression level of zstd. Compressing a 1 KB body takes a few microseconds.
 const LEVEL: i32 = 3;
-/// Compression level for long bodies. For 20 KB of source code, it takes 55% of the time of
-/// [`LEVEL`] and produces 5% more output. It is not used for short bodies, because their output
+/// Compression level for long bodies. On 20 KB of source code, this level is 1.8 times as fast as
+/// [`LEVEL`], and its output is 5% larger. Short bodies do not use this level, because their output
 /// would be 12% larger.
 const LEVEL_OF_LONG: i32 = 1;
 /// Minimum size in bytes of a body that is compressed at `LEVEL_OF_LONG`.

@@ -28,8 +28,8 @@ pub const KEKS_MAX: usize = 65_536;
 pub struct KeyEncryptionKey {
     /// The Raft group that uses this key to encrypt the keys of its agents and persons.
     pub group: u32,
-    /// Sequence number of the key, one higher than the number of the key that it replaces. If
-    /// several keys have the same sequence number, at most one of them is ever used.
+    /// Sequence number of the key. It increases by one with each key replacement. If several keys
+    /// have the same sequence number, at most one of them is ever used.
     pub order: u64,
     /// The secret key material.
     pub key: [u8; KEY_BYTES],
@@ -43,8 +43,8 @@ impl std::fmt::Debug for KeyEncryptionKey {
     }
 }
 
-/// A node's key-encryption keys, together with the minimum sequence numbers that prevent the node
-/// from storing older keys again.
+/// A node's key-encryption keys, and a minimum sequence number for each Raft group. The node never
+/// again stores a key whose sequence number is below that minimum.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct KekSet {
     /// The key-encryption keys that the node stores.

@@ -40,8 +40,7 @@ const IN_FORCE: u64 = u64::MAX;
 pub struct ClusterSeed {
     /// The generation of the signing key that this seed belongs to.
     pub generation: u32,
-    /// The Raft term of the control group (the Raft group that stores the cluster's configuration)
-    /// when the seed was generated.
+    /// The control group's Raft term when the seed was generated.
     pub term: u64,
     /// The secret Ed25519 seed.
     pub seed: [u8; KEY_BYTES],

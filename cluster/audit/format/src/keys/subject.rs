@@ -26,8 +26,8 @@ const SEED_LABEL: &[u8] = b"nethical seed 1";
 /// Domain separation label for the ids of key-encryption keys.
 const KEK_LABEL: &[u8] = b"nethical ring key 1";
 
-/// Computes the id of a key-encryption key, which is the first eight bytes of a digest of the key.
-/// Different keys therefore have different ids, regardless of which node generated them.
+/// Computes the id of a key-encryption key: the first eight bytes of the key's digest. The id
+/// depends only on the key, so nodes can generate distinct ids without coordination.
 pub fn kek_id(ring_key: &[u8; KEY_BYTES]) -> u64 {
     let digest = Sha256::new_with_prefix(KEK_LABEL).chain_update(ring_key).finalize();
     u64::from_le_bytes(*digest.first_chunk().expect("a digest has 32 bytes"))

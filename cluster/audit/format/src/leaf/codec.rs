@@ -44,9 +44,9 @@ pub const DETECTIONS_MAX: usize = 16;
 pub const COSTS_MAX: usize = COSTS_PER_ACTION_MAX + 1;
 /// Maximum number of limits in a leaf.
 ///
-/// This many limits fit into the leaf's maximum size unless all of its other lists are nearly full.
-/// In that case the last limits are omitted and [`DecisionFlags::QUOTA_CUT`] is set, but at least
-/// [`QUOTA_FIT_MIN`] limits remain. Violated limits are also listed in the decision's reasons.
+/// If the leaf's other lists are nearly full, fewer limits may fit. The encoder then omits the last
+/// limits and sets [`DecisionFlags::QUOTA_CUT`]. It always keeps at least [`QUOTA_FIT_MIN`] limits.
+/// Violated limits are also listed in the decision's reasons.
 pub const QUOTA_MAX: usize = LIMITS_MATCHING_MAX;
 /// Maximum number of agents and persons whose erasure one leaf can record.
 pub const ERASED_MAX: usize = 16;
@@ -68,8 +68,7 @@ const REASON_BYTES: usize = 9;
 const COST_BYTES: usize = 24;
 const QUOTA_BYTES: usize = 29;
 const ENTROPY_BYTES: usize = 1;
-/// Total length in bytes of the fixed-size fields of a `ReservationLeaf`. The next two constants
-/// are the length of one item in its list of costs and in its list of limits.
+/// Total length in bytes of the fixed-size fields of a `ReservationLeaf`.
 const END_BYTES: usize = 51;
 const END_COST_BYTES: usize = 32;
 const END_QUOTA_BYTES: usize = QUOTA_BYTES + 8;

@@ -3,9 +3,9 @@
 //! *seal*. The seal contains the hashes that were recorded outside the file when the segment was
 //! closed. The check needs memory for one frame of records and for the segment's leaf hashes.
 //!
-//! The check trusts the tree and the seal instead of the file, so it detects a modification even if
-//! the file's checksums were recomputed afterwards. It reports defects and their positions, but
-//! performs no I/O and repairs nothing.
+//! The expected hashes come from the Merkle tree and the seal, not from the file. The check thus
+//! detects a modification even if an attacker recomputed the file's checksums. It reports defects
+//! and their positions, but performs no I/O and repairs nothing.
 
 use super::{Damage, FrameSpan, HEADER_BYTES, SegmentFooter, SegmentIndex, SegmentSeal, SegmentWriter};
 use crate::tree::{Hash, TILE_LEAVES, leaf_hash, root_of};
@@ -26,8 +26,8 @@ pub enum DefectKind {
     /// recorded when the segment was closed. This means that a body was modified.
     #[error("a record's content has changed since the audit segment was completed, although all checksums are valid")]
     Content,
-    /// A body was replaced by a placeholder, although it is not known to have been erased or to
-    /// have expired.
+    /// A body was replaced by a placeholder, but no known erasure or expiry explains the
+    /// replacement.
     #[error("a record's content was dropped, but this replica knows of no erasure or expiry that explains it")]
     Dropped,
 }
@@ -85,8 +85,9 @@ impl<'a> Findings<'a> {
             let flaw = if root_of(&read) != *root {
                 DefectKind::Leaves
             } else if self.fault.is_none() && !bodies_fit(tile) {
-                // Bodies are checked only if there is no other defect. After an unreadable record,
-                // the following bodies would be counted towards the wrong tiles.
+                // Bodies are checked only if there is no other defect. An unreadable record would
+                // shift all later bodies, so that they would be compared with the wrong tile's
+                // hash.
                 DefectKind::Content
             } else {
                 continue;
@@ -160,8 +161,8 @@ impl<'a> SegmentCheck<'a> {
         if ending != behind {
             findings.note(in_footer);
         }
-        // A different digest is reported as modified content only if no other defect was found. All
-        // records were readable, or the function would have returned above.
+        // Any other defect could also explain a different digest. Report modified content only if
+        // no other defect was found.
         if wanted.content_digest != seal.content_digest && findings.fault.is_none() {
             findings.note(seal.defect(DefectKind::Content));
         }

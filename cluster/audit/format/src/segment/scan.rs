@@ -75,8 +75,8 @@ impl<'a> SegmentScan<'a> {
 
     /// Returns `true` if the scan stopped at invalid bytes that are followed by an intact record.
     ///
-    /// An interrupted write cannot explain this, because it leaves no intact record after the
-    /// invalid bytes. The storage device has either corrupted these bytes, or lost earlier sectors
+    /// Such damage is not a torn write, because a torn write leaves no intact record after the
+    /// invalid bytes. The storage device has either corrupted the bytes, or lost earlier sectors
     /// while keeping later ones.
     pub fn is_damaged_inside(&self) -> bool {
         let Some(ScanEnd::Damaged { damage, .. }) = self.end else { return false };

@@ -65,9 +65,8 @@ impl WarmSeal {
         u64::from(self.erased) + u64::from(self.expired)
     }
 
-    /// Encodes the manifest record which states that the segment starting at `first_index` has
-    /// moved to the warm storage tier. In the manifest, this record comes after that segment's
-    /// seal.
+    /// Encodes the manifest record for a segment's move to the warm storage tier. `first_index`
+    /// identifies the segment. In the manifest, this record comes after the segment's seal.
     pub fn encode(&self, first_index: u64) -> Vec<u8> {
         let mut out = Vec::with_capacity(WARM_BYTES);
         put!(&mut out, WARM_MAGIC, first_index, self, crc32c::crc32c(&out));

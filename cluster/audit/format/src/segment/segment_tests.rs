@@ -75,9 +75,8 @@ fn a_segment_ends_at_its_leaf_limit_or_at_the_first_tile_boundary_after_its_byte
     assert_eq!((records.len(), end), (512, ScanEnd::Closed));
     let (by_bytes, _) = write(meta(512, SegmentRules { segment_raw_bytes: 20_000, ..SMALL }), 5_000, |_| false);
     assert_eq!(read(&by_bytes).0.len(), 256);
-    // The threshold for the number of leaves is compared with a leaf's index in the whole log, not
-    // with its position in the segment. A segment that starts between two multiples of the
-    // threshold therefore ends at the next multiple.
+    // A segment ends when the whole log reaches a multiple of the leaf threshold, which is 512
+    // here. A segment that starts at leaf 256 therefore contains only 256 leaves.
     let (rest, _) = write(meta(256, SegmentRules { segment_raw_bytes: 1 << 40, ..SMALL }), 5_000, |_| false);
     assert_eq!(read(&rest).0.len(), 256);
 }

@@ -14,8 +14,8 @@ use crate::body::{DICTIONARY, dropped};
 use crate::field::{Field, put};
 use crate::tree::{Hash, TILE_LEAVES, root_of};
 
-/// Magic bytes at the start of a frame's end marker. They cannot be confused with the start of a
-/// record, because they are not a valid leaf length.
+/// Magic bytes at the start of a frame's end marker. A record starts with its leaf length, and
+/// these bytes are not a valid length, so a marker cannot be mistaken for a record.
 const END_MARK_MAGIC: [u8; 4] = *b"FREN";
 
 /// The state of a segment after the bytes processed so far. It takes 32 bytes per leaf, which is at

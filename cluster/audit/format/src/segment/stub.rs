@@ -2,8 +2,9 @@
 //! its local file, which then exists only in the backup. The *stub* is a small file that the
 //! replica retains instead.
 //!
-//! The stub is sufficient to rebuild the log's Merkle tree, to verify the segment file when it is
-//! fetched from the backup, and to determine when that fetch is unnecessary.
+//! The stub is sufficient to rebuild the log's Merkle tree, and to verify the segment file after
+//! fetching it from the backup. It also summarises the segment's contents, so that the file is
+//! fetched only when it is needed.
 
 use nethical_protocol::ids::KeyedId;
 use nethical_protocol::settings::retention::RetentionClass;

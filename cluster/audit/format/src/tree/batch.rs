@@ -3,9 +3,10 @@
 //! the largest complete subtrees that make up the tree.
 //!
 //! A proof that is returned with a decision must not wait for disk I/O, so it cannot use stored
-//! data. The frontier is sufficient for the following reason. If a node in the proof lies to the
-//! left of the batch, its subtree was complete before the batch, but its parent's subtree was not.
-//! Every such node is part of the frontier.
+//! data. A proof needs older data only for the sibling subtrees that lie entirely to the left of
+//! the batch. Before the batch, each of these subtrees was complete and its parent was not. That is
+//! the definition of a frontier subtree, so the frontier contains every older hash that the proof
+//! needs.
 
 use super::{Frontier, Hash, node_hash, split_at};
 

@@ -30,8 +30,8 @@ impl Frontier {
         self.size
     }
 
-    /// Returns the root of the complete subtree that starts at leaf `first` and contains `leaves`
-    /// leaves, or `None` if that subtree is not part of the frontier.
+    /// Returns the root of the complete subtree that covers the range `first..first + leaves`.
+    /// Returns `None` if that subtree is not part of the frontier.
     pub fn subtree(&self, first: u64, leaves: u64) -> Option<Hash> {
         let mut begin = 0;
         let sizes = (0..u64::BITS).rev().map(|bit| 1u64 << bit).filter(|size| self.size & size != 0);

@@ -150,7 +150,8 @@ impl TileTree {
         if size <= self.size() { Ok(()) } else { Err(TreeError::OutOfRange { asked: size, size: self.size() }) }
     }
 
-    /// Adds the root of a complete tile, and of every larger subtree that it completes.
+    /// Adds the root of a complete tile. Whenever a stored level gains 256 new hashes, their root
+    /// is added to the next stored level.
     fn promote(&mut self, mut hash: Hash) {
         for level in 0.. {
             if self.levels.len() == level {

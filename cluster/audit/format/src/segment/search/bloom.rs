@@ -15,8 +15,8 @@ const PROBES: usize = 4;
 const BYTES_MIN: usize = 64;
 /// Maximum size of a filter in bytes.
 pub const BYTES_MAX: usize = 2_048;
-/// The dimensions (searchable leaf properties) that the filter covers. Searches use them so often
-/// that the disk reads saved by the filter justify the memory that it takes.
+/// The leaf properties that the filter covers. They are searched often, so saving disk reads for
+/// them is worth the memory.
 const DIMENSIONS: [Dimension; 4] = [Dimension::Tenant, Dimension::Agent, Dimension::Tool, Dimension::Rule];
 
 /// The Bloom filter of a segment.

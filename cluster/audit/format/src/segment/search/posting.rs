@@ -7,10 +7,9 @@
 //! - *Keyed*: a sorted table of keys, followed by the positions for each key. The positions are
 //!   stored as a `u16` array, or as a roaring bitmap (RoaringFormatSpec, with run containers) if
 //!   that is smaller.
-//! - *Hashed*: a sorted list of 24-bit key prefixes and positions. It suits dimensions with many
-//!   distinct keys, for example half as many keys as leaves. It takes 4 bytes per leaf, however
-//!   many distinct values clients send. A lookup of an absent key gives a false positive in about
-//!   one of 256 segments.
+//! - *Hashed*: a sorted list of 24-bit key prefixes and positions. It takes 4 bytes per leaf
+//!   regardless of the number of distinct keys, so it suits dimensions in which keys rarely repeat.
+//!   Looking up an absent key gives a false positive in about 1 in 256 segments.
 //!
 //! The positions are only candidates, so the caller must check the leaves themselves.
 

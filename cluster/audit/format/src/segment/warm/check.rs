@@ -2,9 +2,9 @@
 //! segment's *seal*, which contains the hashes that were recorded when the segment was closed. The
 //! search index and footer are compared with the bytes that a writer would produce.
 //!
-//! The check trusts the seal instead of the file. Replacing a body with a placeholder (*dropping*
-//! it) does not change the hashes of the leaves or bodies. The check therefore passes each
-//! placeholder on to the caller, which must decide whether that body was allowed to be dropped. The
+//! The expected hashes come from the seal, not from the file. Replacing a body with a placeholder
+//! (*dropping* it) changes none of these hashes, so they cannot reveal an unauthorised drop. The
+//! check passes each placeholder to the caller, which must decide whether the drop was allowed. The
 //! check performs no I/O and repairs nothing.
 
 use sha2::{Digest, Sha256};

@@ -139,8 +139,8 @@ impl WarmLeaves {
         at(leaves.start).unwrap_or(end)..at(leaves.end).unwrap_or(end)
     }
 
-    /// Returns the bytes of a leaf's body after its header, if their checksum matches. The buffer
-    /// `rests` starts `from` bytes after the end of the frame's compressed part.
+    /// Returns a leaf's body without its header, or `None` if the checksum does not match. `from`
+    /// is the byte offset of `rests`, relative to the end of the frame's compressed part.
     fn rest<'a>(&self, leaf_index: u64, from: u64, rests: &'a [u8]) -> Option<&'a [u8]> {
         let record = self.records.get(self.place(leaf_index)?)?;
         let at = |position: u64| position.checked_sub(from).map(|position| position as usize);
