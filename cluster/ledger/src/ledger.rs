@@ -74,8 +74,8 @@ pub use restore::{EraOpened, reconcile_leases, reconcile_slots};
 pub use sealing::{person_id, subject_id};
 
 /// Index of the first audit leaf that the ledger assigns. Leaf 0 is written by the code that
-/// creates the audit log. It records the start of the log's *era*, which is the period between two
-/// restores from a backup.
+/// creates the audit log. It records the start of the log's *era*. Each restore from backup begins
+/// a new era.
 const FIRST_LEAF: u64 = 1;
 
 /// The active policy bundle.
@@ -353,7 +353,8 @@ impl Ledger {
         self.tenants.get(&tenant).copied()
     }
 
-    /// Returns the value that a command for this agent must currently carry in `agent_version`.
+    /// Returns the current version of the agent's state. A command with a different `agent_version`
+    /// is rejected as stale.
     pub fn agent_version(&self, actor: &ActorKeys) -> [u8; 8] {
         self.agents.get(actor).copied().unwrap_or_default().version()
     }
@@ -384,9 +385,9 @@ impl Ledger {
     }
 
     /// Returns the usage of every limit that may apply to `subject`, ordered by limit number. Usage
-    /// is computed at `now_ns` or the current log time, whichever is later. If a limit counts per
-    /// attribute, such as per session, and `subject` omits that attribute, the counter for actions
-    /// without the attribute is used.
+    /// is computed at `now_ns` or the current log time, whichever is later. A limit may count by an
+    /// attribute that `subject` omits. For example, if `subject` has no session, a per-session
+    /// limit shows the counter for actions without a session.
     pub fn usage(&self, subject: &Subject<'_>, now_ns: u64) -> Vec<LimitUsageV1> {
         self.with_reserved(self.quota.usage(subject, now_ns.max(self.now_ns)))
     }
@@ -461,9 +462,9 @@ impl Ledger {
         self.dedup.len()
     }
 
-    /// Returns how far back the deduplication table still contains all request ids, in seconds. If
-    /// this is shorter than the SDK's retry period, a retry might not be recognised, so the node
-    /// must refuse new requests.
+    /// Returns the number of seconds of recent history for which the deduplication table has every
+    /// request id. If this is shorter than the SDK's retry period, a retry might not be recognised,
+    /// so the node must refuse new requests.
     pub fn seconds_covered(&self) -> u64 {
         self.dedup.covered_ms(self.now_ms()) / 1_000
     }

@@ -69,8 +69,8 @@ pub enum OutcomeV1 {
     ///
     /// The leader must immediately send the listed lease requests to the parent partitions and then
     /// evaluate the action again. The list is sorted by limit number and has between 1 and
-    /// `LIMITS_MATCHING_MAX` entries. In the meantime, the partition briefly sets aside for this
-    /// action the leased units that it already has. Nothing is charged, and no audit leaf is added.
+    /// `LIMITS_MATCHING_MAX` entries. In the meantime, units that the partition has already leased
+    /// may be pinned for this action. Nothing is charged, and no audit leaf is added.
     LeaseShort(Vec<LeaseDemandV1>),
     /// This partition, as the parent, responded to a lease request. No audit leaf is added.
     LeaseGranted {
@@ -79,8 +79,8 @@ pub enum OutcomeV1 {
         life_ns: (u64, u64),
         /// Total units granted to the child during the lease's current lifetime.
         granted: u64,
-        /// Number of units that the child no longer holds, according to the totals that it reported
-        /// in its request.
+        /// Units that the child newly reported as returned in its request. For a refilling limit,
+        /// this also includes the units that it newly reported as spent.
         freed: u64,
         /// Nanoseconds until enough units are available, or 0 if they are available now or the time
         /// is unknown.
@@ -149,8 +149,8 @@ pub enum Stale {
     /// The audit body was encrypted with a key that is no longer the current key of the agent or
     /// person that the body concerns.
     Keys,
-    /// The command was built before the latest change to a tool pattern in a limit or hold, or to
-    /// the settings of a tenant.
+    /// Since the command was built, a tenant's settings have changed, or a limit or hold with a
+    /// tool pattern has been set.
     Patterns,
 }
 

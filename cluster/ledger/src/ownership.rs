@@ -8,8 +8,9 @@ use nethical_protocol::ids::{ControlRevision, GroupId, KeyedId, Slot};
 /// One partition's view of which hash slots it owns.
 ///
 /// Requests for a slot are only ever routed to a partition that owns the slot or owned it earlier.
-/// A partition therefore only has to refuse the slots that it has handed to another partition. This
-/// is why a partition created at bootstrap starts with an empty `foreign` list.
+/// A partition therefore only has to refuse the slots that it has handed to another partition. A
+/// partition that is created at bootstrap has handed over no slots, so its `foreign` list starts
+/// empty.
 #[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Ownership {
     /// The hash slots for which this partition refuses requests, in ascending order.

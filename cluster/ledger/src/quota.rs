@@ -8,10 +8,10 @@
 //!   is within the limit.
 //! - A soft limit never denies an action. It counts every allowed action, even beyond its cap.
 //! - A partition stores a bounded number of counters, and each tenant has a fair share of them
-//!   ([`crate::share`]). If an action needs a new counter and the tenant has used up its share, an
-//!   enforced limit denies the action, and other limits do not count it. The counters of a lifetime
-//!   cap are removed only when the limit is removed. All other counters are removed once their
-//!   usage is zero.
+//!   ([`crate::share`]). An action may need a new counter after its tenant has used up that share.
+//!   An enforced limit then denies the action, and a shadow or soft limit does not count it. The
+//!   counters of a lifetime cap are removed only when the limit is removed. All other counters are
+//!   removed once their usage is zero.
 //! - Reserved units are charged like any other cost. When the reservation is settled, the actual
 //!   usage replaces them ([`Quota::settle_reserved_units`]).
 //! - A concurrency limit counts reservations. An action without a reservation is allowed only if
@@ -89,8 +89,8 @@ pub struct Subject<'a> {
     /// Whether the action may use the part of a limit that is set aside for critical actions.
     pub is_critical: bool,
     /// Whether the action has already waited for leases of shared limits. If so, it may spend the
-    /// units that were set aside (pinned) for waiting actions. If the parent partition refused the
-    /// lease, that refusal also stays in effect longer for this action.
+    /// units that were set aside (pinned) for waiting actions. A refusal from the parent partition
+    /// also lasts longer for this action, so that the action is denied instead of waiting again.
     pub has_asked: bool,
 }
 
@@ -127,8 +127,8 @@ pub struct BucketKey {
     /// Identifies what is counted, such as one agent or one session, depending on the limit's key.
     /// See [`Subject::counter`].
     pub key: KeyedId,
-    /// The tenant whose maximum number of counters this counter counts towards, or `KeyedId::NONE`
-    /// if it counts the actions of several tenants.
+    /// The tenant that owns this counter. Each tenant may own only a limited number of counters.
+    /// `KeyedId::NONE` if the counter covers the actions of several tenants.
     pub tenant: KeyedId,
     /// The agent, if the limit's key includes the agent. Otherwise `KeyedId::NONE`.
     pub agent: KeyedId,
@@ -151,9 +151,9 @@ impl Subject<'_> {
     /// parts, such as the agent and the session, and the id is derived from the action's value for
     /// each part.
     ///
-    /// The tenant part is skipped if the limit belongs to a single tenant. If one part remains, its
-    /// id is returned unchanged. If several remain, they are hashed in the order in which the limit
-    /// lists them (SHA-256, truncated to 16 bytes).
+    /// If the limit belongs to a single tenant, the tenant part is ignored. If the key then has one
+    /// part, the result is the action's id for that part. If it has several, their ids are hashed
+    /// in the order in which the limit lists them (SHA-256, truncated to 16 bytes).
     pub fn key_for(&self, limit: &LimitFact) -> KeyedId {
         let part = |part: &KeyPart| match part {
             KeyPart::Tenant => limit.tenant.is_none().then_some(self.actor.tenant),
@@ -174,8 +174,9 @@ impl Subject<'_> {
 
     /// Returns the key of the counter that `limit` charges for this action.
     pub fn counter(&self, limit: &Limit) -> BucketKey {
-        // The same name has a different id in each tenant. A counter can therefore span several
-        // tenants only if the limit's key has no parts.
+        // Agent, session and other ids are specific to a tenant, so a counter that is keyed by any
+        // of them belongs to one tenant. Only a limit with an empty key can have a counter that
+        // spans several tenants.
         let tenant = if limit.fact.key.is_empty() { limit.fact.tenant } else { self.actor.tenant };
         let key = self.key_for(&limit.fact);
         let number = limit.fact.number;
@@ -242,8 +243,8 @@ impl Quota {
         QuotaCheck { now_ns, items }
     }
 
-    /// Detects a model call that has no cost in the currency of any monetary limit that applies to
-    /// it. Returns the first of those limits that is enforced.
+    /// Detects a model call that none of its monetary limits can count, because the call has no
+    /// cost in any of their currencies. Returns the first of those limits that is enforced.
     ///
     /// A limit cannot count a call that has no cost in the limit's unit. Without this check, such a
     /// call would be free.
@@ -282,8 +283,8 @@ impl Quota {
                 }
                 LimitMode::Shadow | LimitMode::Soft => open.check_with_overdraft(&share, claim, now_ns),
             };
-            // The units in this partition's lease are certainly unspent, even if the parent's
-            // latest report of the total usage is out of date.
+            // The parent's report may be out of date, but the balance of this partition's lease is
+            // known to be unspent. Report a usage of at most the cap minus that balance.
             let most = meter.scaled(meter.cap().saturating_sub(share.balance(now_ns)));
             let used = share.total_used(meter, now_ns).min(most);
             (fit, used, meter.time_until_unused_ns(used, now_ns))
@@ -322,8 +323,8 @@ impl Quota {
     /// limit number.
     ///
     /// This also sweeps a few counters; see [`Quota::sweep`]. If more than `LIMITS_MATCHING_MAX`
-    /// limits match, all of them are still checked and charged, but the result is truncated, and
-    /// violated limits are included first.
+    /// limits match, all of them are still checked and charged. Only the returned list is
+    /// truncated, and it keeps violated limits in preference to others.
     pub fn settle(&mut self, mut judgement: QuotaCheck, goes_ahead: bool) -> Vec<QuotaV1> {
         let now_ns = judgement.now_ns;
         let mut made = 0;
@@ -384,9 +385,9 @@ impl Quota {
     ///
     /// Unused units are refunded, with two exceptions:
     ///
-    /// - The limit's cap, rate or window has changed since the reservation was made. It is then
-    ///   unknown how many of the reserved units the limit has already regained over time. Lifetime
-    ///   caps and concurrency limits are refunded even in this case.
+    /// - The limit's cap, rate or window has changed since the reservation was made. Some of the
+    ///   reserved units may already have leaked or expired, and the change makes it impossible to
+    ///   compute how many. This exception does not apply to lifetime caps and concurrency limits.
     /// - The units were spent from a lease of a rate limit or rolling window. The parent partition
     ///   may already have made them available again.
     pub fn settle_reserved_units(

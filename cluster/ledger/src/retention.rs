@@ -3,12 +3,14 @@
 //! be deleted from disk, based on the tenant's retention periods, its legal holds and log time.
 //!
 //! Each body belongs to a *retention class*, which is determined by its leaf
-//! (`nethical_audit::retention`). A body expires when the retention period for its class has passed
-//! since the log time of its leaf, unless a legal hold protects it. Log time never decreases, and
-//! an expired body stays expired even if the retention period is later extended. A body may be
-//! deleted [`grace_ns`] after it expired. During this grace period, a new legal hold can still
-//! protect it. After the grace period nothing can, so a body that one replica deletes is
-//! permanently expired on all replicas, however far they lag behind.
+//! (`nethical_audit::retention`). A body's age is measured from the log time of its leaf. The body
+//! expires when its age exceeds the retention period of its class, unless a legal hold protects it.
+//! Log time never decreases, and an expired body stays expired even if the retention period is
+//! later extended.
+//!
+//! An expired body may be deleted after a grace period of [`grace_ns`]. During the grace period, a
+//! new legal hold can still protect the body. Afterwards, no hold can. A body that one replica has
+//! deleted is therefore permanently expired on all replicas, however far they lag behind.
 //!
 //! This module is pure and neither reads nor deletes bodies.
 
@@ -106,8 +108,8 @@ impl LegalHold {
     }
 
     /// Returns `true` if this hold may take over the protection of bodies from the hold `earlier`.
-    /// Their scopes must be able to overlap, and this hold must have been placed before the grace
-    /// period after `earlier` ended.
+    /// The scopes of the two holds must be able to overlap. This hold must also have been placed
+    /// less than one grace period after `earlier` was lifted.
     fn may_continue(&self, earlier: &Self) -> bool {
         let may_overlap = match (self.fact.scope, earlier.fact.scope) {
             (LegalScope::Agent(own), LegalScope::Agent(other))
@@ -177,8 +179,8 @@ impl Retention {
         self.tenants.values().map(|ages| ages.since_ns).fold(0, u64::wrapping_add)
     }
 
-    /// Returns the time until which legal holds protect a body. If a hold was placed before the
-    /// grace period after an earlier hold ended, the later hold extends the protection. Returns
+    /// Returns the time until which legal holds protect a body. A later hold extends the protection
+    /// if it was placed less than one grace period after the earlier hold was lifted. Returns
     /// `None` if no hold has ever protected the body.
     fn kept_until(&self, body: &BodyFacts) -> Option<u64> {
         let of_tenant = (body.tenant, ControlRevision(0))..=(body.tenant, ControlRevision(u64::MAX));

@@ -74,8 +74,8 @@ impl Features {
     /// Combines the inputs as independent evidence (noisy-OR):
     /// `1 − (1 − severity)·(1 − history/2)`.
     ///
-    /// The history is halved, so that the score cannot reach [`DENY_SCORE_MIN`] without a finding
-    /// in the action itself.
+    /// The `history` input is halved, so that an agent's past alone cannot raise the score to
+    /// [`DENY_SCORE_MIN`]. That also requires a finding in the current action.
     pub fn score(&self) -> Scored {
         let severity = self.severity.min(MODEL_SCORE_MAX);
         let history = self.history.unwrap_or(0).min(MODEL_SCORE_MAX) / 2;

@@ -3,9 +3,9 @@
 //!
 //! Every table follows one of two rules:
 //! - *Items that cannot be evicted* (reservations, approvals, counters, leases): a tenant gets
-//!   another permit only while it holds fewer permits than are free ([`Shares::admits`]). One
-//!   tenant can therefore fill half of the table, a second tenant half of the remainder, and so on.
-//!   A tenant that holds few permits can always get another.
+//!   another permit only while its permit count is below the number of free permits
+//!   ([`Shares::admits`]). One tenant can therefore fill half of the table, a second tenant half of
+//!   the remainder, and so on. A tenant that holds few permits can always get another.
 //! - *Items that can be evicted* (request ids, idle agents): a tenant may use all free capacity.
 //!   When the table is full, items are evicted from the tenant that holds the most
 //!   ([`Shares::giver`]).
@@ -53,9 +53,8 @@ impl Shares {
         most.map_or(asking, |(_, tenant)| *tenant)
     }
 
-    /// Returns `true` if the tenant is among those that hold the most permits, comparing counts
-    /// rounded down to a power of two. Such a tenant holds more than half as many permits as any
-    /// other tenant.
+    /// Returns `true` if the tenant is one of the largest holders of permits. Counts are rounded
+    /// down to a power of two before they are compared, so 64 and 127 permits are a tie.
     pub fn gives(&self, tenant: KeyedId) -> bool {
         self.of(tenant).checked_ilog2() == self.by_size.last().map(|(size, _)| *size)
     }

@@ -154,8 +154,10 @@ pub struct ErasureState {
 
 impl ErasureState {
     /// Returns `true` if the data erased at `revision` can no longer be decrypted from any copy of
-    /// this partition. An erasure that found no key to remove is complete only when all earlier
-    /// erasures are, because one of them may have removed the same key.
+    /// this partition.
+    ///
+    /// An erasure may find no key to remove because an earlier erasure has already removed it. Such
+    /// an erasure is complete only when all earlier erasures are complete.
     pub fn is_complete(&self, revision: ControlRevision) -> bool {
         self.control_rev >= revision && self.done_rev >= self.erased_rev.min(revision)
     }
@@ -219,9 +221,9 @@ impl Subjects {
         &self.ring.past
     }
 
-    /// Returns `true` if the partition needs a new key-encryption key. This is the case if it has
-    /// none yet, or if a subject key has been erased since the last rotation and can no longer be
-    /// derived from any seed.
+    /// Returns `true` if the partition needs a new key-encryption key. It needs one if it has none
+    /// yet, or if a subject key has been erased since the last rotation. In the second case, the
+    /// seed tree must be punctured first, so that the erased key can no longer be derived.
     pub fn needs_rotation(&self) -> bool {
         let is_due = self.ring.current.is_none() || self.ring.erased_rev > self.ring.rotated_rev;
         is_due && self.ring.past.len() < RETIRED_KEKS_MAX && self.to_puncture().is_none()
@@ -255,9 +257,9 @@ impl Subjects {
             .filter_map(|(id, entry)| if let KeyId::Subject(id) = id { Some((*id, entry.generation)) } else { None })
             .collect();
         for (_, pending) in &self.erasing {
-            // Exclude the key whose erasure is still in progress. Each erasure removes one key
-            // generation. The erasures of earlier generations are either complete or also listed in
-            // `erasing`.
+            // Exclude the key whose erasure is still in progress, which is generation
+            // `pending.below - 1`. If an earlier generation is still being erased too, it has its
+            // own entry in `erasing`.
             if let Some(below) = gone.get_mut(&pending.subject) {
                 *below = (*below).min(pending.below.saturating_sub(1));
             }
@@ -270,8 +272,9 @@ impl Subjects {
         ErasureState { control_rev, erased_rev: self.ring.erased_rev, done_rev: self.ring.done_rev }
     }
 
-    /// Returns `true` if `used` identifies the key that the ledger will have for this subject after
-    /// applying the command. Otherwise, the command's audit record could not be decrypted later.
+    /// Returns `true` if `used` is the subject's current key, or a valid new key that the command
+    /// will store. An audit record that is encrypted with any other key could not be decrypted
+    /// later.
     pub(crate) fn fits(&self, id: &SubjectId, used: &KeyUseV1) -> bool {
         let (generation, held) = self.key(id);
         if used.generation != generation {

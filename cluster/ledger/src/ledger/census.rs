@@ -1,5 +1,5 @@
 //! Lists the agents of a tenant that have state in this partition. These agents must stay in their
-//! current home, which is the set of partitions that they are assigned to.
+//! current home (set of partitions), because their state would not move with them.
 //!
 //! The ledger deletes idle agents, but their counters, reservations, approvals and request ids may
 //! outlive them. Two kinds of state identify only a hash slot, not an agent: request ids, and
@@ -14,8 +14,8 @@ use super::Ledger;
 use crate::agent::AgentKey;
 
 impl Ledger {
-    /// Returns the agents of a tenant that have state in this partition. If some state can be
-    /// traced only to a hash slot, its entry has the agent id [`KeyedId::NONE`].
+    /// Returns the agents of a tenant that have state in this partition. If a hash slot has state
+    /// that belongs to no known agent, the slot is listed with the agent id [`KeyedId::NONE`].
     ///
     /// This scans all agents and counters, so it must not be called while deciding an action.
     pub fn census(&self, tenant: KeyedId) -> BTreeSet<AgentKey> {

@@ -107,9 +107,9 @@ impl Ledger {
         }
     }
 
-    /// If this revision contains a pattern, such as a tool name pattern, ensures that commands
-    /// built before the revision are rejected as stale. The actions in those commands may match the
-    /// pattern, but were not checked against it.
+    /// If `has_pattern` is set, makes all commands that were built before `revision` stale. For
+    /// example, a new limit may have a tool name pattern that those commands were never checked
+    /// against.
     fn note_pattern(&mut self, revision: ControlRevision, has_pattern: bool) {
         if has_pattern {
             self.patterns_rev = revision;

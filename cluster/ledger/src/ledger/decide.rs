@@ -13,12 +13,12 @@
 //!    This partition must also own the agent's hash slot, because only the owner stores the agent
 //!    and its requests.
 //! 2. *Idempotency*: a retry returns the record of the first execution, even if the policy or the
-//!    agent has changed since. Requests that are too old to deduplicate are also refused at this
-//!    point, because evaluating them again would not help.
+//!    agent has changed since. Requests that are too old to deduplicate are refused at this step
+//!    too. Rejecting them as stale in a later step would only cause a pointless re-evaluation.
 //! 3. *Policy and tenant*: the evaluation must have used the active policy revision and the right
-//!    policy bundle for the agent, and the tenant must be known. The revision is checked first,
-//!    because a proposer with a newer revision may know of tenants that this partition has not
-//!    learned of yet.
+//!    policy bundle for the agent, and the tenant must be known. The revision is checked first. If
+//!    the proposer has a newer revision, the tenant may exist even though this partition does not
+//!    know it yet.
 //! 4. *Patterns*: limits, holds and the assignment of agents to homes can use name patterns. The
 //!    proposer must have known all active patterns when it built the command.
 //! 5. *Agent version and keys*: the evaluation must match the agent's current state, and the body
@@ -73,8 +73,9 @@ impl Ledger {
 
     /// Returns `true` if a hold or the agent's status denies the action.
     ///
-    /// If a request id has no timestamp, an apparent retry may be a new call that reuses the id.
-    /// Such a request must not receive the earlier `allow` if the agent has been stopped since.
+    /// This is also checked for some retries. If a request id has no timestamp, what looks like a
+    /// retry may be a new call that reuses the id. That call must not receive the earlier `allow`
+    /// if the agent has since been stopped.
     fn is_held(&self, decide: &DecideV1) -> bool {
         let agent = self.agents.get(&decide.actor);
         let mut is_held = agent.is_some_and(|agent| !agent.status_verdict().is_allowed());

@@ -11,17 +11,19 @@
 //!
 //! - Only one partition serves a slot at any time, even if routing information is stale. The
 //!   receiver can adopt slots only after the source has committed its `Release` step.
-//! - An agent never sees log time or the control revision decrease. Before the receiver adopts the
-//!   state, its own log time must have passed the time of the `Release` step, and it must have
-//!   caught up with the source's control revision.
-//! - No data erasure is missed. The receiver records erasures from the control revision at which it
-//!   applied `Expect`, and the source releases the slots only after it has reached that revision.
-//!   Every erasure is therefore either reflected in the frozen state or recorded by the receiver.
+//! - For a moved agent, neither log time nor the control revision goes backwards. The receiver
+//!   adopts the state only after its log time has passed the time of the `Release` step. It must
+//!   also have caught up with the source's control revision.
+//! - No data erasure is missed. Suppose that the receiver applies `Expect` at control revision R.
+//!   It then records every erasure after R. The source releases the slots only after it has applied
+//!   every revision up to R. Every erasure is therefore either reflected in the frozen state or
+//!   recorded by the receiver.
 //! - Agents and counters are adopted even if they exceed the receiver's capacity, in which case the
 //!   receiver admits no new ones. Request ids and sessions are evicted as usual when their tables
 //!   are full.
 //! - A slot does not move while it has a live reservation, or an approval that is pending or
-//!   approved. The ids of reservations and approvals are positions in the source's audit log.
+//!   granted. Their ids are positions in the source's audit log, which would mean nothing to the
+//!   receiver.
 //! - Some state always stays with the source: leases, the counters from which the source grants
 //!   leases, the encryption keys of audit bodies, and finished reservations and approvals.
 
@@ -175,9 +177,8 @@ impl Ledger {
             }
             agent.hold.into_iter().for_each(|hold| self.arm(hold.until_ns, Timer::Agent(*key)));
             self.agents.insert(*key, agent);
-            // This partition stores the agent's name, encrypted with the key that this partition
-            // derives for the agent. Mark that key as used, so that erasing the agent destroys it
-            // too.
+            // This partition stores the agent's name in encrypted form, using its own key for the
+            // agent. Mark that key as used. Otherwise, erasing the agent would not destroy the key.
             self.subjects.record_use(&subject_id(key));
         }
         for (key, bucket) in part.quota.buckets.iter() {

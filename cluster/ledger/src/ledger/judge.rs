@@ -252,8 +252,8 @@ impl Ledger {
             agent.behaviour.learn(now_ns, &sample_of(decide));
         }
         if let Some(tripped) = tripped {
-            // Quarantine rules are written by tenants. An automatic hold is therefore treated as if
-            // the tenant had placed it, not a cluster-wide administrator.
+            // Quarantine rules are written by tenants. An automatic hold therefore has only the
+            // tenant's authority, and cannot weaken a hold from a cluster-wide administrator.
             let key = decide.actor;
             let new = self.automatic_hold(now_ns, tripped);
             agent.place(self.merged_hold(&key, agent.hold, new, HoldAuthority::default()));

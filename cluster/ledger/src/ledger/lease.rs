@@ -4,8 +4,8 @@
 //! performs it.
 //!
 //! A partition accepts a lease command only if it has the same version of the limit as the sender.
-//! For a budget, the time window that the lease belongs to must also not have ended according to
-//! the partition's own log time. Otherwise the command has no effect, and the sender retries. Lease
+//! For a budget, the lease must also be for the previous, current or next window, according to the
+//! partition's own log time. Otherwise the command has no effect, and the sender retries. Lease
 //! commands produce no audit leaves, because the leaves of decisions already record the spending.
 
 use nethical_protocol::limits::LIMITS_MATCHING_MAX;
@@ -22,10 +22,9 @@ impl Ledger {
     /// Builds a lease request for every limit whose lease is too small for the action, ordered by
     /// limit number. Returns `None` if all leases are large enough.
     ///
-    /// The leases that come before the first insufficient lease are large enough, and the units
-    /// that the action needs from them are set aside while it waits. At most
-    /// [`LIMITS_MATCHING_MAX`] requests are returned, and any further leases are requested in a
-    /// later round.
+    /// Also pins the action's units in the leases that come before the first one that is too small.
+    /// At most [`LIMITS_MATCHING_MAX`] requests are returned. Any remaining leases are requested
+    /// when the action is evaluated again.
     pub(super) fn lease_shortfall(&mut self, judgement: &QuotaCheck, is_critical: bool) -> Option<OutcomeV1> {
         let shortfalls: Vec<(LeaseKey, u64, bool)> = judgement.shortfalls().take(LIMITS_MATCHING_MAX).collect();
         let (first, ..) = *shortfalls.first()?;
@@ -103,15 +102,16 @@ impl Ledger {
         }
         let waiting = owed.saturating_add(1);
         // Request only half of the usual amount in advance. Actions never wait for the lease of a
-        // shadow or soft limit, so a small lease delays nothing. Units left unused in this
-        // partition would cause other partitions to report the limit as exceeded.
+        // shadow or soft limit, so a small lease delays nothing. A large lease could leave units
+        // unused here while other partitions run out and wrongly report the limit as exceeded.
         let want = waiting.saturating_add(self.target(&lease, is_critical, now_ns) / 2);
         Some(LeaseDemandV1 { need: 1, waiting, want, ..demand })
     }
 
-    /// Returns `true` if the leader should return the unused units of a lease on a refilling limit,
-    /// because they will expire soon and the lease will not be renewed. A lease that is in use is
-    /// kept until it expires, even if the parent does not respond.
+    /// Returns `true` if the leader should give a lease's unused units back to the parent. This is
+    /// the case if the units expire soon and the lease will not be renewed. Only the leases of
+    /// refilling limits expire in this way. A lease that is in use is kept until it expires, even
+    /// if the parent does not respond.
     pub fn is_return_due(&self, lease: &LeaseKey, now_ns: u64) -> bool {
         let share = self.quota.leases.share(lease);
         let now_ns = now_ns.max(self.now_ns);
@@ -171,7 +171,7 @@ impl Ledger {
     }
 
     /// Returns the limit that a lease belongs to. Returns `None` if the sender refers to a
-    /// different version of the limit, or if the lease's window has ended or is too far in the
+    /// different version of the limit, or if the lease's window is too far in the past or the
     /// future.
     fn leased(&self, lease: &LeaseKey, now_ns: u64) -> Option<&Limit> {
         let limit = self.quota.limits.version(lease.limit, lease.born).filter(|limit| limit.is_leased)?;

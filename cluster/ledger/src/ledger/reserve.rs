@@ -2,9 +2,8 @@
 //! reservation or the reservation expires. The client settles it with either a commit or a release.
 //!
 //! - A commit replaces the reserved units with the actual usage. If the client reports no usage for
-//!   one of the reserved costs, that cost is charged in full. Usage is dated to the time of the
-//!   decision, except that usage in excess of the reservation is dated to the time of the
-//!   settlement.
+//!   one of the reserved costs, that cost is charged in full. Usage up to the reserved amount
+//!   counts at the time of the decision. Any excess counts at the time of the settlement.
 //! - A release or an expiry refunds the reserved units. A refund never leaves more quota than there
 //!   would have been without the reservation (see [`crate::quota::bucket::Meter::refunded`]).
 //! - If a reservation is for money or for a model call, its expiry charges it in full instead of
@@ -74,8 +73,9 @@ impl Ledger {
     }
 
     /// Expires a reservation that was not settled in time. When a command advances log time past
-    /// the expiry, this runs before the command itself. It adds an audit leaf unless the
-    /// reservation had already expired once and was kept only for a late settlement.
+    /// the expiry, this runs before the command itself. The expiry adds an audit leaf. An overdue
+    /// reservation expires a second time when the period for late settlement ends, and that adds no
+    /// leaf.
     pub(super) fn expire_reservation(&mut self, key: ReservationKey) {
         let Some(mut reservation) = self.reservations.take(&key).filter(|taken| !taken.is_overdue) else { return };
         let leaf_index = self.next_leaf;

@@ -31,9 +31,9 @@ pub struct EraOpened {
 
 impl Ledger {
     /// Starts a new era, the period that follows a restore from backup. The era starts at `now_ns`,
-    /// or just after the current log time if that is later. Pending and approved approvals expire,
-    /// reservations are charged in full, and all request ids issued up to that time are refused as
-    /// too old.
+    /// or just after the current log time if that is later. Approvals that are pending or granted
+    /// expire, reservations are charged in full, and all request ids issued up to that time are
+    /// refused as too old.
     ///
     /// The caller must write the next audit leaf, which records the start of the era, followed by
     /// the leaves for the items returned by [`Ledger::take_expired`].
@@ -115,13 +115,13 @@ pub fn reconcile_leases(
 /// Makes the ledgers of one home (a set of partitions) agree with `table`, which maps each hash
 /// slot to its owner. Also ends all handoffs of slots between those partitions.
 ///
-/// If a partition has received slots in a handoff whose id is at least `ended_below`, the table is
-/// updated to make that partition their owner. In any other unfinished handoff, the state of the
-/// slots is returned to the source partition.
+/// `table` already reflects the handoffs with ids below `ended_below`. If a partition has adopted
+/// slots in a later handoff, the table is updated to make that partition their owner. Every other
+/// unfinished handoff is rolled back, and the source partition gets the slots' state back.
 ///
-/// Returns the number of slots that the table assigns to a partition whose backup ended before the
-/// partition received them. The agents in those slots get the most recent state that another ledger
-/// still has, if any.
+/// The table may assign a slot to a partition whose backup was taken before the slot arrived. The
+/// agents in such a slot get the most recent state that another ledger still has, if any. Returns
+/// the number of such slots.
 pub fn reconcile_slots(ledgers: &mut BTreeMap<GroupId, &mut Ledger>, table: &mut [GroupId], ended_below: u64) -> usize {
     for (group, ledger) in ledgers.iter_mut() {
         if let Some((_, slots)) = ledger.ownership.adopted.as_ref().filter(|(id, _)| *id >= ended_below) {

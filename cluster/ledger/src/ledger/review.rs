@@ -60,8 +60,8 @@ impl Review {
         }
     }
 
-    /// Returns `true` if the decision must mention the approval. The approval is omitted if, given
-    /// the final verdict, it is neither created nor used.
+    /// Returns `true` if the decision must mention the approval. If another check blocks the
+    /// action, no approval is created or used, so the decision mentions none.
     pub(super) fn is_reported(self, verdict: Verdict) -> bool {
         match self {
             Self::Open(_) => verdict == Verdict::Escalate,
@@ -189,8 +189,8 @@ impl Ledger {
             let Some(now) = self.approvals.transition(&key, state, leaf_index) else { return OutcomeV1::NoApproval };
             return OutcomeV1::Reviewed(reviewed(&key, &now, response.approver));
         }
-        // A denied approval never changes state again. If an approval was answered and is in any
-        // other state, the answer must therefore have been to approve it.
+        // The first answer is not stored, but the state reveals it. `Denied` is a final state, so
+        // an answered approval in any other state must have been approved.
         let was_approved = known.word_leaf != 0 && known.state != ApprovalState::Denied;
         let same = known.word_leaf != 0 && was_approved == response.approves;
         let leaf_index = if known.word_leaf != 0 { known.word_leaf } else { known.end_leaf };

@@ -56,8 +56,8 @@ impl Ledger {
         let Ok(mut part) = Self::from_bytes(&released.copy) else { return };
         part.rewind(now_ns);
         // Reset the deduplication tables. Each table refuses requests that were issued before a
-        // cutoff time. That cutoff is in the future, so the table would refuse all requests until
-        // the clock reached it.
+        // cutoff time. The incorrect clock may have moved that cutoff into the future, which would
+        // make the table refuse every request.
         for memory in [&mut part.dedup, &mut part.orders] {
             *memory = Dedup::new(memory.bounds);
         }

@@ -6,8 +6,8 @@
 //!   unit, so that exactly `amount` steps leak per nanosecond and no fraction is lost. In any
 //!   interval t, the admitted cost is at most `amount/period · t + burst`. This is the generic cell
 //!   rate algorithm (GCRA) of ITU-T I.371, in its "continuous-state leaky bucket" form. The
-//!   standard's equivalent "virtual scheduling" form has the theoretical arrival time TAT = at +
-//!   level/amount.
+//!   standard also defines an equivalent "virtual scheduling" form, whose theoretical arrival time
+//!   (TAT) is `at_ns + level / amount`.
 //! - *Budgets* count usage within consecutive windows; see `quota::calendar`.
 //! - *Rolling windows* count usage within the last `window`; see [`super::rolling`].
 //! - *Lifetime caps* never reset.
@@ -180,8 +180,8 @@ impl Meter {
         matches!(self, Self::Concurrency { .. })
     }
 
-    /// Returns the usage at `now_ns`, in this meter's scale: steps of 1/`period_ns` of a unit for
-    /// rate limits, and whole units for all other limits.
+    /// Returns the usage at `now_ns`, in this meter's scale. A rate limit counts in fractions of a
+    /// unit, each 1/`period_ns`. All other limits count in whole units.
     pub fn used(&self, bucket: Option<&Bucket>, now_ns: u64) -> u128 {
         match (*self, bucket) {
             (Self::Rate { amount, period_ns, .. }, Some(&Bucket::Rate { at_ns, level, period_ns: was_ns })) => {
@@ -305,9 +305,9 @@ impl Meter {
     /// The counter never falls below the value that it would have had without the charge:
     ///
     /// - A budget or rolling window refunds only units that are still within its window.
-    /// - A rate limit refunds `units` minus the most that can have leaked from the bucket since
-    ///   `held_ns`. The bucket leaks at most `amount` per period, so at least that much of the
-    ///   charge is still in the bucket and is safe to refund.
+    /// - A rate limit refunds only the part of the charge that cannot have leaked yet. For example,
+    ///   if 10 units were charged 3 s ago and the bucket leaks 2 units per second, it refunds 4
+    ///   units.
     pub fn refunded(&self, bucket: &Bucket, units: u64, held_ns: u64, now_ns: u64) -> Option<Bucket> {
         match (*self, bucket) {
             (Self::Rate { amount, period_ns, .. }, Bucket::Rate { .. }) => {

@@ -20,8 +20,8 @@ fn a_rate_of_three_per_second_never_drifts() {
     // A third of a second is not a whole number of nanoseconds, so the wait is rounded up.
     assert_eq!(take(&meter, &mut bucket, 1, 0), CapacityCheck::After(333_333_334));
     assert_eq!(take(&meter, &mut bucket, 1, 333_333_333), CapacityCheck::After(1));
-    // For one hour, an action is admitted every third of a second (rounded up), and an additional
-    // action never is.
+    // For one hour, try two actions every third of a second. The first must be admitted and the
+    // second denied.
     for third in 1..=10_800u64 {
         let now_ns = (third * SECOND_NS).div_ceil(3);
         assert_eq!(take(&meter, &mut bucket, 1, now_ns), CapacityCheck::Available, "at {now_ns}");
@@ -53,8 +53,8 @@ fn a_lowered_limit_keeps_its_usage() {
 fn usage_is_rounded_up_when_the_period_changes() {
     let mut bucket = None;
     take(&Meter::of(&LimitKind::Rate { amount: 1, period_s: 3, burst: 1 }), &mut bucket, 1, 0);
-    // One nanosecond later, 2,999,999,999/3,000,000,000 of a unit remains. With a period that is a
-    // third as long, this rounds up to a whole unit.
+    // One nanosecond later, 2,999,999,999/3,000,000,000 of a unit remains. A period of 1 s stores
+    // the level only in billionths of a unit, so the level rounds up to a whole unit.
     let Some(Bucket::Rate { level, period_ns, .. }) = bucket else { panic!("a rate's counter") };
     assert_eq!(rescale(level - 1, period_ns, SECOND_NS), u128::from(SECOND_NS));
     assert_eq!(rescale(level - 3, period_ns, SECOND_NS), u128::from(SECOND_NS) - 1);

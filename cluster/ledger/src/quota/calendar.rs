@@ -15,7 +15,8 @@ const DAY_S: i64 = 86_400;
 /// The weekday of 1970-01-01, a Thursday, where Monday is 0.
 const WEEKDAY_OF_1970: i64 = 3;
 
-/// A sequence of consecutive budget windows of equal length, defined by one of the windows.
+/// A sequence of consecutive budget windows of equal length. It is stored as that length and the
+/// start time of any one window.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Window {
     /// The start of one window in the sequence, in nanoseconds since the Unix epoch.
@@ -97,8 +98,8 @@ fn day_of_month(day: i64) -> i64 {
     i64::from(Offset::UTC.to_datetime(midnight).day()) - 1
 }
 
-/// Returns the first instant at which the local time is at or after the midnight that starts `day`,
-/// in seconds since the Unix epoch.
+/// Returns the start of `day` in seconds since the Unix epoch. This is the day's first local
+/// midnight or, if a clock change skips midnight, the first instant after the change.
 fn begin_s(clocks: &[ZoneOffset], day: i64) -> i64 {
     let midnight = day * DAY_S;
     let ends = clocks.iter().skip(1).map(|next| next.from_s).chain([i64::MAX]);

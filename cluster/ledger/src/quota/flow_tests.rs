@@ -1,7 +1,7 @@
 //! Tests of rate limits and rolling windows that several partitions share through leases. The tests
-//! include clock skew, lost, duplicated and delayed messages, and leases that child partitions have
-//! discarded. No interval may admit more than the limit, and units that one child does not use must
-//! become available to the others.
+//! cover clock skew, discarded leases, and messages that are lost, duplicated or delayed. No
+//! interval may admit more than the limit, and units that one child does not use must become
+//! available to the others.
 
 use proptest::prelude::*;
 
@@ -148,7 +148,8 @@ impl World {
     }
 }
 
-/// Returns the largest amount by which any interval exceeded `rate` units per second.
+/// Returns the largest observed burst: the units spent in an interval beyond what `rate` units per
+/// second allows.
 fn burst_of(spent: &[(u64, u64)], rate: u64) -> i128 {
     let mut sorted = spent.to_vec();
     sorted.sort_unstable();
@@ -275,8 +276,8 @@ fn with_equal_clocks_a_rate_admits_its_smaller_burst_and_then_its_rate() {
     for turn in 0..100 {
         world.now_ns += SECOND_NS / 10;
         let child = turn % CHILDREN;
-        // The parent can refill the other children's units only after it learns that they were
-        // spent.
+        // Make the other children report their spending. Until they do, the parent cannot refill
+        // those units.
         (0..CHILDREN).filter(|other| *other != child).for_each(|other| world.recall(other));
         later += usize::from(world.try_to_spend(child, 1));
     }

@@ -130,9 +130,8 @@ impl QuotaCheck {
         shortfalls.filter_map(|item| Some((item.lease?, item.cost, item.takes_space())))
     }
 
-    /// Returns the leases that come before the first insufficient lease in order of limit number,
-    /// each with the units that the action needs. These leases are large enough, so the action can
-    /// set its units aside (pin them) while it waits for the other leases.
+    /// Returns the leases to pin while the action waits, each with the units that the action needs.
+    /// It visits the leases in order of limit number, and stops at the first one that is too small.
     pub fn covered_before_shortfall(&self) -> impl Iterator<Item = (LeaseKey, u64)> {
         let before = self.items.iter().take_while(|item| item.fit != CapacityCheck::Short);
         before.filter(|item| item.enforces() && item.cost > 0).filter_map(|item| Some((item.lease?, item.cost)))

@@ -8,15 +8,15 @@
 //!
 //! The two sides exchange only monotonically increasing totals: *granted*, *returned* and *spent*.
 //! Each side merges a received total by taking the maximum, so lost, duplicated and delayed
-//! messages are harmless. The parent's `granted` is never less than the child's, and the parent's
-//! `returned` and `spent` are never greater than the child's. A child never spends more than
-//! granted − returned.
+//! messages are harmless. The child's copy of `granted` can only lag behind the parent's. The
+//! parent's copies of `returned` and `spent` can only lag behind the child's. A child never spends
+//! more than granted − returned.
 //!
-//! - For *non-refilling limits* (budgets, lifetime caps and concurrency limits), the parent keeps
-//!   the sum of granted − returned over all children at or below the cap. Total spending therefore
-//!   never exceeds the cap, even if nodes crash or become unreachable. A budget has a separate
-//!   lease for each calendar window. The child selects the window by its own log time, so the
-//!   clocks of different partitions are never compared. Units are never reclaimed by a timeout.
+//! - For *non-refilling limits* (budgets, lifetime caps and concurrency limits), the parent adds up
+//!   granted − returned over all children, and never lets that sum exceed the cap. Total spending
+//!   therefore never exceeds the cap, even if nodes crash or become unreachable. A budget has a
+//!   separate lease for each calendar window. The child selects the window by its own log time, so
+//!   the clocks of different partitions are never compared. Units are never reclaimed by a timeout.
 //!   Units that a child still holds at the end of the window expire.
 //! - *Refilling limits* (rate limits and rolling windows, called *flows* in the code) regain
 //!   capacity over time, but only at the parent. Their leases are valid for a short period, called
@@ -26,8 +26,8 @@
 //! [`super::recent`] and [`super::renewal`].
 //!
 //! If the parent runs out of units, it can *recall* them, which asks the other children to return
-//! their unused units. An action that is waiting for a lease *pins* the units that it needs, so
-//! that they cannot be recalled.
+//! their unused units. While an action waits for a lease, its partition *pins* the units that the
+//! action needs. Pinned units cannot be recalled.
 //!
 //! Limits in shadow and soft mode also spend leases, but overdraw a lease that is too small. See
 //! [`super::overdraft`].
@@ -47,26 +47,26 @@ use super::{BucketKey, Claim};
 use crate::command::{CountersV1, LeaseDemandV1, LeaseGrantV1, LeaseKey};
 use crate::share::{FairMap, TenantOwned};
 
-/// How long a child waits after the parent has refused a lease request before it sends another
-/// request.
+/// After the parent refuses a lease request, the child waits this long before it retries.
 const REFUSAL_NS: u64 = 1_000_000_000;
 /// How long a child stops requesting units in advance after it learns that the parent is running
 /// low.
 pub const RENEWAL_PAUSE_NS: u64 = 1_000_000_000;
-/// How long a waiting action pins (sets aside) its units, so that the parent cannot take them back.
-/// This applies to the action's leases in order of limit number, up to and including the first
-/// lease that is too small.
+/// How long a waiting action pins its units, so that the parent cannot recall them.
 ///
-/// The time is long enough for a lease request in which the parent must first take units back from
-/// other children: two round trips of 330 ms and six Raft commits of 120 ms.
+/// An action's leases are ordered by limit number. This time applies to the first lease that is too
+/// small and to all leases before it. Later leases that are too small use [`PINNED_AFTER_NS`].
+///
+/// The pin must outlast a lease request in which the parent first recalls units from other
+/// children. That takes two round trips of 330 ms and six Raft commits of 120 ms.
 pub const PINNED_NS: u64 = 1_500_000_000;
-/// How long a waiting action pins (sets aside) its units in the leases that come after the first
-/// insufficient lease, in order of limit number.
+/// The shorter pin duration, for an action that is waiting for several leases. It applies to all of
+/// those leases except the one with the lowest limit number.
 ///
-/// The action requests all missing leases together. This time covers the usual delay between the
-/// first and the last grant, if no parent has to take units back from other children. It is short
-/// because a parent that needs the pinned units has to wait this long. If a parent takes the units
-/// back afterwards, the action must request them again.
+/// The leader requests all of these leases at once, but the grants arrive at different times. The
+/// pin covers the usual gap between the first and the last grant, as long as no parent has to
+/// recall units. The pin is short because a parent cannot recall pinned units for another child. If
+/// the pin expires and the units are recalled, the leader must request them again.
 pub const PINNED_AFTER_NS: u64 = 300_000_000;
 /// Number of leases that are checked for expiry each time a lease changes.
 const SWEPT_PER_CHANGE: usize = 4;
@@ -121,11 +121,11 @@ pub struct Share {
     pub is_refused_to_all: bool,
     /// Units that are set aside for actions that are waiting for the leases of other limits.
     pub pinned: u64,
-    /// Log time until which the parent cannot take back the pinned units. Without pinning, actions
-    /// that need several leases could keep taking them from each other (livelock).
+    /// Log time until which the parent cannot recall the pinned units. Without pinning, two actions
+    /// that each need two leases could keep taking one lease from each other (livelock).
     pub pinned_until_ns: u64,
-    /// Log time at which the debt from overdrawing the lease is discarded, unless the lease itself
-    /// expires later. [`u64::MAX`] for non-refilling limits.
+    /// Log time until which the debt from overdrawing the lease is kept. If `until_ns` is later,
+    /// the debt is kept until then instead. [`u64::MAX`] for non-refilling limits.
     pub owed_until_ns: u64,
     /// Log time until which a shadow or soft limit reports violations because the parent refused a
     /// request.
@@ -160,8 +160,8 @@ impl Share {
         }
     }
 
-    /// Returns the units that are currently set aside for waiting actions. The parent cannot take
-    /// these units back.
+    /// Returns the units that are currently set aside for waiting actions. The parent cannot recall
+    /// these units.
     pub fn kept(&self, now_ns: u64) -> u64 {
         if now_ns < self.pinned_until_ns { self.pinned } else { 0 }
     }
@@ -224,8 +224,8 @@ pub struct Granted {
     pub life_ns: (u64, u64),
     /// Total units granted to the child during the lease's current lifetime.
     pub granted: u64,
-    /// Number of units that the child no longer holds, according to the totals that it reported in
-    /// its request.
+    /// Units that the child newly reported as returned in its request. For a refilling limit, this
+    /// also includes the units that it newly reported as spent.
     pub freed: u64,
     /// Nanoseconds until enough units are available, or 0 if they are available now or the time is
     /// unknown.
@@ -242,9 +242,9 @@ pub struct Leases {
     /// The leases that this partition has granted as a parent, keyed by lease and child.
     pub(crate) accounts: FairMap<(LeaseKey, u32), Account>,
     /// The start time of the newest lease that this partition has discarded. A grant for a lease
-    /// that started at or before this time is stale and must be ignored. Leases last longer than
-    /// the maximum clock skew, so a new lease always starts after this time and is never mistaken
-    /// for a stale one.
+    /// that started at or before this time is stale and must be ignored. A new lease cannot be
+    /// mistaken for a stale one: leases last longer than the maximum clock skew, so a new lease
+    /// always has a later start time.
     pub(crate) forgotten_ns: u64,
 }
 
@@ -323,8 +323,8 @@ impl Leases {
             return None;
         }
         let (born_ns, until_ns) = take.life_ns;
-        // It is not enough that the lease exists: its lifetime must match the grant's. Recording a
-        // refusal may have recreated a discarded lease with a different lifetime.
+        // Compare lifetimes instead of only checking that the lease exists. A refusal recreates the
+        // entry of a discarded lease, and that entry must not accept the old lifetime's grants.
         let is_of_share = self.shares.get(&take.lease).is_some_and(|share| share.counters.born_ns == born_ns);
         let is_late = born_ns > 0 && born_ns <= self.forgotten_ns && !is_of_share;
         if is_late {
@@ -365,11 +365,11 @@ impl Leases {
 
     /// Sets aside (pins) units of a lease while an action waits for the leases of other limits.
     ///
-    /// Leases are ordered by limit number. An action pins its leases for [`PINNED_NS`], up to and
-    /// including the first lease that is too small. It pins the later leases only for the shorter
-    /// [`PINNED_AFTER_NS`]. Because all actions use the same order, one of several competing
-    /// actions always succeeds. The actions cannot keep taking leases from each other (livelock) or
-    /// block each other indefinitely (deadlock).
+    /// Leases are pinned in order of limit number, in the same way that locks are taken in a fixed
+    /// order. For example, suppose that an action needs leases 1 to 4, and that 2 and 4 are too
+    /// small. Leases 1 and 2 are pinned for [`PINNED_NS`]. Lease 3 is not pinned, and lease 4 is
+    /// pinned only for the shorter [`PINNED_AFTER_NS`]. All actions use the same order, so one of
+    /// several competing actions always succeeds, and there is no livelock or deadlock.
     pub fn pin(&mut self, lease: &LeaseKey, amount: u64, now_ns: u64) {
         if let Some(share) = self.shares.get_mut(lease) {
             share.pin(amount, PINNED_NS, now_ns);
@@ -437,9 +437,12 @@ impl Meter {
     /// Like [`Meter::fit`], but checks the cost against this partition's lease of a shared limit.
     /// Only the parent can determine that the limit is exhausted.
     ///
-    /// Units that are pinned for waiting actions are not available to other actions. The parent's
-    /// refusal stays in effect longer for an action that waited for the response. That action is
-    /// therefore denied, instead of requesting the lease again, even if the response was slow.
+    /// Units that are pinned for waiting actions are not available to other actions.
+    ///
+    /// An action that waited for the parent and was refused must be denied. If that action is
+    /// evaluated again only after a delay, the refusal could have expired, and the action would
+    /// wait for the parent a second time. To prevent this, a refusal lasts longer for actions that
+    /// have already waited.
     pub fn check_share(&self, share: &Share, claim: Claim, now_ns: u64) -> CapacityCheck {
         let Claim { cost, is_critical, has_asked } = claim;
         let kept = if has_asked { 0 } else { share.kept(now_ns) };
@@ -474,9 +477,10 @@ impl Meter {
 
 /// Returns how many of the `free` units to grant for a request.
 ///
-/// Nothing is granted unless the request's minimum (`need`) can be met in full. Next, the child's
-/// other waiting actions receive as much as possible. Units that the child wants beyond that are
-/// limited to a quarter of the remainder, so that one busy child cannot drain the parent.
+/// The request is served in three steps. First, its minimum (`need`) is granted. If `free` does not
+/// cover the minimum, nothing is granted. Second, the child's other waiting actions get as many of
+/// the remaining units as they need. Third, the child gets units for future actions, but at most a
+/// quarter of what is left, so that one busy child cannot drain the parent.
 pub(super) fn units_to_grant(free: u64, demand: &LeaseDemandV1) -> u64 {
     let Some(left) = free.checked_sub(demand.need).filter(|_| demand.need > 0 || demand.is_renewal) else { return 0 };
     let waited_for = demand.waiting.saturating_sub(demand.need).min(left);
@@ -496,8 +500,8 @@ pub struct ParentUsage {
 }
 
 impl ParentUsage {
-    /// Creates the report from the parent's total, `used`, adding the units that the child has
-    /// spent since it last reported its spending (`spent` minus `reported`).
+    /// Brings the parent's total, `used`, up to date. That total includes only the `reported` units
+    /// of this child, which has by now spent `spent` units, so the difference is added.
     pub(super) fn of(used: u64, reported: u64, spent: u64, at_ns: u64) -> Self {
         Self { used: used.saturating_add(spent).saturating_sub(reported), spent, at_ns }
     }

@@ -1,29 +1,31 @@
 //! Overdrafts on the leases of shared limits in shadow and soft mode. These limits never deny an
 //! action, so they must never make an action wait either.
 //!
-//! Such a limit spends its lease in the same way as an enforced limit. If the lease is too small,
-//! it is *overdrawn*: the action is counted anyway, and the excess becomes the lease's *debt*. The
-//! leader then requests more units from the parent partition in the background. If the parent
-//! refuses, the limit reports violations until the time at which the parent expects to have enough
-//! units again. During that time, a shadow limit is not charged, and the debt of a soft limit keeps
-//! growing.
+//! A shadow or soft limit spends its lease in the same way as an enforced limit. If the lease is
+//! too small, it is *overdrawn*: the action is counted anyway, and the excess becomes the lease's
+//! *debt*. The leader then requests more units from the parent partition in the background. If the
+//! parent refuses, it estimates when it will have enough units again. Until then, actions are
+//! reported as exceeding the limit. A shadow limit does not count those actions. A soft limit
+//! counts them, so its debt keeps growing.
 //!
-//! Debt is never lost, and it is counted only once:
+//! Debt is counted towards the limit only once, in a way that depends on the kind of limit:
 //!
-//! - For a *refilling limit* (a rate limit or rolling window), the parent records the debt as
-//!   granted and spent when it receives the next request, regardless of how many units it has left
-//!   (see [`super::refill`]). The child's debt is therefore short-lived. The parent's counter can
-//!   then exceed the cap, and it falls over time like the counter of an unshared limit. The parent
+//! - For a *refilling limit* (a rate limit or rolling window), the child reports the debt in its
+//!   next lease request. The parent records the debt as granted and spent, even if it has no units
+//!   left (see [`super::refill`]). This clears the child's debt. The parent's counter can then
+//!   exceed the cap, and it falls over time like the counter of an unshared limit. The parent
 //!   grants nothing to any child until the counter is below the cap again.
 //! - For a *non-refilling limit*, the debt stays with the child, because a reservation may still
 //!   refund units. New grants repay the debt first.
 //!
-//! An overdraft lets some actions beyond the cap pass without a reported violation. The total usage
-//! treated as within the limit is the parent's count plus the children's debts. Each time the limit
-//! fills up, this sum can exceed the cap by at most the cost of the actions that each child gets
-//! while it waits for one response from the parent. A partition that cannot reach the parent
-//! accumulates a debt of at most the limit's cap. Further actions are reported as violations, and a
-//! refilling limit does not count them.
+//! Overdrafts make the reports slightly inexact. Each time the limit fills up, a child continues to
+//! overdraw until the parent's refusal arrives. The actions in that interval exceed the cap but are
+//! not reported. The error is at most the cost of the actions that each child receives during one
+//! round trip to the parent.
+//!
+//! A child that cannot reach the parent overdraws until its debt equals the limit's cap. After
+//! that, its actions are still allowed, but are reported as exceeding the limit. A refilling limit
+//! does not add those actions to the debt.
 //!
 //! This module must not delay or deny any action, and must not spend units that an enforced limit
 //! could use.
@@ -47,8 +49,7 @@ const UNKNOWN_NS: u64 = 1_000_000_000;
 const REFUSAL_NS_MAX: u64 = 86_400 * 1_000_000_000;
 
 impl Share {
-    /// Returns `true` if the parent has refused a request and is not expected to have enough units
-    /// yet.
+    /// Returns `true` if the parent has refused a request and is probably still out of units.
     pub fn is_parent_exhausted(&self, is_critical: bool, now_ns: u64) -> bool {
         now_ns < self.tight_until(is_critical)
     }
@@ -59,9 +60,9 @@ impl Share {
 
     /// Records or clears a refusal according to the parent's response.
     ///
-    /// Critical actions may use more of a limit than ordinary actions. If the parent refuses a
-    /// request for a critical action, the refusal therefore applies to both kinds of action.
-    /// Likewise, a grant for an ordinary action clears the refusal for both kinds.
+    /// Critical actions may use more of a limit than ordinary actions. If there are no units for a
+    /// critical action, there are none for ordinary actions either, so the refusal applies to both
+    /// kinds. Conversely, a grant for an ordinary action clears the refusal for both kinds.
     pub(super) fn record_refusal(&mut self, take: &LeaseGrantV1, now_ns: u64) {
         let lasts_ns = match take.wait_ns {
             0 if take.life_ns.1 == u64::MAX => u64::MAX,
@@ -77,8 +78,8 @@ impl Share {
         }
     }
 
-    /// Returns the log time from which the lease of a refilling limit is no longer needed to track
-    /// debt or refusals.
+    /// Returns the log time by which the lease's debt and refusals have all expired. The lease of a
+    /// refilling limit must be kept until then.
     pub(super) fn needed_until_ns(&self) -> u64 {
         self.owed_until_ns.max(self.tight_until_ns).max(self.tight_critical_until_ns)
     }
@@ -113,8 +114,8 @@ impl Share {
 }
 
 impl Leases {
-    /// Returns `true` if this partition does not hold the lease and its tenant has no room for
-    /// another lease.
+    /// Returns `true` if the lease cannot be stored, because it is new and its tenant has no room
+    /// for another lease.
     pub(super) fn has_no_share(&self, lease: &LeaseKey) -> bool {
         !self.shares.contains_key(lease) && !self.shares.tenants().admits(lease.tenant, LEASES_MAX)
     }

@@ -13,7 +13,7 @@
 //!   do not exhaust the limit.
 //!
 //! The target is 0 for a counter that was used only once. Per-user and per-session limits have many
-//! such counters, which must neither tie up units nor cause further requests.
+//! such counters, and leasing units for them in advance would waste both units and lease requests.
 
 use super::bucket::Meter;
 
@@ -21,8 +21,8 @@ use super::bucket::Meter;
 const HORIZON_NS: u64 = 2_000_000_000;
 /// A lease is considered idle after it has been unused for this long.
 const IDLE_NS: u64 = 30_000_000_000;
-/// Minimum time for which a single use of a lease is remembered, so that a second use can be
-/// recognized as repeated.
+/// Minimum time for which the first use of a lease is remembered. Only leases that are used
+/// repeatedly are renewed, so a second use must find the record of the first.
 const FIRST_USE_NS: u64 = 10_000_000_000;
 /// Fixed-point scale of the moving sum. It prevents rounding errors from accumulating over many
 /// small decay steps.

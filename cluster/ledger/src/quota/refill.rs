@@ -9,18 +9,21 @@
 //!
 //! - A *rate limit* is a leaky bucket, whose level rises with each grant and leaks (falls) over
 //!   time. The level never falls below O, so at most `rate · t + burst` units are admitted in any
-//!   interval t. Proof: let G be the units granted during the interval, and let H, O and the level
-//!   be the values at its start. Then admitted ≤ G + H, G ≤ burst − level + rate · t, and level ≥ O
-//!   ≥ H. When a child reports spent units, the parent lets them leak from the time at which they
-//!   were spent, not from the time of the report.
+//!   interval t. When a child reports spent units, the parent lets them leak from the time at which
+//!   they were spent, not from the time of the report.
 //! - The usage of a *rolling window* is O plus the reported spending. Spending enters the window at
 //!   the time of the report.
+//!
+//! To prove the bound for rate limits, let G be the units granted during the interval. Take H, O
+//! and the level at the start of the interval. The children can spend only what they hold or are
+//! granted, so admitted ≤ G + H. The bucket limits grants to G ≤ burst − level + rate · t. Finally,
+//! H ≤ O ≤ level, so G + H ≤ burst + rate · t.
 //!
 //! A child can report more spending than it was granted, because an action used more than it
 //! reserved or because the lease was overdrawn (see [`super::overdraft`]). The parent records the
 //! excess as granted and spent, regardless of how many units it has left. Its counter can then
-//! exceed the burst or cap, and it grants nothing until the excess has leaked. The excess was spent
-//! before it was recorded, so recording it does not cause any additional action to be admitted.
+//! exceed the burst or cap, and it grants nothing until the excess has leaked. Recording the excess
+//! admits no additional actions, because those units have already been spent.
 //!
 //! A lease is valid for a limited period, called a *lifetime*. A lifetime ends [`LIFE_NS`] after
 //! the parent last granted or renewed the lease, and its unspent units then expire. An unreachable
@@ -59,8 +62,7 @@ pub(super) struct ReportDelta {
     ahead: u64,
     /// Leased units that the child spent.
     spent: u64,
-    /// The latest time at which the child can have spent the units in `spent`, in the parent's log
-    /// time.
+    /// An upper bound on when the child used the units in `spent`, in the parent's log time.
     spent_by_ns: u64,
 }
 
@@ -82,7 +84,8 @@ impl Quota {
         let bucket = self.buckets.get(&counter);
         let held = delta.held();
         let free = meter.remaining(used_of(meter, bucket, held, now_ns));
-        // The child's debt was just recorded as granted and spent, so it must not be granted again.
+        // The request includes the child's debt, which `advance` has just recorded as granted and
+        // spent. Subtract the debt so that it is not granted twice.
         let need = demand.need.saturating_sub(delta.ahead).max(demand.need.min(1));
         let waiting = demand.waiting.saturating_sub(delta.ahead).max(need);
         let demand = &LeaseDemandV1 { need, waiting, ..*demand };
@@ -90,7 +93,8 @@ impl Quota {
         let account_key = account_key_of(&self.leases, demand, now_ns);
         let known = self.leases.accounts.get(&account_key).copied();
         // If the child has not received the previous grant yet, repeat that grant instead of adding
-        // to it, unless the child has already spent those units.
+        // to it. The exception is a child that has overdrawn its lease by at least that grant,
+        // because repeating the grant would give it nothing to spend.
         let reported = demand.counters;
         let heard = reported.granted.max(reported.spent.saturating_add(reported.returned));
         let is_heard = known.is_none_or(|known| heard >= known.granted);
@@ -154,9 +158,8 @@ impl Quota {
         delta
     }
 
-    /// Applies the changes from a child's report to the counter. If the report changes nothing, the
-    /// counter is not rewritten, because the number of leased units, which is the counter's lower
-    /// bound, is still the same.
+    /// Applies the changes from a child's report to the counter. If the report contains no changes,
+    /// the counter is not rewritten.
     fn apply_delta(&mut self, meter: Meter, counter: BucketKey, delta: &ReportDelta, now_ns: u64) {
         if delta.void == 0 && delta.returned == 0 && delta.spent == 0 && delta.ahead == 0 {
             return;
@@ -210,9 +213,9 @@ pub(super) fn counter_of(lease: &LeaseKey) -> BucketKey {
     BucketKey { slot, limit, born, key, tenant, agent: KeyedId::NONE }
 }
 
-/// Returns the key of the account for a request. Each lifetime of a lease has its own account. The
-/// key refers to the lifetime that the request names, or to a new lifetime if the named one has
-/// expired or is unknown.
+/// Returns the key of the account for a request. Each lifetime of a lease has its own account. If
+/// the lifetime in the request has expired or is unknown, the key is for a new lifetime that starts
+/// at `now_ns`.
 fn account_key_of(leases: &Leases, demand: &LeaseDemandV1, now_ns: u64) -> (LeaseKey, u32) {
     let named = (LeaseKey { window_ns: demand.counters.born_ns, ..demand.lease }, demand.child);
     let lives = leases.accounts.get(&named).is_some_and(|account| !is_expired(account, now_ns));

@@ -26,9 +26,9 @@ use crate::outcome::LeasePrefetchV1;
 /// Interval at which a leader scans for leases that are due for renewal or return even though no
 /// action has arrived.
 pub const SCAN_INTERVAL_NS: u64 = 1_000_000_000;
-/// How long before a budget window or a lease ends the leader acts, by requesting the next window's
-/// lease or by returning unused units. This allows for one scan interval, one request and clock
-/// skew.
+/// Lead time before a budget window or a lease ends. This far ahead, the leader requests the next
+/// window's lease or returns unused units. The lead time allows for one scan interval, one request
+/// and clock skew.
 const LEAD_NS: u64 = 3 * SCAN_INTERVAL_NS;
 
 impl Share {
@@ -49,15 +49,15 @@ impl Meter {
 }
 
 impl Leases {
-    /// Returns the number of units to request if the lease is due for renewal after `spending`
-    /// units are charged, or `None` if it is not due. `Some(0)` means that only the lease's
-    /// lifetime needs to be extended.
+    /// Checks whether the lease is due for renewal once `spending` more units are charged. Returns
+    /// the number of units to request, or `None` if no renewal is due. `Some(0)` means that only
+    /// the lease's lifetime needs to be extended.
     pub fn renewal(&self, lease: &LeaseKey, meter: Meter, spending: u64, now_ns: u64) -> Option<u64> {
         let share = self.share(lease);
         let recent = self.recent_use(lease);
         let is_useless = lease.window_ns < meter.lease_window(now_ns) || self.has_no_share(lease);
-        // Do not renew while a refusal is in effect, because the parent's response would clear the
-        // refusal.
+        // Do not renew while a refusal is in effect. The response to a renewal would clear the
+        // refusal, even if it granted no units.
         if is_useless || !recent.is_active(now_ns) || share.is_refused(true, now_ns) {
             return None;
         }

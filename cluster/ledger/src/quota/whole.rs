@@ -1,11 +1,11 @@
 //! Reporting of the total usage of a shared limit.
 //!
-//! The parent partition, which grants the limit's leases, knows how many units its children have
-//! reported as spent or still hold. If it granted units for actions that were already waiting, it
-//! treats those units as spent too. Every response to a lease request includes the resulting total
-//! usage. In a decision, a child shows the latest total from the parent plus its own spending since
-//! then, so the figure can miss recent spending by other partitions. [`Quota::whole`] computes the
-//! exact total from current reports of all children.
+//! The parent partition, which grants the limit's leases, adds up the spending that its children
+//! report. Units that it granted for waiting actions count as spent too, because those actions are
+//! about to run. Every response to a lease request includes the resulting total usage. The usage
+//! shown in a decision is the parent's latest total plus the child's own spending since then. It
+//! can therefore miss recent spending by other partitions. [`Quota::whole`] computes the exact
+//! total from current reports of all children.
 //!
 //! This module only reports usage. It must not grant, refuse or charge anything.
 
@@ -41,8 +41,8 @@ pub struct LimitUsageV1 {
     /// Nanoseconds until the full amount is available again, or [`u64::MAX`] if the limit never
     /// resets.
     pub reset_ns: u64,
-    /// For a shared limit, the lease to query on all partitions to get the total usage. If this
-    /// field is set, the other fields reflect only what this partition knows.
+    /// The lease key, if the limit is shared. To get the total usage, query this lease on all
+    /// partitions. If this field is set, the other fields reflect only what this partition knows.
     pub lease: Option<LeaseKey>,
 }
 
@@ -62,8 +62,8 @@ impl Share {
     /// Returns `true` if the leader should request the total usage from the parent, even if the
     /// lease needs no more units.
     ///
-    /// Returns `false` while a refusal is in effect, because the parent's response would clear the
-    /// refusal.
+    /// Returns `false` while a refusal is in effect, because the response to a usage request would
+    /// clear the refusal even though it grants no units.
     pub fn is_usage_stale(&self, now_ns: u64) -> bool {
         let is_refused = self.is_refused(true, now_ns)
             || self.is_parent_exhausted(false, now_ns)
@@ -138,8 +138,8 @@ impl Quota {
         Some(TotalUsageV1 { used: meter.units(used), unknown, reset_ns: meter.time_until_unused_ns(used, now_ns) })
     }
 
-    /// Records a child's report. Returns the units that the child spent but that the parent could
-    /// not record, because it has no account for the child's lease.
+    /// Records a child's report. If the parent has no account for the child's lease, returns the
+    /// spent units that could not be recorded. Otherwise returns 0.
     fn apply_report(&mut self, meter: Meter, lease: &LeaseKey, child: u32, reported: CountersV1, now_ns: u64) -> u64 {
         if meter.is_flow() {
             self.advance(meter, lease, Some((child, reported)), now_ns);
@@ -154,8 +154,9 @@ impl Quota {
     }
 
     /// Returns the usage of every limit that can apply to the actions described by `subject`,
-    /// without changing any state. If a limit counts by an attribute that is not set in `subject`,
-    /// such as the session, the result shows the counter for actions without that attribute.
+    /// without changing any state. A limit may count by an attribute that `subject` omits. For
+    /// example, if `subject` has no session, a per-session limit shows the counter for actions
+    /// without a session.
     pub fn usage(&self, subject: &Subject<'_>, now_ns: u64) -> Vec<LimitUsageV1> {
         let binds = |limit: &&Limit| limit.fact.agent.is_none() || limit.fact.agent == subject.actor.agent;
         let bound = self.limits.binding(subject.actor.tenant).filter(binds);
@@ -163,8 +164,8 @@ impl Quota {
     }
 
     fn used_of_one(&self, limit: &Limit, subject: &Subject<'_>, now_ns: u64) -> LimitUsageV1 {
-        // A limit that is restricted to one cohort counts only that cohort, regardless of the
-        // cohort of the agent's last action.
+        // If the limit applies to only one cohort, show that cohort's counter, even if `subject`
+        // has a different cohort.
         let cohort = if limit.fact.cohort.is_none() { subject.cohort } else { limit.fact.cohort };
         self.used_at(limit, Subject { cohort, ..*subject }.counter(limit), subject.is_critical, now_ns)
     }

@@ -201,8 +201,8 @@ pub struct Check {
     /// The measured value. Depending on the check, it is the false positive rate in thousandths,
     /// the number of true positives, or the number of gray-zone samples.
     pub found: u64,
-    /// The value that `found` is compared with. This is the rule-based score's false positive rate
-    /// or number of true positives, or [`GATE_GRAY_MIN`] for the `gray-samples` check.
+    /// The value that `found` is compared with. For `false-positives` and `true-positives`, it is
+    /// the same measurement for the rule-based score. For `gray-samples`, it is [`GATE_GRAY_MIN`].
     pub bound: u64,
 }
 

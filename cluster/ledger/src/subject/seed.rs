@@ -9,11 +9,12 @@
 //! one-way function (`nethical_audit::keys::subject::descend`). A new partition stores only the
 //! root seed.
 //!
-//! An erasure *punctures* the tree at one leaf. The seed that covers the leaf is replaced with the
-//! siblings of the nodes on the path from that seed to the leaf. Every other leaf can still be
-//! derived from the stored seeds, but the punctured leaf cannot. This is a puncturable pseudorandom
-//! function based on the GGM construction (Goldreich, Goldwasser and Micali, "How to construct
-//! random functions", 1986). Each erased subject adds up to [`SEED_DEPTH`] seeds.
+//! An erasure *punctures* the tree at one leaf. It follows the path from the covering seed down to
+//! that leaf. The sibling of each node on the path is stored as a new seed, and the covering seed
+//! is deleted. Every other leaf can still be derived from the stored seeds, but the punctured leaf
+//! cannot. This is a puncturable pseudorandom function based on the GGM construction (Goldreich,
+//! Goldwasser and Micali, "How to construct random functions", 1986). Each erased subject adds up
+//! to [`SEED_DEPTH`] seeds.
 //!
 //! Two subjects share a leaf with a probability of one in 2^48. Erasing one of them then erases
 //! both keys.
@@ -66,7 +67,7 @@ impl Seed {
         })
     }
 
-    /// Returns the first leaf under the ancestor of `leaf` that has the same depth as this seed.
+    /// Finds the ancestor of `leaf` at this seed's depth, and returns that ancestor's first leaf.
     fn above(self, leaf: u64) -> u64 {
         let below = SEED_DEPTH - self.depth;
         leaf >> below << below
@@ -101,8 +102,9 @@ impl WrappedSecret {
     }
 }
 
-/// A bitmap that records the subtrees of the seed tree from which a key has ever been used. It is
-/// indexed by the first `SEEN_DEPTH` bits of the leaf number and takes at most 3 MB.
+/// A bitmap with one bit per subtree of the seed tree. A bit is set once any key in its subtree has
+/// been used. It is indexed by the first `SEEN_DEPTH` bits of the leaf number and takes at most 3
+/// MB.
 ///
 /// If a subject has no records in this partition, its bit is normally clear, so erasing the subject
 /// needs no work. The exception is the rare case that another subject in the same subtree has

@@ -162,16 +162,16 @@ fn step() -> impl Strategy<Value = Step> {
 
 proptest! {
     /// A key is reported as destroyed only if it was erased, and it is reported only once. By then,
-    /// every key-encryption key that has wrapped the key, or a seed from which the key can be
-    /// derived, has been destroyed.
+    /// every key-encryption key that could recover it has been destroyed. This includes those that
+    /// wrapped a seed from which the key can be derived.
     #[test]
     fn a_key_reported_as_destroyed_cannot_be_recovered(steps in proptest::collection::vec(step(), 1..120)) {
         let mut subjects = Subjects::default();
         let mut ring = 0u64;
         let mut revision = 0u64;
         let mut reports = BTreeSet::new();
-        // For each (subject, generation), track every key-encryption key that has ever wrapped a
-        // secret from which that key can be derived. Also track the destroyed key-encryption keys.
+        // For each subject key, identified by subject and generation, track every key-encryption
+        // key that could recover it. Also track the destroyed key-encryption keys.
         let mut under: BTreeMap<(SubjectId, u32), BTreeSet<u64>> = BTreeMap::new();
         let mut destroyed = BTreeSet::new();
         for step in steps {

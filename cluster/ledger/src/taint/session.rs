@@ -42,9 +42,9 @@ pub struct Session {
     listed: Vec<WordHash>,
     tools: Vec<WordHash>,
     tainted: Vec<Taint>,
-    /// Two Bloom filters (Bloom, 1970) for the marks that no longer fit in `tainted`. The first
-    /// covers the last day on which the session was active, and the second covers the active day
-    /// before that. Each filter is allocated when it receives its first mark.
+    /// Two Bloom filters (Bloom, 1970) for the marks that no longer fit in `tainted`. Each filter
+    /// covers one day on which the session was active: the first covers the latest such day, and
+    /// the second covers the one before. Each filter is allocated when it receives its first mark.
     older: [Vec<u64>; 2],
     files: Vec<(u64, FileState)>,
 }
@@ -118,8 +118,9 @@ impl Session {
     /// Returns the update without the marks that the session already has. As a result, most ledger
     /// commands carry no marks.
     pub fn news(&self, mut marks: TaintUpdateV1) -> TaintUpdateV1 {
-        // Keep or drop each list as a whole. Sending a known mark again protects it from eviction.
-        // If only the new marks were sent, they could evict known marks from the same content.
+        // Drop a list only if the session already has all of its marks. Otherwise send the whole
+        // list, which moves the known marks to the end of the eviction order. If only the new marks
+        // were sent, they could evict known marks that came from the same content.
         for (list, known) in
             [(&mut marks.trusted, &self.trusted), (&mut marks.listed, &self.listed), (&mut marks.tools, &self.tools)]
         {
@@ -189,7 +190,8 @@ fn rewritten(known: FileState, later: FileState) -> FileState {
 }
 
 /// Moves or appends the marks in `more` to the end of a list, and evicts the oldest marks beyond
-/// the maximum. Eviction is safe, because the marks in these lists can only permit actions.
+/// the maximum. The marks in these lists only ever permit actions, so evicting one cannot let an
+/// unsafe action through.
 fn renew(list: &mut Vec<WordHash>, more: &[WordHash]) {
     list.retain(|mark| !more.contains(mark));
     list.extend(more);

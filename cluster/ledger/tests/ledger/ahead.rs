@@ -306,8 +306,8 @@ fn violated(kind: LimitKind, mode: LimitMode, demand: &Demand, seed: u64) -> (u6
     sums
 }
 
-/// Returns the maximum total cost of the actions that can arrive at all partitions during three
-/// consecutive lease requests, plus the cost of one action per partition.
+/// Returns an upper bound on the cost that can be miscounted while lease requests are in flight. It
+/// allows for the actions that arrive during three round trips, plus one action per partition.
 fn in_flight(per_second: u64, costs: u64) -> u64 {
     (per_second * 6 * WAY_MS_MAX / 1_000 + CHILDREN as u64) * costs
 }
@@ -330,9 +330,9 @@ fn phases() -> impl Strategy<Value = Vec<(u64, u64)>> {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 60, failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// A rate limit makes up for overspent leases over time, so the test allows one counting error
-    /// per load phase. A limit with a time window can miscount again each time that its cap is
-    /// reached.
+    /// A shared limit can miscount by up to `bound` each time it fills up. The test allows for a
+    /// rate limit to fill up once per load phase. A budget or rolling window can also fill up again
+    /// in each window.
     #[test]
     fn violations_are_counted_like_a_single_exact_counter(
         (mode, phases, costs, seed) in (modes(), phases(), 1..4u64, any::<u64>())
@@ -348,8 +348,8 @@ proptest! {
         }
     }
 
-    /// This test has no idle phase. After an idle phase, the results would depend on the first
-    /// request that arrives after a lease has expired.
+    /// The load is continuous, because leases would expire during an idle phase. The results would
+    /// then depend on which lease request arrives first afterwards.
     #[test]
     fn shadow_and_soft_limits_do_not_affect_an_enforced_limit(
         (is_stock, pace, costs, seed) in (any::<bool>(), (60..250u64, 5..40u64), 1..4u64, any::<u64>())

@@ -18,8 +18,8 @@ use crate::bench::{Bench, SECOND_NS, id};
 struct Model {
     /// The time and severity of each violation.
     violations: Vec<(u64, u16)>,
-    /// The agent's risk tier after each action that the quarantine rules count. They count every
-    /// action, except one that was blocked by a hold and was not a violation.
+    /// The agent's risk tier after each action. Like the quarantine rules, the model skips an
+    /// action that a hold blocked, unless the action was also a violation.
     tiers: Vec<RiskTier>,
     held: Option<HoldEffect>,
 }

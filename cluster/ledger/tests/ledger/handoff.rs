@@ -34,8 +34,7 @@ fn release(id: u64, since: u64) -> TransferV1 {
     TransferV1::Release { id, slots: vec![slot()], since: ControlRevision(since) }
 }
 
-/// Performs all steps of a handoff before the one in which the receiving partition takes ownership
-/// of the hash slot.
+/// Performs the steps of a handoff up to, but not including, `Adopt`.
 pub fn begin(id: u64, from: &mut Bench, to: &mut Bench) {
     assert!(step(to, TransferV1::Expect(id)));
     assert!(step(from, release(id, to.ledger.control_revision().0)));

@@ -93,8 +93,8 @@ fn a_slot_has_one_owner_and_keeps_its_hold_if_backups_end_during_its_handoff() {
         let case = (from, to, has_ended);
         assert_eq!([0, 1].map(|at| benches[at].ledger.owns(slot())), [owner == 0, owner == 1], "{case:?}");
         let is_held = benches[owner].ledger.agent_view(&actor("t", "a")).status == AgentStatus::Quarantined;
-        // The agent's state is lost only if the source partition's backup was taken after it
-        // discarded the state, and the receiving partition's backup before it adopted the state.
+        // The agent's state is lost only if neither backup contains it. That happens if the source
+        // had already discarded the state and the receiver had not yet adopted it.
         assert_eq!(is_held, from < 2 || to == 2, "{case:?}");
         assert!(is_held || cut == 1, "the loss is reported: {case:?}");
     }
@@ -106,8 +106,8 @@ fn state_released_with_a_wrong_clock_does_not_refuse_new_requests() {
     let right_ns = source.now_ns + SECOND_NS;
     source.now_ns += YEAR_NS;
     source.decide(source.decision("a"));
-    // `open_era` is called after a restore from backup. It advances the time up to which requests
-    // are refused as too old, just as the end of a deduplication window does.
+    // `open_era` is called after a restore from backup. The test calls it only to advance the
+    // cutoff time for requests that are too old to deduplicate.
     source.ledger.open_era(source.now_ns);
     source.now_ns += SECOND_NS;
     let mut receiver = sibling(&source);

@@ -202,9 +202,8 @@ proptest! {
     #[test]
     fn leaves_are_numbered_without_gaps(rng in prop::collection::vec(any_rng(), 3..200)) {
         let (_, answers, mut bench) = history(&rng);
-        // The first three audit records are for the start of the log's era (the period until the
-        // next restore), the tenant and the policy. Any later index that does not belong to a
-        // command must belong to the record of an expiry.
+        // The first three audit records are for the start of the log, the tenant and the policy.
+        // Every later record must belong to either a command or an expiry.
         let mut expected = 3;
         let mut lapsed = bench.ledger.take_expired().into_iter().map(|lapsed| lapsed.leaf_index).peekable();
         for applied in answers.iter().flatten() {

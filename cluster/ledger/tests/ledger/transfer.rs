@@ -68,8 +68,8 @@ proptest! {
         for (what, who, how, much) in later {
             old.now_ns += u64::from(much) * 50_000;
             new.now_ns = old.now_ns;
-            // If the first random number is odd and below 200, the command is a decision that does
-            // not refer to an earlier audit record.
+            // Force the first random number to be odd and below 200. `header_of` then generates a
+            // decision that does not refer to an earlier audit record.
             let header = header_of(&old, ((what % 200) | 1, who, how, much));
             let [expected, found] = [&mut old, &mut new].map(|bench| match bench.apply(header.clone()).outcome {
                 OutcomeV1::Decided(decided) => Some(decided),
