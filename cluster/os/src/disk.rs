@@ -35,8 +35,8 @@ fn private() -> fs::DirBuilder {
 /// disk is full.
 type Reserve = Option<Arc<Path>>;
 
-/// Number of bytes by which the reserve file is shrunk at a time. The step is small, because if
-/// another process is filling the disk, it will consume any freed space that this node does not
+/// Number of bytes by which the reserve file is shrunk at a time. The step is small because another
+/// process may be filling the disk. That process would take any freed space that this node does not
 /// use.
 const PART_BYTES: u64 = 4 * 1024 * 1024;
 
@@ -422,9 +422,8 @@ mod tests {
         assert_eq!((error.kind(), left()), (io::ErrorKind::StorageFull, 0));
     }
 
-    /// Regression test. A task may still be running while its node shuts down. If the task that
-    /// writes audit log files was signing one at that moment, it used to get a disk error and
-    /// terminate the process.
+    /// Regression test. Tasks can still use the disk while their node shuts down. The task that
+    /// writes audit log files used to get a disk error in that case, and terminated the process.
     #[test]
     fn runtime_shutdown_is_not_reported_as_a_disk_failure() {
         let directory = tempfile::tempdir().unwrap();

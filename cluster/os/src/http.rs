@@ -29,9 +29,8 @@ impl RealHttpClient {
     /// # Errors
     /// Fails if the HTTP client cannot be created.
     pub fn new() -> Result<Self, reqwest::Error> {
-        // This client needs no root certificates. It uses plain HTTP to contact witnesses (the
-        // independent parties that check the audit log), because the data sent to them is public
-        // and signed.
+        // This client needs no root certificates, because it contacts audit log witnesses over
+        // plain HTTP. The data sent to witnesses is public and signed.
         Ok(Self { client: client(rustls::RootCertStore::empty())?, trusting: OnceLock::new() })
     }
 }

@@ -212,8 +212,8 @@ impl QuicPeerTransport {
         duplicate.wait_for(Option::is_some).await.ok().and_then(|words| words.clone()).unwrap_or_default()
     }
 
-    /// Waits until more than half of the peers have rejected this node because they belong to
-    /// another cluster, and returns those peers.
+    /// Waits until more than half of the peers have rejected this node as belonging to a different
+    /// cluster. Returns those peers.
     pub async fn refused_as_foreign(&self) -> Vec<NodeId> {
         let mut changes = self.local.foreign.subscribe();
         loop {

@@ -43,7 +43,7 @@ pub fn open(place: &StoreLocation, environment: &[(String, String)]) -> Result<(
 }
 
 /// Opens a directory as a store. A missing directory is not created, because its volume may not be
-/// mounted yet, and mounting it later would hide the objects stored in the meantime.
+/// mounted yet. Objects that were written before the mount would be hidden by it.
 fn directory(path: &Directory) -> Result<Box<dyn ObjectStore>, String> {
     if !path.is_dir() {
         return Err(format!("{} is not a directory: create it or mount its volume, then restart", path.display()));

@@ -1,10 +1,10 @@
 //! The HTTP transport for object stores. It uses hyper with rustls, the `ring` crypto provider and
 //! the host's trusted root certificates.
 //!
-//! The default transport of `object_store` uses reqwest's TLS setup, which would either add a
-//! second crypto provider or make every HTTP client in the process depend on the host's
-//! certificates. This transport does not follow redirects or use a proxy. It limits the size of the
-//! responses that `object_store` reads fully into memory.
+//! It replaces the default transport of `object_store`, which uses reqwest's TLS setup. That setup
+//! would either add a second crypto provider or make every HTTP client in the process depend on the
+//! host's certificates. This transport does not follow redirects or use a proxy. It limits the size
+//! of the responses that `object_store` reads fully into memory.
 
 use std::error::Error as StdError;
 use std::time::Duration;

@@ -28,14 +28,13 @@ use super::transport::{self, CLOSE_CLUSTER, CLOSE_MALFORMED, CLOSE_STREAM, CLOSE
 const TAKEN_ANSWERS_MAX: usize = 256;
 /// Responses are batched into one write until it reaches this size, in bytes.
 const WRITE_BYTES: usize = 64 * 1024;
-/// A call takes one semaphore permit for this many bytes of its request. Every call takes at least
-/// one permit.
+/// Number of request bytes that one semaphore permit covers. Every call takes at least one permit.
 const UNIT_BYTES: usize = 8 * 1024;
 
 /// Returns the number of permits in a stream's semaphore. This limits the number of in-flight
-/// calls. Each permit covers [`UNIT_BYTES`], so it also limits the total size of their requests to
-/// 32 MiB. [`Lane::Bulk`] has large responses, such as snapshot chunks, so it is limited to 16 MiB
-/// of requests and 16 calls.
+/// calls. Each permit covers [`UNIT_BYTES`], so the in-flight requests also total at most 32 MiB.
+/// [`Lane::Bulk`] has large responses, such as snapshot chunks, so it is limited to 16 MiB of
+/// requests and 16 calls.
 fn units(lane: Lane) -> usize {
     match lane {
         Lane::Pulse | Lane::Log | Lane::Control | Lane::Decide => 4_096,

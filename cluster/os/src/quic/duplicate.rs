@@ -25,9 +25,8 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 /// Interval between checks of a connection that may be dead.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Returns the remote address of one of these connections whose peer is still alive, if there is
-/// one. It waits for up to 1.5 keep-alive intervals, which is longer than a live connection can go
-/// without traffic.
+/// Looks for a connection whose peer is still alive, and returns its remote address. It waits for
+/// up to 1.5 keep-alive intervals, which is longer than a live connection can go without traffic.
 pub(super) async fn find_alive(clock: &dyn Clock, connections: &[Connection]) -> Option<SocketAddr> {
     let heard = |connection: &Connection| connection.stats().frame_rx.acks;
     let before = connections.iter().map(heard).collect::<Vec<_>>();
@@ -63,8 +62,8 @@ pub async fn find_duplicate(
 ) -> Result<Option<SocketAddr>, QuicError> {
     let (_, client) = tls::configs(clock, Arc::new(rustls::crypto::ring::default_provider()), chain, key, ca)?;
     let found = join_all(names.iter().map(|name| timeout(&**clock, TIMEOUT, addresses::system_resolve(name)))).await;
-    // Skip local addresses that can be bound, because no process is listening on them. A normal
-    // startup therefore does not wait for a handshake timeout.
+    // If an address can be bound, no process is listening on it, so there is no need to probe it.
+    // This keeps a normal startup from waiting for a handshake timeout.
     let others = found.into_iter().flatten().flatten().flatten().filter(|address| UdpSocket::bind(address).is_err());
     let met =
         join_all(others.map(|address| timeout(&**clock, TIMEOUT, probe_address(client.clone(), node, address)))).await;

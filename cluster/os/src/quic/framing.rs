@@ -11,9 +11,9 @@ use nethical_protocol::frame::{self, FrameError, HEADER_BYTES};
 
 /// Size of a new read buffer, in bytes.
 const READ_BYTES: usize = 64 * 1024;
-/// A new buffer is allocated when fewer than this many bytes are free. Frames that are still in use
-/// prevent a buffer from being reused, so requiring a completely free buffer would cause an
-/// allocation for every read.
+/// A new buffer is allocated when fewer than this many bytes are free. A buffer cannot be reused
+/// while frames still refer to it. Reading into its remaining space avoids an allocation for every
+/// read.
 const FREE_BYTES_MIN: usize = 8 * 1024;
 /// Bodies up to this size are copied, so that a small body does not keep a whole read buffer in
 /// memory.
