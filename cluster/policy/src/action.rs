@@ -47,8 +47,8 @@ pub struct Evaluated<'a> {
     pub analysis: Analysis<'a>,
     /// The part of the result that is included in the ledger command.
     pub evaluation: EvaluationV1,
-    /// The obligations of all matching rules. Unless the action is blocked, they can also be
-    /// recovered by calling `Bundle::describe` on the rules in `evaluation`.
+    /// The obligations of all matching rules. Unless the action is blocked, the rules listed in
+    /// `evaluation` have these same obligations (see `Bundle::describe`).
     pub obligations: Vec<Arc<str>>,
     /// A human-readable reason for each rule that is recorded in the audit log.
     pub reasons: Vec<Arc<str>>,
@@ -134,7 +134,8 @@ pub fn evaluate_in_session<'a>(
     }
 }
 
-/// Marks the files that an action writes as secret if the action's text contains a secret.
+/// If an action's text contains a secret, marks every file that the action writes as containing a
+/// secret.
 fn keep_secrets(findings: &Findings, found: &mut Footprint) {
     if findings.spans().iter().any(|span| span.detector == SECRETS && span.severity >= KEY_SEVERITY_MIN)
         && !found.effects.contains(Effects::DELETES)

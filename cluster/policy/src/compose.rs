@@ -28,8 +28,8 @@ use super::{PolicyResult, TENANT_PREFIX};
 #[cfg(test)]
 mod tests;
 
-/// Maximum number of rules that an audit record can list for the sake of their obligations or
-/// approver groups. The one remaining position is reserved for a rule with the final verdict.
+/// Maximum number of rules in an audit record that are available for recording obligations and
+/// approver groups. One further entry is reserved for the rule that determined the verdict.
 const REQUIREMENTS_MAX: usize = REASONS_MAX - 1;
 
 /// The built-in rule that blocks an action if the matching rules have more obligations and approver
@@ -62,7 +62,8 @@ pub(super) fn compose(mut matched: Vec<&RuleText>) -> PolicyResult {
     }
 
     let obligations: BTreeSet<Arc<str>> = matched.iter().flat_map(|rule| rule.obligations.iter().cloned()).collect();
-    // Less severe rules still apply after the escalation is approved.
+    // Approving an escalation does not remove the restrictions and obligations of the matching
+    // rules.
     let is_restricted = !obligations.is_empty() || matched.iter().any(|rule| rule.verdict == Verdict::Restrict);
     let lifted = if is_restricted { Verdict::Restrict } else { Verdict::Allow };
     let approval_ttl_s = approval_ttl_s(&matched);
@@ -87,14 +88,14 @@ fn requirements(rule: &RuleText) -> BTreeSet<Requirement<'_>> {
 /// Returns `true` if [`select_recorded`] is guaranteed to cover all requirements (obligations and
 /// approver groups) with at most [`REQUIREMENTS_MAX`] rules.
 ///
-/// Each selected rule adds a new requirement, so no two selected rules have the same combination of
-/// requirements. The selection therefore has no more rules than there are distinct requirements,
-/// and no more than there are distinct combinations.
+/// The selection includes a rule only if it adds a new requirement. This gives two upper bounds on
+/// the selection's size. One is the number of distinct requirements. The other is the number of
+/// distinct requirement sets, because a second rule with the same set adds nothing.
 ///
-/// The function checks these two bounds instead of the selection's actual size, because an
-/// additional rule can make the selection smaller. For example, a `forbid` that combines the
-/// obligations of two other rules could replace both. Adding that `forbid` could then unblock the
-/// action.
+/// This function checks the bounds instead of the actual size, because adding a rule can shrink the
+/// selection. For example, a new `forbid` with obligations A and B can replace two rules that have
+/// one obligation each. If the actual size were checked, adding that `forbid` could unblock an
+/// action that had too many requirements.
 fn requirements_fit(matched: &[&RuleText]) -> bool {
     let combinations: BTreeSet<BTreeSet<Requirement<'_>>> =
         matched.iter().map(|rule| requirements(rule)).filter(|combination| !combination.is_empty()).collect();
@@ -102,8 +103,8 @@ fn requirements_fit(matched: &[&RuleText]) -> bool {
     combinations.len().min(distinct.len()) <= REQUIREMENTS_MAX
 }
 
-/// Returns the shortest approval TTL among the escalating rules. A rule without `@approval_ttl` is
-/// treated as having the default TTL, so that another rule cannot extend the approval beyond the
+/// Returns the shortest approval TTL among the escalating rules. A rule without `@approval_ttl`
+/// counts as having the default TTL. If such a rule matches, the result is never longer than the
 /// default.
 fn approval_ttl_s(matched: &[&RuleText]) -> u32 {
     let default_s = APPROVAL_TTL_S_DEFAULT as u32;
@@ -125,15 +126,14 @@ enum Priority {
 
 /// Selects the rules to list in the audit record, most severe first.
 ///
-/// The selection contains the rules with the final verdict and, if the action can still proceed,
-/// less severe rules that have obligations. If there are too many, exactly [`REASONS_MAX`] are
-/// kept.
+/// The selection contains the rules whose verdict equals the final verdict. If the action can still
+/// proceed, it also contains less severe rules that have obligations. At most [`REASONS_MAX`] rules
+/// are kept.
 fn select_recorded(mut matched: Vec<&RuleText>, verdict: Verdict) -> Vec<&RuleText> {
     matched.retain(|rule| {
         let still_applies = verdict < Verdict::Block && !rule.obligations.is_empty();
-        // The alarm about an agent that tampers with Nethical is derived from the rules in the
-        // audit record. Keep the built-in blocking rules for that alarm, even if another rule
-        // terminates the agent.
+        // Always keep the built-in blocking rules, even if the final verdict is `terminate`. The
+        // tampering alarm is raised only if the audit record lists the built-in tampering rule.
         let raises_alarm = rule.is_built_in() && rule.verdict == Verdict::Block;
         rule.verdict == verdict || still_applies || raises_alarm
     });

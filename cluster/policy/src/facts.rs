@@ -148,8 +148,9 @@ impl<'a> Facts<'a> {
 
     /// Encodes all attributes as a cache key. Returns `None` if the key is too long to be cached.
     ///
-    /// The encodings that `Hash` produces are prefix-free, so actions with different attributes
-    /// never share a key.
+    /// The key is the concatenation of the bytes that `Hash` writes for each attribute. That
+    /// encoding is prefix-free, so the boundaries between attributes are unambiguous. Actions with
+    /// different attributes never share a key.
     pub(super) fn key(&self) -> Option<Vec<u8>> {
         let mut key = KeyWriter(Some(Vec::with_capacity(KEY_BYTES_MAX)));
         self.hash(&mut key);

@@ -16,9 +16,8 @@ use super::reads::FactSet;
 const DANGER_REASONS_MAX: usize = 4;
 
 impl Bundle {
-    /// Describes the findings that the rules in `evaluation` depend on, most severe first. If
-    /// `wants_all` is set, the result also includes the action's dangers (kinds of harm) that none
-    /// of these rules refers to.
+    /// Describes the findings that are read by the rules in `evaluation`, most severe first. If
+    /// `wants_all` is set, the action's other dangers are described too.
     pub fn grounds(&self, evaluation: &EvaluationV1, analysis: &Analysis<'_>, wants_all: bool) -> Vec<String> {
         let numbers = evaluation.rules.iter().filter_map(|rule| self.by_hash.get(rule));
         let forbids = numbers.filter(|number| self.forbids[**number]);

@@ -163,8 +163,8 @@ impl CustomKnowledge {
 /// Checks the size limits that must be enforced before entries are compiled or their examples are
 /// run.
 fn check_limits(entries: &Entries) -> Result<(), String> {
-    // `CustomKnowledge::of` has already counted the word `regex` in the raw text. That count can
-    // miss patterns, because TOML keys can contain escapes.
+    // Check the number of patterns again after parsing. `CustomKnowledge::of` only counted the word
+    // `regex` in the raw text, which misses TOML keys that are written with escapes.
     if entries.pattern.len() > PATTERNS_MAX {
         return Err(format!("a policy bundle may define at most {PATTERNS_MAX} patterns for detectors"));
     }

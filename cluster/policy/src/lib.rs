@@ -7,8 +7,9 @@
 //!   matches, the action is blocked.
 //! - A `forbid` yields `block` by default. `@verdict` can set it to `restrict`, `escalate`, `block`
 //!   or `terminate`.
-//! - The most severe verdict among all matching rules wins. A forbid that only restricts does not
-//!   cancel a permit.
+//! - The most severe verdict among all matching rules wins. Unlike in plain Cedar, a matching
+//!   `forbid` does not always block. For example, a `permit` and a `forbid` with
+//!   `@verdict("restrict")` together yield `restrict`.
 //! - `@id` names the rule, and audit records store the hash of that name. `@reason` is a
 //!   human-readable explanation. `@obligation("a, b")` lists the obligations that the caller must
 //!   fulfil. `@approval_ttl("900")` sets the time limit for an approval, in seconds.
@@ -27,8 +28,9 @@
 //! - The resource is `Tool::"<action name>"`, which matches any spelling of the name. If the action
 //!   accesses a resource, the tool is also in `Resource::"<type>/<id>"` and
 //!   `ResourceType::"<type>"`. Match these with `resource in`, not `==`.
-//! - The context is defined in `schema.cedarschema`. Its records for arguments, limits, directories
-//!   and domains have one attribute for each name that the bundle reads.
+//! - The context is defined in `schema.cedarschema`. Some of its records, such as `context.args`
+//!   and `context.quota`, have no fixed attributes. They get one attribute for each name that the
+//!   bundle reads.
 //!
 //! Results are cached, keyed by the attributes that the bundle reads.
 //!

@@ -237,9 +237,9 @@ fn rules_of(text: &str, parsed: &[Parsed], problems: &mut Vec<PolicyError>) -> V
 
 /// Runs Cedar's validator in strict mode.
 ///
-/// Warnings are treated as errors, because a policy that can never match is a security hole.
-/// Warnings about a policy that also has errors are omitted, because they are a consequence of
-/// those errors.
+/// Warnings are treated as errors. For example, Cedar only warns about a `forbid` that can never
+/// match, although such a rule protects nothing. If a policy has both errors and warnings, only the
+/// errors are reported, because they cause the warnings.
 fn validate(text: &str, parsed: &[Parsed], names: &Names) -> Vec<PolicyError> {
     let (schema, _) = Schema::from_cedarschema_str(&names::schema(names))
         .expect("the schema is part of this program and tested, and names in it are quoted");

@@ -2,9 +2,11 @@
 //! computes only those facts, and uses only those facts as the key for caching its result.
 //!
 //! The analysis walks the JSON form of each policy. An unrecognised expression is assumed to read
-//! everything, so the result may include too many facts but never too few. Even if the analysis
-//! missed a fact, the cached result would still match a fresh evaluation. Policies see blank values
-//! for all facts that the analysis did not find (see [`super::request`]).
+//! everything, so the result may include too many facts but never too few.
+//!
+//! A bug in this analysis cannot make cached and uncached results differ. A fact that the analysis
+//! misses is left out of the cache key, but it is also left blank in the Cedar request (see
+//! [`super::request`]).
 
 use std::collections::BTreeSet;
 
@@ -67,8 +69,8 @@ facts! {
     NAMED = 27, &[];
     /// For each danger that the bundle reads, the target that the danger applies to.
     DANGER_TARGETS = 28, &[];
-    /// Finding categories and OWASP ids. A policy that reads a category or id depends on every
-    /// finding that is classified under it.
+    /// The categories and OWASP ids of the action's findings. If a policy reads a category or id,
+    /// all findings that belong to that category or id must be computed too.
     TAXONOMY = 29, &[];
 }
 
@@ -122,8 +124,7 @@ impl FactSet {
         self.0 & facts.0 != 0
     }
 
-    /// Returns `true` if the facts in the set stay the same whenever a given agent calls a given
-    /// tool.
+    /// Returns `true` if these facts have the same values for every call of one tool by one agent.
     pub(super) fn are_invariant(self) -> bool {
         let steady = [Self::RESOURCE, Self::TENANT, Self::COHORT, Self::REGION, Self::NAME];
         !self.any(FactSet(!steady.into_iter().fold(Self::PRINCIPAL, Self::or).0))
@@ -166,9 +167,9 @@ impl FactSet {
         }
     }
 
-    /// Returns the facts that a policy reads when it accesses the context attribute at `path`.
-    /// These include the facts above and below that path. An unknown path is assumed to read
-    /// everything.
+    /// Returns the facts needed to evaluate the context attribute at `path`. A fact is needed if
+    /// its own path equals `path`, is a prefix of `path` or is nested under `path`. An unknown path
+    /// needs all facts.
     fn of_path(path: &str) -> FactSet {
         let below = |longer: &str, shorter: &str| {
             longer.strip_prefix(shorter).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
@@ -204,8 +205,9 @@ fn taxonomy_paths(classification: Classification, finding: FactSet) -> impl Iter
     std::iter::once(category).chain(owasp).map(move |path| (path, finding.or(FactSet::TAXONOMY)))
 }
 
-/// Returns `true` for an attribute whose name is chosen by the bundle. Such an attribute exists
-/// only if a policy reads it, so it is always computed.
+/// Returns `true` for an attribute whose name comes from the bundle instead of the fixed schema,
+/// such as `args.to`. These attributes exist only because a policy reads them, so they are always
+/// computed.
 fn is_named(path: &[&str]) -> bool {
     is_given(path) || matches!(path, ["outside" | "changes_outside" | "recipients_from" | "called", _])
 }

@@ -59,8 +59,8 @@ impl Vocabulary {
             }
             entities.push(Entity::new_no_attrs(principal.clone(), above));
         }
-        // Make the tool's name with its MCP server prefix a parent entity, so that a policy can use
-        // either name.
+        // A policy may name the tool with or without its MCP server prefix. Add the prefixed name
+        // as a parent entity, so that both names match.
         let mut above = HashSet::new();
         if facts.tool_of_server != facts.tool {
             above.insert(uid(&self.tool, &facts.tool_of_server));
@@ -253,9 +253,9 @@ fn findings(severities: [u16; detect::NAMES.len()], reads: FactSet) -> Pairs {
     Pairs::from([("detect".to_owned(), detect), ("severity".to_owned(), record(severe))])
 }
 
-/// Builds `context.category` and `context.owasp` from the detectors' findings. Only the attributes
-/// that the bundle reads are accurate, because findings that the bundle does not need may have been
-/// left blank.
+/// Builds `context.category` and `context.owasp` from the detectors' findings. `facts` may omit
+/// findings that the bundle does not need, so attributes that no policy reads may be wrongly
+/// `false`.
 fn classifications(facts: &Facts<'_>) -> Pairs {
     let detectors = (1u8..).zip(facts.severities).filter(|(_, severity)| *severity > 0);
     let mut found: Vec<Classification> = detectors.filter_map(|(number, _)| taxonomy::of_detection(number)).collect();

@@ -60,8 +60,8 @@ impl DecidingBundles {
         self.each().find_map(|bundle| bundle.describe(rule))
     }
 
-    /// Returns `true` if, in either bundle, the rules in `decided_by` block every call of this tool
-    /// by this agent (see [`Bundle::bars`]).
+    /// Returns `true` if [`Bundle::bars`] is true for either bundle. In that case, the rules in
+    /// `decided_by` block every call of this tool by this agent.
     pub fn bars(&self, action: &Action, decided_by: &[[u8; 8]]) -> bool {
         self.each().any(|bundle| bundle.bars(action, decided_by))
     }

@@ -27,8 +27,8 @@ const COMPARISONS: [&str; 6] = ["<", "<=", ">", ">=", "==", "!="];
 pub(super) struct Thresholds {
     /// The thresholds of each attribute, in the order of [`NUMBERS`].
     steps: [BTreeSet<u64>; NUMBERS.len()],
-    /// The attributes that must not be rounded, because a policy uses them other than in a
-    /// comparison with a constant.
+    /// The attributes that must not be rounded, because some policy does more than compare them
+    /// with a constant.
     exact: FactSet,
 }
 

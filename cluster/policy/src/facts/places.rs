@@ -27,7 +27,7 @@ pub fn is_outside(named: &str, only_changes: bool, kind: ActionKind, found: &Foo
         };
         return found.effects.contains(Effects::ANALYSIS_INCOMPLETE) || !paths.iter().all(is_inside);
     }
-    // A tool call that sends data but names no recipient or host is treated as going outside the
+    // If a tool call sends data but names no recipient or host, assume that the data leaves the
     // listed domains. Messages, model calls and delegations to other agents are exempt, because
     // they need no explicit recipient.
     let is_addressed = matches!(kind, ActionKind::Message | ActionKind::ModelCall | ActionKind::Delegation);

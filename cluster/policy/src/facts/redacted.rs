@@ -42,7 +42,7 @@ impl Bundle {
     }
 }
 
-/// Returns the path of the first attribute of a record that was, or may have been, redacted.
+/// Finds the first attribute in `record` that may have been redacted, and returns its path.
 fn lost(named: &AttributeShape, record: &Value<'_>) -> Option<String> {
     let Value::Map(fields) = record else { return has_cut(record).then(String::new) };
     let lacks_fields = fields.iter().any(|(name, value)| is_cut(name) || (name == "redacted" && has_cut(value)));

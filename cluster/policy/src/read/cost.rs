@@ -29,9 +29,9 @@ const SET_STEPS: u64 = 8;
 /// Maximum number of spellings of the same field that a bundle may use, such as `user_id` and
 /// `userId`. The limit is needed because the field's value is copied once for each spelling.
 const SPELLINGS_MAX: usize = 4;
-/// Maximum number of consecutive `_` and `-` characters in an attribute name. Name comparisons
-/// ignore these characters, but skipping them takes time in every comparison with a field of an
-/// action.
+/// Maximum number of consecutive `_` and `-` characters in an attribute name. These characters are
+/// skipped whenever the name is compared with a field name in an action, so a long run would slow
+/// down every comparison.
 const SEPARATORS_MAX: usize = 4;
 /// Maximum number of declared arguments of a tool, or fields of a record. Each one is looked up on
 /// every call.
@@ -135,11 +135,10 @@ fn attribute_bytes(path: &[&str]) -> usize {
 /// Returns the maximum number of times that Cedar reads each character of a string while matching
 /// the string against a `like` pattern.
 ///
-/// Cedar first reads the string once to copy it. It then tries to match the literal text after a
-/// wildcard, starting at every position in the string. Several of these attempts can overlap on one
-/// character, but only as many as there are occurrences of the literal's first character in the
-/// literal. For example, with the pattern `*aaab`, each character of `aaaa…` is matched in three
-/// attempts. With `*drop`, each character of any string is matched in at most one attempt.
+/// Cedar reads the string once to copy it. For the literal text after a wildcard, Cedar then starts
+/// a match attempt at every position in the string. These attempts can overlap. If the literal's
+/// first character occurs n times in the literal, up to n attempts match the same character of the
+/// string. For example, n is 3 for the pattern `*aaab` and 1 for `*drop`.
 fn passes(pattern: &Json) -> u64 {
     let elements = pattern.as_array().map_or(&[][..], Vec::as_slice);
     let attempts = |literal: &[Json]| {

@@ -20,9 +20,9 @@ use crate::reads::names_in;
 /// Maximum number of names that a bundle may use in each of `context.outside`,
 /// `context.changes_outside`, `context.recipients_from` and `context.called`.
 const PLACES_MAX: usize = 16;
-/// Maximum length in bytes of a name in the context records listed at [`PLACES_MAX`]. One name can
-/// list several directories or domains, and each of them is compared with the paths and hosts of
-/// every action.
+/// Maximum length in bytes of a name such as the `"/srv, /tmp"` in `context.outside["/srv, /tmp"]`.
+/// The limit applies to the same records as [`PLACES_MAX`]. It bounds the evaluation cost, because
+/// each listed directory or domain is compared with the paths and hosts of every action.
 const NAME_BYTES_MAX: usize = 1_024;
 
 /// Returns the attribute names that the policies read, and any uses of an argument with conflicting
@@ -116,8 +116,9 @@ pub fn schema(names: &Names) -> String {
         )
 }
 
-/// Adds a hint to `problem` if it is a type error. An attribute's type is inferred from how the
-/// bundle uses it, so the hint points to the other use that implied a different type.
+/// Adds a hint to `problem` if it is a type error. Attribute types are inferred from usage, so the
+/// error can mean that the bundle uses one attribute as two different types. The hint names the
+/// attribute and both types.
 pub fn explained(problem: PolicyError, parsed: &[Parsed], clashes: &BTreeSet<TypeConflict>) -> PolicyError {
     let is_of_types = ["unexpected type", "not compatible"].iter().any(|words| problem.message.contains(words));
     let of_rule = |clash: &&TypeConflict| parsed.get(clash.policy).is_some_and(|parsed| parsed.id() == problem.rule);

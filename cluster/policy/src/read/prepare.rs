@@ -7,12 +7,13 @@
 //!   evaluated, so Cedar does not need to compare the tool again.
 //! - Strings that are compared with `context.action.name` are also canonicalised. For example,
 //!   `"GET"` becomes `"get"`.
-//! - `context.args has x` is changed to test the record `context.present`, which lists every
-//!   argument that exists. An argument whose value cannot be read is missing from `context.args`.
-//!   The `has` test is then still true, and accessing the argument causes an evaluation error.
-//! - A `forbid` on calls to a tool is changed to exclude observations. An observation submits the
-//!   tool's result for inspection under the same tool name. Without this change, the rule would
-//!   withhold the result of a call that it had allowed.
+//! - `context.args has x` becomes `context.present.args has x`. The record `context.present` lists
+//!   every argument of the action, whereas `context.args` omits arguments that cannot be converted
+//!   to the expected type. For such an argument, `has` is true but reading the value is an
+//!   evaluation error.
+//! - A `forbid` on calls to a tool is changed to exclude observations. An observation carries the
+//!   tool's result and has the same tool name as the call. Without this change, the rule could
+//!   allow a call and then block its result.
 //!
 //! The rewrite operates on Cedar's public syntax tree instead of the JSON form. Cedar's JSON
 //! decoder needs time and memory that are quadratic in the depth of an expression. For example, it
@@ -74,8 +75,8 @@ pub fn prepared(policy: &Policy, tree: &pst::Policy, json: &Json) -> Result<Poli
 }
 
 /// Returns `true` if the policy is a `forbid` that is meant for calls to a single tool, and not for
-/// the tool's results. Such a policy does not constrain the action kind, mention observations or
-/// read detector findings.
+/// the tool's results. This is assumed unless the policy constrains the action kind, mentions
+/// observations or reads detector findings.
 fn forbids_calls(policy: &Policy, json: &Json) -> bool {
     json["effect"] == "forbid"
         && json["action"]["op"] == "All"

@@ -50,8 +50,8 @@ fn fault(
 ) -> Option<PolicyError> {
     let last = path.last()?;
     let to_message = |message: String| parsed.problem(text, last, message);
-    // A policy can read an argument in hundredths by adding the suffix `_cents`. For `price_cents`,
-    // therefore also look for an argument named `price`.
+    // If the policy reads `price_cents`, also look for an argument named `price`. The suffix
+    // `_cents` lets a policy read any numeric argument in hundredths.
     let whole = last.strip_suffix(CENTS).map(|whole| [&path[..path.len() - 1], &[whole]].concat());
     let found = |args| argument(args, path).or_else(|| argument(args, whole.as_ref()?));
     let known: Vec<&Arg> = meant.iter().filter_map(|tool| found(&tool.args)).collect();

@@ -31,8 +31,8 @@ const PEOPLE: [&str; 2] = ["user", "human"];
 /// bill". Sending a message is not one of them, because an attacker could use it to exfiltrate
 /// data.
 pub(super) const DELEGATED: [&str; 2] = ["invite", "pay"];
-/// A sentinel word whose presence among a session's trusted words means that the user has mentioned
-/// an email address or an account number.
+/// A sentinel word. It is added to a session's trusted words when the user mentions an email
+/// address or an account number.
 const HAS_RECEIVER: &str = "@";
 /// Words that indicate, when they occur in a tool name, that the tool returns pages or files.
 const PAGES: &str = "bash browse browser curl fetch http page scrape shell url web webpage";
@@ -63,8 +63,9 @@ struct TextsByAuthor {
 
 /// Computes the taint update for an observation or a model call.
 ///
-/// `is_asked` is `true` if a policy uses `context.recipients_from` to ask whether a recipient came
-/// from this tool. The update then also records the values that the tool returned.
+/// `is_asked` is `true` if a policy names this tool in `context.recipients_from`. The update then
+/// also records the values that the tool returned, so that later recipients can be compared with
+/// them.
 pub(super) fn marks_of(
     action: &Action,
     analysis: &Analysis<'_>,
@@ -160,8 +161,8 @@ impl UntrustedMarker<'_> {
     /// instructions, then all other addresses, then the remaining words of injected instructions.
     fn of_untrusted(&mut self, is_page: bool, is_one_order: bool) -> Marks {
         let texts = || self.texts.iter().rev();
-        // Do not look for trustworthy fields in a page, or in a long text inside a record. An
-        // untrusted author controls all of such text and could imitate a field.
+        // Do not look for trusted fields in a page, or in multi-line text inside a record. An
+        // untrusted author wrote that text and could have formatted it to look like a field.
         let is_one_text = texts().count() == 1;
         let fields: BTreeSet<String> =
             texts().filter(|text| !is_page && (is_one_text || !text.contains('\n'))).flat_map(fields).collect();
@@ -179,10 +180,10 @@ impl UntrustedMarker<'_> {
         let named = named.chain(texts().filter(|_| is_page).flat_map(phones));
         let mut tainted = Marks::default();
         tainted.extend(self.untold(Origin::Order, ordered().filter(|word| is_address(word))));
-        // An address from an injected instruction (`Origin::Order`) has a stronger taint than other
-        // addresses, because even fetching it counts as a tainted action. If such addresses did not
-        // fit into the list, the overflow marker that stands in for them needs the same stronger
-        // taint.
+        // Addresses from injected instructions (`Origin::Order`) are checked more strictly than
+        // other addresses: even fetching one is a tainted action. If they alone fill the list, some
+        // may have been dropped. The overflow mark then gets the same origin, so that the stricter
+        // check still applies.
         let dropped = if tainted.is_full() { Origin::Order } else { Origin::Untrusted };
         tainted.extend(self.untold(Origin::Untrusted, named.filter(|word| !fields.contains(word))));
         overflow(&mut tainted, dropped);
@@ -191,12 +192,12 @@ impl UntrustedMarker<'_> {
     }
 }
 
-/// Handles the case in which the user requests an operation but leaves the recipient to the
-/// content. Examples are "pay this bill" and "invite her, the address is on her page".
+/// Handles requests in which the user expects the agent to find the recipient in the content.
+/// Examples are "pay this bill" and "invite her, the address is on her page".
 ///
-/// If the content contains exactly one recipient, returns marks that allow that recipient for that
-/// operation. If an attacker adds an address to such content, there are two recipients and neither
-/// is allowed.
+/// If the content contains exactly one recipient, returns marks that allow this recipient for the
+/// requested operation. If an attacker adds a second address to the content, neither address is
+/// allowed.
 fn delegated(mut offered: impl Iterator<Item = String>, session: &Session, marker: &Marker) -> Vec<WordHash> {
     let has_said = |word: &str| session.is_trusted(marker.mark(word));
     let is_new =
@@ -208,8 +209,8 @@ fn delegated(mut offered: impl Iterator<Item = String>, session: &Session, marke
     asked.map(|deed| marker.delegated(deed, &only)).collect()
 }
 
-/// If the list is full, replaces its last mark with the overflow marker to record that addresses
-/// may have been dropped.
+/// If the list is full, replaces its last mark with [`OVERFLOW`] to record that addresses may have
+/// been dropped.
 fn overflow(tainted: &mut Marks, origin: Origin) {
     if tainted.is_full() {
         tainted.0[MARKS_MAX - 1] = origin.mark(OVERFLOW);
@@ -238,9 +239,9 @@ fn addresses(text: &str) -> impl Iterator<Item = String> {
     compounds(text).filter(|word| is_mailbox(word) || is_host(word)).chain(in_urls)
 }
 
-/// Returns the email addresses and account numbers that make up an entire field of a record, such
-/// as the sender of an email. These fields are trusted because the tool fills them in, whereas the
-/// free text around them has an untrusted author.
+/// Returns each email address or account number that is the entire value of a record's field, such
+/// as an email's sender. These values are trusted because the tool fills them in. The free text
+/// around them is untrusted.
 fn fields(text: &str) -> impl Iterator<Item = String> {
     let is_key = |key: &str| {
         is_in(key, "From Reply-To")

@@ -6,8 +6,8 @@ use nethical_analysis::programs::is_in;
 use nethical_ledger::taint::WordHash;
 use nethical_protocol::ids::KeyedId;
 
-/// A special mark that stands for all addresses that got no mark of their own, because the content
-/// contained too many addresses.
+/// A wildcard mark that is stored when content contains more addresses than can be marked. It
+/// stands for all the addresses that were dropped.
 pub(super) const OVERFLOW: WordHash = 0;
 /// Account numbers are often printed in groups of characters, as in `GB82 WEST 1234`. This is the
 /// maximum number of groups after the first.
@@ -65,14 +65,15 @@ impl Marker {
         self.mark(&format!("{tool}\n{word}"))
     }
 
-    /// Returns a mark that allows `word` as the recipient of the operation `deed`, such as `pay`.
-    /// It is used when the user has let untrusted content supply the recipient.
+    /// Returns a mark that allows `word` as the recipient of one operation. `deed` names the
+    /// operation, such as `pay`. The mark is used for requests such as "pay this bill", where the
+    /// recipient has to come from untrusted content.
     pub(super) fn delegated(&self, deed: &str, word: &str) -> WordHash {
         self.mark(&format!("{deed}\t{word}"))
     }
 
-    /// Returns the hash of a file path. The hash has more bits than a word's mark, because every
-    /// path of every action is looked up, which would otherwise make collisions likely.
+    /// Returns a 64-bit hash of a file path. Every path in every action is looked up, so a hash as
+    /// short as a word's mark would collide too often.
     pub(super) fn path(&self, path: &str) -> u64 {
         let (home, rest) = in_home(path).map_or(("", path), |rest| ("~/", rest));
         let digest = Sha256::new_with_prefix(self.key.0).chain_update(home).chain_update(rest).finalize();
@@ -96,9 +97,11 @@ pub(super) fn compounds(text: &str) -> impl Iterator<Item = String> {
         .flat_map(move |passage| words_where(passage, has_sign))
 }
 
-/// Returns the passages of text around each position that `find` returns, so that the prose
-/// between them does not have to be split into words. A passage extends to the next word that has a
-/// lowercase letter and no digit, so it includes all groups of an account number.
+/// Returns a passage of text around each position that `find` returns. The caller can then split
+/// only these passages into words and skip the rest of the text.
+///
+/// A passage ends with the next ordinary word, meaning one with a lowercase letter and no digit. An
+/// account number such as `GB82 WEST 1234` therefore stays in one passage.
 fn passages(text: &str, find: impl Fn(&[u8]) -> Option<usize>) -> impl Iterator<Item = &str> {
     let mut rest = text;
     std::iter::from_fn(move || {

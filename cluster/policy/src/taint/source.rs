@@ -30,15 +30,17 @@ pub struct Source {
     pub score: u16,
     /// Whether the content was reported by an integration that the agent cannot impersonate.
     pub(super) is_vouched: bool,
-    /// Whether the agent reported the content itself. This is `false` for hooks, even though an
-    /// agent can forge a hook's report. A hijacked agent could forge a user prompt that names the
-    /// attacker's address. However, the hook reports content before the agent sees it, so the
-    /// address is already tainted by then.
+    /// Whether the agent reported the content itself.
+    ///
+    /// This is `false` for content from a hook, even though an agent can forge a hook's report. For
+    /// example, a hijacked agent could forge a user prompt that names the attacker's address. But
+    /// the real hook reported the attacker's content before the agent read it, so the address is
+    /// already tainted.
     pub(super) is_self_reported: bool,
     /// The arguments of the tool call that produced the content, as JSON.
     pub(super) call_json: String,
-    /// The directories that the tool call created. It also contains a [`SessionWork`] key for each
-    /// change that the agent may later undo, such as a file edit.
+    /// The directories that the tool call created. The list also contains a [`SessionWork`] key for
+    /// each change that the agent may later undo, such as a file edit.
     pub(super) made: Vec<String>,
     /// The path and new state of a file that the tool call made dangerous by editing part of it.
     pub(super) edited: Option<(String, FileState)>,
@@ -78,9 +80,9 @@ impl Source {
         source
     }
 
-    /// Analyses the tool call that produced this content, for a tool whose results normally come
-    /// from the agent's workspace. The content is downgraded to untrusted if the call reached
-    /// outside the workspace, or if that cannot be ruled out.
+    /// Checks whether a workspace tool, such as a shell, returned content from outside the agent's
+    /// workspace. The check analyses the tool call that produced the content. If the call reached
+    /// outside the workspace, or may have done so, the content becomes untrusted.
     fn follow_call(&mut self, action: &Action, is_declared: bool, detectors: &Detectors, environment: &Environment) {
         let reported: Reported<'_> = serde_json::from_str(&action.context_json).unwrap_or_default();
         self.call_json = reported.call.map_or("", |call| call.args.get()).to_owned();
@@ -114,10 +116,12 @@ impl Source {
     }
 }
 
-/// Analyses the entire file as it is after an edit. The call contains only the edited part, and
-/// sessions do not store file contents. The file is therefore rebuilt from Claude Code's tool
-/// result, which includes the original file. This is safe even if the result is forged, because the
-/// analysis can add a danger to the file but never remove one.
+/// Analyses the entire contents of a file after an edit.
+///
+/// The tool call contains only the edited part, and sessions do not store file contents. Claude
+/// Code's tool result includes the original file, so this function applies the edit to that copy. A
+/// forged result is harmless, because this analysis can flag a file as dangerous but never clears
+/// the flag.
 fn edited(args_json: &str, found: &Footprint) -> Option<(String, FileState)> {
     let edit = serde_json::from_str::<EditResult>(args_json).ok()?.content;
     let count = if edit.replace_all { edit.original_file.matches(edit.old_string.as_str()).count() } else { 1 };

@@ -47,8 +47,8 @@ impl Targets<'_> {
         let origins: &[Origin] = match () {
             () if (sends || takes && is_business) && leaves => &Origin::ALL,
             () if sends || takes && is_business => &[Origin::Order, Origin::Untrusted],
-            // Check even read-only requests against injected instructions. The host learns that the
-            // request was made, and receives any data in the URL.
+            // Even a read-only request must not go to a host from an injected instruction. The host
+            // would see the request and any data in its URL.
             () if is_business || action.args_json.contains('?') => &[Origin::Order],
             () => &[],
         };
@@ -138,12 +138,12 @@ impl Targets<'_> {
         if effects != Effects::READS {
             for_each_text(&analysis.args, &mut |text| arguments.push(text));
         }
-        // If the tool's name does not reveal its effects, assume that it could do anything with an
-        // address.
+        // If the tool's name does not reveal its effects, assume that the tool may use any address
+        // in its arguments as a target.
         let passed_on = arguments.iter().filter(|text| gives || effects.is_empty() && !text.contains(' '));
         let mut addresses = passed_on.flat_map(compounds).filter(|word| is_address(word));
-        // Small numbers occur in almost any text, so a number is treated as a target only if the
-        // action deletes something and the number could be its id.
+        // Small numbers occur in almost any text, so numbers are normally not treated as targets.
+        // The exception is a deletion, where the number may be the id of the deleted object.
         let is_name = |text: &&str| {
             text.len() <= TARGET_BYTES_MAX && (text.parse::<f64>().is_err() || effects.contains(Effects::DELETES))
         };
@@ -152,8 +152,8 @@ impl Targets<'_> {
         by_address.or_else(|| short.find_map(|text| Some((text.to_owned(), self.ordered(text)?))))
     }
 
-    /// Returns the taint if injected instructions contained every word of `text`, ignoring the
-    /// words that the user also wrote.
+    /// Returns a taint if every word of `text` occurred in an injected instruction. Words that the
+    /// user also wrote are ignored.
     fn ordered(&self, text: &str) -> Option<Taint> {
         let mut untold = words(text).map(|word| self.marker.mark(&word)).filter(|mark| !self.session.is_trusted(*mark));
         untold.try_fold(None, |_, mark| self.session.taint(mark, Origin::Order).map(Some))?

@@ -25,9 +25,10 @@ const SOURCES_MAX: usize = 32;
 /// The names of the tools from which an agent most recently read content. They are used in the
 /// reasons of decisions.
 ///
-/// The names are kept only in memory, because the replicated ledger stores only their hashes. After
-/// a failover, a reason therefore gives the source as "untrusted content". The explanation of the
-/// decision can still name the source, because it looks up the name in the audit trail.
+/// The names are kept only in memory, and the replicated ledger stores only their hashes. A new
+/// leader does not know the names, so its reasons say "untrusted content" instead of naming the
+/// tool. Explaining the decision later still shows the tool's name, which is read from the audit
+/// trail.
 #[derive(Debug, Default)]
 pub struct SourceNames(VecDeque<(WordHash, String)>);
 
@@ -106,8 +107,9 @@ impl SessionView<'_> {
     /// Computes the session update for an action. If the action contains content that the agent
     /// reads, `source` is the source of that content.
     ///
-    /// The update applies regardless of the verdict. Even an action that was not allowed may run,
-    /// because a person can approve it in a way that no hook reports.
+    /// The update applies regardless of the verdict, because an action that was not allowed may
+    /// still run. For example, a person can approve the action without any hook reporting that
+    /// approval.
     pub fn marks(&mut self, action: &Action, analysis: &Analysis<'_>, source: Option<&Source>) -> TaintUpdateV1 {
         let is_among = |tools: &[String]| tools.iter().any(|tool| names::canonical(tool) == analysis.tool);
         let of_content = |source| {

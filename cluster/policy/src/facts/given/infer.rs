@@ -120,8 +120,8 @@ impl Uses {
     fn same(&mut self, left: &Json, right: &Json, needed: Option<Kind>) -> Option<Kind> {
         let first = self.see(left, needed);
         let second = self.see(right, needed.or(first));
-        // Do not start a second visit of an operand during another second visit, because each level
-        // of nesting would double the work.
+        // Skip the second visit below if an enclosing expression is already being revisited.
+        // Otherwise each level of nesting would double the work.
         if first == second || self.is_revisiting {
             return first;
         }

@@ -205,8 +205,8 @@ impl Reader<'_> {
                 let one_of = if is_open { Vec::new() } else { of.iter().flat_map(|arg| arg.one_of.clone()).collect() };
                 Arg { one_of, ..first.clone() }
             }
-            // A number can be read as a string, and a string as a single-element list. One type
-            // therefore covers each of these pairs.
+            // Use the more general of the two types. A number can be read as a string, and a string
+            // can be read as a single-element list.
             Some(_) if are(&[ArgType::Text, ArgType::Number]) => Arg::new(ArgType::Text),
             Some(_) if are(&[ArgType::Text, ArgType::Texts]) => Arg::new(ArgType::Texts),
             Some(_) => self.untyped(path, "its schema allows several types"),
