@@ -108,8 +108,8 @@ pub struct Progress {
     /// Whether the group is in joint consensus, in which both the old and the new voters must
     /// agree.
     pub is_joint: bool,
-    /// Whether the latest membership change has been committed by a quorum. A quorum can be
-    /// responding to heartbeats without having stored the change yet.
+    /// Whether the latest membership change has been committed. Heartbeat responses do not show
+    /// this, because replicas respond to heartbeats even before they have stored the change.
     pub is_membership_committed: bool,
 }
 
@@ -184,9 +184,10 @@ fn config(id: GroupId, timing: Timing) -> Arc<Config> {
         max_payload_entries: 64,
         api_channel_size: Some(1_024),
         notification_channel_size: Some(4_096),
-        // This option lets a restarted leader resume its term, and must stay disabled. A leader
-        // that lost its unflushed entries in the restart would write different entries with the
-        // same term and index. Only the simulator enables the option, as an injected bug.
+        // This option lets a restarted leader resume its term, and must stay disabled. A restart
+        // can lose entries that the leader has sent to followers but not yet flushed. The leader
+        // would then reuse their term and index for different entries. Only the simulator enables
+        // the option, as an injected bug.
         enable_leader_restore: Some(probe::planted("leader-restore")),
         enable_pre_vote: Some(true),
         ..Config::default()
@@ -338,9 +339,9 @@ impl Group {
         self.inner.snapshot_store.bytes()
     }
 
-    /// Purges the log entries that the local snapshot covers, except for the last `keep` entries
-    /// and any entries after index `learners_matched`. Retaining these lets a slightly lagging
-    /// replica catch up without a snapshot.
+    /// Purges the log entries that the local snapshot covers. The last `keep` of those entries are
+    /// retained, and so are all entries after index `learners_matched`. A slightly lagging replica
+    /// can then catch up from the log instead of needing a snapshot.
     pub async fn purge(&self, keep: u64, learners_matched: Option<u64>) {
         let covered = self.inner.raft.metrics().borrow_watched().snapshot.as_ref().map_or(0, |id| id.index);
         let up_to = covered.saturating_sub(keep).min(learners_matched.unwrap_or(u64::MAX));

@@ -24,8 +24,8 @@ use super::types::{
 };
 
 /// Maximum time to wait for audit records to become durable before a missing or corrupt snapshot is
-/// rewritten. The wait must be limited because no entries are applied during it. A replica that is
-/// still copying its audit log from a peer could otherwise wait much longer.
+/// rewritten. No entries are applied during the wait, so it must be short. Without a limit, a
+/// replica could stall until it had copied its whole audit log from a peer.
 const REWRITE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Encodes a copy of a group's state as checksummed bytes. It runs on the blocking pool while the
@@ -42,8 +42,8 @@ pub trait Machine: Send + 'static {
     fn snapshot(&mut self) -> SnapshotEncoder;
     /// Replaces the state with a snapshot. Returns a [`Fault`] if the bytes are invalid.
     fn restore(&mut self, bytes: &[u8]) -> Result<(), Fault>;
-    /// Returns the number of audit records (leaves of the audit log) that must be on disk before a
-    /// snapshot of the current state may be used for a restart.
+    /// Returns the number of audit records that the current state covers. A snapshot of this state
+    /// may be used for a restart only after those records are on disk.
     fn leaves(&self) -> u64 {
         0
     }

@@ -2,8 +2,8 @@
 //! use [`Lane::Pulse`].
 //!
 //! Each [`Peer`] communicates with one replica. If the transport rejects or loses a call, the
-//! replica is reported as *unreachable*, and openraft backs off. An append can safely be resent at
-//! any time, because followers respond with their log position.
+//! replica is reported as *unreachable*, and openraft backs off. Appends are idempotent, so they
+//! can safely be resent at any time.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -117,12 +117,13 @@ fn places_of(append_bytes: usize) -> u32 {
 
 /// Detects append responses that are too old to confirm leadership.
 ///
-/// openraft matches responses to appends only by log position. It can therefore mistake the
-/// response to an append for the response to a later commit notice (an empty append) at the same
-/// position. openraft then concludes that the follower still accepted this leader when the notice
-/// was sent. That conclusion is safe only if the notice was sent before the leader lease from the
-/// earlier append expired. Without this guard, delayed responses could let a deposed leader serve a
-/// stale read (through Raft's ReadIndex protocol).
+/// openraft matches responses to appends only by log position. An append and a later commit notice
+/// (an empty append) can end at the same position. openraft can then mistake a delayed response to
+/// the append for a response to the notice, and count it as a newer confirmation of leadership.
+///
+/// The mistake is harmless if the notice was sent within one leader lease of the append, because
+/// the follower could not vote for another candidate during that time. With a longer delay, a
+/// deposed leader could pass Raft's ReadIndex check and serve a stale read.
 struct NoticeGuard {
     lease: Duration,
     /// The time at which openraft created the latest commit notice.

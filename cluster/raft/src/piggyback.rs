@@ -23,9 +23,10 @@ type Append = AppendEntriesRequest<Types>;
 /// Maximum time that a commit notice is delayed while waiting for an append with entries.
 const NOTICE_DELAY: Duration = Duration::from_millis(10);
 
-/// Filters a replication stream, dropping commit notices that a later append makes redundant. The
-/// last append of a stream is never delayed. Heartbeats and probes of a follower's log position are
-/// therefore sent immediately, because no other append follows them in their stream.
+/// Filters a replication stream, dropping commit notices that a later append makes redundant.
+///
+/// The last append of a stream is never delayed. A heartbeat or a probe of a follower's log
+/// position is always last in its stream, so it is sent immediately.
 pub(super) fn piggyback_commits(
     appends: impl Stream<Item = Append> + Send + Unpin + 'static,
     clock: Arc<dyn Clock>,

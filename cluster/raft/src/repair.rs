@@ -1,23 +1,25 @@
 //! Repairs a replica's corrupt log or snapshot, record by record, with data from the other
 //! replicas.
 //!
-//! The method is protocol-aware recovery (Alagappan et al., FAST 2018), except that entry
-//! identifiers are not stored separately from the entries. It does not need a leader, so it works
-//! even if every replica is corrupt:
+//! The method is protocol-aware recovery (Alagappan et al., FAST 2018). Unlike in the paper, entry
+//! identifiers are not stored separately from the entries. A repair does not need a leader, so it
+//! works even if every replica is corrupt:
 //!
 //! 1. The corrupt replica saves its intact records in a file, the [`Salvage`]. The replica does not
 //!    take part in Raft while that file exists.
-//! 2. *Every* voter reports which records it has ([`Inventory`]). A quorum is not enough, because
-//!    the corrupt replica may have voted for any of the voters and lost the record of that vote.
+//! 2. *Every* voter reports which records it has ([`Inventory`]). A quorum is not enough. The
+//!    corrupt replica may have lost a vote, and the candidate that received the vote may be the
+//!    only voter that knows its term.
 //! 3. [`plan()`] selects the most up-to-date log. For each entry of that log, it picks a replica
 //!    with an intact copy. By Raft's Leader Completeness property, that log contains all committed
 //!    entries.
-//! 4. [`Repaired::install`] writes that log together with a vote in the highest term. The replica
-//!    now has every committed entry that it once acknowledged, and it cannot vote twice in a term.
-//!    It can therefore rejoin its Raft group under its old replica id.
+//! 4. [`Repaired::install`] writes that log, so the replica again has every committed entry that it
+//!    acknowledged. It also records the replica as having voted in the highest term that any voter
+//!    has reached. Raft never votes twice in a term or in an older term, so the replica cannot
+//!    contradict a lost vote. It can safely rejoin its group under its old replica id.
 //!
-//! Data loss goes undetected in only one case: the last entries of a log are corrupt on every
-//! replica that stored them, and so is every record of their commit.
+//! Data loss goes undetected only if two things happen together. The last entries of a log are
+//! corrupt on every replica that stored them, and every record of their commit is corrupt too.
 
 use std::collections::BTreeSet;
 use std::io;

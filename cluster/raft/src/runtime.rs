@@ -21,10 +21,10 @@ type Inner = TokioRuntime;
 /// Minimum time that openraft waits for a response. It exceeds the 330 ms round trip between the
 /// most distant regions.
 ///
-/// openraft abandons a heartbeat after one heartbeat interval, and this is not configurable.
-/// Without a minimum, a leader would never receive a response from a quorum whose round trip takes
-/// longer than that interval. The leader's lease would expire, and the leader would reject reads
-/// and writes. With the minimum, heartbeats to a distant follower are sent once per round trip.
+/// openraft abandons a heartbeat after one heartbeat interval, and this is not configurable. If the
+/// round trip to a quorum took longer than that interval, every response would arrive too late. The
+/// leader's lease would expire, and the leader would reject reads and writes. With the minimum,
+/// heartbeats to a distant follower are sent once per round trip.
 const TIMEOUT_MIN: Duration = Duration::from_millis(400);
 
 /// The async runtime that all Raft groups use.

@@ -53,8 +53,8 @@ struct WriterState {
 }
 
 impl SnapshotStore {
-    /// Creates a snapshot store for a group. Saving a locally built snapshot first waits for
-    /// `barrier`.
+    /// Creates a snapshot store for a group. Before it saves a locally built snapshot, the store
+    /// calls `barrier` to wait until the snapshot's audit records are durable.
     pub fn new(
         disk: Arc<dyn Disk>,
         clock: Arc<dyn Clock>,
@@ -152,8 +152,8 @@ impl SnapshotStore {
     /// snapshot. The snapshot's index can be the higher one, because a replica acknowledges a
     /// snapshot from the leader before it updates its log.
     ///
-    /// Returns `None` if the snapshot is corrupt, because the log no longer contains the entries
-    /// that the snapshot covered.
+    /// Returns `None` if the snapshot is corrupt. The replica has then lost data, because the
+    /// entries that the snapshot covered have been purged from the log.
     pub async fn last_index(&self, log: Option<&RecoveredGroup>) -> io::Result<Option<u64>> {
         let covered = match self.load().await {
             Ok(snapshot) => snapshot.and_then(|snapshot| snapshot.meta.last_log_id),

@@ -7,9 +7,9 @@
 //! module, all replicas on a node wake together once per interval. Their heartbeats to the same
 //! peer can then share a datagram.
 //!
-//! Elections are not delayed, because ticks resume before the minimum election timeout has passed
-//! since the last heartbeat. The ticks of each replica also keep their random offset from those of
-//! other replicas. Raft's safety does not depend on these timers.
+//! Pausing the ticks does not delay elections, because a follower's ticks resume before its minimum
+//! election timeout can expire. Replicas also still tick at random offsets from each other. Raft's
+//! safety does not depend on these timers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -51,9 +51,10 @@ impl Timers {
     /// Resolves a split vote in `term` by starting the next election after one heartbeat interval,
     /// unless a leader has been elected by then. Only one of the candidates calls this.
     ///
-    /// Randomized timeouts (Raft paper, §5.2) often collide again when the round-trip time is a
-    /// large fraction of the timeout range. If the other candidate won after all, pre-vote prevents
-    /// the new election from deposing it.
+    /// Raft normally resolves split votes with randomized timeouts (Raft paper, §5.2). On a slow
+    /// network this often fails, because the second candidate times out before the first
+    /// candidate's request arrives. The early election is harmless if the other candidate has won
+    /// after all, because pre-vote protects an established leader.
     pub(super) async fn break_tie(self: Arc<Self>, raft: Raft<Types, Adapter>, term: u64) {
         self.clock.sleep(self.interval).await;
         let is_undecided = {
@@ -82,7 +83,8 @@ impl Timers {
                 return;
             }
             // After the sleep, a slow clock may still report a time before the scheduled wakeup.
-            // `reached` stores the time of that wakeup, so that it is not scheduled a second time.
+            // Use `reached`, the scheduled time, as a lower bound so that the same wakeup does not
+            // happen twice.
             let now = self.now();
             let next = self.round_after(now.max(reached));
             tokio::select! {

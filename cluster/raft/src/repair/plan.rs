@@ -49,10 +49,10 @@ fn committed(all: &[Inventory]) -> impl Iterator<Item = LogIdV1> {
 
 /// Selects a vote that prevents the repaired replica from voting twice in a term.
 ///
-/// A candidate saves its term before it requests votes. A lost vote therefore cannot be from a
-/// later term than the highest term among all voters. If that term has a known leader, the replica
-/// follows that leader. Otherwise the replica gets a vote that makes it reject new candidates in
-/// that term.
+/// A candidate saves its term before it requests votes. If the replica lost a vote, the candidate
+/// still has that term or a later one, so it is enough to consider the highest term among all
+/// voters. If that term has a known leader, the replica follows that leader. Otherwise the replica
+/// is recorded as having voted already, so that it rejects new candidates in that term.
 fn vote(all: &[Inventory], last: Option<LogIdV1>) -> Option<VoteV1> {
     let own = all.first()?;
     let for_self = |term| VoteV1 { term, voted_for: own.replica, committed: false };

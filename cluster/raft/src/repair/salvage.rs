@@ -1,7 +1,7 @@
 //! The intact records salvaged from one group's corrupt log.
 //!
-//! They are stored in a separate file until the repair is complete, so that the node's write-ahead
-//! log can be reset and used by the other groups.
+//! The records are stored in a separate file until the repair is complete. In the meantime, the
+//! node's write-ahead log can be reset and used by the other groups.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -48,8 +48,8 @@ struct Reader {
     vote: Option<VoteV1>,
     committed: Option<LogIdV1>,
     entries: BTreeMap<u64, Salvaged>,
-    /// Entries below this index are uncertain. They were followed by an unreadable part of the log,
-    /// which may have replaced them.
+    /// Entries below this index may be outdated. A later part of the log is unreadable, and it may
+    /// have contained entries that replaced them.
     doubtful_below: u64,
 }
 
@@ -74,8 +74,8 @@ impl Salvage {
     /// Reads the intact records of a node's corrupt write-ahead log.
     ///
     /// Returns `None` if the log has lost its tail, meaning that acknowledged writes are missing
-    /// from its end. Such a log cannot be repaired safely. The same cause may have removed the tail
-    /// on every replica, and then no replica would show which entries are missing.
+    /// from its end. Such a log cannot be repaired safely. Every replica may have lost its tail in
+    /// the same way, and comparing their logs would then not reveal the missing entries.
     ///
     /// # Errors
     /// Returns an error if a disk operation fails.

@@ -164,8 +164,8 @@ async fn append_watched(disk: &MemoryDisk, entry: WalEntry) -> Vec<DiskImage> {
 async fn a_discarded_torn_batch_never_combines_with_the_batch_that_overwrites_it() {
     let entry = |index, byte| WalEntry { term: 1, index, payload: Bytes::from(vec![byte; 900]) };
     let disk = MemoryDisk::new();
-    // Size the first batch so that the next batch's header ends a sector and its entry starts a new
-    // sector.
+    // Choose the first batch's size so that a sector boundary falls between the second batch's
+    // header and its entry.
     let first = WalEntry { term: 1, index: 0, payload: Bytes::from(vec![0; 512 - 56 - 64 - 32 - 64]) };
     append_watched(&disk, first).await;
     let mut cut = 0;
@@ -227,9 +227,9 @@ async fn many_incarnations(seed: u64) -> (u64, u64) {
         let history = Arc::new(Mutex::new(History::new(state.clone())));
         for (group, found) in &recovered.groups {
             if found.committed.is_some() {
-                // In this test, the value of a committed position is the number of changes
-                // requested so far, and that count restarts with each run. The position from the
-                // previous run must therefore be replaced.
+                // Save a new committed position for this group below. The model uses its change
+                // count as the position, and restarts that count in each incarnation. It would not
+                // recognise the position that the previous incarnation saved.
                 committed.push(*group);
             }
         }

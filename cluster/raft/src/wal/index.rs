@@ -134,9 +134,9 @@ impl Index {
         }
     }
 
-    /// Adds an entry during recovery. Entries may be missing before the group's first entry,
-    /// because they may have been in a recycled segment. A later record must then show that the
-    /// missing entries were purged. The caller checks this at the end of recovery.
+    /// Adds an entry during recovery. A gap is allowed before the group's first entry, because the
+    /// earlier entries may have been in a recycled segment. At the end of recovery, the caller
+    /// checks that a purge record covers the gap.
     pub(super) fn restore(&mut self, group: GroupId, index: u64, term: u64, place: PayloadSource) -> Result<(), u64> {
         let entries = self.groups.entry(group).or_default();
         match entries.next() {

@@ -2,9 +2,11 @@
 //! stored in two files, which are written alternately.
 //!
 //! A crash can leave the last batch partly written, which is normal. The mark lets recovery
-//! distinguish that case from the loss of acknowledged batches. The mark is written in the
-//! background every few batches, so later batches may also be durable. A node cannot detect the
-//! loss of those later batches from its own disk, so it queries its peers instead.
+//! distinguish that case from the loss of acknowledged batches.
+//!
+//! The mark is written in the background every few batches, so it can lag behind the log. If only
+//! batches after the mark are lost, the node's own disk shows no sign of the loss. The node detects
+//! this case by querying its peers.
 
 use std::io;
 use std::sync::Arc;

@@ -54,7 +54,8 @@ pub(super) struct History {
     known: BTreeSet<(GroupId, usize)>,
     /// The latest committed position of each group, unless the group has since been removed.
     committed: BTreeMap<GroupId, usize>,
-    /// Each group's latest committed position that an acknowledged flush has made durable.
+    /// For each group, the latest committed position that is known to be durable because a flush
+    /// has completed.
     pub(super) flushed: BTreeMap<GroupId, usize>,
 }
 

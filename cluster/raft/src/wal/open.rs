@@ -61,10 +61,9 @@ async fn start(
     let reset = options.reset;
     let mark = found.mark;
     let end = found.end;
-    // After data loss, the high-water mark files may be unreadable. When the log is reset, these
-    // files are rewritten only after the first batch of the new log is durable. If they were
-    // rewritten first, a crash before that batch would leave the damaged log with a valid mark, so
-    // that it would look intact.
+    // When a damaged log is reset, rewrite the high-water mark files only after the new log's first
+    // batch is durable. The old files may be the only evidence of the data loss. If they were
+    // rewritten first and the node then crashed, the damaged log would look intact.
     let wanted: Arc<Wanted> = Arc::default();
     let early = if reset { None } else { Some(Marker::open(&*disk, mark, 0, wanted.clone()).await?) };
     let writer = build(disk.clone(), scope.clone(), options, found, shared.clone(), wanted.clone());

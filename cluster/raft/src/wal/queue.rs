@@ -20,8 +20,8 @@ use super::index::{Index, Location, PayloadSource};
 use super::record::{Seed, record_bytes};
 use super::{Done, WalEntry, WalStats};
 
-/// Queue length above which the writer is woken even if no caller is waiting for any of the
-/// changes.
+/// If the queue grows beyond this length, the writer is woken even though no caller is waiting for
+/// a write.
 const LAZY_CHANGES_MAX: usize = 1_024;
 
 /// A change to one group's log.
@@ -113,10 +113,10 @@ impl Closed {
 
 /// A Raft group's committed log positions that are waiting to be written with a later batch.
 ///
-/// A position may be written only after the changes that were queued before it. At most two
-/// positions are stored, and a new position replaces the newer of the two. The older position is
-/// never replaced. Under constant load, the newest position might always be waiting for queued
-/// changes, so no position would ever be written.
+/// A position may be written only after the changes that were queued before it. Storing only the
+/// newest position would not work: under constant load, it could be replaced every time before it
+/// became writable. Two positions are therefore stored. The older one stays until it is written,
+/// and only the newer one is replaced.
 #[derive(Default)]
 struct LazyCommit {
     waiting: VecDeque<(u64, Bytes)>,
@@ -159,8 +159,8 @@ pub(super) struct State {
     taken: u64,
     next_ticket: u64,
     lazy_commits: BTreeMap<GroupId, LazyCommit>,
-    /// A pair of a change count and a segment epoch. Once that many changes are durable, segments
-    /// older than that epoch are no longer needed.
+    /// A pair `(count, epoch)`. Once the first `count` changes are durable, the segments before
+    /// `epoch` are no longer needed.
     floor: Option<(u64, u64)>,
 }
 
@@ -394,9 +394,10 @@ impl State {
 
     /// Returns the epoch of the oldest segment that is still needed after this batch, if known.
     ///
-    /// The epoch is computed from the index, which already reflects queued changes that are not
-    /// part of this batch. The computed epoch is therefore held back until the writer has taken all
-    /// of those changes.
+    /// The epoch is computed from the index, which also reflects changes that are still queued. For
+    /// example, a queued purge makes a segment look unneeded before the purge is durable. This
+    /// method therefore returns `None` until the writer has taken all changes that were queued when
+    /// the epoch was computed.
     fn take_floor(&mut self, epoch: u64) -> Option<u64> {
         let needed = self.index.oldest_epoch().unwrap_or(epoch).min(epoch);
         let (after, floor) = *self.floor.get_or_insert((self.queued, needed));

@@ -44,9 +44,9 @@ pub(super) struct Writer {
     /// Where the last batch ended. The sequence number is 0 until the first batch is written.
     pub(super) end: End,
     pub(super) highest_epoch: u64,
-    /// Epoch of the oldest segment that is still needed after the last batch. The next batch
-    /// records this epoch on disk, and only segments older than a recorded epoch are recycled.
-    /// After any crash, the last valid batch therefore never refers to a recycled segment.
+    /// Epoch of the oldest segment that is still needed after the last batch. Older segments are
+    /// recycled only after the next batch has recorded this epoch on disk. Recovery starts from the
+    /// recorded epoch, so it never looks for a recycled segment.
     pub(super) floor: u64,
     /// The last batch that was passed to the high-water mark task.
     pub(super) marked: End,
