@@ -54,8 +54,8 @@ pub struct ProcessSandbox {
 }
 
 impl ProcessSandbox {
-    /// Creates a sandbox. When the current executable is started with `argument`, it must call
-    /// [`serve`] with the same limits.
+    /// Creates a sandbox that runs the current executable with `argument` for each computation.
+    /// When `main` receives that argument, it must call [`serve`] with the same limits.
     pub fn new(clock: Arc<dyn Clock>, argument: &'static str, limits: Limits) -> Self {
         Self { clock, argument, limits, permits: Arc::new(Semaphore::new(CHILDREN_MAX)) }
     }

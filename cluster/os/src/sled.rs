@@ -116,9 +116,9 @@ impl Kv for SledKv {
     }
 }
 
-/// Returns `true` if an error indicates an access problem or a full disk instead of corruption. If
-/// another process has locked the database, this is recognized from the error message, because sled
-/// has no error kind for it.
+/// Returns `true` if the error is not caused by corruption: permission was denied, the disk is
+/// full, or another process has locked the database. sled has no error kind for the lock, so that
+/// case is recognized from the error message.
 fn is_not_damage(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::PermissionDenied | io::ErrorKind::StorageFull)
         || error.to_string().contains("could not acquire lock")

@@ -1,8 +1,8 @@
 //! Runs quinn's tasks inside the [`Scope`] that owns all tasks of the node, so that killing the
 //! scope also closes the sockets.
 //!
-//! Without this, a node that a test has killed would still respond to packets. Timers and sockets
-//! are provided by Tokio.
+//! If the tasks ran outside the scope, a node that a test has killed would still respond to
+//! packets. Timers and sockets are provided by Tokio.
 
 use std::fmt;
 use std::future::Future;

@@ -1,9 +1,9 @@
 //! The socket, DNS resolver and TLS crypto provider that the transport uses.
 //!
-//! In production they are backed by the operating system. The simulator that tests the cluster
-//! provides a socket on its simulated network and a crypto provider with seeded randomness. It
-//! verifies certificates just as production does. The transport gets the time from the `Clock` that
-//! it is given, and all other randomness from the node's `Scope`.
+//! Production uses the operating system's socket, resolver and randomness. The simulator supplies a
+//! simulated socket and a crypto provider with seeded randomness. Certificates are verified in the
+//! same way in both cases. The transport reads the time from a `Clock`, and gets all other
+//! randomness from the node's `Scope`.
 
 use std::io;
 use std::net::{SocketAddr, UdpSocket};

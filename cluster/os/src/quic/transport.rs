@@ -1,7 +1,5 @@
 //! QUIC settings: flow control windows and their memory cost, timeouts, stateless resets and close
 //! codes.
-//!
-//! These settings do not depend on the data that the streams carry.
 
 use std::io;
 use std::sync::Arc;
@@ -30,9 +28,9 @@ const INITIAL_RTT: Duration = Duration::from_millis(100);
 /// Flow control window of a stream, in bytes. It fits one frame of the maximum size, and allows 20
 /// MB/s at a round-trip time of 200 ms.
 const STREAM_WINDOW_BYTES: u32 = 4 * 1024 * 1024;
-/// Flow control window of a connection, in bytes. It is the sum of the windows of the four streams
-/// (one per lane) that share a connection, so that no stream can starve another. In the worst case,
-/// when 64 peers fill their windows and the node reads nothing, this uses 1 GiB.
+/// Flow control window of a connection, in bytes. A connection has four streams, one per lane. Its
+/// window is the sum of their windows, so that no stream can starve another. In the worst case, 64
+/// peers fill their windows while the node reads nothing, which uses 1 GiB.
 const CONNECTION_WINDOW_BYTES: u32 = 4 * STREAM_WINDOW_BYTES;
 /// Maximum number of unsent or unacknowledged bytes per connection.
 const SEND_WINDOW_BYTES: u64 = 16 * 1024 * 1024;
@@ -184,8 +182,9 @@ fn first_id(scope: &Scope) -> ConnectionId {
     ConnectionId::new(&id)
 }
 
-/// Generates random connection ids. Unlike quinn's default ids, they do not depend on a per-process
-/// key, so packets for connections from before a restart still trigger a stateless reset.
+/// Generates random connection ids. quinn's default ids contain a hash with a per-process key, and
+/// quinn drops packets whose id has the wrong hash. After a restart, packets for old connections
+/// would be dropped silently. With random ids, they trigger a stateless reset.
 struct Ids(ChaCha12Rng);
 
 impl ConnectionIdGenerator for Ids {
