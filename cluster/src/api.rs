@@ -102,9 +102,9 @@ pub trait Service: Send + Sync + 'static {
     fn check_address(&self, address: IpAddr) -> Result<(), Problem>;
 
     /// Checks that data residency allows this node to accept an agent's actions. If `agent` is
-    /// `None`, checks that the node may accept actions for at least one of the homes (sets of
-    /// partitions) that the tenant uses. Listeners use this to refuse requests early;
-    /// [`Service::decide`] checks each action regardless.
+    /// `None`, the check passes if the node may accept actions for any of the tenant's homes.
+    /// Listeners call this method to refuse requests early. [`Service::decide`] still checks each
+    /// action.
     ///
     /// # Errors
     /// Returns `residency-redirect` if the actions must be sent to another node.
@@ -195,8 +195,8 @@ impl Handlers {
     /// wrongly report that there are no agents, that there are no holds, or that an erasure is
     /// complete.
     ///
-    /// Only the operations that return the node's status, the member list or the caller's identity
-    /// are served before then. They help to find out what the node is waiting for.
+    /// Until then, the node serves only its status, the member list and the caller's identity.
+    /// These help an operator find out what the node is waiting for.
     pub fn once_joined(topology: Arc<TopologyWatch>) -> Self {
         Self { by_name: BTreeMap::new(), topology: Some(topology) }
     }

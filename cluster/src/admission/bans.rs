@@ -2,9 +2,9 @@
 //!
 //! Each ban of an address lasts twice as long as the previous one, up to an hour. Bans spread by
 //! gossip ([`crate::admission::gossip`]). They are not written to a replicated log, because
-//! unauthenticated clients could then fill that log. The bans of each address are numbered. A node
-//! can therefore recognise a ban that another node gossips back to it, and does not start that ban
-//! again.
+//! unauthenticated clients could then fill that log. Each ban has a per-address sequence number.
+//! When gossip brings a known ban back to a node, the node recognises the number and does not
+//! restart the ban.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
@@ -24,7 +24,7 @@ const BAN_MAX: Duration = Duration::from_secs(3_600);
 /// If an address sends no bad requests for this long, its earlier bans are forgotten and no longer
 /// lengthen its next ban.
 const RECORD_TTL: Duration = Duration::from_secs(86_400);
-/// Time after a ban expires on this node during which other nodes may still be reporting that ban.
+/// How long other nodes may keep reporting a ban after it has expired on this node.
 const GOSSIP_GRACE: Duration = Duration::from_secs(10);
 /// Maximum number of tracked addresses (about 100 bytes each). While the table is full, new
 /// addresses cannot be banned.
@@ -163,9 +163,9 @@ impl Record {
     }
 
     fn merge_gossip(&mut self, ban: &BanV1, now: Duration) {
-        // Normally only a ban with a higher number is new. However, accept any ban if the last one
-        // expired more than `GOSSIP_GRACE` ago. The sender may have lost its history, for example
-        // in a restart, and be numbering bans from 1 again.
+        // Normally a gossiped ban is new only if its number is higher than this node's count.
+        // However, after a restart the sender counts from 1 again. Any number is therefore accepted
+        // once the last known ban has been over for `GOSSIP_GRACE`.
         if ban.number > self.bans || now > self.until + GOSSIP_GRACE {
             let left = Duration::from_millis(ban.left_ms).min(BAN_MAX);
             *self = Self { bad: 0, since: now, bans: ban.number.max(self.bans), until: self.until.max(now + left) };

@@ -1,10 +1,10 @@
 //! Detects tenants that overload the cluster (noisy neighbours) and throttles them while other
 //! tenants are active.
 //!
-//! Every queue gives each tenant a fair share, but CPUs and disks serve work from all tenants
-//! alike. A tenant is *flooding* if it keeps many actions in flight while a node is saturated. A
-//! *neighbour* is any other tenant that sends requests at the same time, to any listener. A
-//! flooding tenant that has no neighbours is not throttled.
+//! Queues give each tenant a fair share, but CPUs and disks do not, so one tenant can still slow
+//! down the others. A tenant is *flooding* if it keeps many actions in flight while a node is
+//! saturated. A *neighbour* is any other tenant that sends requests at the same time, to any
+//! listener. A flooding tenant that has no neighbours is not throttled.
 //!
 //! Load is measured in *weight*, where one small action has a weight of 1 (see [`weight`]).
 
@@ -74,8 +74,8 @@ struct FloodsState {
     loads: BTreeMap<Arc<str>, Load>,
     is_saturated: bool,
     /// The names of up to two active, non-flooding tenants, taken from the latest load reports of
-    /// all nodes. Two names are enough to find a neighbour for any tenant, because at least one of
-    /// the two is not that tenant.
+    /// all nodes. They are used to check whether any tenant other than a given one is active. Two
+    /// names are enough, because at most one of them can be the given tenant.
     neighbours: Vec<String>,
     /// Time until which this node keeps collecting load reports from other nodes.
     reports_until: Duration,

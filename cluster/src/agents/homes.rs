@@ -5,9 +5,9 @@
 //! switches) and limit counters would stay behind in the old partition, which would violate
 //! guarantees G4 to G6 in ARCHITECTURE.md. New rules are therefore added in three steps:
 //!
-//! 1. The rules are recorded as pending. While they are pending, agents whose home would change are
-//!    not routed to any partition. Once a partition has applied the pending rules, it rejects
-//!    commands that were built before the rules were recorded.
+//! 1. The rules are recorded as pending. While they are pending, actions are not routed for agents
+//!    whose home would change. A partition that has applied the pending rules also rejects older
+//!    commands, which were routed without them.
 //! 2. The leader of each of the tenant's partitions reports whether it has state for an agent whose
 //!    home would change.
 //! 3. If every leader reports that it has no such agent, the rules are activated. If a leader has
@@ -54,8 +54,9 @@ pub async fn put_tenant(agents: &Agents, caller: Arc<Caller>, spec: TenantSpec) 
     let tenant = spec.tenant.clone();
     let asked = spec.agent_homes.clone().unwrap_or_default();
     let view = agents.rules.view();
-    // Look for conflicting agents before recording the rules as pending, because pending rules
-    // interrupt the agents that they would move. This early check finds most conflicts.
+    // Look for conflicting agents before recording the rules as pending. While rules are pending,
+    // the agents that they would move cannot get decisions. This early check finds most conflicts
+    // without that interruption.
     if let Some(old) = view.tenant(&tenant).filter(|_| !asked.is_empty()) {
         let mut planned = spec.clone();
         homes::merge(&mut planned, Some(&old.spec))?;
@@ -200,8 +201,8 @@ fn obstacle(
 ) -> Option<ConflictingAgent> {
     let is_new = |rule: &&AgentHome| !spec.agent_homes.iter().flatten().any(|old| old == *rule);
     let leaving = spec.pending_agent_homes.iter().flatten().filter(is_new).filter(|rule| rule.home != home);
-    // A pattern without `*` matches exactly one name. Hashing that name gives a keyed id, which can
-    // be compared even with an agent whose name is unknown.
+    // A pattern without `*` matches exactly one name. Compute that name's keyed id, so that the
+    // pattern can also be tested against agents whose names are unknown.
     let exact: Vec<Option<AgentKey>> =
         leaving.map(|rule| (!rule.agents.contains('*')).then(|| key_of(&rule.agents))).collect();
     let may_fit = |key: &AgentKey| {

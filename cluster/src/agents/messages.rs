@@ -23,10 +23,9 @@ message! {
     struct AgentsRequestV1 {
         /// The partition to query.
         pub group: GroupId,
-        /// The sender knows that all handoffs (migrations of agents between partitions) with an id
-        /// below this value have finished in the partition's home. The request fails if the
-        /// partition has given up agents in a later handoff, because the sender could miss those
-        /// agents.
+        /// The sender knows the outcome of every handoff in the partition's home whose id is below
+        /// this value. The request fails if a later handoff has moved agents out of this partition.
+        /// The sender might not query their new partition, so its list could be incomplete.
         pub ended_below: u64,
         /// Returns only agents of this tenant.
         pub tenant: Option<KeyedId>,

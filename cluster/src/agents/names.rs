@@ -47,9 +47,9 @@ const FILL_AGAIN: Duration = Duration::from_secs(4);
 const FILL_EVERY: Duration = Duration::from_secs(60);
 /// Interval between sweeps that remove erased and expired names.
 const FORGET_EVERY: Duration = Duration::from_secs(3_600);
-/// When an agent acts, its name is stored again if the stored copy is at least this old, in
-/// nanoseconds of log time. A stored name expires with the audit record that it came from, so it
-/// would otherwise expire before the agent's newer records.
+/// Age at which a stored name is renewed by the agent's next action, in nanoseconds of log time. A
+/// stored name expires together with the audit record that it came from. Without renewal, an active
+/// agent's name would expire while its newer records still exist.
 const RENEW_AFTER_NS: u64 = 3_600_000_000_000;
 /// Maximum number of audit leaves, counted back from the end of a log, that are searched for names.
 const LEAVES_MAX: u64 = 65_536;
@@ -208,9 +208,9 @@ pub(super) async fn fill(agents: &Arc<Agents>, replica: &Arc<PartitionReplica>) 
         let machine = replica.machine.lock();
         (machine.ledger.ownership().predecessors.clone(), machine.ledger.control_revision())
     };
-    // Skip agents whose data is being erased, because another partition may still have a name that
-    // this partition has already erased. An erasure that starts after this check is not a problem,
-    // because it destroys the key that encrypts the copied name.
+    // Skip agents whose data is being erased. Copying a name from another partition could restore a
+    // name that this partition has already erased. An erasure that starts after this check is safe,
+    // because it destroys the key that encrypts the copy.
     let view = agents.rules.view();
     let erased: BTreeSet<KeyedId> = view.open_erasures().values().map(|erasure| erasure.subject).collect();
     lacking.retain(|key| view.revision() >= applied && !erased.contains(&key.agent));

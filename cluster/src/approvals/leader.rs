@@ -74,9 +74,9 @@ async fn resolve_as_leader(
     Ok((known, replayed))
 }
 
-/// Converts the requested scope of an approval (the actions that it covers) to keyed ids. An
-/// approval can cover more than the exact action only if the original action can still be read from
-/// the audit trail.
+/// Converts the requested scope of an approval to keyed ids. The scope can *widen* the approval to
+/// cover other actions besides the escalated one. Widening fails if the escalated action is no
+/// longer readable in the audit trail.
 async fn reach_of(
     approvals: &Arc<Approvals>,
     tenant: &Tenant,
@@ -115,12 +115,12 @@ async fn reach_of(
     Ok(ApprovalScopeV1 { common, ..exact })
 }
 
-/// Refuses to widen an approval to other actions if the audit leaf of the escalated decision may
-/// not list all the rules that matched.
+/// Refuses to widen an approval to other actions if the escalated decision's list of rules may be
+/// truncated.
 ///
-/// A widened approval covers actions with the same list of recorded rules, and that list has a
-/// maximum length. If the list is full, an action that also matches an additional rule could have
-/// the same list, and the approval would cover it by mistake.
+/// A widened approval covers actions that have the same list of recorded rules. If that list is
+/// full, further matching rules are left out of it. An action that triggers an extra rule could
+/// then have the same list and be approved by mistake.
 fn check_rules_complete(escalated: &DecisionLeaf) -> Result<(), Problem> {
     if escalated.rules.len() < REASONS_MAX {
         return Ok(());

@@ -94,10 +94,11 @@ pub async fn decide(
     Ok(ApprovalView { replayed, ..approval_view(&approvals, id, approval.policy_rev, &approval).await })
 }
 
-/// Checks that the caller may decide this approval. Each rule that escalated the action can name
-/// approver groups, and the caller must belong to at least one group from each such rule. If this
-/// node no longer stores the rules, the check passes, because the approval has been invalidated
-/// anyway.
+/// Checks that the caller may decide this approval. For every escalating rule that names approver
+/// groups, the caller must belong to at least one of those groups.
+///
+/// If this node no longer stores the rules, the check passes. This is safe because such an approval
+/// is already invalid.
 async fn check_approver(approvals: &Approvals, caller: &Caller, id: DecisionId) -> Result<(), Problem> {
     let found = approvals.reader.record(id.log.group, id.leaf_index).await?;
     let leaf = found.records.first().and_then(|(bytes, _)| LeafV1::decode(bytes).ok());

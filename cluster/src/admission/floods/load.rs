@@ -7,7 +7,7 @@
 //! Normal traffic may be mistaken for a flood, so three rules limit the harm that throttling can
 //! do:
 //!
-//! - A throttled tenant may still send more than its baseline rate.
+//! - A tenant is never throttled below 1.5 times its baseline rate.
 //! - An open-loop client, which sends at its own pace without waiting for responses, is exempted
 //!   from throttling immediately.
 //! - Every throttling decision expires.
@@ -22,8 +22,8 @@ const HEAVY: u64 = 4;
 /// Number of heavy rounds after which a surge becomes a flood. A surge ends after this many
 /// consecutive rounds without a sign of flooding.
 const ROUNDS: u32 = 4;
-/// How long a tenant counts as a neighbour (an active tenant). Each call to `stay` adds the first
-/// duration, and the remaining time is capped at the second duration.
+/// How long a tenant counts as active, as a pair `(step, maximum)`. Each call to `stay` extends the
+/// remaining time by `step`, up to `maximum`.
 const STAYS: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(10));
 /// Time after which throttling expires and the tenant is evaluated again. A tenant that has been
 /// idle for this long is no longer tracked.
@@ -42,8 +42,7 @@ const RATE_MIN: u64 = 50;
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ClusterLoad<'a> {
     pub(super) is_saturated: bool,
-    /// The report of a node that this tenant is flooding, or `None` if no node reports a flood by
-    /// this tenant.
+    /// The flood report about this tenant, or `None` if no node has reported one.
     pub(super) flood: Option<&'a FloodV1>,
     pub(super) has_neighbours: bool,
     /// The load of the heaviest unthrottled tenant on any node, measured as the mean total weight
@@ -76,18 +75,18 @@ struct Surge {
 pub(super) struct Load {
     /// Total weight of the actions in flight, and the time at which it last changed.
     open: (u64, Duration),
-    /// Total weight of the actions decided in the current round. The next two fields also cover the
-    /// current round: `area` is the sum of in-flight weight times microseconds, and `peak` is the
-    /// maximum in-flight weight.
+    /// Total weight of the actions decided in the current round.
     answered: u64,
+    /// In-flight weight integrated over the current round, in weight times microseconds.
     area: u64,
+    /// Maximum in-flight weight in the current round.
     peak: u64,
     last: Round,
     surge: Surge,
     /// Number of consecutive rounds in which the tenant showed no sign of flooding.
     calm: u32,
-    /// The tenant's baseline rate (its normal throughput), stored as a moving sum over
-    /// [`USUAL_ROUNDS`] rounds. Rounds that belong to a surge are excluded.
+    /// The tenant's baseline rate multiplied by [`USUAL_ROUNDS`]. The baseline is a moving average
+    /// of the tenant's throughput that excludes surges.
     usual: u64,
     /// If the tenant is throttled, its permitted rate and the time at which throttling began.
     slowed: Option<(u64, Duration)>,
@@ -157,9 +156,9 @@ impl Load {
     }
 
     /// Returns `true` if the client is open-loop, meaning that it sends without waiting for
-    /// responses. Such a client had few actions in flight before throttling, and its actions are
-    /// piling up now. The actions of a closed-loop client do not pile up, because it waits for
-    /// responses before it sends more.
+    /// responses. The sign of this is that the client had few actions in flight before throttling,
+    /// and has more than twice as many now. A client that waits for responses slows down when it is
+    /// throttled, so its actions do not pile up.
     fn is_open_loop(&self) -> bool {
         self.surge.peak < self.surge.rate / 4 && self.last.peak > 2 * self.surge.peak
     }
