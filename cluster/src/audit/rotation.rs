@@ -122,8 +122,8 @@ async fn reconcile(rotation: &Arc<KeyRotation>) -> Result<ReconcileResult, Probl
     // A failure to fetch seeds is reported only at the end of this function, because the node must
     // still destroy old seeds and, if it leads the control group, continue the key rotation.
     //
-    // Record the public keys on disk only if a key is active. No key is active after startup until
-    // the control group has responded, or after a restore, which retires all keys.
+    // Record the public keys on disk only if a key is active. A node has no active key until the
+    // control group first responds. It also has none just after a restore, which retires all keys.
     if signing.keys().iter().any(|key| key.generation.is_currently_active()) {
         rotation.signer.seeds.publish(&signing.generations()).await.map_err(broken)?;
     }
@@ -359,8 +359,8 @@ async fn settle(
     retiring: &[ClusterKey],
 ) -> Result<(), Problem> {
     let past: Vec<Public> = retiring.iter().map(|key| key.generation.public).collect();
-    // Key generations are retired in order. Nodes can therefore reject the seeds of all generations
-    // below `least`, which is the first generation after the retired keys.
+    // `least` is the first key generation after the retired ones. Generations are retired in order,
+    // so nodes can reject every seed below `least`.
     let least = retiring.iter().map(|key| key.generation.number + 1).max().unwrap_or(0);
     let peers = rotation.topology.peers();
     let request = SeedsRequestV1::Held { past: past.clone(), least };

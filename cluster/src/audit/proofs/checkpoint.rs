@@ -153,8 +153,8 @@ async fn handle_cosign(proofs: &Proofs, request: &CosignRequestV1) -> Result<Str
         );
     }
     // Wait until this replica has applied the leaves before asking the segment writer to flush
-    // them. The log may never reach the requested size, and a flush request for that size would
-    // make the segment writer keep flushing early.
+    // them. The requested size may be one that the log never reaches. A flush request for that size
+    // would stay pending and make the segment writer keep flushing early.
     let held = async {
         store.trail.reach(request.size).await;
         store.barrier(request.size).await

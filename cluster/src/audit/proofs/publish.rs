@@ -107,7 +107,7 @@ async fn witnessed(proofs: &Proofs, request: &PublishedRequestV1) -> Option<Byte
 /// the replicas that store the decision.
 ///
 /// If a checkpoint in the cluster log already covers the decision, the receipt uses that checkpoint
-/// and also proves its inclusion in the cluster log.
+/// and also proves that the cluster log contains the checkpoint.
 ///
 /// # Errors
 /// Returns the same errors as [`published`].

@@ -10,10 +10,10 @@
 //! raised. What else happens depends on whether that witness has cosigned a checkpoint since the
 //! last full cluster restart:
 //!
-//! - If it has not, all data directories may have been rolled back while the cluster was down. The
-//!   cluster stops making decisions and signing checkpoints.
-//! - If it has, the cluster has been running ever since the witness accepted its history. The
-//!   cluster keeps running, because the witness's report does not prove that there is a conflict.
+//! - If the witness has not cosigned since then, all data directories may have been rolled back
+//!   while the cluster was down. The cluster stops making decisions and signing checkpoints.
+//! - If the witness has cosigned since then, it has already accepted the history that the cluster
+//!   started with. The cluster keeps running, because the report alone does not prove a conflict.
 //!
 //! The leader tells all nodes which witnesses have cosigned, so that this information survives a
 //! rolling restart.
@@ -111,8 +111,8 @@ async fn submit_all(proofs: Arc<Proofs>, witness: Witness) {
             Ok(Outcome::Conflict) => {
                 always!(false, "no-other-history-was-witnessed", "{} refuses the cluster log", witness.key.name());
                 metrics::counter!(CONFLICTS_TOTAL).increment(1);
-                // Forget the size that the witness last cosigned, because the witness may be reset
-                // before the next submission.
+                // Start the next submission from size 0, because the witness may have been reset by
+                // then.
                 old = 0;
                 tracing::error!(
                     witness = witness.key.name(),
@@ -125,8 +125,8 @@ async fn submit_all(proofs: Arc<Proofs>, witness: Witness) {
     }
 }
 
-/// Synchronizes the set of witnesses that have cosigned with all nodes. If `refusal` is set, it
-/// also tells the nodes to stop making decisions and signing.
+/// Tells all nodes which witnesses have cosigned, and adds the witnesses that they report in
+/// return. If `refusal` is set, also tells the nodes to stop making decisions and signing.
 async fn tell_all(proofs: &Proofs, refusal: Option<String>) {
     let request = WitnessesRequestV1 { refusal, agreed: proofs.agreed.lock().iter().cloned().collect() };
     let (answers, _) = proofs.rpc.gather(&request, CONFIRM_TIMEOUT).await;
@@ -199,8 +199,9 @@ async fn submit(
         return Ok(Outcome::Current);
     }
     if *old > note.size {
-        // A confirmed leader has every leaf that any leader has ever submitted. If the witness has
-        // cosigned a larger tree than this leader has, it must have seen a different history.
+        // This node's leadership is confirmed, so its log contains every leaf that was ever
+        // submitted to a witness. A witness that has cosigned a larger tree must have seen a
+        // different history.
         let is_ours = *old <= store.trail.end();
         return if is_ours {
             Err("this node has not yet written the cluster log to disk up to the size that the witness cosigned".into())

@@ -176,8 +176,8 @@ pub fn clamped(amount: i128) -> i64 {
 
 type Amounts = (Vec<(KeyedId, i128)>, Vec<(KeyedId, u64)>);
 
-/// Returns the amounts that an audit leaf charged against limits and the amounts that its decision
-/// reserved, grouped by unit of cost.
+/// Returns the charged amounts and the reserved amounts that an audit leaf records, grouped by unit
+/// of cost.
 fn amounts_of(event: &LeafEvent) -> Amounts {
     let (charged, mut reserved): Amounts = match event {
         LeafEvent::Decision(decided) => {

@@ -51,8 +51,8 @@ pub async fn recorded(
     Ok((decision_in(reader, &reader.rules.view(), &leaf, &leaf_hash(&bytes), body.as_ref()), body))
 }
 
-/// Returns `not-found` unless `id` has the same era (period between restores) as the leaf that is
-/// now stored at its index. A restore can lose the newest records, and their indexes are reused.
+/// Checks that `id` and the leaf now stored at its index belong to the same era. Returns
+/// `not-found` if they do not. A restore can lose the newest records, and their indexes are reused.
 /// Without this check, the id of a lost record would return an unrelated new record.
 pub fn check_era(topology: &Topology, id: DecisionId) -> Result<(), Problem> {
     match topology.id_of(id.log.group, id.leaf_index) == id {

@@ -119,8 +119,8 @@ async fn page_of(reader: Arc<AuditReader>, query: EntryQuery, groups: Vec<GroupI
     };
     cursor.positions.extend(merged.positions);
     let cursor = cursor.to_text();
-    // Replace the last entry's cursor with the page's cursor, which also skips the non-matching
-    // entries that were scanned after the last entry.
+    // Give the last entry the page's cursor. A query that resumes there does not scan the
+    // non-matching entries at the end of this page again.
     if let Some(last) = cursors.last_mut() {
         last.clone_from(&cursor);
     }
@@ -167,8 +167,8 @@ async fn end(
     }
     let since_ns = reader.env.clock.wall_ns().saturating_sub(NOW_SLACK.as_nanos() as u64).max(1);
     let answers = newest_of(reader, groups, Filter::default(), 1, 1).await;
-    // If the search found nothing, the group has no entries at or after the position that the
-    // search reached.
+    // If the search found nothing, continue where it stopped. The group has no entries from that
+    // position on.
     let behind = |found: SearchResult| found.hits.first().map_or(found.reached, |hit| hit.leaf_index.saturating_add(1));
     let positions = answers.into_iter().map(|(group, found)| (group, behind(found))).collect();
     Ok(Cursor { ascending, query_hash, since_ns, positions })

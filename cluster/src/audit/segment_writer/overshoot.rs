@@ -10,10 +10,10 @@
 //! Usage is normally summed across partitions, but two kinds of usage are summed per partition:
 //!
 //! - Amounts that can be released again, such as reservations. The leaves of different partitions
-//!   arrive in no defined order, so amounts that were reserved at different times could appear to
-//!   overlap.
-//! - Usage of exact limits, which are not split into per-partition leases. Their agents may move
-//!   from one partition to another.
+//!   arrive in no defined order. A new reservation in one partition could be seen before an earlier
+//!   release in another, and a combined sum would then be too high.
+//! - Usage of exact limits, which are not split into per-partition leases. If an agent moves to
+//!   another partition, its usage there starts a new sum.
 //!
 //! Memory use is bounded, and unknown usage is treated as zero. Usage is unknown if it occurred
 //! before the node started or before the limit was changed, or if it was discarded to stay within
@@ -38,9 +38,12 @@ const SECOND_NS: u64 = 1_000_000_000;
 /// window for a rolling window.
 const SLOTS: usize = 32;
 
-/// Identifies a counter. The parts are the limit, the revision at which the limit's amounts last
-/// changed, the keyed id of what the counter is kept for (such as an agent), and the partition if
-/// usage is summed per partition.
+/// Identifies a counter by four values:
+///
+/// - the limit;
+/// - the revision at which the limit's amounts last changed;
+/// - the keyed id of the counter's owner, such as an agent;
+/// - the partition, if usage is summed per partition.
 type Key = (LimitNumber, ControlRevision, KeyedId, Option<GroupId>);
 /// Identifies a reservation by its group and the leaf index of its decision.
 type ReservationId = (GroupId, u64);
@@ -155,7 +158,7 @@ impl Overshoot {
     }
 
     /// Subtracts the unused part of a reservation that has ended. Usage beyond the reserved amount
-    /// is not added, because it is only reported by the client and was never allowed.
+    /// is not added: the client reported it, but no decision allowed it.
     fn ended(
         &mut self,
         reservation: ReservationId,
@@ -208,8 +211,7 @@ impl Sum {
     }
 
     /// Returns the smallest burst size with which a rate limit would have allowed the recorded
-    /// usage. This is the largest amount by which the usage in any range of time slots exceeds what
-    /// the limit refills during that range.
+    /// usage. That size is the maximum of `usage - refill` over all ranges of time slots.
     ///
     /// This is a maximum subarray problem, which Kadane's algorithm solves in one pass. The limit
     /// refills `amount / period_s` units in each one-second slot. To avoid fractions, all units are

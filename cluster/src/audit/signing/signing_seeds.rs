@@ -6,8 +6,8 @@
 //! control group decides which seeds are active ([`crate::rules::signing_keys`]).
 //!
 //! The seeds are stored in a seed file, which has two copies, called *slots*
-//! ([`crate::runtime::key_file`]). Only the node's first cosigning seed is stored in the keyring
-//! instead, so that seed survives the loss of the data directory.
+//! ([`crate::runtime::key_file`]). The exception is the node's first cosigning seed. It is stored
+//! in the keyring, where it survives the loss of the data directory.
 
 use std::io;
 use std::sync::Arc;

@@ -2,10 +2,9 @@
 //! settings and per-tenant overrides. The tiers are, in order, hot, warm, cold and archive.
 //!
 //! A segment contains records of many tenants and moves as a unit, so it stays in a tier for as
-//! long as any of its tenants requires. There is one exception, because expired record bodies can
-//! only be dropped in the warm tier. A segment moves to that tier at the latest when the bodies of
-//! one of its tenants expire. If the tenants of a segment are unknown, the settings of all tenants
-//! apply.
+//! long as any of its tenants requires. There is one exception: a segment leaves the hot tier as
+//! soon as the record bodies of any of its tenants expire. Expired bodies can be dropped only in
+//! the warm tier. If the tenants of a segment are unknown, the settings of all tenants apply.
 
 use std::collections::BTreeMap;
 
@@ -82,7 +81,7 @@ impl Ages {
         Self::of(default_ns, wanted)
     }
 
-    /// Returns the ages at which segments leave the warm tier and are removed from the local disk.
+    /// Returns the ages at which segments move from the warm tier to the object store.
     pub fn warm(view: &ControlView, default_ns: u64) -> Self {
         let stay_ns = |ages: TierAges| ages.warm.map_or(default_ns, |age| age.ns());
         let wanted = view.tenants().map(|tenant| (key_of(tenant.id), stay_ns(tenant.tier_ages()), u64::MAX));

@@ -1,11 +1,12 @@
 //! Maintains the full-text indexes of the audit trail. It indexes closed segments for tenants that
 //! have enabled text search, and removes the words of erased and expired record bodies.
 //!
-//! An *erasure* destroys the data of one *data subject*, which is an agent or a person. It is
-//! complete on a node only when no index file contains words from that subject's records
-//! ([`is_clean`]). The old key-encryption keys, which protected the subject's key, are destroyed
-//! only after that. The words of expired bodies are removed lazily, like the bodies themselves. A
-//! search never waits for an index: if there is none, the search decrypts the bodies one by one.
+//! An *erasure* destroys the data of one *data subject*, which is an agent or a person. An erasure
+//! is complete on a node only when no index file contains words from that subject's records
+//! ([`is_clean`]). Until then, the node does not destroy its old key-encryption keys.
+//!
+//! The words of expired bodies are removed lazily, like the bodies themselves. A search never waits
+//! for an index: if there is none, the search decrypts the bodies one by one.
 //!
 //! Segments in the hot, warm and cold storage tiers have an index. The index is removed when the
 //! segment enters the archive tier.
@@ -343,7 +344,8 @@ impl<'a> Indexer<'a> {
     }
 
     /// Returns `true` if one of the body's keys has been destroyed. A key that is merely absent
-    /// from the ledger is not treated as destroyed, because it may still arrive.
+    /// from the ledger is not treated as destroyed, because a Raft entry that is not applied yet
+    /// may add it.
     fn is_erased(&self, leaf: &LeafV1, of: BodyKeyIds) -> bool {
         let machine = self.replica.machine.lock();
         let is_gone = |(id, generation): (SubjectId, u32)| generation < machine.ledger.subjects().key(&id).0;

@@ -46,8 +46,8 @@ fn interval() -> Duration {
     Duration::from_millis(probe::knob("warm.every-ms", EVERY_MS))
 }
 
-/// Returns the longest interval between two maintenance rounds for a log, which occurs after a
-/// failed move.
+/// Returns how long the maintenance of a log pauses after a failed move. This is the longest
+/// interval between two rounds.
 pub fn pause_max() -> Duration {
     interval() * (BACKOFF_ROUNDS + 1)
 }
@@ -100,7 +100,7 @@ async fn reconcile(storage: &AuditStorage, store: &AuditStore) -> bool {
 }
 
 /// Returns the first leaf index of each hot segment that is old enough to move. Returns `None` if
-/// the log has no log time, so that its segments have no age.
+/// the log has no local partition replica, because ages are measured in the replica's log time.
 ///
 /// If moving is disabled, the result is an empty list rather than `None`, because existing warm
 /// segments must still be rewritten.

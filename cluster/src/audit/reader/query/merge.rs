@@ -4,9 +4,9 @@
 //! Within a group, no entry is skipped or repeated, regardless of what happens between pages,
 //! because the position always points to the first entry that has not been returned.
 //!
-//! Entries of different groups are ordered by log time. A replica may stop searching early, so a
-//! page only extends to the log time that the searches of all replicas have reached. Entries beyond
-//! that time are deferred to the next page.
+//! Entries of different groups are ordered by log time. A replica may stop searching early. The
+//! page then ends at the log time where that replica stopped, because the replica may have more
+//! matches beyond it. The other groups' entries beyond that time are deferred to the next page.
 
 use std::collections::BTreeMap;
 
@@ -56,10 +56,10 @@ pub(super) fn merge(ascending: bool, limit: usize, mut parts: BTreeMap<u32, Sear
     merged
 }
 
-/// Returns the sort key of each of a group's hits. The key is the hit's log time, lowered where
-/// necessary so that a later leaf never has a smaller key than an earlier leaf. Without this, a
-/// restore that set log time back would reorder the group's entries. `reached_ns` is adjusted in
-/// the same way.
+/// Returns the sort key of each of a group's hits. The key is normally the hit's log time. However,
+/// a restore can set log time back, and sorting by time would then reorder the group's entries.
+/// Each key is therefore capped at the key of the next leaf: the times 5, 9, 7 become the keys 5,
+/// 7, 7. In a newest-first search, `reached_ns` is capped too.
 fn rising_times(ascending: bool, found: &mut SearchResult) -> Vec<u64> {
     let mut times: Vec<u64> = found.hits.iter().map(|hit| hit.at_ns).collect();
     let mut earliest_ns = if ascending && !found.is_end { found.reached_ns } else { u64::MAX };
