@@ -11,8 +11,8 @@
 //! outage of the object store, as long as one of its replicas keeps running.
 //!
 //! If all replicas of a group have restarted, the group has to wait for the object store. It also
-//! waits until the other groups have been compared with their backups. This is because a rollback
-//! affects all groups on a disk, but the comparison may detect it for only some of them.
+//! waits until the other groups have been compared with their backups. A rollback affects all
+//! groups on a disk, but may be visible only in the backups of some groups.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -32,8 +32,8 @@ use crate::runtime::identity::short;
 
 /// Timeout for a request to another node.
 const TIMEOUT: Duration = Duration::from_secs(1);
-/// A node is considered to have kept running through another node's restart if it started at least
-/// this much earlier.
+/// If node A started at least this long before node B, then A is assumed to have kept running while
+/// B restarted.
 const HEAD_START_MIN: Duration = Duration::from_secs(10);
 /// Maximum time to wait for the comparisons of the other groups. The limit prevents one group
 /// without a quorum from blocking all groups.
@@ -69,9 +69,9 @@ pub(super) async fn compare(term: &Term<'_>, backup: &GroupBackup) -> BackupResu
     Ok(newest)
 }
 
-/// Waits until all Raft groups have been compared with their backups, this replica has passed the
-/// startup check, or [`OTHERS_WAIT_MAX`] has elapsed. If any group failed the check, returns the
-/// reason.
+/// Waits until all Raft groups have been compared with their backups. Stops early if this replica
+/// passes the startup check in another way, or after [`OTHERS_WAIT_MAX`]. If any group failed the
+/// check, returns the reason.
 async fn refusal_of_others(term: &Term<'_>) -> Option<String> {
     let backups = term.backups;
     let clock = &term.backups.env.clock;
@@ -103,8 +103,9 @@ async fn compare_heads(term: &Term<'_>, backup: &GroupBackup) -> BackupResult<Op
         },
         None => None,
     };
-    // Confirm leadership after reading the backup's head. If this node has been deposed, its
-    // successor may have written that head, and being behind it would not indicate a rollback.
+    // Confirm leadership after reading the backup's head. If this node has been deposed, the new
+    // leader may have written that head. This node would then be behind the backup without any
+    // rollback.
     term.confirm().await?;
     if let Some((id, head)) = &of_leader {
         let is_behind = term.source.lacks(&head.summary).await;
@@ -230,9 +231,9 @@ impl BackupChecksRequestV1 {
     pub(crate) async fn handle(self, backups: Arc<Backups>, _: NodeId) -> BackupChecksResponseV1 {
         let state = &backups.replicas.backup;
         let mut answer = BackupChecksResponseV1::default();
-        // Backups may be enabled through a rolling restart, so this node may have no backup
-        // configured yet. If it kept running while the requester restarted, it reports that its
-        // replicas have passed the startup check.
+        // While backups are being enabled through a rolling restart, this node may have none
+        // configured yet. If this node kept running while the requester restarted, its data cannot
+        // have been rolled back in that time. Report its replicas as cleared.
         if !state.is_configured() && backups.uptime() > Duration::from_millis(self.uptime_ms) + HEAD_START_MIN {
             answer.cleared = backups.replicas.replicas().iter().map(Group::id).collect();
         }

@@ -262,9 +262,9 @@ impl Offline {
         for group in Salvage::groups(&*self.disk).await? {
             salvaged.insert(group, Salvage::load(&*self.disk, group).await.ok().flatten().unwrap_or_default());
         }
-        // Find the node's replicas through its identity file too, because a replica whose Raft log
-        // is missing may still have a snapshot. Errors from that file are ignored, so that a
-        // corrupt identity file does not prevent the other replicas from being saved.
+        // Also look for replicas in the node's identity file. A replica whose Raft log is missing
+        // was not found above, but may still have a snapshot. Ignore errors, so that a corrupt
+        // identity file does not prevent the other replicas from being saved.
         let identity = identity::Identity::load(&self.disk, node, &self.keyring).await;
         for group in identity.iter().flat_map(identity::Identity::live_groups) {
             if !recovered.groups.contains_key(&group) {

@@ -2,10 +2,10 @@
 //! readers. To *offload* a segment is to remove its file from the local disk, so that the backup
 //! has the only copy.
 //!
-//! Each replica decides independently to offload a segment, after it has checked the segment's file
-//! in the backup by reading it ([`nethical_audit_store::offload`]). That decision is not recorded
-//! in any log, so [`super::writer`] cannot tell which segments are offloaded. It therefore treats
-//! every segment in the backup as if it were the only copy.
+//! A replica offloads a segment only after it has downloaded and verified the backup's copy
+//! ([`nethical_audit_store::offload`]). Each replica does this independently, and no log records
+//! it. [`super::writer`] cannot tell which segments are offloaded, so it treats every segment in
+//! the backup as the only copy.
 //!
 //! Expired record bodies must also be removed from the backup. To do so, the leader *recalls* the
 //! segment, which means that it downloads the file to its local disk again. The warm tier task
@@ -137,8 +137,7 @@ struct Memory {
     /// Segments whose file in the backup failed verification, each with the file's name and the
     /// time of the next attempt.
     refused: BTreeMap<u64, (String, Duration)>,
-    /// For each offloaded segment, the rule for dropping bodies that was in effect when the segment
-    /// was last checked for expired bodies.
+    /// The retention rule that each offloaded segment was last checked against for expired bodies.
     swept: Stamps,
     /// Segments that have been recalled to the local disk to drop their expired bodies.
     recalled: BTreeSet<u64>,
@@ -177,9 +176,8 @@ async fn due(backups: &Backups, replica: &PartitionReplica) -> Vec<SegmentAge> {
     }
 
     let ages = Ages::warm(&view, default_ns);
-    // A tenant can set a lower age for offloading than the node's default. Segments offloaded at
-    // that age would enter the cold tier, so the tenant's setting applies only if that tier is
-    // enabled.
+    // A tenant can ask for its segments to be offloaded earlier than the node's default. Such
+    // segments go to the cold tier, so ignore the request if that tier is disabled.
     let least_ns = if settings.cold_ns.is_some() { ages.least_ns() } else { default_ns };
     let old = replica.store.offloadable_before(now_ns.saturating_sub(least_ns));
     ages.due(&backups.storage, &replica.store, now_ns, old).await
@@ -213,7 +211,8 @@ async fn reconcile(backups: &Backups, replica: &PartitionReplica, memory: &mut M
     let due: BTreeSet<u64> = due(backups, replica).await.iter().map(|segment| segment.first).collect();
     memory.recalled.retain(|first| due.contains(first));
     wanted.extend(due);
-    // A failure is never retried if its segment is no longer wanted, as after a change of leader.
+    // Forget the failures of segments that no longer need to move, for example after a change of
+    // leader. Those moves are never retried, so nothing else would clear the failures.
     store.retain_failed_moves(&wanted);
     if wanted.is_empty() {
         return Ok(());
@@ -227,9 +226,9 @@ async fn reconcile(backups: &Backups, replica: &PartitionReplica, memory: &mut M
             state.request_base(group);
             continue;
         }
-        // Offload only if the backup has the segment's file in warm-tier format. Also wait until
-        // this replica has dropped at least as many erased or expired bodies from its local file as
-        // were dropped from the backup's file.
+        // Offload only if the backup has the segment's file in warm-tier format. Also wait while
+        // the backup's file has a higher rank than the local file, which means that the leader has
+        // dropped more erased or expired bodies than this replica.
         let is_ready = |rank: u64| rank > 0 && (was_offloaded || rank <= own_rank);
         let Some(blob) = stored.filter(|stored| is_ready(stored.rank)).and_then(|stored| stored.file.as_ref()) else {
             continue;
@@ -243,7 +242,8 @@ async fn reconcile(backups: &Backups, replica: &PartitionReplica, memory: &mut M
         if let Err(error) = &placed {
             store.record_failed_move(first, error.to_string());
         }
-        // Other errors may have a local cause, such as a full disk, which an upload would not fix.
+        // Upload the segment again only if the backup's copy is unreadable. An upload would not fix
+        // a local error such as a full disk.
         if is_leader && !was_offloaded && matches!(placed, Err(BackupError::Unreadable(_))) {
             state.request_upload(group, first);
         }
@@ -284,8 +284,8 @@ async fn manifest_for_moves(
 /// Result of an attempt to offload a segment.
 enum Placed {
     Offloaded,
-    /// The file in the backup contains expired bodies, so the segment stays on or was recalled to
-    /// the local disk.
+    /// The file in the backup contains expired bodies. The segment stays on the local disk, or is
+    /// recalled to it if it was already offloaded.
     OnDisk,
     /// The segment was busy. The next round tries again.
     Later,

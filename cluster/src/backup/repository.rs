@@ -112,8 +112,8 @@ message! {
         pub tree: (u64, Hash),
         /// The last control revision (sequence number of a configuration change) that was applied.
         pub revision: ControlRevision,
-        /// The control revision at which the encryption key of a deleted tenant was most recently
-        /// erased. Only the control group sets this, so it is always 0 for a partition.
+        /// The last control revision that erased a deleted tenant's encryption key. Only the
+        /// control group sets this, so it is always 0 for a partition.
         pub cleared_revision: ControlRevision,
         /// Ids of the key-encryption keys that still wrap other keys in this state.
         pub rings: Vec<u64>,
@@ -269,8 +269,8 @@ impl HeadId {
 pub struct Era {
     /// The era number, starting at 1.
     pub number: u32,
-    /// The id of the first backup head of this era, which the restore wrote for each Raft group. No
-    /// such head exists in era 1, which was not started by a restore.
+    /// The id of this era's first backup head. The restore wrote a head with this id for each Raft
+    /// group. No such head exists in era 1, which was not started by a restore.
     pub first_head: HeadId,
 }
 

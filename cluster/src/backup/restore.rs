@@ -71,8 +71,8 @@ pub struct RestoreReport {
 pub struct Gap {
     /// The partition.
     pub partition: GroupId,
-    /// Number of audit records that were recovered. Any record that had this index or a higher one
-    /// before the restore is lost.
+    /// Number of audit records that were recovered. For example, 100 means that records 0 to 99
+    /// were recovered, and any later records are lost.
     pub recovered: u64,
     /// The time up to which the backup is complete, in nanoseconds since the Unix epoch. `None` if
     /// the partition starts empty.
@@ -320,7 +320,7 @@ fn with_ledgers<T>(
 
 /// Resolves interrupted handoffs (migrations of hash slots between partitions). Afterwards, each
 /// home's table of slot owners agrees with the ledgers of its partitions. Returns the number of
-/// slots whose state was missing from the backup of the partition that owns them.
+/// slots whose state is missing from their owner's backup.
 fn end_handoffs(machines: &Machines, topology: &mut Topology) -> usize {
     let before = topology.clone();
     let of_home = topology.homes.iter_mut().map(|home| {
@@ -364,9 +364,9 @@ fn apply_rules(machines: &Machines, view: &ControlView, now_ns: u64) -> BackupRe
 /// Computes how far a limit can be exceeded after the restore, or returns `None` if the limit is
 /// not enforced.
 ///
-/// The usage in the lost records is no longer counted, so agents can spend it a second time. In any
-/// time window, that usage was within the limit. The excess is therefore at most the limit's cap or
-/// burst size.
+/// The usage in the lost records is no longer counted, so agents can spend it a second time. The
+/// lost usage was itself within the limit, so agents can exceed the limit by at most its cap or
+/// burst size. For example, a cap of 100 can allow up to 200.
 fn at_risk(spec: &LimitSpec) -> Option<LimitAtRisk> {
     let units = match spec.kind {
         _ if !spec.mode.is_enforce() => return None,

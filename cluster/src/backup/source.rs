@@ -171,9 +171,9 @@ impl Source {
         // More segments are closed during a long upload, such as the first backup. Repeat until the
         // upload has caught up, so that few records remain outside the uploaded segments.
         while self.write_segments(backup, era, manifest, &files, pool).await? > 1 {}
-        // The uploaded segments no longer contain audit bodies that were erased or have expired.
-        // Take the snapshot after the upload, so that the snapshot records each of those erasures
-        // and expiries.
+        // Take the snapshot after uploading the segments. Erased and expired bodies are missing
+        // from those segments, and an earlier snapshot might not record that they were erased or
+        // had expired.
         let at_ns = clock.wall_ns();
         let (summary, encoder) = self.capture();
         let failed = || BackupError::Other("failed to encode the partition's snapshot for the backup".to_owned());
@@ -268,7 +268,7 @@ impl Source {
 type Files = BTreeMap<(u64, u64), (u64, BlobV1)>;
 
 /// Finds the latest complete file of each segment in a listing of the segments directory. A file is
-/// complete if all of its parts are listed, and a later version has a higher rank.
+/// complete if all of its parts are listed. The latest file is the one with the highest rank.
 fn complete_files(listed: &BTreeSet<String>) -> Files {
     let labelled = listed.iter().filter_map(|name| FileLabel::parse(&format!("{SEGMENTS}/{name}")));
     let mut complete: Vec<_> = labelled.filter(|(_, blob)| blob.is_among(listed)).collect();
@@ -276,9 +276,9 @@ fn complete_files(listed: &BTreeSet<String>) -> Files {
     complete.into_iter().map(|(label, blob)| ((label.first, label.digest), (label.rank, blob))).collect()
 }
 
-/// Returns `true` if a hot-tier segment file in the backup matches the content digest in `seal`.
-/// Another replica's file for this segment can differ in the placeholders that stand in for deleted
-/// audit bodies. Such a file does not match, and a restore would reject it.
+/// Returns `true` if a hot-tier segment file in the backup matches the content digest in `seal`. A
+/// file that another replica uploaded may not match, because replicas can have different
+/// placeholders for deleted audit bodies. A restore would reject such a file.
 async fn is_hot_file_of(backup: &GroupBackup, file: &BlobV1, seal: &SegmentSeal) -> bool {
     let footer = backup.data.get_blob(file).await.ok().and_then(|bytes| SegmentFooter::decode_end(&bytes).ok());
     footer.is_some_and(|footer| footer.content_digest == seal.content_digest)

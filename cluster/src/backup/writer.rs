@@ -11,8 +11,9 @@
 //!
 //! Garbage collection has three steps: list the objects, confirm leadership with a quorum, and
 //! delete the listed objects that this leader's head does not reference. This cannot delete
-//! anything that a later leader needs. A later leader starts from that head or a newer one, and
-//! uploads its own objects only after the listing was made.
+//! anything that a later leader needs. The confirmation proves that no later leader had uploaded
+//! anything when the listing was made. A later leader also starts from this leader's head or a
+//! newer one, so it needs none of the unreferenced objects.
 //!
 //! An audit segment's file in the backup may be the only copy of the segment. The file is deleted
 //! only if the head references another file with the same audit records, and that file exists in
@@ -347,8 +348,8 @@ impl Writer<'_> {
     }
 
     /// Waits until the control group's backup contains `revision`. A partition's backup must not be
-    /// ahead of the control group's backup, because a restore would be missing control state that
-    /// the partition has applied.
+    /// ahead of the control group's backup, or a restore would lack configuration changes that the
+    /// partition has already applied.
     async fn await_control(&mut self, revision: ControlRevision) -> BackupResult<()> {
         let clock = &self.term.backups.env.clock;
         let control = self.term.repository.control();
@@ -423,9 +424,9 @@ impl Writer<'_> {
         Ok(())
     }
 
-    /// Returns `true` if a segment file that the manifest lacks has reappeared in full among the
-    /// `unnamed` (unreferenced) objects. This happens when the object store lost the file of a
-    /// segment that is no longer on the local disk, and an operator has put the file back.
+    /// Returns `true` if an operator has put a lost segment file back into the object store. In
+    /// that case the manifest has no file for the segment, but all parts of the file are among the
+    /// unreferenced objects in `unnamed`.
     fn has_returned_file(&self, unnamed: &[String], manifest: &ManifestV1) -> bool {
         unnamed.iter().filter_map(|name| FileLabel::parse(name)).any(|(label, blob)| {
             let own = self.term.source.store.seal_at(label.first).map(|seal| FileLabel::of(&seal, label.rank));
@@ -457,8 +458,9 @@ fn describe_loss(manifest: &ManifestV1, is_offloaded: impl Fn(u64) -> bool) -> O
     ))
 }
 
-/// Filters `garbage` so that the only copy of a segment is never deleted. A segment file remains in
-/// the list only if the manifest references a replacement whose objects are all in `found`.
+/// Filters `garbage` so that the only copy of a segment is never deleted. A segment file may be
+/// deleted only if the manifest references a replacement, and all objects of the replacement are in
+/// `found`.
 fn without_only_copies(mut garbage: Vec<String>, manifest: &ManifestV1, found: &[String]) -> Vec<String> {
     let found: BTreeSet<&String> = found.iter().collect();
     let is_replaced = |first: u64| {
