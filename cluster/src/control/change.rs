@@ -71,9 +71,9 @@ impl ChangeRequestV1 {
 /// Returns the timestamp for a change, taken from this node's clock if a quorum of nodes agrees
 /// with that clock.
 ///
-/// If the clock is unreliable, a change that sets an expiry fails, because a temporary hold could
-/// otherwise expire before it is acknowledged. A permanent change does not depend on the time, so
-/// it succeeds with the timestamp 0.
+/// If the clock is unreliable, this function fails for a change that has an expiry. With a wrong
+/// timestamp, a temporary hold could expire before it is acknowledged. A permanent change does not
+/// depend on the time, so it succeeds with the timestamp 0.
 fn stamp(client: &ControlClient, change: &ControlCommandV1) -> Result<u64, Problem> {
     let clock = &*client.env.clock;
     let nodes = client.topology.size();
@@ -222,8 +222,9 @@ async fn check_kept(
     Ok(())
 }
 
-/// Rejects a request whose keyed ids (pseudonyms) were computed with the keys of a different tenant
-/// that had the same name. Such ids would not match any of the current tenant's agents or people.
+/// Rejects a request that was built for a different tenant with the same name, such as one that has
+/// since been deleted. Each tenant has its own keys, so the request's keyed ids would match none of
+/// the current tenant's agents or people.
 fn check_tenant_id(client: &ControlClient, tenant: &str, id: KeyedId) -> Result<(), Problem> {
     if client.rules.tenant(tenant)?.id == id {
         return Ok(());

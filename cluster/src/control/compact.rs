@@ -30,9 +30,9 @@ pub async fn run(client: Arc<ControlClient>) {
         else {
             continue;
         };
-        // Include new partitions that do not accept actions yet. A partition that is added after
-        // this revision does not need the compacted history, because it copies its control state
-        // from a partition that has already applied the revision.
+        // Wait for every existing partition, even a new one that does not accept actions yet.
+        // Partitions that are added later do not need the compacted history, because they copy
+        // their control state from an existing partition.
         let revision = control.machine.lock().state.revision();
         let groups = topology_of(&client, &control).groups.into_iter().map(|placement| placement.group);
         let through = client.heard.applied_by_all(groups.filter(|group| group.is_partition())).min(revision);

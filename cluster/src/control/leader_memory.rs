@@ -70,8 +70,8 @@ pub struct PartitionProgress {
 struct ProgressReports {
     term: u64,
     /// Time at which this node became the leader. A partition or node that has not reported in this
-    /// term is treated as last seen at this time. It may have been in contact with another leader
-    /// until then, so a report from one of this node's earlier terms may be outdated.
+    /// term is treated as last seen at this time. Reports from earlier terms do not count as the
+    /// last contact, because the sender may have been in contact with another leader since.
     since: Duration,
     applied: BTreeMap<GroupId, (u64, Duration)>,
     /// For each node, the control revision that it last reported and the time of the report.
@@ -85,9 +85,9 @@ impl ProgressReports {
         }
     }
 
-    /// Returns `true` if the leader must still wait for the sender of `report` to reach `revision`.
-    /// The leader stops waiting once the sender has been out of contact for longer than `bound`
-    /// plus the maximum clock error.
+    /// Returns `true` if the sender of `report` has not reached `revision` and the leader must keep
+    /// waiting for it. The leader stops waiting once the sender has been out of contact for longer
+    /// than `bound` plus the maximum clock error.
     fn is_open(&self, report: Option<&(u64, Duration)>, revision: u64, bound: Duration, now: Duration) -> bool {
         let silent_after = bound + Duration::from_millis(CLOCK_ERROR_MS_MAX);
         match report {
@@ -160,8 +160,7 @@ impl PartitionProgress {
 /// Maximum number of checkpoints for which witness signatures are stored.
 const KEPT_MAX: usize = 4;
 
-/// Maximum time for which an older checkpoint with more witness signatures is preferred to a newer
-/// checkpoint with fewer.
+/// How long an older checkpoint is preferred to a newer one because it has more witness signatures.
 const SHOWN_FOR: Duration = Duration::from_secs(60);
 
 /// Witness signatures on the most recent checkpoints.

@@ -54,8 +54,8 @@ message! {
         /// Earliest time for which the undo log is complete for all requested configuration items,
         /// in nanoseconds since the Unix epoch.
         pub complete_since_ns: u64,
-        /// For each configuration item, its first change after the requested time. Empty if there
-        /// are no more records.
+        /// One undo record per configuration item, for the item's first change after the requested
+        /// time. Empty if there are no more records.
         pub records: Vec<UndoV1>,
     }
 

@@ -38,7 +38,7 @@ const FETCH_EVERY: Duration = Duration::from_secs(1);
 const FETCH_AGAIN: Duration = Duration::from_millis(200);
 
 /// Maximum encoded size in bytes of the events in one fetch. A fetch also returns summaries of
-/// events that later changes have replaced, and those may take up this many bytes again.
+/// superseded events. The same limit applies separately to the summaries.
 const FETCH_BYTES_MAX: u64 = 1024 * 1024;
 const _: () = assert!(2 * FETCH_BYTES_MAX as usize + ENTRY_BYTES_MAX < FRAME_BYTES_MAX);
 
@@ -121,10 +121,10 @@ async fn fetch_once(client: &Arc<ControlClient>) -> Option<bool> {
     let after = client.rules.fetched_revision();
     let known = client.rules.view().revision();
     let applied = applied_here(client);
-    // A change is acknowledged without waiting for new partitions that do not accept actions yet,
-    // so such a partition may lack acknowledged changes. Do not count this fetch as contact with
-    // the control group for those partitions. A partition needs recent contact to make decisions,
-    // so a new partition cannot decide until it has applied all of those changes.
+    // Do not count this fetch as contact with the control group for a new partition that does not
+    // accept actions yet. Changes are acknowledged without waiting for such a partition, so it may
+    // lack some of them. Without recent contact, the partition cannot make decisions from that
+    // outdated configuration.
     let led = applied.iter().map(|(group, _)| GroupId(*group));
     let led: Vec<GroupId> = led.filter(|group| client.topology.is_open(*group)).collect();
     let request = FetchRulesRequestV1 { node: client.options.node.0, after: after.0, known: known.0, applied };
@@ -182,9 +182,8 @@ async fn propagate(client: &ControlClient, replica: &Arc<PartitionReplica>) -> b
         return false;
     }
     let Some(CommandV1 { header, body }) = facts_after(&view, from) else {
-        // Updates are removed by compaction only after every partition has applied them. This
-        // partition must therefore have a newer leader, which has already applied the missing
-        // updates.
+        // The updates were compacted, which happens only after every partition has applied them.
+        // This replica has not applied them, so another replica must now be the leader.
         tracing::warn!(
             partition = %leader_state.group(),
             %from,
@@ -259,8 +258,10 @@ pub async fn provision(client: Arc<ControlClient>) {
 }
 
 /// Activates the initial policy bundle if this node leads the control group and the cluster has
-/// never had a policy. The state machine checks again that there has been no policy when it applies
-/// the command. This leader may not have applied its entire log yet, or an administrator may
+/// never had a policy.
+///
+/// The state machine repeats this check when it applies the command. The check here can be
+/// outdated, because this leader may not have applied its entire log yet, or an administrator may
 /// activate a policy first.
 async fn activate_first_policy(client: &Arc<ControlClient>) {
     let lacks = |control: &SystemReplica<ControlMachine>| !control.machine.lock().state.has_had_policy();
