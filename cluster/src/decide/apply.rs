@@ -94,9 +94,9 @@ impl PartitionMachine {
     }
 
     /// Like [`PartitionMachine::new`], but for an audit log that began in `era`, even if the
-    /// cluster has been restored since. A new replica creates and stores the log's first leaf
-    /// before it receives a snapshot. That leaf contains the era, so the original era is needed to
-    /// reproduce it.
+    /// cluster has been restored since. A new replica recreates the log's first leaf before it
+    /// receives a snapshot. That leaf contains the era in which the log began, so the current era
+    /// would produce a different leaf.
     pub fn begun_in(era: u32, store: Arc<AuditStore>) -> Result<Self, Fault> {
         let position = watch::channel((0, 0)).0;
         let log = store.log();

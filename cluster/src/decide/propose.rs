@@ -36,9 +36,9 @@ use crate::runtime::log_time::LogTimeStamper;
 mod pacing;
 mod queue;
 
-/// Number of commands at which an entry is worth sending even though another entry is in flight.
+/// An entry with this many commands is worth sending even while another entry is in flight.
 const FILL_COMMANDS: u64 = 64;
-/// Number of commands at which an entry stops waiting for more. At this size, the fixed cost of
+/// An entry that has this many commands stops waiting for more. At this size, the fixed cost of
 /// replicating the entry is only a tenth of the cost of processing its commands.
 const GATHER_COMMANDS: usize = 32;
 /// Maximum time that an entry waits for more commands.

@@ -136,11 +136,11 @@ impl PartitionReplica {
     }
 
     /// Transfers leadership if this node's clock deviates from the majority's, and returns whether
-    /// a transfer was started. The successor is the voter with the longest log among the voters
-    /// with a trusted clock.
+    /// a transfer was started. Of the voters with a trusted clock, the one with the longest log
+    /// takes over.
     ///
     /// Without the transfer, the partition would stop deciding: this leader must not timestamp
-    /// entries, but the followers see no reason to start an election.
+    /// entries, but it still sends heartbeats, so no follower starts an election.
     async fn step_down_if_skewed(&self) -> bool {
         let clock = &*self.context.env.clock;
         let nodes = self.context.topology.size();

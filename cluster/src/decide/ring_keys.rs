@@ -176,8 +176,8 @@ impl KekStore {
     /// Returns the ids in `past` whose keys this node still stores for the partition.
     ///
     /// If there are none, the node promises to reject every key with a sequence number below
-    /// `least` from now on. It also destroys any unused keys below that number. The promise is on
-    /// disk when this function returns.
+    /// `least` from now on. It also destroys any other stored keys below that number. The promise
+    /// is on disk when this function returns.
     ///
     /// # Errors
     /// Fails on a disk error, in which case no promise is made.

@@ -57,8 +57,8 @@ pub struct Builder {
     agent: Option<ActorKeys>,
     /// Cache of keyed ids, as (purpose, name, keyed id).
     ids: Vec<(&'static str, Box<str>, KeyedId)>,
-    /// The control revision for which this cache is valid, and the cached matcher for each tool
-    /// name that the agent has used.
+    /// Cached matchers for the tools that the agent has used, by tool name. The cache is valid only
+    /// for the control revision that is stored with it.
     tools: (ControlRevision, BTreeMap<String, ToolMatcher>),
     sources: SourceNames,
     encryptor: BodyEncryptor,
@@ -452,8 +452,8 @@ fn escalating_rules(bundles: &DecidingBundles, evaluation: &EvaluationV1) -> Vec
     evaluation.rules.iter().filter_map(|rule| bundles.describe(*rule)).collect()
 }
 
-/// Finds an existing approval for an escalated action, among the approvals that an approver has
-/// widened to cover similar actions. If the action names an approval, only that approval is
+/// Finds a widened approval that covers an escalated action. An approver can *widen* an approval so
+/// that it also covers similar actions. If the action names an approval, only that approval is
 /// considered. Otherwise the newest matching approval is chosen.
 fn covering(
     leader_state: &LeaderState,

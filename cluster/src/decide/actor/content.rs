@@ -97,9 +97,10 @@ pub fn argument_id(tenant: &Tenant, name: &str) -> KeyedId {
 ///
 /// `any` lists the ids of the arguments that may have any value. Everything else is included in the
 /// digest, as in [`request_key`]. If every id in `any` is `KeyedId::NONE`, only the agent, session,
-/// cohort, region, kind and tool are included. `rules` are the rules that required the approval.
-/// They are included so that the approval does not cover an action that needs approval because of
-/// other rules.
+/// cohort, region, kind and tool are included.
+///
+/// `rules` are the policy rules that required the approval. They are part of the digest, so the
+/// approval does not cover an action that a different set of rules escalates.
 pub fn common_digest(tenant: &Tenant, action: &Action, any: &[KeyedId], rules: &[[u8; 8]]) -> KeyedId {
     let common = match any.iter().all(|id| id.is_none()) {
         true => Action {

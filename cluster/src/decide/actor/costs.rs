@@ -2,10 +2,9 @@
 //! the monetary cost of a model call, and determines how the call counts against concurrency
 //! limits.
 //!
-//! Callers declare token counts and never need to know prices. The cost that is reserved before a
-//! call must cover the most that the call can use. If the caller omits a token maximum, the model's
-//! own maximum is therefore used. No price is applied to a call that already declares a monetary
-//! cost.
+//! Callers declare token counts and never need to know prices. A reservation must cover the highest
+//! possible cost of the call. If the caller gives no token maximum, the model's own maximum is
+//! used. No price is applied to a call that already declares a monetary cost.
 
 use std::borrow::Cow;
 
@@ -34,10 +33,10 @@ pub(super) fn billed<'a>(view: &ControlView, action: &'a Action) -> Result<(Cow<
         billing.price = meter(costs.to_mut(), price, reports_end).map(|price| Box::new(price.clone()));
         billing.charges_expiry = reports_end;
     }
-    // The `in_flight` unit makes a call count against concurrency limits. Those limits count every
-    // reservation, so drop the unit if the action already reserves another one. Also drop it if
-    // there is no concurrency limit, because the caller would have to settle a reservation that
-    // serves no purpose.
+    // The `in_flight` unit makes a call count against concurrency limits. Drop the unit if the
+    // action reserves any other unit, because concurrency limits count every reservation anyway.
+    // Also drop it if there is no concurrency limit, so that the caller does not have to settle a
+    // useless reservation.
     let reserves_more = || costs.iter().any(|cost| cost.unit != IN_FLIGHT && cost.ttl_s > 0);
     if reports_end && (reserves_more() || !view.counts_calls_in_flight(&action.tenant)) {
         costs.to_mut().retain(|cost| cost.unit != IN_FLIGHT);

@@ -17,8 +17,8 @@ use nethical_protocol::error::Problem;
 use nethical_protocol::limits::LEASE_PREFETCHES_MAX;
 
 /// How long the parent partition treats a shared limit as exhausted, after all partitions have
-/// reported that they have no unused capacity to give back. Without this pause, every request
-/// against an exhausted limit would make each partition log that it has nothing to give back.
+/// reported that they have no unused capacity to give back. Without this pause, every further
+/// request would ask the partitions again, and each of them would write a Raft entry to answer.
 const DRAINED: Duration = Duration::from_millis(500);
 
 /// Maximum number of leases that are cached as exhausted.
@@ -38,8 +38,8 @@ type Fetched = Option<Result<LeaseOutcome, Problem>>;
 pub(crate) struct PendingLeaseRequest {
     pub(crate) request: LeaseDemandV1,
     pub(crate) result_sender: watch::Sender<Fetched>,
-    /// Whether this is a prefetch that no action is waiting for. A prefetch only reports usage and
-    /// demand in advance.
+    /// Whether this request is a prefetch, which means that no action is waiting for it. A prefetch
+    /// only reports usage and demand in advance.
     pub(crate) is_ahead: bool,
 }
 
@@ -55,8 +55,8 @@ struct InFlight {
 #[derive(Default)]
 pub struct Fetches {
     /// Leases that have a request in flight, each with its next request. An action that arrives
-    /// after a request was sent joins the next request. The request in flight does not include this
-    /// action's demand, so the capacity that it obtains is meant for earlier actions.
+    /// after a request was sent joins the next request. It cannot join the request in flight, which
+    /// asks only for the capacity that earlier actions need.
     in_flight: Mutex<FairMap<(LeaseKey, bool), InFlight>>,
     drained: Mutex<BTreeMap<(LeaseKey, bool), Duration>>,
 }
@@ -68,8 +68,9 @@ pub(crate) fn place_of(request: &LeaseDemandV1) -> (LeaseKey, bool) {
 }
 
 impl Fetches {
-    /// Adds a demand to the next request for its lease. Returns a receiver for the response, and
-    /// whether the caller must send the request, which is the case if no request was in flight.
+    /// Adds a demand to the next request for its lease. Returns a receiver for the response and a
+    /// flag. The flag is `true` if no request was in flight, in which case the caller must send the
+    /// request.
     pub(crate) fn join(&self, request: &LeaseDemandV1) -> (watch::Receiver<Fetched>, bool) {
         let mut in_flight = self.in_flight.lock();
         let is_first = !in_flight.contains_key(&place_of(request));

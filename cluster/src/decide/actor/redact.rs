@@ -36,9 +36,8 @@ pub fn policy(topology: &Topology, group: GroupId, tenant: &Tenant) -> Redaction
 /// Specifies how much of an action the audit trail stores.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Retention {
-    /// Redaction level for the stored content. It is never `None` if content is omitted. When a
-    /// recorded action is evaluated again (a replay), only redacted records are checked for missing
-    /// values.
+    /// Redaction level for the stored content. It is never `None` if content is omitted, because a
+    /// policy replay assumes that a record with the level `None` is complete.
     pub redaction: Redaction,
     /// Whether the audit record omits the content of an observation (text that an agent is about to
     /// read).
@@ -49,9 +48,9 @@ impl Retention {
     /// Determines how to store an evaluated action. The redaction level is at least `floor`.
     ///
     /// Detected secrets are always redacted. The content of an observation (text that an agent is
-    /// about to read) is stored in only two cases. Either the decision has the `log-full`
-    /// obligation, or the policy withholds the content from the agent, so that a person may have to
-    /// review it.
+    /// about to read) is stored in only two cases. The first is a decision with the `log-full`
+    /// obligation. The second is content that the policy withholds from the agent, because a person
+    /// may have to review it.
     pub fn of(floor: Redaction, kind: ActionKind, evaluation: &EvaluationV1, obligations: &[Arc<str>]) -> Self {
         let obliges = |id: &str| obligations.iter().any(|duty| &**duty == id);
         let is_observation = kind == ActionKind::Observation;

@@ -3,11 +3,11 @@
 //! it is returned (G1 in ARCHITECTURE.md). A cached denial expires no later than the time at which
 //! the limit is due to allow the action again.
 //!
-//! Only denials that are recorded in the log are cached. They apply only to an action with the same
-//! content, and only while the policy, the cluster's configuration and the agent's state are
-//! unchanged. A cache hit returns an error and creates no new decision. Within a second, the number
-//! of hits is written to the log as one audit record per denial. Hits counted shortly before a
-//! crash are lost.
+//! Only denials that are recorded in the log are cached. A cached denial applies only to an action
+//! with the same content, and only while the policy, the cluster's configuration and the agent's
+//! state are unchanged. A cache hit returns an error and creates no new decision. Within a second,
+//! the number of hits is written to the log as one audit record per denial. Hits counted shortly
+//! before a crash are lost.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -139,7 +139,8 @@ pub fn wrap(keys: &Keys, group: GroupId, ring: u64, secret: &[u8; 32]) -> Result
     Ok(WrappedV1 { ring, bytes: wrap_subject(&ring_key, nonce, secret) })
 }
 
-/// Returns a subject's key by decrypting it, or by decrypting a seed and deriving the key from it.
+/// Returns a subject's key in plaintext. `held` is either the wrapped key itself, or a wrapped seed
+/// from which the key is derived.
 ///
 /// # Errors
 /// Returns `not-ready` if this node does not have the key-encryption key.

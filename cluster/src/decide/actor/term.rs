@@ -117,8 +117,8 @@ impl LeaderState {
         self.ended.store(true, Ordering::SeqCst);
         let actors = std::mem::take(&mut *self.actors.lock());
         actors.values().for_each(|active| active.actor.kill());
-        // Kill the supervisor last, because it would kill its actors in nondeterministic hash map
-        // order.
+        // Kill the supervisor last. Otherwise it would kill the actors itself, in hash map order,
+        // which is not deterministic.
         self.supervisor.kill();
     }
 
@@ -179,8 +179,8 @@ impl LeaderState {
     /// - This node has recently contacted the control group on behalf of this partition.
     /// - The partition has applied the control revision that the control group reported at that
     ///   time.
-    /// - The node's own copy of the control state is at least as new as the partition's. Responses
-    ///   take the names of rules and limits from the node's copy.
+    /// - The node's own copy of the control state is at least as new as the partition's. The node
+    ///   needs that copy to name rules and limits in responses.
     pub fn check_contact(&self) -> Result<(), Problem> {
         let applied = self.machine.lock().ledger.control_revision();
         if self.context.rules.view().revision() < applied {
@@ -211,8 +211,9 @@ impl LeaderState {
     ) -> Result<oneshot::Receiver<ActorReply>, Problem> {
         let now = self.now();
         let mut actors = self.actors.lock();
-        // This check must be made under the lock. `end` sets the flag first and then stops all
-        // actors in the table, so it cannot miss an actor that is added here.
+        // Check the flag while holding the lock. `end` sets the flag and then takes this lock to
+        // stop all actors. Either this check sees the flag, or `end` sees the actor that is added
+        // below.
         if self.has_ended() {
             return Err(Problem::new(Code::NotLeader, "the partition's leader has changed; try again"));
         }
@@ -269,8 +270,8 @@ impl LeaderState {
 }
 
 /// Evicts idle actors to make room for a new actor of `tenant`. The tenant's own least recently
-/// used actors are evicted first. If it has no idle actors, the tenant with the most actors loses
-/// some of its idle ones instead.
+/// used actors are evicted first. If `tenant` has none that are idle, this function evicts idle
+/// actors of the tenant that has the most actors.
 fn make_space(actors: &mut FairMap<AgentName, Active>, tenant: KeyedId) -> Result<(), Problem> {
     let idle_of = |tenant: KeyedId| {
         let own = actors.range((tenant, String::new())..).take_while(|((of, _), _)| *of == tenant);

@@ -25,8 +25,9 @@ impl QueuePermits {
     /// Acquires a permit for a tenant.
     ///
     /// # Errors
-    /// Returns `overloaded` if the tenant has used up its fair share. That is the case when it
-    /// holds at least as many permits as are still free.
+    /// Returns `overloaded` if the tenant has used up its fair share. A tenant gets another permit
+    /// only while it holds fewer permits than remain free. For example, a lone tenant can hold half
+    /// of them.
     pub fn enter(&self, tenant: KeyedId) -> Result<QueuePermit, Problem> {
         let mut shares = self.0.lock();
         if !shares.admits(tenant, WAITING_PER_GROUP_MAX) {

@@ -137,8 +137,9 @@ fn decision_flags(asked: &DecideV1) -> DecisionFlags {
 }
 
 /// Returns the findings about the action's text and the agent's behaviour, as (detector number,
-/// severity). If there are more than `DETECTIONS_MAX`, the least severe findings are dropped. Ties
-/// drop the last finding, because dangers all have severity 0 and are listed worst first.
+/// severity). If there are more than `DETECTIONS_MAX`, the least severe findings are dropped. Among
+/// findings of equal severity, the last one is dropped first. This keeps the worst dangers: all
+/// danger findings have severity 0, and the worst are listed first.
 fn detections(asked: &DecideV1, decided: &DecidedV1) -> Vec<(u8, u16)> {
     let found = asked.evaluation.detections.iter().chain(&decided.findings);
     let mut found: Vec<(u8, u16)> = found.map(|found| (found.detector, found.severity)).collect();

@@ -3,8 +3,8 @@
 //! describes the tree right after the leaf's Raft entry was applied.
 //!
 //! Proofs are computed only on request, from data that the apply stage already has. The checkpoint
-//! is signed once per entry. Only committed entries are applied, and they never change, so two such
-//! checkpoints can never contradict each other.
+//! is signed once per entry. Only committed entries are applied, and they never change, so the
+//! checkpoints of different entries or replicas never contradict each other.
 
 use std::sync::OnceLock;
 

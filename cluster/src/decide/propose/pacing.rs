@@ -2,13 +2,13 @@
 //!
 //! On a low-latency link, an entry waits until it is full or the previous entries are committed
 //! (Nagle's algorithm, RFC 896). This adds little latency and saves a lot of work. Between regions,
-//! the wait would cost a second round trip, so entries are paced instead: they are sent at
-//! intervals of a small fraction of the commit latency.
+//! the wait would cost a second round trip, so entries are paced instead: several are sent, evenly
+//! spaced, in the time that one commit takes.
 //!
 //! The link's latency is estimated as the minimum commit latency of the last one to two minutes, in
-//! the same way that TCP BBR estimates a round-trip time. The minimum keeps an overloaded host,
-//! where most commits are slow, from being mistaken for a long link. Pacing would send more entries
-//! there, which would only add to the load.
+//! the same way that TCP BBR estimates a round-trip time. With an average, an overloaded host would
+//! look like a high-latency link, because most of its commits are slow. Pacing would then send more
+//! entries and add to the load.
 
 use std::time::Duration;
 
