@@ -12,10 +12,11 @@
 //!
 //! The Raft log records which KEKs must be destroyed. This task may stop after any step, because
 //! the next leader resumes from the replicated state. A new KEK is used only after a quorum of the
-//! partition's nodes has stored it durably. Each node destroys the old KEKs that its own applied
-//! state lists. Once a node has reported that it has none of the old KEKs, it rejects them even if
-//! a delayed message delivers one. Decisions do not wait for this process, except that a partition
-//! cannot decide until it has its first KEK.
+//! partition's nodes has stored it durably. Each node destroys an old KEK once its own replica has
+//! applied the entry that retires the KEK and no key is wrapped with it any more. After a node has
+//! reported the old KEKs as destroyed, it never accepts them again, even from a delayed message.
+//! Decisions do not wait for this process, except that a partition cannot decide until it has its
+//! first KEK.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -148,8 +149,8 @@ async fn destroy(erasure: &Erasure, replica: &PartitionReplica) -> Result<(), Pr
     }
     if !text_index::is_clean(&erasure.storage, replica) {
         // The text search indexes may still contain erased text. Keep the old key until they are
-        // purged, because the leader does not report the erasure as complete while a node has that
-        // key.
+        // purged. As long as this node has the key, the leader does not report the erasure as
+        // complete.
         return Ok(());
     }
     if past.iter().any(|ring| erasure.keys.ring_keys.get(group, *ring).is_some()) {
@@ -162,8 +163,8 @@ async fn destroy(erasure: &Erasure, replica: &PartitionReplica) -> Result<(), Pr
     Ok(())
 }
 
-/// Changes the partition's key derivation seeds so that the next erased subject's key can no longer
-/// be derived. Returns `false` if nothing changed.
+/// Takes one erased subject, and replaces the seed from which its key is derived so that the key
+/// can no longer be computed. Returns `false` if nothing changed.
 async fn puncture(erasure: &Erasure, replica: &PartitionReplica, leader_state: &LeaderState) -> Result<bool, Problem> {
     let group = replica.group.id();
     let (due, ring) = {
@@ -263,8 +264,8 @@ async fn rewrap(erasure: &Erasure, replica: &PartitionReplica, leader_state: &Le
 }
 
 /// Asks every node that may have the partition's keys whether it still stores an old key-encryption
-/// key. If neither a node nor the backup has an old key, records in the log that the erasures are
-/// complete.
+/// key. Once the old keys are gone from all nodes and from the backup, this function records in the
+/// log that the erasures are complete.
 async fn settle(
     erasure: &Erasure,
     replica: &PartitionReplica,
@@ -304,9 +305,9 @@ async fn settle(
     Ok(())
 }
 
-/// Returns `true` if `asked` includes every node to which this node may have sent one of the
-/// partition's keys. The check is needed because a leader with an outdated topology may not know of
-/// a node that has just received a key.
+/// Returns `true` if the leader is querying every node that may have received one of the
+/// partition's keys from this node. `asked` lists the queried nodes. A leader with an outdated
+/// topology could miss a node that has just received a key.
 fn covers(erasure: &Erasure, group: GroupId, asked: &[u64]) -> bool {
     if probe::planted("erasure-trusts-stale-topology") {
         return true;
@@ -398,8 +399,8 @@ async fn answer(
 }
 
 /// Returns `true` if this node's text search indexes for the partition may still contain erased
-/// text. If any index exists, it is assumed to contain such text unless the local replica has
-/// applied the erasure and confirms that the index is clean.
+/// text. An index counts as clean only if the local replica has applied the erasure and has purged
+/// the index.
 fn may_index_erased_text(erasure: &Erasure, group: GroupId, past: &[u64]) -> bool {
     let Some(replica) = erasure.replicas.partition(group) else { return erasure.reader.texts.has_any(group) };
     let has_heard = {
@@ -440,9 +441,8 @@ pub type Reports = BTreeMap<u32, Option<GroupErasureV1>>;
 /// name to the reports of that tenant's partitions.
 pub async fn reports(erasure: &Erasure) -> impl Fn(&str) -> Reports + use<> {
     let view = erasure.rules.view();
-    // First update this node's topology from `view`. Every partition that has accepted actions up
-    // to the revision of `view` must report its progress, and an older topology may be missing some
-    // of them.
+    // First update this node's topology from `view`. An older topology may lack a new partition
+    // that already accepts actions, and that partition must report its progress too.
     view.topology().into_iter().for_each(|topology| erasure.topology.learn(topology));
     let answers = erasure.rpc.call_all(&ErasuresRequestV1 {}, TIMEOUT).await;
     let reports = answers.into_iter().filter_map(|(_, reports)| reports).flat_map(|reports| reports.groups);

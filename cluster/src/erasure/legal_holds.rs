@@ -40,8 +40,8 @@ pub async fn set(erasure: Arc<Erasure>, by: &str, spec: LegalHoldSpec) -> Result
         return one(erasure, ack.revision).await;
     }
     // Find the legal hold by its content instead of its revision. A repeated request creates no new
-    // revision, so the response contains the current revision, which may belong to a different
-    // hold.
+    // revision, so `ack.revision` is then just the latest revision, which may have created a
+    // different hold.
     let same = view.legal_holds().range(..=ack.revision).rfind(|(_, (hold, _))| hold.is_same(&asked));
     let gone = || Problem::new(Code::OutcomeUnknown, "the legal hold was set, but has since been lifted");
     one(erasure, *same.ok_or_else(gone)?.0).await

@@ -24,8 +24,8 @@ message! {
             /// Id of the key-encryption key.
             ring: u64,
         },
-        /// Asks which of the keys in `past` the receiver still stores. A receiver that stores none
-        /// of them commits to rejecting every key with a sequence number below `least`.
+        /// Asks which of the keys in `past` the receiver still stores. If it stores none of them,
+        /// the receiver also promises to reject every key with a sequence number below `least`.
         Held {
             /// Id of the partition.
             group: u32,
@@ -76,8 +76,7 @@ message! {
 pub struct GroupErasureV1 {
     /// Id of the partition.
     pub group: u32,
-    /// Three control revisions: the latest that the partition has applied, that of its last erased
-    /// key, and the one up to which erasures are complete.
+    /// How far the partition has applied and completed erasures, as control revisions.
     pub state: ErasureState,
     /// Nodes that still store a key-encryption key that must be destroyed, or that did not respond.
     pub awaiting: Vec<u64>,
