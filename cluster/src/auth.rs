@@ -133,9 +133,9 @@ fn check_role(caller: &Caller, role: Role) -> Result<(), Problem> {
     }
 }
 
-/// Retries a change that revokes access until all partitions enforce it. The server has to retry
-/// because a tenant administrator cannot repeat the request: after the first attempt, the
-/// credential is no longer found.
+/// Retries a change that revokes access until all partitions enforce it. The server retries because
+/// a tenant administrator cannot: a repeated request would fail, since the credential no longer
+/// exists.
 async fn enforce(auth: &Arc<Auth>, caller: &Arc<Caller>, change: ControlCommandV1) -> Result<ControlAck, Problem> {
     until_acknowledged(|| commit(auth.control.clone(), caller.clone(), change.clone())).await
 }
@@ -149,8 +149,8 @@ where
         if !last.as_ref().map_or_else(|problem| problem.code == Code::OutcomeUnknown, ControlAck::is_pending) {
             break;
         }
-        // Keep the previous result if this attempt fails, because a later error does not undo an
-        // earlier attempt.
+        // If this attempt fails, keep the previous result. The change may already have been
+        // committed, and returning the new error would hide that.
         last = attempt().await.or(last);
     }
     last

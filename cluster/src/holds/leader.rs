@@ -46,9 +46,9 @@ impl HoldAgentRequestV1 {
             .into());
         };
         let group = group_of_agent(&holds.replicas, &tenant_name, &agent)?;
-        // A request to lift a hold can fail with `not-held` without writing to the log, so a
-        // deposed leader could give that answer from outdated state. Confirm leadership with a
-        // quorum first.
+        // Before lifting a hold, confirm leadership with a quorum. The error `not-held` is returned
+        // without writing to the log, so a deposed leader could otherwise return it based on
+        // outdated state.
         let found = if self.lift {
             confirmed_local_leader(&holds.replicas, group, TIMEOUT).await
         } else {
