@@ -526,9 +526,8 @@ impl EventV1 {
     }
 
     /// Returns the key of the configuration item that this event sets or removes, and `true` if the
-    /// event removes the item. Compaction keeps only the newest event for each key. If this
-    /// function returns `None`, compaction keeps the event, unless the event's type has its own
-    /// compaction logic.
+    /// event removes the item. Compaction keeps only the newest event for each key. An event
+    /// without a key is kept, unless compaction has a special case for its type.
     fn rule(&self) -> Option<(RuleKey<'_>, bool)> {
         Some(match self {
             Self::Tenant { spec, .. } => (RuleKey::Tenant(&spec.tenant), false),
@@ -925,9 +924,9 @@ impl ControlState {
         self.events.push(revised);
     }
 
-    /// Clears the secret key of a deleted tenant whose records are being erased. The tenant's
-    /// pseudonyms are HMACs of names under this key, so they can then no longer be linked to the
-    /// names.
+    /// Clears the secret key of a deleted tenant whose records are being erased. The tenant's keyed
+    /// ids are HMACs of names under this key. Without the key, the ids can no longer be linked to
+    /// the names.
     fn forget_key(&mut self, tenant: &str) {
         for held in &mut self.events {
             if let EventV1::Tenant { spec, wrapped_key } = &mut held.event

@@ -75,9 +75,9 @@ impl Rules {
 
     /// Returns the view of the control state that is used to authenticate callers.
     ///
-    /// Fails unless this node was recently up to date, because it might have missed a credential
-    /// revocation. A node that cannot reach the control group therefore stops accepting callers by
-    /// itself, so a revocation does not have to wait for that node's confirmation.
+    /// Fails if this node has not been up to date recently, because it may have missed a credential
+    /// revocation. A node that cannot reach the control group thus stops accepting callers on its
+    /// own. This lets a revocation complete without a confirmation from that node.
     pub fn view_for_admission(&self) -> Result<Arc<ControlView>, Problem> {
         let view = self.view();
         self.contact.check_admission(view.revision(), self.env.clock.now())?;
@@ -130,8 +130,8 @@ impl Rules {
     }
 
     /// Checks that an unknown tenant may be created by its first action. Automatic creation stops
-    /// at `TENANTS_OPEN_MAX` tenants, so that unauthenticated clients cannot create so many tenants
-    /// that administrators can add no more.
+    /// at `TENANTS_OPEN_MAX` tenants. Otherwise, unauthenticated clients could use up the tenant
+    /// limit and leave no room for administrators.
     pub fn may_appear(&self, name: &str) -> Result<(), Problem> {
         self.may_create(name)?;
         match self.view().tenants().count() < TENANTS_OPEN_MAX {

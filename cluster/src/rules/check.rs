@@ -180,11 +180,12 @@ pub(super) fn place_hold(state: &ControlState, spec: &HoldSpec) -> Result<Option
     if in_force.values().any(|held| is_same(held.spec, spec) && held.approved_by.is_empty()) {
         return Ok(None);
     }
-    // The cluster has room for `HOLDS_MAX` active holds. A tenant may add a hold only while its own
-    // number of holds is below the remaining room, so one tenant cannot use up the room of the
-    // others. Partitions divide their own capacity among tenants by the same rule. Holds that were
-    // placed with cluster-wide credentials are counted separately, so a tenant cannot prevent them
-    // by placing many holds itself.
+    // The cluster has `HOLDS_MAX` slots for active holds. A tenant may add a hold only while it
+    // occupies fewer slots than remain free. For example, a single tenant can fill at most half of
+    // the slots. Partitions share their hold capacity by the same rule.
+    //
+    // Holds placed with cluster-wide credentials are counted separately, so a tenant that reaches
+    // its maximum does not prevent an operator from placing a hold on it.
     let own = in_force.values().filter(|held| held.spec.scope.tenant() == spec.scope.tenant());
     let own = own.filter(|held| held.spec.authority.is_cluster_wide == spec.authority.is_cluster_wide).count();
     if own >= HOLDS_MAX.saturating_sub(in_force.len()) {

@@ -82,7 +82,8 @@ impl ControlState {
                 }
             }
         }
-        // The sort is stable, so a rewritten event keeps the summary of the original event.
+        // An event that an earlier compaction rewrote may now have two summaries. The stable sort
+        // and `dedup_by_key` keep the older summary, which describes the original event.
         self.summaries.sort_by_key(|summary| summary.revision);
         self.summaries.dedup_by_key(|summary| summary.revision);
         self.summaries.retain(|summary| summary.revision > horizon);
@@ -155,8 +156,9 @@ fn disposition<'a>(
             later.extend(ids.iter().copied().map(RuleKey::Erasure));
             is_recent
         }
-        // This event lists a batch of a deleted tenant's agents. Only the partitions need that
-        // list, and they have already applied it, so only the last batch is kept.
+        // This event lists a batch of a deleted tenant's agents. Only the partitions need the list,
+        // and they have already applied it. The last batch is kept anyway, because it records that
+        // all of the agents have been found.
         EventV1::TenantErased(part) => part.is_last,
         EventV1::Credential { credential, replaces } => {
             let is_current = later.insert(RuleKey::Credential(&credential.id));
@@ -164,9 +166,8 @@ fn disposition<'a>(
                 && later.insert(RuleKey::CredentialExpiry(old))
                 && !is_current
             {
-                // The credential that this event created has since been revoked. However, the event
-                // also set an expiry time on the credential that it replaced, and that expiry must
-                // be retained.
+                // This event is a key rotation whose new credential has since been revoked. The
+                // rotation also set an expiry time on the old credential, so keep only that part.
                 return Disposition::Rewrite(Box::new(EventV1::CredentialExpiry {
                     id: old.clone(),
                     until_ns: *until_ns,
@@ -195,8 +196,8 @@ struct LaterPolicies {
     activated: BTreeSet<BundleDigest>,
     /// Number of activations and canary changes seen so far.
     revisions: usize,
-    /// Whether the scan has gone back far enough to know which bundle was active at each of the
-    /// newest [`POLICY_REVISIONS_KEPT`] policy revisions.
+    /// Whether the scan has gone back far enough to determine the active bundle for the last
+    /// [`POLICY_REVISIONS_KEPT`] policy changes.
     has_base: bool,
     has_shadow: bool,
     /// The bundle that most recently became the shadow policy. Activating the shadow bundle turns
@@ -237,9 +238,8 @@ impl LaterPolicies {
     }
 
     /// Returns `true` if the event that activated the bundle `digest` must be retained. The newest
-    /// activations are needed to explain past decisions. The last activation of each stored bundle
-    /// is needed too: it shows that the bundle was once active, and determines whether a rollback
-    /// returns to that bundle.
+    /// activations are needed to explain past decisions. Each stored bundle also keeps its last
+    /// activation, because eviction and rollback depend on which bundles were active before.
     fn needs_activation(&mut self, digest: &BundleDigest) -> bool {
         self.revisions += 1;
         let is_new = !self.has_base;

@@ -25,12 +25,11 @@ use nethical_protocol::ids::{ControlRevision, GroupId};
 use nethical_protocol::limits::REVOCATION_BOUND_MS;
 use nethical_protocol::{probe, sometimes};
 
-/// Maximum number of responses that are tracked while a Raft group has not yet applied the
-/// revisions that they report.
+/// Maximum number of entries in `Answers::ahead`.
 const ANSWERS_MAX: usize = 64;
-/// How long a node keeps accepting callers after it has lost contact with the control group. A
-/// credential revocation must wait this long for an unreachable node. The value is chosen so that a
-/// revocation takes less than 10 s, even if it first has to wait for a leader election.
+/// How long a node keeps accepting callers after it has lost contact with the control group. If a
+/// node is unreachable, a credential revocation is acknowledged only after this time has passed.
+/// The value keeps a revocation under 10 s, even including a leader election.
 const ADMISSION_MAX: Duration = Duration::from_millis(6_500);
 
 /// The last contact with the control group, tracked for this node and for each Raft group that it
@@ -49,10 +48,12 @@ pub struct ControlContact {
 /// The control group's recent responses, tracked for this node or for one Raft group.
 #[derive(Default)]
 struct Answers {
-    /// For each response whose revision is not applied yet, the time at which the request was sent
-    /// and the reported revision. Entries are ordered by time, and revisions never decrease.
+    /// The responses that report a revision that has not been applied yet. Each entry contains the
+    /// send time of the request and the reported revision. Entries are ordered by time, and
+    /// revisions never decrease.
     ahead: VecDeque<(Duration, ControlRevision)>,
-    /// Send time of the latest request whose reported revision the node or group has applied.
+    /// Time of the last valid contact, measured when its request was sent. A contact is valid once
+    /// the node or group has applied the revision in the response.
     caught_up: Option<Duration>,
 }
 

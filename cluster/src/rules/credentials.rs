@@ -59,8 +59,9 @@ impl Credentials {
                 self.held.insert(credential.id.clone(), credential.clone());
             }
             EventV1::CredentialRevoked { id, cause } => self.remove(id, cause.as_deref()),
-            // If an earlier issuer had the same name, discard the list of credentials that were
-            // revoked with that issuer.
+            // An issuer name can be reused. If this name was removed before, discard the list of
+            // credentials that were revoked then. It must not be mixed with the list for this
+            // removal.
             EventV1::IssuerRemoved { name } => {
                 let prefix = cascade::issuer_prefix(name);
                 self.cascades.retain(|(cause, _)| *cause != prefix);
@@ -127,9 +128,9 @@ impl Credentials {
     }
 }
 
-/// Rewrites each credential's creation event to name the parent that the credential has after all
-/// `events`. A credential gets a new parent when its old parent is removed. That change would
-/// otherwise be lost when compaction drops the old parent's events.
+/// Writes each credential's current parent into the event that created the credential. When a
+/// credential is removed, its children are reassigned to their grandparent. Compaction drops the
+/// removed credential's events, so the reassignment would otherwise be lost.
 pub(super) fn record_adoptions(events: &mut [super::RevisedEventV1]) {
     let mut current = Credentials::default();
     events.iter().for_each(|revised| current.fold(&revised.event));
@@ -189,19 +190,21 @@ pub(super) fn put(
     Ok(Some(EventV1::Credential { credential, replaces }))
 }
 
-/// Returns the revision at which a tenant chose the name of a new API key. A tenant chooses the
-/// name by creating the key with a credential that is restricted to that tenant. Returns 0 if no
-/// tenant chose the name.
+/// Returns the revision at which a tenant named a new API key, or 0 if no tenant named it. A key
+/// counts as named by a tenant if it was created with a tenant-scoped credential.
+///
+/// This value stops a tenant from impersonating a hold's approver by creating a key with the
+/// approver's name.
 fn minted_at(held: &Credentials, asked: &Credential, old: Option<&str>, revision: ControlRevision) -> ControlRevision {
     let by_tenant = match held.get(&asked.by) {
         // A caller who rotates their own key keeps the same identity.
         Some(creator) if old == Some(creator.id.as_str()) => return creator.lineage.minted_at,
         Some(creator) => !creator.tenant.is_empty(),
         // The creator may have used an OIDC token. A token's credential id does not show whether
-        // the caller is restricted to the tenant, so assume that the caller is restricted.
+        // the caller is tenant-scoped, so assume that it is.
         None => asked.by.contains(':') && !asked.tenant.is_empty(),
     };
-    // A rotation keeps the key's name, so it also keeps the record of who chose that name.
+    // A rotation keeps the key's name, so the new key inherits `minted_at`.
     let inherited = old.and_then(|old| held.get(old)).map_or(ControlRevision(0), |old| old.lineage.minted_at);
     if by_tenant { revision } else { inherited }
 }
@@ -227,9 +230,9 @@ pub(super) fn evictions(state: &ControlState, new: &Credential) -> Vec<EventV1> 
     first.map(|credential| EventV1::CredentialRevoked { id: credential.id.clone(), cause: None }).into_iter().collect()
 }
 
-/// Among the credentials of `new`'s tenant, returns the one that expired earliest and can be
-/// evicted without breaking a cascading revocation. Such a credential has no children and is not in
-/// the middle of a chain of key rotations.
+/// Returns an expired credential to evict from the tenant of `new`, choosing the earliest expiry.
+/// Credentials that a cascading revocation must pass through are never chosen. These are
+/// credentials with children, and API keys in the middle of a chain of rotations.
 fn evictable<'a>(held: &'a Credentials, new: &Credential, now_ns: u64) -> Option<&'a Credential> {
     let mut parents = BTreeSet::new();
     let mut replaced = BTreeSet::new();

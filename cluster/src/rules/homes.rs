@@ -31,9 +31,9 @@ pub struct HomeRulesResultV1 {
 }
 
 /// Fills in a new tenant's home and privacy mode, unless the request specifies them. `asked` is the
-/// node that received the request. The tenant gets that node's default home, and the privacy mode
-/// of the tenant's home. The control group's leader calls this before it proposes the command that
-/// creates the tenant.
+/// node that received the request, and the tenant gets that node's default home. The privacy mode
+/// defaults to the mode of the tenant's home. The control group's leader calls this before it
+/// proposes the command that creates the tenant.
 ///
 /// # Errors
 /// Fails if a home does not exist or has no partition yet.
@@ -114,12 +114,13 @@ pub fn merge(spec: &mut TenantSpec, old: Option<&TenantSpec>) -> Result<(), Prob
     Ok(())
 }
 
-/// Inserts a rule before the first rule whose pattern covers it, or at the end if there is none.
-/// This ensures that a broader rule never shadows a narrower rule.
+/// Inserts a rule before the first broader rule, or at the end if there is none. For example,
+/// `jp-osaka-*` goes before `jp-*`, which would otherwise shadow it.
 fn insert(rules: &mut Vec<AgentHome>, new: &AgentHome) -> Result<(), Problem> {
     check_name("a pattern of agents", &new.agents)?;
-    // Pattern A covers pattern B if A matches B's text, because only a `*` can match a `*`. For
-    // example, `jp-*` covers `jp-osaka-*`.
+    // To test whether a pattern is broader, match it against the text of the new pattern. For
+    // example, `jp-*` matches the text `jp-osaka-*`. This works because a `*` in the text can only
+    // be matched by a `*` in the pattern.
     let wider = rules.iter().position(|rule| wildcard::matches(&rule.agents, &new.agents));
     match wider.map(|at| &rules[at]).filter(|rule| wildcard::matches(&new.agents, &rule.agents)) {
         Some(same) if same.home == new.home => Ok(()),
@@ -137,16 +138,18 @@ fn insert(rules: &mut Vec<AgentHome>, new: &AgentHome) -> Result<(), Problem> {
 }
 
 /// Returns the event that activates or discards a tenant's pending rules, based on the result of
-/// checking them against existing agents. Returns `None` if that check is outdated. It is outdated
-/// if the tenant has changed since, or if it may have missed agents that were moving between
-/// partitions in a handoff.
+/// checking them against existing agents. Returns `None` if the check is outdated, which has two
+/// possible causes:
+/// - The tenant's settings changed after the check.
+/// - The check accepted the rules, but a handoff began after revision `checked`. The check may have
+///   missed the agents that the handoff moved between partitions.
 pub(super) fn settle(state: &ControlState, settlement: &HomeRulesResultV1) -> Result<Option<EventV1>, Problem> {
     let HomeRulesResultV1 { tenant, checked, is_accepted } = settlement;
     check_tenant(state, tenant)?;
     let outdates = |later: &RevisedEventV1| match &later.event {
         EventV1::Tenant { spec, .. } => spec.tenant == *tenant,
-        // Compaction merges topology changes into one event, so this event may include a handoff
-        // between partitions.
+        // Compaction merges all topology changes into one event. Assume that one of the merged
+        // changes began a handoff.
         EventV1::Topology(_) if later.revision <= state.compacted => *is_accepted,
         EventV1::Topology(changed) => *is_accepted && matches!(changed.change, Change::HandoffBegun(..)),
         _ => false,

@@ -2,9 +2,9 @@
 //! its text. This module tracks which bundles are stored, which bundle is active, and the order in
 //! which old bundles are evicted.
 //!
-//! The control group and every node build this state from the same events. The text of a removed
-//! bundle is cleared from the event history, so a node that reads the history later cannot work out
-//! which bundles were evicted for space. Each removal is therefore recorded as a separate event.
+//! The control group and every node build this state from the same events. Each eviction is
+//! recorded as a separate event, because nodes could not derive it from the other events. Evictions
+//! depend on bundle sizes, and the text of a removed bundle is cleared from the history.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,8 +26,8 @@ pub type BundleDigest = [u8; 32];
 /// A stored bundle.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct StoredBundle {
-    /// The bundle's text. It is empty if the bundle was built from an event history in which a
-    /// later event removes the bundle.
+    /// The bundle's text. It is empty if a later event removes the bundle, because a removal clears
+    /// the text from the event history.
     pub text: Arc<str>,
     /// Revision that stored the bundle.
     pub stored: ControlRevision,

@@ -183,8 +183,7 @@ fn a_canary_lasts_until_it_is_promoted_rolled_back_or_superseded() {
     let now = bundles(&state);
     assert_eq!((now.active(), now.previous(), now.canary()), (Some(digest(2)), Some(digest(1)), None));
 
-    // Activating any bundle applies to all agents and ends the canary, even if that bundle was
-    // already active.
+    // An activation always ends the canary, even if the activated bundle was already active.
     submit(&mut state, canary(1, 10));
     assert_eq!(revision(submit(&mut state, ControlCommandV1::ActivateBundle { digest: digest(2) })), 10);
     assert_eq!((bundles(&state).active(), bundles(&state).canary()), (Some(digest(2)), None));

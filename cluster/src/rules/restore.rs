@@ -12,8 +12,8 @@ use super::{ChangeResult, ChangeV1, ControlCommandV1, ControlState, EventV1, Rev
 
 impl ControlState {
     /// Starts a new era (the period between two restores). This records the new topology, retires
-    /// all signing keys and requests a new signing key. It also blocks all agents with a hold that
-    /// lasts until an operator lifts it.
+    /// all signing keys and requests a new signing key. It also places a cluster-wide hold, which
+    /// blocks all agents until an operator lifts it.
     ///
     /// `leaves` is the number of entries in the cluster log, and `now_ns` is the current time. Log
     /// time is set back to `now_ns` if the latest restore in `topology` asked for such a rewind.
@@ -41,10 +41,10 @@ impl ControlState {
         }
     }
 
-    /// Returns the events that keep expired items from becoming valid again when log time is
-    /// rewound. `wrong_ns` is the incorrect log time before the rewind. The events lift the holds
-    /// that had already expired at `wrong_ns`, and expire the credentials that were replaced in a
-    /// key rotation.
+    /// Returns the events that prevent a rewind of log time from reviving expired holds and
+    /// credentials. `wrong_ns` is the incorrect log time before the rewind. Holds that had expired
+    /// by `wrong_ns` are lifted. Credentials that were replaced in a key rotation expire
+    /// immediately.
     fn endings(&self, wrong_ns: u64) -> Vec<EventV1> {
         let mut holds = BTreeMap::new();
         let mut replaced = BTreeMap::new();

@@ -87,8 +87,8 @@ pub enum SigningEventV1 {
 /// A command about signing keys. The encoding of this version must not change.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub enum SigningCommandV1 {
-    /// Requests a rotation of the cluster's key. If a previous rotation is still in its overlap
-    /// period, an `overlap_s` of 0 ends that period instead.
+    /// Requests a rotation of the cluster's key. As a special case, if the previous rotation is
+    /// still in its overlap period and `overlap_s` is 0, the command only ends that overlap.
     Rotate {
         /// Reason for the rotation.
         reason: String,

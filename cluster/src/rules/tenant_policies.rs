@@ -5,9 +5,9 @@
 //! event history grow without limit. Each event therefore fully replaces one item, so that
 //! compaction can drop the earlier events for that item.
 //!
-//! An action is evaluated with the bundle that was active at the latest control revision that the
-//! action's partition had applied. The audit record contains that revision, which identifies the
-//! bundle.
+//! Each partition applies control revisions at its own pace. An action is evaluated with the bundle
+//! that was active at its partition's current revision. The audit record contains that revision,
+//! which identifies the bundle.
 //!
 //! The bundle could change between the evaluation and the commit of the decision. The actor that
 //! evaluates the action therefore includes [`ActiveTenantBundle::until`] in the command that it
@@ -63,8 +63,8 @@ pub struct TenantPolicyCommandV1 {
 pub struct TenantPolicyEventV1 {
     /// Name of the tenant.
     pub tenant: String,
-    /// Keyed id of the tenant. It is stored here because a node may not be able to compute it yet:
-    /// after compaction, the event that contains the tenant's key may come later in the history.
+    /// Keyed id of the tenant. The id is normally computed from the tenant's key. It is stored here
+    /// because, after compaction, the only event with that key may come later in the history.
     pub id: KeyedId,
     /// The change to the tenant's bundles.
     pub what: BundleEventV1,

@@ -1,9 +1,9 @@
 //! Records changes to the cluster's topology as control events.
 //!
-//! The first topology event also contains the topology that existed before it. All control group
-//! replicas and all nodes therefore derive the same topology, even if they run software versions
-//! that would compute different initial topologies. Compaction keeps only the last topology event,
-//! and likewise stores the preceding topology in it.
+//! The first topology event also contains the topology that existed before it. Nodes therefore do
+//! not have to compute the initial topology, which could differ between software versions.
+//! Compaction keeps only the last topology event. That event then becomes the first, so compaction
+//! stores the preceding topology in it.
 
 use nethical_protocol::error::Problem;
 use nethical_protocol::ids::NodeId;

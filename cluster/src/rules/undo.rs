@@ -2,9 +2,9 @@
 //!
 //! The event history cannot provide these values, because compaction drops an event within seconds
 //! once a later event replaces it. Each change therefore adds an undo record, which contains the
-//! time of the change and the value that it replaces (its *before image*). The value of an item at
-//! a past time is the before image of the item's first change after that time. Only the control
-//! group stores this log, and only [`crate::revert`] reads it.
+//! time of the change and the value that it replaces (its *before image*). To find an item's value
+//! at 10:00, for example, take the before image from the item's first change after 10:00. Only the
+//! control group stores this log, and only [`crate::revert`] reads it.
 //!
 //! Records expire after [`UNDO_AGE_S`] seconds. If the log exceeds [`UNDO_BYTES_MAX`], the oldest
 //! records of the tenant that uses the most space are evicted, so a busy tenant cannot evict the
@@ -34,8 +34,8 @@ pub enum PreviousValueV1 {
     Created,
     /// The change deleted the tenant.
     Deleted,
-    /// The undo log was full, so the tenant's undo records up to the time of this record were
-    /// evicted.
+    /// Marks that the undo log was full and evicted some of the tenant's records. The timestamp is
+    /// that of the newest evicted record.
     Dropped,
     /// The tenant's settings.
     Settings(Box<TenantSpec>),
@@ -160,8 +160,9 @@ impl TenantLog {
         let mut first = BTreeMap::new();
         for record in later {
             match record.before {
-                // The time of the tenant's creation is uncertain and may be before `at_ns`. Ignore
-                // the creation, because there is no earlier configuration to revert to.
+                // The tenant was created without a reliable clock, so it may already have existed
+                // at `at_ns`. Assume that it did, and revert only the changes made after its
+                // creation.
                 PreviousValueV1::Created if record.from_ns <= at_ns => {}
                 PreviousValueV1::Created | PreviousValueV1::Deleted => return vec![record.clone()],
                 _ => drop(first.entry(record.before.key()).or_insert(record)),
@@ -184,8 +185,8 @@ pub struct UndoLog {
     dated_ns: u64,
     /// Whether the changes since `dated_ns` were made without a reliable clock.
     is_undated: bool,
-    /// Time of the newest expired record of any tenant that has no records left. Nothing can be
-    /// reverted to an earlier time.
+    /// A tenant's log is deleted once all of its records have expired. This is the time of the
+    /// newest record in any deleted log. Nothing can be reverted to an earlier time.
     expired_ns: u64,
 }
 

@@ -2,10 +2,10 @@
 //! Raft log.
 //!
 //! Only [`Validator`] can create a [`ValidBundle`], and handlers need a `ValidBundle` to compile a
-//! bundle. The node that receives a request validates the bundle, so an invalid bundle never
-//! reaches the control group's leader. The leader validates it again, because a `ValidBundle`
-//! cannot be sent over the network. Committed bundles have already passed validation, so every node
-//! compiles them in its own process without the sandbox.
+//! bundle. The node that receives a request validates the bundle before forwarding it to the
+//! control group's leader. A `ValidBundle` cannot be sent over the network, so the leader validates
+//! the text again. Committed bundles have already passed validation, so every node compiles them in
+//! its own process without the sandbox.
 
 use std::sync::Arc;
 

@@ -3,9 +3,10 @@
 //! names.
 //!
 //! The view is built from the control group's events, which the node fetches in pages. Compaction
-//! shortens that event history. Up to the *compacted revision*, it drops the events that later
-//! events have replaced. Up to an older revision, the *compaction horizon*, it also drops the
-//! events that record removals (tombstones) and the summaries of changes.
+//! shortens that event history. Up to the *compacted revision*, compaction drops the events that
+//! later events have replaced. The *compaction horizon* is an older revision. Up to the horizon,
+//! compaction also drops change summaries and tombstones, which are the events that record
+//! removals.
 //!
 //! A node never replaces the view in use with a view of an older revision. Listeners and actors
 //! share the view through an `Arc`. Partition state machines never read it when they apply
@@ -56,9 +57,9 @@ pub use tenant::Tenant;
 #[derive(Clone, Default)]
 pub struct ControlView {
     revision: ControlRevision,
-    /// The lowest compacted revision that any applied page of events reported. Items that were
-    /// removed at or before that revision never entered this view, so the view does not need the
-    /// events that removed them.
+    /// The lowest `compacted` value among the pages applied so far. Compaction had already dropped
+    /// the items that were removed up to this revision. This view never contained those items, so
+    /// it does not need their tombstones.
     base: ControlRevision,
     /// The highest compacted revision that any applied page of events reported.
     compacted: ControlRevision,
@@ -140,8 +141,8 @@ pub struct ViewError {
 
 impl ControlView {
     /// Applies a page of events from the control group. A page that does not continue from this
-    /// view's revision is ignored. If the view is so old that compaction may have dropped removal
-    /// events that it still needs, the view is reset to revision 0.
+    /// view's revision is ignored. A view that is older than the compaction horizon may have missed
+    /// removals whose events no longer exist. Such a view is reset to revision 0 and loaded again.
     ///
     /// # Errors
     /// Fails if an event cannot be applied. The view must then be discarded.
@@ -168,9 +169,10 @@ impl ControlView {
         Ok(())
     }
 
-    /// Returns `true` if this view contains exactly the control state at its revision. A view that
-    /// has not yet reached the compacted revision must not be used. It is missing every item that
-    /// was changed again later, because compaction dropped the item's earlier events.
+    /// Returns `true` if this view contains exactly the control state at its revision. A view is
+    /// incomplete until it reaches the compacted revision, and must not be used before then. For
+    /// example, if a limit was set at revisions 3 and 9, compaction keeps only the second event. A
+    /// view at revision 5 then lacks the limit.
     pub fn is_complete(&self) -> bool {
         self.revision >= self.compacted
     }
@@ -303,9 +305,11 @@ impl ControlView {
         }
     }
 
-    /// Activates a stored bundle together with the current canary bundle. A bundle has no text if a
-    /// later event removes it. Such a bundle is skipped, which is harmless because a later revision
-    /// replaces it anyway.
+    /// Records which active bundle and canary bundle are enforced from revision `at`.
+    ///
+    /// The text of either bundle may be missing, because removing a bundle clears its text from the
+    /// event history. Nothing is recorded in that case. This is harmless, because a bundle can only
+    /// be removed after a later revision has taken it out of use.
     fn activate_bundle(&mut self, at: ControlRevision, digest: &[u8; 32], prepared: &Prepared) -> Result<(), String> {
         self.policy_rev = at;
         let canary = self.store.canary().map(|(canary, _)| canary.digest);
@@ -503,7 +507,8 @@ impl ControlView {
         let control_rev = ControlRevision(recorded.control_rev);
         let tenant = self.tenant_bundle_at(recorded.tenant, control_rev)?.parsed().ok()?;
         let bundles = DecidingBundles { cluster, tenant };
-        // A lagging node may not have received the tenant's first bundle yet.
+        // If this view is older than the decision, it may lack the tenant's first bundle. In that
+        // case, accept the bundles only if they contain every rule that the decision names.
         let is_known = |rule: &[u8; 8]| bundles.describe(*rule).is_some();
         let are_all_known = control_rev <= self.revision || recorded.rules.iter().all(is_known);
         are_all_known.then_some(bundles)

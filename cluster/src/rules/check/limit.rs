@@ -99,10 +99,10 @@ fn placement_for(state: &ControlState, spec: &LimitSpec) -> Result<Placement, Pr
     tenants(state).get(spec.tenant.as_str()).copied().ok_or_else(|| Problem::new(Code::UnknownTenant, unknown()))
 }
 
-/// Validates a limit that is shared by agents in several partitions. The check applies whether or
-/// not the limit's mode enforces it. Part of a shared rate limit's burst is set aside to allow for
-/// clock skew between partitions. The burst must be larger than that part, or nothing would be left
-/// to divide among the partitions.
+/// Validates a limit that is shared by agents in several partitions. The check applies in every
+/// limit mode. Part of a shared rate limit's burst is set aside to allow for clock skew between
+/// partitions. The burst must be larger than that part, or nothing would be left to divide among
+/// the partitions.
 fn check_leased(spec: &LimitSpec, placement: Placement) -> Result<(), Problem> {
     let is_leased = placement == Placement::Spread && !spec.key.contains(&KeyPart::Agent) && spec.agent.is_empty();
     if !is_leased {

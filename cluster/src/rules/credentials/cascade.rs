@@ -6,8 +6,8 @@
 //!   has seen the secret.
 //! - Revoking an API key also revokes the keys that it replaced, together with their subtrees.
 //! - `keep_children` keeps the subtree, like Vault's `revoke-orphan`. Only a caller outside the
-//!   subtree may use this option, so credentials created with a stolen key always remain
-//!   descendants of that key.
+//!   subtree may use this option. Otherwise, an attacker could create credentials with a stolen key
+//!   and then detach them from that key.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,8 +29,8 @@ pub fn issuer_prefix(name: &str) -> String {
 ///
 /// # Errors
 /// Returns `forbidden` if the caller sets `keep_children` for a subtree that contains the caller.
-/// Returns `invalid-change` if the caller revokes the API key that its own key replaced, and the
-/// cascade would revoke the caller's key too.
+/// Returns `invalid-change` if the caller revokes the predecessor of its own API key, and the
+/// cascade would include the caller's key.
 pub(in crate::rules) fn events(state: &ControlState, entry: &ChangeV1) -> Result<Vec<EventV1>, Problem> {
     let (cause, keep_children) = match &entry.change {
         ControlCommandV1::RevokeCredential { id, keep_children } => (id.clone(), *keep_children),
@@ -61,9 +61,9 @@ pub(in crate::rules) fn events(state: &ControlState, entry: &ChangeV1) -> Result
     Ok(taken.map(|id| EventV1::CredentialRevoked { id: id.to_owned(), cause: Some(cause.clone()) }).collect())
 }
 
-/// Returns the ids of an API key and of the chain of keys that it replaced. The chain excludes an
-/// old key that was rotated more than once, because that key is also the predecessor of a different
-/// key.
+/// Returns the ids of an API key and its predecessors, which are the keys that it replaced through
+/// rotations. The chain stops before a predecessor that has several successors. For example, if A
+/// was rotated once to B and once to C, the result for B does not include A.
 fn generations<'a>(credentials: &'a Credentials, id: &str) -> BTreeSet<&'a str> {
     let mut successors: BTreeMap<&str, usize> = BTreeMap::new();
     for old in credentials.all().filter_map(|held| held.lineage.replaces.as_deref()) {
