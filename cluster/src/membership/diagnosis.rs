@@ -34,8 +34,8 @@ struct Triage<'a> {
     partitions: Vec<&'a PartitionStatus>,
     /// The partitions that cannot make decisions.
     standing: Vec<&'a PartitionStatus>,
-    /// The cluster's internal Raft groups (control and meta) that have no working leader. This
-    /// includes a leader that has yet to verify that its data is not older than the backup.
+    /// The cluster's internal Raft groups (control and meta) that have no working leader. A leader
+    /// counts as working only after it has verified that its data is not older than the backup.
     headless: Vec<&'a PartitionStatus>,
 }
 

@@ -44,8 +44,8 @@ pub struct Health {
 }
 
 impl Health {
-    /// Updates all gauges. Call this every few seconds. A replica's lag is the number of entries
-    /// that its leader already had at the previous call and that the replica still lacks.
+    /// Updates all gauges. Call this every few seconds. Replica lag is measured against the
+    /// leader's log as of the previous call, so entries that are still in flight do not count.
     pub fn publish(&mut self, membership: &Membership) {
         let topology = membership.topology.now();
         let now = membership.env.clock.now();

@@ -33,8 +33,8 @@ pub fn list(membership: &Membership) -> HomeList {
 /// Returns a copy of the topology in which a member is presumed dead if and only if it is
 /// unreachable right now.
 ///
-/// The copy is used to compute which failures each home can still survive. That status then
-/// reflects an outage immediately, without waiting for the cluster to declare those members dead.
+/// The copy is used to compute which failures each home can still survive. The result then reflects
+/// an outage immediately, before the cluster has declared the unreachable members dead.
 pub(super) fn as_reached(topology: &Topology, answers: impl Fn(NodeId) -> bool) -> Topology {
     let mut reached = topology.clone();
     reached.members.iter_mut().for_each(|member| member.presumed_dead = !answers(member.node));

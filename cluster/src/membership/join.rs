@@ -35,13 +35,13 @@ impl Ready {
     /// leader's replication status, and `purged` is the last index that it has removed from its
     /// Raft log.
     ///
-    /// Installing a snapshot invalidates a report, because the replica must then fetch the audit
-    /// trail up to that snapshot. A report is therefore accepted only if the replica cannot have
-    /// received a snapshot since then, which takes two conditions:
+    /// A replica that installs a snapshot is no longer ready, because it must fetch the audit trail
+    /// up to that snapshot. A report is valid only if no snapshot can have arrived after it. Two
+    /// conditions ensure this:
     /// - The replica has applied an entry of the current term, so no earlier leader has a newer
     ///   snapshot to send.
-    /// - The replica is known to have all purged entries, so this leader does not send a snapshot
-    ///   either.
+    /// - The replica has received every entry that this leader has purged, so this leader has no
+    ///   reason to send a snapshot.
     pub fn of(&self, group: GroupId, leader: &Progress, purged: u64) -> BTreeSet<u64> {
         let is_matched = |replica: &u64| leader.matched.get(replica).is_some_and(|index| *index >= purged);
         let all = self.0.lock();
@@ -77,9 +77,9 @@ impl HelloRequestV1 {
         // While a replica waits for repair, its log is kept in a separate salvage file instead of
         // the WAL.
         let has_log = has_log || Salvage::groups(&*membership.env.disk).await.is_ok_and(|all| all.contains(&group));
-        // For a partition that was added after the cluster was created, `is_settled` proves that
-        // its Raft group has been bootstrapped, because a quorum has confirmed its members. This is
-        // true even if this node has lost its replica.
+        // A placement is settled once a quorum of the group has confirmed its members. For a
+        // partition that was added after cluster creation, this proves that the group has been
+        // bootstrapped. The proof works even if this node has lost its own replica.
         let is_settled = membership.topology.now().placement(group).is_some_and(|placement| placement.is_settled);
         // The control group logs the checkpoints of all partitions. A checkpoint there proves that
         // the partition existed, even if its only replica is lost.
@@ -88,9 +88,9 @@ impl HelloRequestV1 {
         let has_checkpoint = newest.is_some_and(|newest| newest.size > 0);
         let has_history = has_log || has_checkpoint || (is_settled && membership.topology.was_added(group));
         let Some(progress) = membership.replicas.replica(group).map(|replica| replica.progress()) else {
-            // A group that has moved to other nodes must have been bootstrapped. If this were not
-            // reported, a node that lost its disk would assume that the group is new, and would
-            // reuse the id of its first replica.
+            // A group that has moved to other nodes must have been bootstrapped. Report it as
+            // bootstrapped. Otherwise, a node that lost its disk would treat the group as new and
+            // reuse its original replica id.
             let has_moved = membership.topology.now().placement(group).is_some_and(|placement| placement.moves > 0);
             return HelloResponseV1 {
                 bootstrap_ready,

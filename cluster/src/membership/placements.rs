@@ -152,8 +152,8 @@ impl Reports {
         MoveView { group: placement.group, from, to, step, waiting_for }
     }
 
-    /// Returns the current step of a move whose new Raft membership has not been confirmed yet, and
-    /// what that step is waiting for.
+    /// Returns a move's current step and what that step is waiting for. Applies only until the
+    /// group's new Raft membership is confirmed.
     fn reached(&self, placement: &Placement, present: &BTreeSet<NodeId>) -> (MoveStep, String) {
         let copies = |why: String| (MoveStep::Copy, why);
         if let Some(away) = placement.wanted.iter().find(|node| !present.contains(node)) {
@@ -257,8 +257,8 @@ pub(super) fn queued(membership: &Membership) -> Vec<MoveView> {
     moved.map(queued).chain(splits).collect()
 }
 
-/// Returns the partitions that have yet to be added, or to receive their hash slots from other
-/// partitions. `at_rest` is the topology as it will be once rebalancing has finished.
+/// Returns the partitions that have not been created yet or are still waiting for their hash slots.
+/// `at_rest` is the topology as it will be once rebalancing has finished.
 fn queued_splits(now: &Topology, at_rest: &Topology) -> Vec<MoveView> {
     let slots = |topology: &Topology, group| topology.home_of(group).map_or(0, |home| home.slots_of(group).count());
     let waits = |after: &Placement| match now.placement(after.group) {
@@ -350,8 +350,8 @@ pub async fn order(
     Ok(reports.view(topology.placement(group).unwrap_or(placement), &present))
 }
 
-/// Returns the nodes that a group is placed on if its move is cancelled, which are the nodes of its
-/// current voters.
+/// Returns the nodes of a group's current voters. Cancelling a move returns the group to these
+/// nodes.
 fn back(placement: &Placement, leader: Option<(NodeId, &ReplicaV1)>) -> Result<Vec<NodeId>, String> {
     let group = placement.group;
     if placement.is_settled {
@@ -426,8 +426,8 @@ mod tests {
         assert_eq!((view.step, view.from), (MoveStep::Delete, vec![NodeId(3)]));
     }
 
-    /// A move away from a dead node may never finish, because the old replica cannot be deleted. A
-    /// partition split must therefore not depend on such a move.
+    /// Moving a replica away from a dead node may never finish, because the old replica cannot be
+    /// deleted. A partition split must still be listed as queued during such a move.
     #[test]
     fn a_partition_stays_queued_until_it_has_its_slots_even_while_it_is_moving() {
         let nodes = [1, 2, 3].map(|node| RingNode::in_region(NodeId(node), "a"));

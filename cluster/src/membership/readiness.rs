@@ -148,9 +148,9 @@ impl Membership {
     }
 
     /// Fails until this node knows the cluster's first signing key, so that a new cluster can issue
-    /// receipts (signed proofs of decisions) as soon as it is ready. When the check passes, the
-    /// node has also tried to fetch the secret part of the key, its seed. Later key rotations do
-    /// not affect readiness.
+    /// receipts (signed proofs of decisions) as soon as it is ready. The check also waits until the
+    /// node has made one attempt to fetch the private key (the seed). Later key rotations do not
+    /// affect readiness.
     fn check_signing_key(&self) -> Result<String, String> {
         match self.signer.seeds.has_published() {
             true => Ok("is known".to_owned()),

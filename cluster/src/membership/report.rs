@@ -47,9 +47,9 @@ fn group_report(membership: &Membership, group: &Group, leaves: u64) -> GroupRep
     GroupReportV1 { group: group.id().0, leads, refuses, term, applied, leaves, voters }
 }
 
-/// Returns the reason why the leader of `group` on this node would currently refuse requests, if
-/// there is one. This also applies to the control group, although it makes no decisions: like a
-/// partition, it must first pass the startup check that its log is not older than its backup.
+/// If this node leads `group` but would currently refuse requests, returns the reason. The control
+/// group's leader can refuse requests too: like a partition leader, it must first verify that its
+/// log is not older than its backup.
 fn refusal(membership: &Membership, group: &Group) -> Option<String> {
     if let Some(problem) =
         membership.replicas.backup.require_backup_checked(group.id()).err().filter(|_| group.id() != GroupId::META)

@@ -87,9 +87,9 @@ fn node_status(member: &Member, groups: &[PartitionStatus], reports: &[NodeRepor
     }
 }
 
-/// Returns the milliseconds since any reporting node last had contact with `node`. If no reporting
-/// node has had contact with `node` since its own start, returns the longest uptime of the
-/// reporting nodes.
+/// Returns the milliseconds since any reporting node last had contact with `node`. If none of the
+/// reporting nodes has had such contact since it started, returns their longest uptime as a lower
+/// bound.
 fn silence(node: u64, reports: &[NodeReportV1]) -> Option<u64> {
     let heard = reports.iter().flat_map(|report| &report.heard).filter(|(other, _)| *other == node);
     let shortest = heard.map(|(_, silent_ms)| *silent_ms).min();

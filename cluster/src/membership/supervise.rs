@@ -84,17 +84,19 @@ pub async fn learn_bootstrap(membership: Arc<Membership>) {
 
 /// Stores the cluster id in the keyring file, retrying until it succeeds.
 ///
-/// If this node later loses its data, the stored id prevents the node from bootstrapping a second
-/// cluster or from starting with another cluster's data directory.
+/// The stored id matters if this node later loses its data directory. The node then refuses to
+/// bootstrap a second cluster, or to start with another cluster's data directory.
 pub async fn remember_bootstrap(membership: Arc<Membership>) {
     membership.topology.bootstrapped().await;
-    // Wait until this node has received a topology from the control group, which proves that the
-    // data directory belongs to this cluster. A node with another cluster's data directory never
-    // reaches that cluster's control group, so it never stores the wrong id in a new keyring.
+    // Do not store the cluster id until the control group has sent a topology. A response from the
+    // control group proves that the data directory belongs to this cluster. Without this wait, a
+    // node that started with another cluster's data directory would write the wrong id to a new
+    // keyring.
     membership.topology.current().await;
     let (None, Some(&cluster_id)) = (membership.keyring.cluster_id, membership.cluster_id.get()) else { return };
     // Once the keyring contains the cluster id, this node never creates the cluster's initial Raft
-    // groups again. Its replicas of those groups must therefore be on disk before the id is stored.
+    // groups again. Flush its replicas of those groups to disk first. Otherwise, a crash could
+    // leave the node with the id but without the replicas.
     let has_started = || {
         let is_missing =
             |group| membership.topology.is_stable_on_node(group) && membership.replicas.replica(group).is_none();
@@ -155,8 +157,8 @@ pub(crate) struct RoundState {
 }
 
 impl RoundState {
-    /// Records the last index of the log, and returns the index up to which a replica must have
-    /// received the log to take over leadership.
+    /// Records `last_index` for the next round. Returns the log index that a replica must have
+    /// reached before leadership can be transferred to it.
     ///
     /// The result is based on the last index of the previous maintenance round, not the current
     /// one. A replica in a distant region always lags by one round trip, which amounts to hundreds
@@ -183,8 +185,8 @@ pub(crate) async fn round(
     let is_wanted = needs_snapshot(group.id(), &progress, new_bytes, group.snapshot_bytes(), pins);
     let every = Duration::from_millis(probe::knob("snapshot.every-ms", SNAPSHOT_EVERY_MS));
     let is_due = memory.snapshot_at.is_none_or(|at| now.saturating_sub(at) >= every);
-    // The leader keeps the log entries that its learners still need. A snapshot would therefore not
-    // shorten the log until the learners have nearly caught up.
+    // Postpone the snapshot while a learner is far behind. The leader must keep the entries that
+    // the learner still needs, so a snapshot would not shorten the log.
     let feeds = learners_matched(membership, group)
         .is_some_and(|learners_matched| learners_matched + KEPT_ENTRIES < group.log().last_index());
     if (is_wanted && is_due && !feeds) || (progress.applied > 0 && buggify!("snapshot.early")) {
@@ -222,14 +224,14 @@ pub(crate) async fn round(
 
 /// Returns `true` if the group should take a snapshot to shorten its log.
 ///
-/// `new_bytes` is the size of the entries after the last snapshot. It excludes older entries that
-/// are kept although the snapshot covers them, because the same number of entries would be kept
-/// after a new snapshot.
+/// `new_bytes` is the size of the entries after the last snapshot. The log also keeps some entries
+/// from before that snapshot. These are not counted, because a new snapshot would leave just as
+/// many behind.
 ///
-/// The log must have grown by the size of the last snapshot, so that snapshots never write more
-/// bytes than the log does (Ongaro, "Consensus: Bridging Theory and Practice", 5.1.2). This
-/// condition is waived if `pins` is set, which means that the group's entries prevent too many WAL
-/// segments from being recycled.
+/// The log must have grown by at least the size of the last snapshot. This way, snapshots never
+/// cause more disk writes than the log itself (Ongaro, "Consensus: Bridging Theory and Practice",
+/// 5.1.2). The size condition is waived if `pins` is set, which means that the group's entries
+/// prevent too many WAL segments from being recycled.
 fn needs_snapshot(group: GroupId, progress: &Progress, new_bytes: u64, snapshot_bytes: u64, pins: bool) -> bool {
     let is_large = new_bytes > probe::knob("snapshot.log-bytes", SNAPSHOT_LOG_BYTES.max(snapshot_bytes));
     let is_long = group == GroupId::CONTROL && progress.applied > progress.snapshot + CONTROL_REPLAY_ENTRIES;
@@ -286,8 +288,9 @@ async fn step_down_if_disk_full(membership: &Membership, group: &Group, progress
 /// Returns the replica that should take over leadership, which is the replica on the preferred
 /// node.
 ///
-/// Returns `None` unless the preferred node is another node that is reachable, has free disk space,
-/// has a reliable clock and has matched the log up to `index_min`.
+/// Returns `None` if this node is already the preferred node. Also returns `None` if the preferred
+/// node is unreachable, has a nearly full disk or an unreliable clock, or has not received the log
+/// up to `index_min`.
 fn successor(membership: &Membership, group: &Group, progress: &Progress, index_min: u64) -> Option<u64> {
     let topology = membership.topology.now();
     let present = membership.env.directory.present();
@@ -313,8 +316,8 @@ fn successor(membership: &Membership, group: &Group, progress: &Progress, index_
 
 /// Chooses the preferred leader among `up`, the group's nodes that are in the state `Up`.
 ///
-/// The preferred leader is the first reachable node in the region from which the partition's home
-/// should be led. If there is no such node, the first node in `up` is chosen if it is reachable.
+/// The preferred leader is the first reachable node in the region of the partition's home. If there
+/// is none, it is the first node in `up`, unless that node is unreachable.
 fn preferred_of(
     up: &[NodeId],
     is_there: impl Fn(NodeId) -> bool,

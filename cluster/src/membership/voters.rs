@@ -77,14 +77,14 @@ async fn step(membership: &Arc<Membership>, group: &Group) -> Result<(), Fault> 
         while buggify!("members.stall") {
             membership.env.clock.sleep(Duration::from_millis(50)).await;
         }
-        // A learner's report that it is ready to vote becomes invalid if the learner then installs
-        // a snapshot. If this node has been replaced as leader, the new leader may have sent a
-        // snapshot without this node's knowledge. So confirm the leadership with a quorum (Raft's
-        // ReadIndex), and then check the reports again.
+        // A learner that reported itself ready to vote is no longer ready if it then installs a
+        // snapshot. A newer leader could have sent it a snapshot without this node's knowledge. To
+        // rule that out, confirm with a quorum that this node is still the leader (Raft's
+        // ReadIndex). Then check the learners' reports again.
         let is_unchecked = probe::planted("vote-without-log") || probe::planted("promotion-without-read-index");
         if !voters.is_subset(&votes_now) && !is_unchecked {
-            // The confirmation is limited only by `CHANGE_TIMEOUT`. It has no shorter timeout of
-            // its own, because it takes two round trips if it is queued behind a heartbeat.
+            // Do not add a timeout that is shorter than `CHANGE_TIMEOUT`. The confirmation can be
+            // queued behind a heartbeat, and then takes two round trips.
             let is_leader = if probe::planted("promotion-timeout-too-short") {
                 membership.replicas.confirms(id).await
             } else {
@@ -118,8 +118,7 @@ async fn step(membership: &Arc<Membership>, group: &Group) -> Result<(), Fault> 
     Ok(())
 }
 
-/// Reports to the simulator which nodes are about to host a voting replica of the group and do not
-/// host one now.
+/// Reports to the simulator each node that is about to gain a voting replica of the group.
 fn report(group: &Group, voters: &BTreeSet<u64>, progress: &Progress) {
     let had_vote = |node: &NodeId| progress.voting.values().any(|of| of == node);
     let new = voters.iter().filter_map(|replica| Some((replica, progress.replicas.get(replica)?)));
@@ -165,8 +164,8 @@ fn has_majority(voters: &BTreeSet<u64>, progress: &Progress, present: &BTreeSet<
     nodes.filter(|node| present.contains(*node)).count() * 2 > voters.len()
 }
 
-/// Returns the replicas to remove from the group, which are neither in `voters` nor learners
-/// awaiting promotion.
+/// Returns the replicas to remove from the group. Only `voters` and the learners that await
+/// promotion are kept.
 fn unwanted(placement: &Placement, progress: &Progress, voters: &BTreeSet<u64>) -> BTreeSet<u64> {
     let is_newer = |replica: u64, node: &NodeId| {
         placement.wanted.contains(node) && progress.voting.iter().all(|(voter, of)| of != node || *voter < replica)
