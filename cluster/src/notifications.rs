@@ -1,11 +1,11 @@
 //! Delivers notifications about events to channels (webhooks, Slack and email).
 //!
-//! The audit trail serves as the delivery queue. Each channel has a *cursor* in each partition,
-//! which records how far the partition's audit log has been delivered and is replicated with Raft.
-//! The leader of each partition finds the events in its audit log ([`feed`]), formats them
-//! ([`event`]), sends them to each channel ([`dispatch`]), and then advances the channel's cursor.
-//! A new leader resumes from that cursor, so every event is delivered at least once, and always
-//! with the same id.
+//! The audit trail serves as the delivery queue. Each channel has a *cursor* in each partition. The
+//! cursor is replicated with Raft, and records how far the partition's audit log has been
+//! delivered. The leader of each partition finds the events in its audit log ([`feed`]), formats
+//! them ([`event`]), sends them to each channel ([`dispatch`]), and then advances the channel's
+//! cursor. A new leader resumes from that cursor, so every event is delivered at least once, and
+//! always with the same id.
 //!
 //! Events that have no audit record of their own, such as budget warnings, are first written to the
 //! audit log ([`notices`]). Only cluster health events bypass the log ([`health`]). Decisions never

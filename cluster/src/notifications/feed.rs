@@ -64,12 +64,12 @@ impl Found {
     }
 
     /// Returns `true` if this event should be delivered to `channel`. Every partition records each
-    /// configuration change, but only one partition notifies the channel of it. `tells_changes` is
-    /// `true` only in that partition.
+    /// configuration change, but only one partition sends the notification for it. `tells_changes`
+    /// is `true` only in that partition.
     ///
-    /// If a rule assigns an approval to an approver group, the event goes to the channels
-    /// configured for that group. If there are no such channels, it goes to the channels without
-    /// approver groups, so that the approval does not go unnoticed.
+    /// If a rule assigns an approval to an approver group, the event goes to that group's channels.
+    /// If the group has no channel, the event goes to every channel that has no approver group.
+    /// This way, the approval does not go unnoticed.
     pub fn is_for(&self, channel: &ChannelV1, view: &ControlView, tells_changes: bool) -> bool {
         let is_general = channel.spec.approvers.is_empty();
         match &self.topic {

@@ -45,10 +45,9 @@ const LOOKED_AT_MAX: usize = 256;
 /// notification, in nanoseconds.
 const ALARM_QUIET_NS: u64 = 600_000_000_000;
 
-/// Returns the partition that sends notifications about events that all partitions record, such as
-/// policy changes. Choosing one partition avoids duplicate notifications. It is the tenant's
-/// partition with the lowest id, or the cluster's partition with the lowest id if `tenant` is empty
-/// or unknown.
+/// Returns the partition that sends the notifications for events that every partition records, such
+/// as policy changes. Using a single partition avoids duplicates. The result is the tenant's lowest
+/// partition id. If `tenant` is empty or unknown, it is the lowest partition id in the cluster.
 pub fn first_partition(notifications: &Notifications, view: &ControlView, tenant: &str) -> Option<GroupId> {
     let topology = notifications.topology.now();
     match view.tenant(tenant) {
@@ -136,9 +135,9 @@ async fn look(
         counter.lease.and_then(|lease| lease::parent_of(&notifications.quota, &lease)).unwrap_or(term.log.group);
     for kind in reached(&counter, &usage, cost.filter(|_| is_refused)) {
         let mark = mark_of(kind, counter.key, &[limit.0.into(), changed]);
-        // The notice suppresses duplicates until the budget's window resets. `usage.reset_s` is
-        // rounded up to whole seconds, so subtract one second. Otherwise, the notice could suppress
-        // a notification in the next window.
+        // Duplicates of this notice are suppressed until the budget's window resets.
+        // `usage.reset_s` is rounded up to whole seconds, so subtract one second. Otherwise, the
+        // suppression could extend into the next window.
         let reset_ns = counter.reset_ns.max(usage.reset_s.saturating_sub(1).saturating_mul(1_000_000_000));
         let until_ns = now_ns.saturating_add(reset_ns);
         let agent = (subject.actor.slot, subject.actor.agent);
@@ -164,8 +163,7 @@ async fn look(
 /// budget is also treated as exhausted if both of these conditions are true:
 ///
 /// - At least half of the budget is spent.
-/// - The budget refused an action whose cost would exceed it even if all reservations were
-///   released.
+/// - The budget refused an action, and the spent amount plus that action's cost exceeds the budget.
 fn reached(
     counter: &LimitUsageV1,
     usage: &LimitUsage,

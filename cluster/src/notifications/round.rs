@@ -6,8 +6,9 @@
 //! *pending* and is retried later, without blocking the other events. Slack and email channels
 //! receive a burst of events as a single summary, which is retried as a whole.
 //!
-//! The delay before a retry is a quarter of the event's age, so the delays grow exponentially. This
-//! backoff needs no retry counter, so a new leader can continue it after a failover.
+//! The delay before a retry is a quarter of the event's age. For example, an event that is 20
+//! minutes old is retried after 5 minutes. The delays thus grow exponentially without a retry
+//! counter, so a new leader can continue the backoff after a failover.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -176,9 +177,9 @@ impl Round<'_> {
         let sent: Result<usize, DeliveryError> = sent.await;
         let now = notifications.env.clock.now();
         let messages = *sent.as_ref().unwrap_or(&0);
-        // Events that fail for too long are dropped. If this delivery failed, record the failure
-        // only for the events that occurred within an hour of the oldest event, so that newer
-        // events are not dropped together with the oldest ones.
+        // Events are dropped if their delivery keeps failing for too long. Record a failure only
+        // for the events that are at most an hour newer than the oldest event. Otherwise, recent
+        // events would be dropped together with the oldest ones.
         let is_early = |one: &Found| one.at_ns < found[0].at_ns + GIVE_UP_REJECTED_AFTER.as_nanos() as u64;
         let (found, later) = found.split_at(if sent.is_ok() { found.len() } else { found.partition_point(is_early) });
         let next = later.first().map_or(next, |first| first.index);
