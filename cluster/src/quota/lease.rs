@@ -45,12 +45,12 @@ const PARENT_TIMEOUT: Duration = Duration::from_millis(2_500);
 /// Maximum time that a parent partition waits for its children to return unused units. It allows
 /// for [`IN_USE_TIMEOUT`], one Raft commit and two round trips of 330 ms each.
 const RECALL_TIMEOUT: Duration = Duration::from_millis(1_300);
-/// Maximum time that a child partition delays the return of units because waiting actions have
-/// pinned them (set them aside).
+/// Maximum time that a child partition delays its response to a recall while waiting actions have
+/// pinned the units.
 ///
-/// An action that is waiting for one lease may pin units of other leases for up to
-/// `PINNED_AFTER_NS`. This timeout is slightly longer, so that such a pin expires in time and an
-/// action that can use the units immediately obtains them.
+/// While an action waits for one lease, it may pin units of other leases for up to
+/// `PINNED_AFTER_NS`. This timeout is slightly longer, so that the pin expires first. The recalled
+/// units can then go to an action that is able to spend them immediately.
 const IN_USE_TIMEOUT: Duration = Duration::from_millis(400);
 /// Interval at which a child partition checks whether waiting actions still need the units that it
 /// is about to return.
@@ -69,9 +69,9 @@ const RETRY_MS: u64 = 500;
 /// then remain available until they are spent or the parent recalls them.
 ///
 /// # Errors
-/// Returns `lease-unavailable` if a request failed or timed out and no parent refused. No decision
-/// has been made in that case. If one parent refused, failures of the other requests are ignored,
-/// because one exhausted limit is enough to decide the action.
+/// Returns `lease-unavailable` if a request failed or timed out, which means that no decision has
+/// been made. As an exception, failures are ignored if any parent refused its request, because one
+/// exhausted limit is enough to decide the action.
 pub async fn fetch_all(
     quota: &Arc<Quota>,
     leader_state: &Arc<LeaderState>,
@@ -113,7 +113,7 @@ pub fn fetch_ahead(quota: &Arc<Quota>, leader_state: &Arc<LeaderState>, ahead: &
 }
 
 /// Periodically renews leases, or returns their unused units, in all partitions that this node
-/// leads. This covers the leases that need attention while no action arrives to trigger it. Runs
+/// leads. Renewals are normally triggered by actions, so this timer is needed for idle leases. Runs
 /// until the node stops.
 pub async fn run_renewals(quota: Arc<Quota>) {
     loop {
@@ -168,9 +168,9 @@ async fn return_ending(quota: &Arc<Quota>, leader_state: &LeaderState, lease: Le
 /// Renews a lease or reports its *debt*, which is the amount spent in excess of the lease. Does
 /// nothing if neither is necessary any more.
 ///
-/// A lease is valid for a limited period, its *lifetime*, and debt can be reported only for the
-/// current lifetime. If the parent's response starts a new lifetime and debt remains, a second
-/// request therefore reports that debt.
+/// A lease is valid for a limited period, its *lifetime*. Debt can be reported only for the current
+/// lifetime. If the response to the first request starts a new lifetime, any remaining debt is
+/// reported in a second request.
 async fn prefetch(quota: &Arc<Quota>, leader_state: &Arc<LeaderState>, ahead: LeasePrefetchV1) {
     let now = || {
         let machine = leader_state.machine().lock();
@@ -279,9 +279,9 @@ async fn grant(
     // The children reported their current usage when they responded to the recalls, so this total
     // is up to date.
     let used = freed.iter().flatten().map(|noted| noted.used).max().unwrap_or(0);
-    // If the child never received an earlier grant, such as a renewal, the first attempt may only
-    // have repeated that grant. The parent may then have more units to grant, even if the recalls
-    // freed none.
+    // The first attempt may only have repeated an earlier grant that never reached the child. In
+    // that case, the parent may still have units left. So try again if that attempt granted
+    // anything, even if the recalls freed no units.
     let may_have_more = came_back || first.given(&request) > 0;
     let again = if may_have_more { granted_in(replica, leader_state, rest).await } else { Ok(first) };
     let again = again.map(|again| LeaseResponse { used: again.used.max(used), ..again });
@@ -331,7 +331,8 @@ struct LeaseResponse {
 }
 
 impl LeaseResponse {
-    /// Returns the granted units that the child did not yet know about when it sent the request.
+    /// Returns the number of granted units that are new to the child, based on the counters in its
+    /// request.
     fn given(&self, request: &LeaseDemandV1) -> u64 {
         let known = if self.life_ns.0 == request.counters.born_ns { request.counters.granted } else { 0 };
         self.granted.saturating_sub(known)
@@ -405,10 +406,10 @@ impl RecallRequestV1 {
 /// once this is committed in the child's log. A child that has no unused units responds
 /// immediately.
 ///
-/// If waiting actions have pinned the units (set them aside), the child first waits for the actions
-/// to spend or unpin them. It also waits for any renewal of the lease that is in flight, so that it
-/// can give back the renewed units too. Otherwise, the parent might refuse another child's request
-/// although those units are unused. The wait is limited to [`IN_USE_TIMEOUT`].
+/// If waiting actions have pinned the units, the child first waits until those actions spend or
+/// unpin them. If a renewal is in flight, the child waits for it and gives back the renewed units
+/// too. Without these waits, the parent could refuse another child's request while this child still
+/// has unused units. The wait is limited to [`IN_USE_TIMEOUT`].
 async fn give_back(replica: &PartitionReplica, leader_state: &LeaderState, lease: LeaseKey) -> Option<CountersV1> {
     let until = leader_state.now() + IN_USE_TIMEOUT;
     loop {

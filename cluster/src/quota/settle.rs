@@ -33,9 +33,9 @@ const MONEY_PLAUSIBLE: u64 = 1_000_000_000;
 /// A settlement of up to this many tokens is always considered plausible, however few were
 /// reserved.
 const TOKENS_PLAUSIBLE: u64 = 20_000_000;
-/// Above [`MONEY_PLAUSIBLE`] or [`TOKENS_PLAUSIBLE`], a settlement may report at most this multiple
-/// of the reserved amount. A larger amount is rejected as a mistake, because charging it would
-/// block every agent that shares the limit.
+/// Maximum ratio of a settled amount to the reserved amount. It applies only to amounts above
+/// [`MONEY_PLAUSIBLE`] or [`TOKENS_PLAUSIBLE`]. A settlement above this ratio is rejected as a
+/// mistake, because charging it would block every agent that shares the limit.
 const OVERRUN_FACTOR_MAX: u64 = 1_000;
 
 impl SettleRequestV1 {

@@ -117,9 +117,8 @@ fn parts_of(limit: &LimitSpec) -> impl Iterator<Item = KeyPart> {
     limit.key.iter().copied().filter(|part| !matches!(part, KeyPart::Tenant | KeyPart::Agent))
 }
 
-/// Returns the values, such as the session and the user, that identify which of the limit's
-/// counters is reported. The user comes from the query, and the other values come from the agent's
-/// last action.
+/// Returns the key values of the reported counter, such as its session and user. The user comes
+/// from the query, and the other values come from the agent's last action.
 fn counted(limit: &LimitSpec, has_acted: bool, body: Option<&BodyV1>, user: &str) -> BTreeMap<String, String> {
     let action = match body {
         Some(BodyV1::Decision { action, .. }) => Some(action),
