@@ -93,8 +93,8 @@ impl InventoryRequestV1 {
             }
         };
         // Read the snapshot after the log. Entries are purged from the log only once a snapshot
-        // covers them, so this order ensures that the snapshot covers every entry that was missing
-        // from the start of the log.
+        // covers them. With this order, a concurrent purge cannot leave a gap between the snapshot
+        // and the start of the log.
         let snapshot = repair.snapshots(group).load().await.ok().flatten();
         Some(Inventory { snapshot: snapshot.as_ref().and_then(position), ..inventory })
     }

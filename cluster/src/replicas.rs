@@ -186,8 +186,9 @@ impl LocalReplicas {
         }
     }
 
-    /// Returns the highest index that `replica` has acknowledged to a leader on this node since
-    /// this node started. The replica has lost data if its log ends before this index.
+    /// Returns the highest log index that `replica` has acknowledged while this node was the
+    /// leader. Acknowledgements from before this node's last restart are not included. If the
+    /// replica's log ends before this index, the replica has lost data.
     pub fn acknowledged(&self, group: GroupId, replica: u64, progress: &Progress) -> Option<u64> {
         self.record_acknowledged(group, progress);
         self.acknowledged.lock().get(&(group, replica)).max(progress.matched.get(&replica)).copied()
@@ -200,9 +201,9 @@ impl LocalReplicas {
         let stored = store.stored().0;
         let Some(replica) = self.partition(store.log().group) else { return Rule::default() };
         let machine = replica.machine.lock();
-        // After a restart, the applied state may be older than the stored audit segments, so it may
-        // not include an erasure that has already removed bodies from them. The second argument
-        // tells the rule whether the state has caught up.
+        // After a restart, the state machine may lag behind the audit segments on disk. It may then
+        // be missing an erasure that has already removed bodies from those segments. The second
+        // argument is `true` once the state machine has caught up.
         Rule::new(&machine.ledger, machine.tree().0 >= stored)
     }
 

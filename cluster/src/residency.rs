@@ -92,9 +92,9 @@ impl Residency {
     }
 
     /// Returns `true` if `node` may see the data that this node has collected about a tenant's
-    /// agents. This node may have data from any of the tenant's homes that permit its region, so
-    /// all of those homes must also permit the region of `node`. If `tenant` is `None`, all homes
-    /// are considered.
+    /// agents. That data can come from any of the tenant's homes whose residency includes this
+    /// node. The other node must be inside the residency of all those homes too. If `tenant` is
+    /// `None`, all homes are considered.
     pub fn may_see_agent_data(&self, tenant: Option<&TenantSpec>, node: NodeId) -> bool {
         let is_shared = |home: &&Home| self.is_inside(home, node) || !self.is_inside(home, self.own);
         node == self.own || self.homes_of(tenant).is_ok_and(|homes| homes.iter().all(is_shared))

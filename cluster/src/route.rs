@@ -487,15 +487,15 @@ fn is_final(answer: &ItemAnswer) -> bool {
 }
 
 /// Returns `true` if the result came from the leader's cache of recently denied actions, instead of
-/// from a new decision. An earlier attempt of the same request may still be in flight and be
-/// decided, so such a result does not prove that no decision was made.
+/// from a new decision. Such a result does not prove that the action was never decided, because an
+/// earlier attempt may still be in flight.
 fn is_from_memory(answer: &ItemAnswer) -> bool {
     matches!(&answer.result, Err(problem) if problem.code == Code::DenialRepeated)
 }
 
-/// Determines the final result of an action. If an earlier attempt had an unknown outcome, that
-/// attempt may have been decided. A retryable error from a later attempt is then reported as
-/// `outcome-unknown`.
+/// Determines the final result of an action. If an earlier attempt had an unknown outcome, the
+/// action may already have been decided. A retryable error would wrongly imply that it was not, so
+/// the error is replaced with `outcome-unknown`.
 fn settle(answer: Option<ItemAnswer>, id: &str, was_unknown: bool) -> ItemAnswer {
     let unknown = |answer: &ItemAnswer| matches!(&answer.result, Err(problem) if problem.code == Code::OutcomeUnknown);
     sometimes!(was_unknown || answer.as_ref().is_none_or(unknown), "a decision's outcome was unknown");

@@ -54,8 +54,8 @@ impl PageStart {
         revision.or_else(|| text.parse().map(Self::Record).ok()).ok_or_else(none)
     }
 
-    /// Returns the id of the audit record after which the listing of holds on agents continues. The
-    /// record may be in the log of a partition that no longer owns the agent.
+    /// If the previous page ended with a hold on an agent, returns the id of that hold's audit
+    /// record. The record may be in the log of a partition that no longer owns the agent.
     fn record(self) -> Option<DecisionId> {
         match self {
             Self::Revision(_) => None,
@@ -71,8 +71,9 @@ pub async fn list(holds: Arc<Holds>, query: HoldQuery) -> Result<HoldList, Probl
     let after = PageStart::parse(query.cursor.as_deref())?;
     let reach = reach_of(&holds, &query)?;
     let tenant = holds.rules.tenant_filter(query.tenant.as_deref())?;
-    // Data residency forbids some partitions to send their agents to this node. Those partitions
-    // are still queried, but only to learn which holds from the control state they enforce.
+    // Data residency may forbid a partition to send its agents to this node. Such a partition is
+    // asked only for its control revision, which shows which of the control state's holds it
+    // enforces.
     let remote: Vec<GroupId> = reach.missing(Vec::new()).into_iter().map(GroupId).collect();
     let request = |group, ended_below| {
         let count = if holds.topology.now().is_resident(group, holds.options.node) { limit as u64 + 1 } else { 0 };

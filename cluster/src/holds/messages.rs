@@ -36,10 +36,10 @@ message! {
         pub group: GroupId,
         /// If set, only agents whose hold record comes after this id are returned.
         pub after: Option<DecisionId>,
-        /// The sender knows that all handoffs (migrations of agents between partitions) with an id
-        /// below this value have ended in the partition's home. A partition that has given up
-        /// agents in a later handoff refuses the request, because the sender could miss those
-        /// agents.
+        /// All of the home's handoffs with an id below this value had ended when the sender built
+        /// the request. A handoff transfers agents between partitions. If the partition has
+        /// transferred agents in a later handoff, it refuses the request, because the sender could
+        /// otherwise miss those agents.
         pub ended_below: u64,
         /// If set, only this tenant's agents are returned.
         pub tenant: Option<KeyedId>,

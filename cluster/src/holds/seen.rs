@@ -81,8 +81,8 @@ pub async fn check(holds: &Arc<Holds>, spec: &HoldSpec) -> Result<Option<String>
     let is_ours = |region: &str| holds.topology.now().present().any(|member| member.region == region);
     let groups = match scope {
         // An action that specifies no region belongs to the region of its partition's leader. Any
-        // node can become the leader, so a hold on a region in which the cluster has a node is
-        // always accepted.
+        // node can become the leader, so future actions may match any region that contains a node.
+        // A hold on such a region is always accepted.
         HoldScope::Region { region, .. } if is_ours(region) => return Ok(None),
         // If partitions have been added to the home, the agent may have acted in another partition
         // before it was moved. Search all of the home's partitions in that case.

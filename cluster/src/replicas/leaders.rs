@@ -27,8 +27,8 @@ const PAUSE: Duration = Duration::from_millis(50);
 /// node responds to a peer that is starting up.
 const CONFIRM_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// A leader is considered to have lost its quorum if no quorum has responded to it for this
-/// multiple of the maximum election timeout.
+/// How long a leader waits for a response from a quorum before it considers the quorum lost. The
+/// value is a multiple of the maximum election timeout.
 const SILENT_ELECTIONS: u32 = 2;
 
 /// Time to wait for a leader's response before checking whether the leader has been replaced.
@@ -72,9 +72,11 @@ pub fn wrong_partition_error() -> Problem {
     .retry_after_ms(100)
 }
 
-/// Fails if this partition has transferred agents to another partition in a *handoff*, and the
-/// requesting node does not know that the handoff is complete. A query by that node might otherwise
-/// find the agents in neither partition.
+/// Fails if the requesting node has an outdated view of this partition's handoffs. A *handoff*
+/// transfers agents to another partition.
+///
+/// Without this check, a query could miss the transferred agents. It could reach the receiving
+/// partition before the transfer, and this partition after it.
 ///
 /// The requesting node knows that all handoffs with an id below `ended_below` are complete. See
 /// [`call_owners`].
@@ -161,9 +163,9 @@ pub(crate) fn update_control_hint(replicas: &LocalReplicas, asked: Option<NodeId
 
 /// Returns the other nodes in the topology.
 ///
-/// While this node only knows the cluster's initial topology, the peers from its configuration are
-/// included too. The initial topology alone may name no usable peer: all initial members may have
-/// left since then, or this node may have been the only initial member.
+/// If this node knows only the cluster's initial topology, the result also includes the peers from
+/// the node's configuration. The initial topology alone may name no usable peer: all initial
+/// members may have left since then, or this node may have been the only initial member.
 pub(crate) fn known_peers(replicas: &LocalReplicas) -> BTreeSet<NodeId> {
     let is_initial = replicas.topology.now().epoch == 0;
     let configured = replicas.options.nodes.iter().map(|member| member.node).filter(|_| is_initial);

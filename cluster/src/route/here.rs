@@ -39,7 +39,7 @@ use crate::runtime::spans;
 /// every lease that is too small.
 const LEASES_ASKED_MAX: u32 = 6;
 
-/// Returns the same error as the result of every action.
+/// Returns one result per action, each containing the error `problem`.
 pub fn all(actions: &[impl Borrow<Action>], problem: Problem) -> Vec<ItemAnswer> {
     actions
         .iter()

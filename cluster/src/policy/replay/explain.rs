@@ -46,8 +46,8 @@ pub async fn explain(policy: Arc<Policies>, id: DecisionId) -> Result<Explanatio
     Ok(Explanation { decision, action, rules, incomplete_reason })
 }
 
-/// Returns a reason that identifies the untrusted content, such as a web page, that named the
-/// action's target. `id` is the audit record of that content. If the record's body is no longer
+/// Returns a reason that shows where the action's target came from. The source is untrusted
+/// content, such as a web page, and `id` is its audit record. If the record's body is no longer
 /// readable, the reason gives only the record id.
 async fn source(policy: &Arc<Policies>, id: DecisionId) -> Reason {
     if id.leaf_index == SOURCE_ELSEWHERE {
