@@ -345,8 +345,8 @@ impl Starter {
     /// Fetches the audit log and the snapshot that a group starts with when the cluster is restored
     /// from a backup. Returns `None` for every other kind of start.
     ///
-    /// A replica that starts after the group was bootstrapped receives this state from its leader,
-    /// like any new replica.
+    /// A replica that joins the restored group later gets the audit log and snapshot from its
+    /// leader, not from the backup.
     async fn first_state(&self, group: GroupId, log: &LogStore) -> Result<Option<(Seed, Vec<u8>)>, Fault> {
         let handles = &self.handles;
         let is_restored = handles.options.restored.is_some() && group != GroupId::META;
@@ -377,9 +377,9 @@ impl Starter {
         if known.is_none() && !survey.bootstrapped {
             survey = self.survey_history(group, |survey, peers| survey.bootstrapped || survey.answered == peers).await;
         }
-        // Begin an incarnation only after this node has checked its configuration against the
-        // cluster and has the current topology, which records all moves of replicas between nodes.
-        // Otherwise, the node could reuse an incarnation number.
+        // Wait until this node's configuration has been checked and its topology is current. The
+        // new incarnation number depends on how often the group has moved between nodes, so an
+        // outdated topology could yield a number that was already used.
         if known.is_none() && survey.bootstrapped {
             self.handles.topology.bootstrapped().await;
             self.handles.topology.current().await;
@@ -389,7 +389,8 @@ impl Starter {
         let is_lost = last.is_none_or(|last| survey.acknowledged > last);
         let begins = known.is_none() || is_lost;
         if begins && survey.bootstrapped && !survey.is_confirmed {
-            // Only a leader with a quorum knows every replica id that this node has ever used.
+            // The new replica id must differ from all ids that this node has used before. Wait for
+            // a leader with a quorum, because other peers may not know all of them.
             survey = self.survey_peers(group, |survey, _| survey.is_confirmed, None).await;
         }
         let mut identity = self.identity.lock().await;
@@ -424,8 +425,8 @@ impl Starter {
         let before = self.handles.topology.now().placement(group).map_or(0, Placement::incarnations_before);
         let heard_of = heard_of.max(before);
         // Write Raft's initial vote to the log before the new incarnation is saved, so that every
-        // saved incarnation has a log. If the log is missing later, it must have been lost, and the
-        // replica cannot be mistaken for one that has never voted.
+        // saved incarnation has a log. A missing log then always indicates data loss, and never a
+        // new replica that has not voted yet.
         let vote = VoteV1 { term: 0, voted_for: identity.next_replica(group, heard_of).0, committed: false };
         self.handles.replicas.wal.forget_group(group);
         self.handles.replicas.wal.save_vote(group, vote.to_bytes()).await?;

@@ -87,8 +87,8 @@ pub struct Progress {
     pub is_excluded: bool,
     /// Whether the next backup must be a full backup (a *base*) instead of an incremental one.
     pub wants_base: bool,
-    /// The segments, by first leaf index, whose file in the backup is corrupt. The next base uploads
-    /// them again.
+    /// The audit segments that are corrupt in the backup, each identified by the index of its first
+    /// leaf. The next full backup uploads them again.
     pub corrupt_segments: BTreeSet<u64>,
 }
 
@@ -133,9 +133,9 @@ impl BackupState {
         Err(Problem::new(Code::NotReady, why).retry_after_ms(RETRY_MS))
     }
 
-    /// Returns the first reason why a startup check is pending or has failed, considering only the
-    /// Raft groups for which `counts` returns `true`. If a witness has detected a rollback, that
-    /// reason is returned instead.
+    /// Returns the reason why a startup check is pending or has failed, if any. Only the Raft
+    /// groups for which `counts` returns `true` are considered. A rollback that a witness has
+    /// detected takes precedence over all other reasons.
     pub fn obstacle(&self, counts: impl Fn(GroupId) -> bool) -> Option<String> {
         let of_backup =
             self.clearances().iter().filter(|(group, _)| counts(**group)).find_map(|(_, clearance)| match clearance {
@@ -210,8 +210,8 @@ impl BackupState {
         self.request_immediate_backup(group);
     }
 
-    /// Requests a new base that uploads the segment starting at leaf `first` again. This node must
-    /// lead the group.
+    /// Requests a full backup that re-uploads one audit segment. `first` is the index of the
+    /// segment's first leaf. This node must lead the group.
     pub fn request_upload(&self, group: GroupId, first: u64) {
         if let Some(progress) = self.progress.lock().get_mut(&group) {
             progress.corrupt_segments.insert(first);

@@ -103,9 +103,9 @@ pub async fn check_cluster(disk: &dyn Disk, keyring: &Keyring) -> Result<Option<
             format!("belongs to cluster {}, but the keyring is for cluster {}", short(&found), short(&own))
         }
         (Some(owner), ..) if owner.keyring_id != keyring.id => "was written with a different keyring".to_owned(),
-        // During bootstrap, the cluster id is written to the data directory before it is written to
-        // the keyring. A data directory that is created later has the id from the start. A
-        // directory without an id therefore cannot belong to a keyring that has one.
+        // The keyring has a cluster id but the data directory has none, so they do not belong
+        // together. A keyring never gets the id first: bootstrap writes it to the directory, and
+        // then to the keyring. A directory created after bootstrap has the id from the start.
         (Some(_), None, Some(own)) => {
             format!("is left over from an unfinished bootstrap, but the keyring is for cluster {}", short(&own))
         }
@@ -136,8 +136,8 @@ pub fn differences(record: &BootstrapRecordV1, options: &Options) -> Vec<String>
         found.push(changed("cluster.restored", short(&restored), short(&record.cluster_id)));
     }
     if options.joins {
-        // The configuration of a node that joined later lists the members at the time of its
-        // invitation, which may differ from the initial members.
+        // Skip the remaining checks for a node that joined later. Its configuration lists the
+        // members at the time of its invitation, which may differ from the initial members.
         return found;
     }
     if record.topology.replicas != options.replicas as u32 {

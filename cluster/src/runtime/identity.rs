@@ -5,10 +5,10 @@
 //! Checking the id prevents a node from starting on another cluster's disk. Such a node would
 //! overwrite acknowledged decisions with the other cluster's log.
 //!
-//! A replica id consists of the node id and an *incarnation* number. A replica that has lost Raft
-//! entries that it had acknowledged never rejoins its group under the old id. It begins a new
-//! incarnation with the next number, and the file is saved before that incarnation begins. If a
-//! node has no identity file but its peers already know it, the node has lost all its data.
+//! A replica id consists of the node id and an *incarnation* number. A replica that loses
+//! acknowledged Raft entries never rejoins its group under the old id. Instead, it saves a higher
+//! incarnation number in the identity file and then rejoins under the new id. If a node has no
+//! identity file but its peers already know it, the node has lost all its data.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

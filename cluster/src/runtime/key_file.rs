@@ -2,8 +2,8 @@
 //!
 //! Every update overwrites both files, because a key is not destroyed while either file still
 //! contains it. Some file systems and drives keep old copies of overwritten blocks, which software
-//! cannot erase. The files are therefore encrypted with a key from the keyring, which is stored
-//! separately. This module treats the stored keys as opaque bytes.
+//! cannot erase. The files are encrypted so that those old copies are unreadable without the
+//! keyring, which is stored separately. This module treats the stored keys as opaque bytes.
 
 use std::io;
 use std::sync::Arc;

@@ -36,10 +36,9 @@ use nethical_protocol::{probe, sometimes};
 
 /// Maximum adjustment towards the wall clock, in parts per million of elapsed time.
 const SLEW_PPM: u128 = 500;
-/// Maximum age of a probe, which is a reading of a peer's clock. An older probe may reflect a clock
-/// error that has since been corrected. With old probes, two clocks that were wrong at different
-/// times could outvote a correct clock. Peers are probed every second, and sooner if a probe is
-/// missing.
+/// Maximum age of a probe, which is a reading of a peer's clock. Older probes are ignored, because
+/// the peer's clock may have been corrected since. Otherwise, outdated readings from two peers
+/// could outvote a correct clock. Peers are probed every second, and sooner if a probe is missing.
 const PROBE_AGE_MAX: Duration = Duration::from_secs(2);
 
 /// Retry delay suggested to callers while this node's clock is unreliable, in milliseconds.
@@ -61,9 +60,9 @@ pub struct ClockMonitor {
 }
 
 struct Probe {
-    /// The peer's wall clock time, extrapolated back to the origin of this node's monotonic clock.
-    /// It is not stored relative to the local wall clock, which could jump between the probe and
-    /// its use.
+    /// The peer's wall clock time minus this node's monotonic time. Adding the current monotonic
+    /// time gives the peer's current time. The local wall clock is not used, because it could jump
+    /// after the probe.
     origin_ns: i128,
     at: Duration,
 }
@@ -82,8 +81,9 @@ impl ClockMonitor {
     }
 
     /// Passes this node's wall clock time to [`Self::record_past_time`], unless the clock has
-    /// jumped forward by more than the permitted amount. A node without partitions never observes
-    /// log time, so its latest recorded time would otherwise stop advancing.
+    /// jumped forward by more than the permitted amount. This is needed on a node without
+    /// partitions, which never sees log time. Without it, the recorded time would stop advancing,
+    /// and the wall clock would eventually appear to have jumped.
     pub fn record_own_clock(&self, clock: &dyn Clock) {
         let latest_ns = self.latest_ns.load(Ordering::Relaxed);
         let wall_ns = clock.wall_ns();
@@ -149,9 +149,9 @@ impl ClockMonitor {
         self.check_gap_to(walls.own_ns, cluster_nodes).map(|()| walls.own_ns)
     }
 
-    /// Like [`ClockMonitor::base_ns`], but also requires a quorum to agree with this node's clock.
-    /// Comparing with the median is not enough. If only two clocks are known, the earlier clock is
-    /// taken as the median, so a local clock that is behind would go unnoticed.
+    /// Like [`ClockMonitor::base_ns`], but also requires a quorum of clocks to agree with this
+    /// node's clock. `base_ns` only compares with the median. If two clocks are known, the median
+    /// is the earlier one, so `base_ns` accepts a local clock that is far behind.
     pub fn agreed_ns(&self, clock: &dyn Clock, cluster_nodes: usize) -> Result<u64, Problem> {
         let own_ns = self.base_ns(clock, cluster_nodes)?;
         let agreeing = self.walls(clock, cluster_nodes).agreeing();
@@ -165,9 +165,9 @@ impl ClockMonitor {
         Ok(own_ns)
     }
 
-    /// Returns this node's wall clock time if more than half of all nodes agree with it. This is
-    /// stricter than the quorum that the other clock checks use, which accepts a single clock in a
-    /// two-node cluster.
+    /// Returns this node's wall clock time if more than half of all nodes agree with it. In a
+    /// two-node cluster, both clocks must agree, whereas the other clock checks accept a single
+    /// clock.
     fn majority_ns(&self, clock: &dyn Clock, cluster_nodes: usize) -> Option<u64> {
         let walls = self.walls(clock, cluster_nodes);
         let is_plausible = || self.check_gap_to(walls.own_ns, cluster_nodes).is_ok();

@@ -1,12 +1,13 @@
 //! Health of the hosts and external services that the cluster depends on: low disk space, the
 //! expiry of this node's certificate, and failing services.
 //!
-//! All replicas of a Raft group fill their disks at the same rate. A group therefore stops making
-//! decisions once most of its nodes are low on disk space. It stops early enough that there is
-//! still space to place and lift holds and to expire old records.
+//! A Raft group stops making decisions once a majority of its nodes are low on disk space. Its
+//! replicas store the same data, so they tend to run low together. The group stops while there is
+//! still enough space to place holds, lift holds and expire old records.
 //!
 //! A single node that is low on space does not stop the group. That node gives up leadership until
-//! it has space again, and rejects log entries that the other replicas can commit without it.
+//! it has space again. It also rejects new log entries, as long as the other replicas can commit
+//! them without it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
@@ -103,9 +104,9 @@ impl MachineStatus {
         self.short.lock().contains(&node)
     }
 
-    /// Fails with `storage-full` if low disk space leaves a group without a majority that can
-    /// record decisions. `members` are the group's nodes, and `present` returns the nodes that are
-    /// reachable.
+    /// Fails with `storage-full` if a member of the group is low on disk space, unless a majority
+    /// of the members are reachable and have enough space. `members` are the group's nodes, and
+    /// `present` returns the nodes that are reachable.
     pub fn check_space(&self, members: &[NodeId], present: impl FnOnce() -> Vec<NodeId>) -> Result<(), Problem> {
         let short = self.short.lock();
         if !members.iter().any(|node| short.contains(node)) {

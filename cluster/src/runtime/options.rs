@@ -69,8 +69,8 @@ pub struct Options {
     pub witnesses: Vec<Witness>,
     /// The initial policy bundle of a new cluster.
     pub first_policy: String,
-    /// Maximum number of seconds by which the clocks of a multi-node cluster may be ahead of the
-    /// last log time before an operator must confirm the jump. 0 means no limit.
+    /// Largest forward jump of log time, in seconds, that a multi-node cluster makes without an
+    /// operator's confirmation. 0 means no limit.
     pub clock_jump_max_s: u64,
     /// Where the cluster is backed up, or `None` if backups are disabled.
     pub backup: Option<BackupLocation>,
@@ -94,8 +94,8 @@ message! {
     }
 }
 
-/// Maximum number of witnesses. Verifiers read only a limited number of signatures per checkpoint.
-/// This maximum keeps the signatures of witnesses and replicas together well below that number.
+/// Maximum number of witnesses. It keeps the total number of witness and replica signatures on a
+/// checkpoint well below the limit that verifiers accept.
 pub const WITNESSES_MAX: usize = 16;
 
 /// An independent service that checks the consistency of checkpoints and cosigns them.

@@ -31,8 +31,8 @@ message! {
         pub heard: Vec<(u64, u64)>,
         /// Whether the node is ready to make decisions.
         pub ready: bool,
-        /// Warnings that explain why a replica is not running, or why the home settings in the
-        /// node's configuration are not in effect for its region.
+        /// Warnings for the operator. Each explains why a replica is not running, or why the node's
+        /// region does not use the home settings that the node is configured with.
         pub warnings: Vec<String>,
         /// Human-readable descriptions of the external services that are failing for this node.
         pub outages: Vec<String>,

@@ -70,8 +70,8 @@ pub trait RpcRequest: Message + Clone + Sync + 'static {
 /// Declares the RPCs of a feature (subsystem), and defines a `register_rpcs` function that adds
 /// them to the handler table.
 ///
-/// The first line of the invocation names the feature type, followed by the handler functions for
-/// any message kinds that the feature decodes itself. Each further line has the form
+/// The first line of the invocation names the feature type. If the feature decodes some message
+/// kinds itself, that line also lists them, as `KIND => handler`. Each further line has the form
 /// `kind [on Lane]: Request => Response`. A request is handled by its own `handle` method.
 ///
 /// A request whose data scope is not [`DataScope::Global`] must declare the scope by appending a
@@ -120,8 +120,8 @@ pub enum LeaderError {
     Problem(Problem),
 }
 
-/// Converts the error of `local_leader` and `confirmed_local_leader`, which is a hint about the
-/// current leader.
+/// Converts the error that `local_leader` and `confirmed_local_leader` return. That error is the id
+/// of the current leader, if known.
 impl From<Option<u64>> for LeaderError {
     fn from(hint: Option<u64>) -> Self {
         Self::NotLeader(hint)

@@ -91,8 +91,8 @@ pub(crate) fn reply(request_id: &str) -> Span {
     debug_span!(target: TARGET, parent: &parent, "reply", gen_ai.tool.call.id = request_id)
 }
 
-/// The span for the stage that an action is currently in (`actor` or `propose`). The stages cover
-/// the time from the action's submission to an actor until its result is known. The span is
+/// The span for the stage that an action is currently in (`actor` or `propose`). Together, the
+/// stages last from when the action is sent to an actor until its result is known. The span is
 /// attached to the action because the stages run in other tasks. The default value is a disabled
 /// span.
 #[derive(Default)]

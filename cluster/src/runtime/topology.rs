@@ -94,7 +94,8 @@ pub fn of_bootstrap(record: &BootstrapRecordV1, options: &Options) -> Topology {
 }
 
 /// Returns the placeholder topology that a node uses until it has the bootstrap record. It has no
-/// partitions. For a node that is joining an existing cluster, it contains only the members.
+/// partitions. If the node is joining an existing cluster, the placeholder lists the members but no
+/// Raft groups at all.
 pub fn of_options(options: &Options) -> Topology {
     let mut topology = Topology::initial(&options.nodes, options.replicas);
     if options.joins {

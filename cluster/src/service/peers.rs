@@ -46,13 +46,13 @@ impl Service for PeerService {
         })
     }
 
-    /// Handles a message when only one of the two nodes knows its cluster id, so that the nodes
-    /// might belong to different clusters. Only the messages that a node with an empty disk needs
-    /// to find its cluster are answered.
+    /// Handles a message when either the sender or this node has no cluster id yet, but the other
+    /// has one. The two nodes might belong to different clusters. This node therefore answers only
+    /// the messages that an empty node needs to find its cluster.
     ///
-    /// These include Raft messages for the meta group, because the leader of that group generates
-    /// the cluster id. This is safe, because a node runs a meta group replica only if it knows the
-    /// cluster id or if none of its peers knew the id either.
+    /// Raft messages for the meta group are answered, because that group's leader generates the
+    /// cluster id. This is safe: a node without a cluster id starts a meta group replica only if
+    /// none of its peers has an id either.
     fn handle_unbound(&self, from: NodeId, lane: Lane, kind: u16, body: Bytes) -> BoxFuture<'static, Bytes> {
         let is_answered = match kind {
             codec::KIND_APPEND..=codec::KIND_SNAPSHOT => codec::group_of(kind, &body) == Some(GroupId::META.0),
@@ -65,9 +65,9 @@ impl Service for PeerService {
 }
 
 impl PeerService {
-    /// Returns `true` if this node's cluster has a quorum. Only then does this node pass on its
-    /// cluster id. Otherwise, a single node with a disk left over from a test cluster could give
-    /// its cluster id to the empty nodes of a new cluster.
+    /// Returns `true` if this node's cluster has a quorum. Without a quorum, this node does not
+    /// send its cluster id to other nodes. This stops one node with a leftover disk from a test
+    /// cluster from giving its id to the empty nodes of a new cluster.
     fn is_backed_by_quorum(&self) -> bool {
         let leads = |meta: Group| meta.since_quorum_ack().is_some() && self.replicas.has_quorum(&meta);
         self.replicas.rules.check_caught_up().is_ok() || self.replicas.replica(GroupId::META).is_some_and(leads)

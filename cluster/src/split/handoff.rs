@@ -5,8 +5,8 @@
 //! are safe; see `ledger::handoff` in the ledger crate.
 //!
 //! The receiver's leader drives the handoff, so the source never releases slots while the receiver
-//! has no leader. After the release, the agents in these slots must wait until the nodes that route
-//! their requests learn that the handoff is complete. This takes four Raft commits plus the time to
+//! has no leader. After the release, requests from the agents in these slots wait until the routing
+//! nodes learn that the handoff is complete. The wait lasts four Raft commits plus the time to
 //! transfer the state.
 
 use std::sync::Arc;
@@ -185,8 +185,9 @@ async fn await_time(
     Ok(())
 }
 
-/// Describes the hash slots that the source released in handoff `id`, including the page of their
-/// state at `offset`. Returns `None` if the ledger does not contain that state.
+/// Builds the source's confirmation that it released the hash slots of handoff `id`. The
+/// confirmation includes one page of the slots' snapshot, starting at `offset`. Returns `None` if
+/// the ledger does not have that snapshot.
 fn release_of(ledger: &Ledger, id: u64, offset: u64) -> Option<ReleasedV1> {
     let released = ledger.ownership().released.as_ref().filter(|released| released.id == id)?;
     let first = copy::page_of(&released.copy, offset);
@@ -194,8 +195,8 @@ fn release_of(ledger: &Ledger, id: u64, offset: u64) -> Option<ReleasedV1> {
 }
 
 impl ReleaseRequestV1 {
-    /// Releases (stops serving) those of the handoff's hash slots that can be moved. This node must
-    /// lead the source partition.
+    /// Stops serving the handoff's hash slots, except for slots that cannot be moved yet. This node
+    /// must lead the source partition.
     pub(crate) async fn handle(self, splits: Arc<Splits>, _: NodeId) -> ReleaseResponseV1 {
         let Self { handoff: Handoff { id, from, slots, .. }, since, gives_up } = self;
         let (replica, leader_state) = local_leader(&splits.replicas, from)?;

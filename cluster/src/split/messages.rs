@@ -23,9 +23,9 @@ message! {
     struct ReleaseRequestV1 {
         /// The handoff whose hash slots should be released.
         pub handoff: Handoff,
-        /// The control revision since which the receiving partition has been recording erasures.
-        /// The source must reach this revision before it releases the hash slots, so that no
-        /// erasure is missed.
+        /// The control revision at which the receiving partition began to record erasures for this
+        /// handoff. The source must apply all earlier erasures itself, so it waits for this
+        /// revision before it releases the hash slots.
         pub since: ControlRevision,
         /// Whether the source should end the handoff, without moving anything, if none of the hash
         /// slots can be moved.

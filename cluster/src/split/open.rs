@@ -2,10 +2,9 @@
 //! configuration) from a running partition, and then reports to the control group that it can serve
 //! requests.
 //!
-//! The new partition can always catch up from this copy, because compaction never drops a control
-//! event that is newer than the copy. Compaction drops only the events that every running partition
-//! has applied. Once the new partition has been added, further compaction waits for that partition
-//! too.
+//! After copying, the new partition must apply all control events that are newer than its copy.
+//! These events are still available, because compaction drops only events that every running
+//! partition has applied. Once the new partition has been added, compaction waits for it too.
 
 use std::sync::Arc;
 

@@ -40,8 +40,8 @@ pub(super) async fn open_log(
     let (mut wal, mut recovered) = Wal::open(env.disk.clone(), env.scope.clone(), options.clone()).await?;
     if recovered.has_lost() {
         let mut salvaged = Salvage::from_damaged_log(&*env.disk).await?;
-        // Do not overwrite existing salvage files. A replica with such a file has not run since the
-        // file was written, so the write-ahead log contains nothing newer for it.
+        // Do not overwrite existing salvage files. A replica does not run while its salvage file
+        // exists, so the write-ahead log has no newer records for that replica.
         let earlier = Salvage::groups(&*env.disk).await?;
         for group in identity.live_groups().into_iter().filter(|group| !earlier.contains(group)) {
             match &mut salvaged {
@@ -112,8 +112,9 @@ impl Starter {
     }
 
     /// Returns the salvaged records of a replica that needs repair, or `None` if it needs no
-    /// repair. If there is no salvage file yet, one is created when the snapshot is corrupt or does
-    /// not cover the entries that were purged from the log.
+    /// repair. A replica needs repair if it already has a salvage file, if its snapshot is corrupt,
+    /// or if entries are missing between its snapshot and its log. In the last two cases, this
+    /// function creates the salvage file.
     async fn salvage(&self, group: GroupId) -> io::Result<Option<Salvage>> {
         let disk = &*self.handles.env.disk;
         if let Some(salvage) = Salvage::load(disk, group).await? {
@@ -131,9 +132,9 @@ impl Starter {
                 if covered >= purged {
                     return Ok(None);
                 }
-                // If there is no other replica, a repair could never succeed, so fail without
-                // creating a salvage file. That file would also make the node ignore the snapshot
-                // if an operator later puts it back.
+                // A repair needs another replica, so fail if there is none. Do not create a salvage
+                // file in that case. The operator may put the snapshot back, and the node ignores
+                // the snapshot while a salvage file exists.
                 let topology = &self.handles.topology;
                 if topology.other_replica_nodes(group).is_empty() && !topology.was_dropped(group) {
                     let next = format!("put snap/{group}.snap back or restore from a backup");

@@ -31,8 +31,8 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 const LOST_INTERVAL: Duration = Duration::from_secs(2);
 /// Status message for a partition whose only replica is lost.
 const ONLY_COPY_LOST: &str = "has lost its only replica, which was on this node; restart with the original data";
-/// Status message for a Raft group whose local data is lost. It is used when this node's topology
-/// may be too old to list the group's other replicas.
+/// Status message for a replica that has lost its data, while this node's topology may be too old
+/// to list the group's other replicas.
 const COPIES_UNKNOWN: &str = "has lost its local data and is waiting for the control group to list other replicas";
 /// Advice for a node that has lost its data and does not know any current member.
 const HOW_TO_JOIN: &str = "set cluster.joined, and list the current members in [[peers]]";
@@ -147,9 +147,9 @@ impl Starter {
 
     /// Returns `true` if this node may bootstrap `group`.
     ///
-    /// A partition that was added to a running cluster must not be bootstrapped again once a quorum
-    /// has confirmed its Raft membership. A node that has lost its data needs a current topology to
-    /// know whether that has happened.
+    /// A partition that was added to a running cluster may be bootstrapped only until a quorum
+    /// confirms its Raft membership. The topology records that confirmation, so this node's
+    /// topology must be current.
     fn may_bootstrap_group(&self, group: GroupId) -> bool {
         let topology = &self.handles.topology;
         let is_current = topology.is_current();
@@ -176,9 +176,9 @@ impl Starter {
     /// Returns `true` if this node has lost the only replica of a partition. It finds this out by
     /// asking the control group's nodes whether the partition has run before.
     ///
-    /// A node that lost its disk and was set up again from the files of `nethical init` has no
-    /// other way to detect the loss. Bootstrapping the partition again would discard its holds and
-    /// fork its audit log.
+    /// Asking is necessary because a node that lost its disk and was set up again from the
+    /// `nethical init` files looks like a new node. Bootstrapping the partition again would discard
+    /// its holds and fork its audit log.
     async fn has_lost_only_copy(&self, group: GroupId) -> bool {
         while self.is_only_copy(group) && !self.handles.topology.was_added(group) {
             let mut others = self.handles.topology.holders(GroupId::CONTROL);
@@ -192,15 +192,14 @@ impl Starter {
         false
     }
 
-    /// Like [`Self::survey_peers`] without a timeout. In addition, if the result says that the Raft
-    /// group was never bootstrapped, the caller can rely on that. Does not return while the group's
-    /// only replica is lost.
+    /// Like [`Self::survey_peers`], but has no timeout and never reports an existing Raft group as
+    /// new. Keeps waiting if the group's only replica is lost.
     ///
-    /// A plain survey can be wrong, because a node with an empty disk starts with the cluster's
-    /// initial topology. If the node had the group's only replica in that topology, it has no peer
-    /// to ask, although the group may have several voters by now. The node may also have lost the
-    /// keyring that shows that the cluster exists. In this situation, only the `cluster.bootstrap`
-    /// setting can establish that the group is new.
+    /// [`Self::survey_peers`] can mistake an existing group for a new one, because a node with an
+    /// empty disk starts with the cluster's initial topology. For example, that topology may list
+    /// this node as the only replica, although the group now has three voters. The node then has no
+    /// peer to ask. If its keyring has no cluster id either, the node treats the group as new only
+    /// if the `cluster.bootstrap` setting allows it.
     pub(super) async fn survey_history(
         &self,
         group: GroupId,
@@ -228,8 +227,8 @@ impl Starter {
     pub(super) async fn bootstrap_or_join(&self, group: &Group, state: Option<Vec<u8>>) -> Result<(), Fault> {
         let id = group.id();
         self.handles.replicas.mark_bootstrap_ready(id);
-        // Check that the replica is a voter. It is not enough that it has stored a Raft membership,
-        // because after a crash that membership may not list the replica as a voter.
+        // Only a voter has finished joining. After a crash, a replica may have a stored Raft
+        // membership without being a voter in it.
         if group.progress().voting.contains_key(&group.replica().0) {
             return Ok(());
         }
@@ -257,8 +256,8 @@ impl Starter {
             }
             return group.bootstrap(members).await;
         }
-        // Check the local membership instead of relying on the peers' responses, because the peers
-        // may already have removed this replica again.
+        // Wait until this replica's own membership lists it as a voter. A peer's response could be
+        // outdated, because the group may have removed the replica since.
         while !group.progress().voting.contains_key(&group.replica().0) {
             if !group.is_running() {
                 return Err(Fault(format!("the Raft core of partition {id} has stopped")));
@@ -283,10 +282,10 @@ impl Starter {
     /// Periodically repeats the join request for each local replica whose Raft group is being moved
     /// between nodes. Runs until the node stops.
     ///
-    /// A join request reports whether the replica is ready to vote, and a new leader does not have
-    /// the reports that its predecessor received. The repetition also helps a replica that was
-    /// removed and then placed on this node again, because such a replica does not notice that it
-    /// is no longer a voter.
+    /// The request is repeated for two reasons. First, it reports whether the replica is ready to
+    /// vote, and these reports are lost when the leader changes. Second, the group may have removed
+    /// this replica before moving back to this node. The replica does not notice its removal, so it
+    /// would never ask to join again.
     pub(super) async fn reannounce_replicas(self: Arc<Self>) {
         let own = self.handles.options.node;
         loop {
@@ -324,8 +323,8 @@ impl Starter {
     }
 
     /// Returns `true` if this replica has everything that a voter needs: the audit log and the
-    /// key-encryption key. A replica that replaces a lost voter on this node is ready immediately,
-    /// because its Raft group is one voter short until then.
+    /// key-encryption key. A replica that replaces a lost voter on this node is always considered
+    /// ready, because the Raft group is missing a voter until the replacement can vote.
     fn is_ready_to_vote(&self, group: &Group) -> bool {
         replaces_voter(&group.progress(), group.replica().0, self.handles.options.node)
             || self.handles.membership.lacks(group.id()).is_none()
@@ -336,8 +335,8 @@ impl Starter {
 /// Returns `true` if the Raft group's membership already lists a voter on this node, which
 /// `replica` would replace.
 ///
-/// A membership that does not include `replica` yet is ignored, because it may be outdated. The
-/// node may have stopped being a voter long ago, when the group moved to other nodes.
+/// Returns `false` until the membership includes `replica`. An older membership may still list a
+/// voter on this node that was removed when the group moved to other nodes.
 fn replaces_voter(progress: &Progress, replica: u64, own: NodeId) -> bool {
     progress.replicas.contains_key(&replica) && progress.voting.values().any(|node| *node == own)
 }

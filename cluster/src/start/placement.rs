@@ -5,8 +5,8 @@
 //!
 //! When a group has finished moving to other nodes, its local data is deleted and the deletion is
 //! reported to the control group. Until that report, this node may still have the group's
-//! encryption keys, so erasures still include this node. A partition that was abandoned during its
-//! setup is deleted too.
+//! encryption keys, so it still takes part in erasing the group's records. A partition that was
+//! abandoned during its setup is deleted too.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -103,8 +103,7 @@ impl Starter {
             self.start_placed();
             let is_done = self.leave_settled(&now).await;
             let changed = changes.changed();
-            // The channel's sender lives as long as the node, so the wait ends only on a topology
-            // change or a timeout.
+            // `changed` cannot fail, because the channel's sender lives as long as the node.
             if is_done && saved == now.epoch && is_current {
                 let _ = changed.await;
             } else {
@@ -130,7 +129,8 @@ impl Starter {
         let own = self.handles.options.node;
         let mut is_done = true;
         let is_early = probe::planted("moved-away-too-early");
-        // A replica that was started from an outdated topology may not belong on this node at all.
+        // Also delete replicas that were started from an outdated topology, if the current topology
+        // does not list this node for their group.
         let is_stray = |one: &Placement| {
             let is_holder = one.holders().any(|holder| holder == own);
             !is_holder && self.handles.topology.is_current() && self.handles.replicas.replica(one.group).is_some()

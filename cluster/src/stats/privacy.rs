@@ -130,10 +130,10 @@ fn check_query(asked: &StatsQuery) -> Result<&str, Problem> {
 
 /// Checks that the counts before `end_hour` can no longer change.
 ///
-/// A repeated request is not charged again and gets the same noise. If the counts could change,
-/// subtracting one response from the other would cancel the noise and reveal the new decisions
-/// exactly. Refusing the repetition with `request-conflict` would also reveal that the counts had
-/// changed.
+/// Repeating a request id costs no privacy budget and returns the same noise. If a count could grow
+/// from 10 to 12 between the two requests, the responses would differ by exactly 2, which reveals
+/// the new decisions. Refusing the second request with `request-conflict` would not be safe either,
+/// because the error would reveal that a count had changed.
 fn check_final(end_hour: u64, now_ns: u64) -> Result<(), Problem> {
     let final_hour = now_ns.saturating_sub(STATS_FINAL_AFTER_MS * 1_000_000) / HOUR_NS;
     if end_hour > final_hour {
@@ -151,7 +151,8 @@ fn check_final(end_hour: u64, now_ns: u64) -> Result<(), Problem> {
 struct Groups {
     /// The key of each row in the hourly aggregates.
     keys: Vec<GroupKey>,
-    /// The label of each key, followed by [`OTHER_GROUP`] if the keys do not cover every decision.
+    /// One label per entry in `keys`. [`OTHER_GROUP`] is appended if the keys do not cover every
+    /// decision.
     labels: Vec<String>,
 }
 
@@ -205,8 +206,9 @@ fn is_budget(limit: &LimitSpec) -> bool {
         && limit.tools_named().all(|tool| tool == EXPORT_ACTION)
         && limit.except.is_empty()
         && limit.cohort.is_empty()
-        // An export's region is the region of the partition leader that decides it. A limit with
-        // one counter per region would therefore give each region its own privacy budget.
+        // Reject limits with one counter per region. An export is counted in the region of the
+        // partition leader that decides it, so the tenant would get a separate privacy budget in
+        // each region.
         && !limit.key.contains(&KeyPart::Region)
 }
 
@@ -247,9 +249,10 @@ async fn count(
 /// Builds the action that represents the export. Its request id is empty unless the client supplied
 /// one.
 ///
-/// A request with an id can be repeated, so its action also contains a keyed digest of the counts.
-/// If the counts have changed when it is repeated, for example after a restore, the client gets
-/// `request-conflict` instead of different counts with the same noise.
+/// If the request has an id, the action also contains a keyed digest of the counts. The counts can
+/// change before the client repeats the request, for example because of a restore. The digest then
+/// differs, and the client gets `request-conflict`. Returning the new counts with the old noise
+/// would reveal the exact change.
 fn action_of(tenant: &Tenant, asked: &StatsQuery, hours: (u64, u64), request: &NoiseRequest, counts: &[u64]) -> Action {
     let mut args = serde_json::json!({
         "by": asked.by,
@@ -321,9 +324,9 @@ async fn charge(decider: &Decider, action: Action) -> Result<Decision, Problem> 
     Ok(decision)
 }
 
-/// Adds noise to the counts. The noise is a pseudorandom function, keyed with the tenant's key, of
-/// the export's audit record and arguments. Every node therefore gives the same response to a
-/// repeated request, which prevents a client from averaging out the noise.
+/// Adds noise to the counts. The random generator is seeded from the tenant's key, the export's
+/// audit record and its arguments. Every node therefore gives the same response to a repeated
+/// request, which prevents a client from averaging out the noise.
 fn add_noise(tenant: &Tenant, leaf_hash: &str, arguments: &str, counts: &[u64], scale: Scale) -> Vec<i64> {
     let context = [leaf_hash.as_bytes(), arguments.as_bytes()].concat();
     let mut rng = ChaCha12Rng::from_seed(tenant.keys.derive(b"nethical/stats-noise/v1", &context));

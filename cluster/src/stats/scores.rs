@@ -5,9 +5,9 @@
 //! These counts are only for reporting: they never affect a decision, the audit trail or any
 //! replicated state. They reset when the process restarts.
 //!
-//! One of the scorers is a built-in heuristic. It sees neither the policy verdict nor the action's
-//! own effect on the agent's history, because either would reveal the outcome that it has to
-//! predict.
+//! One of the scorers is a built-in heuristic. Its inputs exclude the policy verdict, and it uses
+//! the agent's history from before the action. Otherwise, the inputs would reveal the outcome that
+//! it has to predict.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -55,8 +55,9 @@ pub async fn list(stats: Arc<Stats>, query: SlaQuery) -> Result<SlaList, Problem
 /// Sums the pages from all nodes. Returns the first page of tenants in name order, and whether
 /// there are more.
 ///
-/// Every node also sorts its tenants by name. A tenant on the merged first page is therefore on the
-/// first page of every node that has counts for it, so its totals are complete.
+/// The totals are complete even though each node sends only one page. Every node sorts by name, so
+/// a tenant that is among the first `SLA_PAGE_MAX` overall is also among the first `SLA_PAGE_MAX`
+/// on each node that has counts for it.
 fn merge(pages: &[Vec<SlaCountsV1>]) -> (BTreeMap<String, WindowTotals>, bool) {
     let mut sums: BTreeMap<String, WindowTotals> = BTreeMap::new();
     for counts in pages.iter().flatten() {

@@ -56,9 +56,8 @@ impl Monitor {
     /// Counts responses at the monotonic time `now`. Returns `false` if there is no room to track
     /// the tenant.
     ///
-    /// `known` specifies whether the tenant exists. If the monitor is full, an existing tenant
-    /// evicts the tenant that has been idle the longest. A tenant that does not exist never evicts
-    /// another tenant.
+    /// `known` specifies whether the tenant exists in the cluster. If the monitor is full, it makes
+    /// room only for such a tenant, by evicting the tenant that has been idle the longest.
     pub fn note(&self, now: Duration, answered: &Answered, known: bool) -> bool {
         let Answered { tenant, decided, failed, took } = answered;
         let mut tenants = self.0.lock();

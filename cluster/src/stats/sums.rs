@@ -45,8 +45,8 @@ const HOUR_TIMEOUT: Duration = Duration::from_secs(5);
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(8);
 /// Interval at which leaders aggregate new audit leaves.
 const LEADER_INTERVAL: Duration = Duration::from_secs(30);
-/// Followers update their aggregates once in this many periods of `LEADER_INTERVAL`, so that they
-/// are not far behind when they become leader.
+/// Followers update their aggregates every `FOLLOWER_INTERVALS * LEADER_INTERVAL`, so that a
+/// follower is not far behind when it becomes leader.
 const FOLLOWER_INTERVALS: u64 = 60;
 /// Pause between two steps of background aggregation.
 const PAUSE: Duration = Duration::from_millis(5);
@@ -105,7 +105,8 @@ pub async fn run(stats: Arc<Stats>) {
         stats.env.clock.tick(LEADER_INTERVAL).await;
         for replica in stats.replicas.partitions() {
             if replica.leader_state().is_some() || round.is_multiple_of(FOLLOWER_INTERVALS) {
-                // If the replica is missing leaves, it tries again in the next round.
+                // Errors, such as missing audit leaves, are ignored because the next round tries
+                // again.
                 let end = stats.env.clock.now() + LEADER_INTERVAL;
                 while stats.env.clock.now() < end && copy_hour(&stats, &replica.store).await {}
                 while stats.env.clock.now() < end

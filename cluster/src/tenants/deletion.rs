@@ -45,8 +45,8 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 const RECORDS_MAX: usize = 1_000;
 /// Maximum total size of the audit records examined for one response, in bytes.
 const BYTES_MAX: usize = 4 * 1024 * 1024;
-/// Maximum number of agents that are submitted to the control group in one change. The limit is
-/// small because partitions apply many such changes in one batch.
+/// Maximum number of agents in one change that is submitted to the control group. A partition
+/// applies many changes in one batch, so each change must be small.
 const AGENTS_MAX: usize = 256;
 
 message! {

@@ -1,7 +1,8 @@
 //! Contribution bounding, which caps how much one agent can add to a partition's counts.
 //!
-//! The differential privacy noise is calibrated to this cap (the L1 sensitivity). A partition's
-//! leader therefore refuses to count any time period for which it cannot enforce the cap.
+//! The differential privacy noise is calibrated to this cap (the L1 sensitivity). The noise would
+//! not hide an agent that exceeds the cap, so a partition's leader refuses to count any period for
+//! which it cannot enforce the cap.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -95,11 +96,11 @@ impl BoundedSumsRequestV1 {
 }
 
 /// Fails if agents moved to this partition from another partition during the period. Each partition
-/// applies the cap separately, so such an agent could contribute twice as much as the noise is
-/// calibrated to hide.
+/// caps an agent's contribution separately. An agent that moved could contribute twice the cap, but
+/// the noise only hides a contribution up to the cap.
 ///
-/// The hour before the period is also checked. The previous partition may record an agent's
-/// repeated denials shortly after the move, and those records could fall within the period.
+/// A move in the hour before the period also fails the check. The agent's previous partition may
+/// record repeated denials shortly after the move, so those records could fall within the period.
 fn check_no_arrival(arrivals_ns: &[u64], hours: (u64, u64)) -> Result<(), Problem> {
     let checked = hours.0.saturating_sub(1)..hours.1;
     let Some(at_ns) = arrivals_ns.iter().find(|at_ns| checked.contains(&(**at_ns / HOUR_NS))) else { return Ok(()) };

@@ -3,9 +3,9 @@
 //! 2020).
 //!
 //! Sampling avoids floating-point numbers, because the gaps between representable values can reveal
-//! the true count (Mironov, CCS 2012). The time taken to draw a sample does depend on its value.
-//! This side channel is accepted, because an attacker who can time a node that precisely has no
-//! need for the noisy counts.
+//! the true count (Mironov, CCS 2012). The time needed to draw a sample depends on the sample's
+//! value, which is a timing side channel. This risk is accepted: an attacker who could measure a
+//! node so precisely would not need the noisy counts.
 
 use rand::Rng;
 

@@ -123,8 +123,8 @@ impl Names {
         names
     }
 
-    /// Returns the group's ids that have not been resolved to names yet. A rule is identified by a
-    /// shorter hash, which is padded with zeros so that it can be returned as an id too.
+    /// Returns the group's ids that have not been resolved to names yet. A rule has an 8-byte hash
+    /// instead of an id, so its hash is padded with zeros to the length of an id.
     fn unknown<'a>(&'a self, key: &'a GroupKey, group: &'a Group) -> impl Iterator<Item = Id> + 'a {
         let ids = [key.agent, key.tool, key.region]
             .into_iter()
