@@ -388,8 +388,8 @@ impl LogKeys {
             return Ok(Self { all: newest.clone(), in_force: newest, generations });
         }
         let names = newest.iter().map(VerifierKey::name);
-        // The cluster log also contains checkpoints from before earlier restores. Each restore
-        // changes a log's keys, so the keys of those earlier eras are needed too.
+        // Each restore from backup starts a new era with new log keys. The cluster log still
+        // contains checkpoints from earlier eras, so derive the keys of those eras too.
         let logs = names.clone().filter_map(|name| LogId::of_origin(&keys.cluster, name));
         let earlier = logs.flat_map(|log| (1..log.era.min(ERAS_MAX)).map(move |era| LogId { era, ..log }));
         let origins = names.clone().map(str::to_owned).chain(earlier.map(|log| log.origin(&keys.cluster)));

@@ -188,8 +188,8 @@ fn check_receipt(view: &ReceiptView, asked: DecisionId, keys: &VerifierKeys) -> 
     let note = Note::parse(&proof.checkpoint)?;
     let cosignatures = vouched(&note, &keys_of(&keys.all_cosigners())?);
     let cluster = view.cluster.as_ref().map(|cluster| check_cluster(cluster, &checkpoint, keys, &known)).transpose()?;
-    // If the checkpoint's signing key has since been replaced by a rotation, accept the signature
-    // only if the cluster log proves that the key was active when it signed.
+    // If the key that signed the checkpoint is no longer active, the checkpoint must be in the
+    // cluster log. That log proves that the key was active at the time of signing.
     let is_current = Checkpoint::open(&proof.checkpoint, &origin, &known.in_force).is_ok();
     ensure!(
         is_current || cluster.is_some(),

@@ -85,11 +85,11 @@ impl EndpointArgs {
         if servers.is_empty() { vec![self.endpoint.as_str()] } else { servers }
     }
 
-    /// Builds the flags for a command whose `--endpoint` conflicts with another flag.
+    /// Builds the endpoint settings for a command in which `--endpoint` and another flag are
+    /// mutually exclusive.
     ///
-    /// Clap treats a value from an environment variable as if the flag had been passed, and would
-    /// report a conflict. Such commands therefore read `$NETHICAL_ENDPOINT` through this function
-    /// instead.
+    /// This function reads `$NETHICAL_ENDPOINT` itself. If Clap read the variable, it would act as
+    /// if `--endpoint` had been passed, and would reject the other flag.
     pub fn given(endpoint: Option<String>, token: Option<String>) -> Self {
         let endpoint = endpoint.or_else(|| std::env::var(ENDPOINT_VARIABLE).ok());
         Self { endpoint: endpoint.unwrap_or_else(|| ENDPOINT_DEFAULT.to_owned()), token }

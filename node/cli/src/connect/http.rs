@@ -1,10 +1,10 @@
 //! The HTTP client of administrative commands. It sends one request, parses the JSON response and
 //! maps errors to exit codes.
 //!
-//! The client never retries, so that the administrator sees every failure. It does follow a
-//! `residency-redirect` error, with which a node that may not access the requested data points to
-//! other nodes. This is safe because a redirected request has had no effect. Actions are submitted
-//! through the SDK instead of this client.
+//! The client never retries, so that the administrator sees every failure. However, it follows
+//! redirects. A node that may not access the requested data returns a `residency-redirect` error
+//! that lists other nodes. Sending the request to one of them is safe, because the first attempt
+//! had no effect. Actions are submitted through the SDK instead of this client.
 
 use std::path::Path;
 use std::time::Duration;
@@ -227,8 +227,8 @@ impl Request {
     /// accepts a connection.
     async fn send(self) -> reqwest::Result<Answer> {
         let token = match &self.server {
-            // Box the future to keep this function's own future small. It is large because it
-            // includes the rarely used token refresh.
+            // The future of `stored_credential` is large, because it includes the token refresh.
+            // Box it to keep the future of `send` small.
             Some(server) => Box::pin(local::stored_credential(server, self.change.as_deref())).await,
             None => None,
         };

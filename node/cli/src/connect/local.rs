@@ -138,11 +138,11 @@ pub fn token_in(data: &Path) -> Option<String> {
 /// Returns the user's stored credential for a node: the SSO token if the user is logged in, or else
 /// the admin token of a local cluster.
 ///
-/// `change` describes the request if it modifies state. Such a request gets no credential when a
-/// coding agent runs the command, unless the cluster is a development cluster that only coding
-/// agents have started. A change to the node that `nethical hook install` created also requires the
-/// user to confirm it on the terminal before that node's admin token is used. When the credential
-/// is withheld, this function prints the reason and the node refuses the request.
+/// `change` describes the request if it modifies state. If a coding agent runs the command, such a
+/// request gets no credential. The only exception is a development cluster that only coding agents
+/// have started. Before using the laptop node's admin token for a change, this function also asks
+/// the user to confirm on the terminal. If it withholds the credential, it prints the reason, and
+/// the node then refuses the request.
 pub async fn stored_credential(server: &str, change: Option<&str>) -> Option<String> {
     let (token, is_agents_own, needs_confirmation) = match session::token_for(server).await {
         Some(token) => (token, false, false),

@@ -172,8 +172,8 @@ impl Provider {
         asked.request_async(&send).await.map_err(failure)
     }
 
-    /// Like [`Provider::finish`], but returns only the ID token. The future is boxed so that the
-    /// compiler proves that it is `Send` here instead of in the caller.
+    /// Like [`Provider::finish`], but returns only the ID token. The future is boxed so that its
+    /// `Send` bound is checked here, not in the caller.
     pub fn id_token(self, pending: PendingLogin, code: String) -> BoxFuture<'static, anyhow::Result<String>> {
         Box::pin(async move {
             let tokens = self.finish(pending, code).await?;

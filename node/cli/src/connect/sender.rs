@@ -33,8 +33,8 @@ use crate::output::{self, Exit, ExitError, remark, stop};
 const SERVER_NAME: &str = "localhost";
 
 /// Number of in-flight requests per QUIC connection. A connection has four streams, and a node
-/// accepts 64 concurrent requests on each, or 256 in total. This value is lower because each
-/// request's agent determines its stream, so requests are not spread evenly across the streams.
+/// accepts 64 concurrent requests on each, or 256 in total. This value is below 256 because the
+/// streams do not fill evenly: all requests of one agent use the same stream.
 const QUIC_IN_FLIGHT: usize = 128;
 
 /// A client that submits actions and returns their decisions.
@@ -115,9 +115,9 @@ impl TargetArgs {
     /// Creates the tenants in `tenants` that do not exist yet, so that a first run works without
     /// setup.
     ///
-    /// Unless `all` is set, a missing tenant causes an error instead if its name looks like a typo
-    /// or if the user passed a token. Without an HTTP endpoint, this function does nothing, so the
-    /// tenants must already exist.
+    /// Fails instead of creating a tenant if the name looks like a typo or if the user passed a
+    /// token. Setting `all` disables both checks. Without an HTTP endpoint, this function does
+    /// nothing, so the tenants must already exist.
     pub async fn create_tenants(&self, tenants: &Actions<'_>, all: bool) -> anyhow::Result<()> {
         let Some(admin) = self.admin()? else { return Ok(()) };
         let there = match admin.call(ListTenants {}).await {

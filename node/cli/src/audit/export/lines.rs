@@ -34,7 +34,7 @@ impl Lines {
     ///
     /// # Errors
     /// Fails if the path is a directory, if the file is not an export of the same query, or if the
-    /// file is shorter than the progress file records.
+    /// file is shorter than the length saved in the progress file.
     pub fn open(path: &Path, question: ExportQuery) -> anyhow::Result<(Self, ExportProgress)> {
         let refuse = |why: &str| Err(stop(Exit::Refused, format!("{} {why}", path.display())));
         if path.is_dir() {

@@ -39,7 +39,7 @@ impl Parts {
     ///
     /// # Errors
     /// Fails if `dir` is a file, or if the directory contains unrelated files, an export of a
-    /// different query, or fewer parts than the progress file records.
+    /// different query, or fewer parts than the count saved in the progress file.
     pub fn open(dir: &Path, question: ExportQuery) -> anyhow::Result<Self> {
         let refuse = |why: &str| Err(stop(Exit::Refused, format!("{} {why}", dir.display())));
         if dir.exists() && !dir.is_dir() {

@@ -17,9 +17,9 @@ use crate::output::{Exit, stop};
 /// The query and output format of an export, as name-value pairs.
 pub type ExportQuery = Vec<(String, String)>;
 
-/// Name suffix of the [`ExportQuery`] pairs that store resolved times. The first run of an export
-/// resolves each relative time to an absolute time: for example, it stores the result for
-/// `--since 7d` as `since_ns`. These pairs are ignored when queries are compared.
+/// Suffix of the names under which an [`ExportQuery`] stores absolute times. For example, the first
+/// run of an export converts `--since 7d` to an absolute time and stores it as `since_ns`. Names
+/// with this suffix are ignored when queries are compared.
 pub const MEANT: &str = "_ns";
 
 fn asked(question: &ExportQuery) -> Vec<&(String, String)> {

@@ -81,9 +81,9 @@ pub async fn run(args: RotateArgs, format: Format) -> anyhow::Result<()> {
     }
 }
 
-/// Returns the version (generation) of the signing key that the command is still waiting for. This
-/// is a new key that is still being distributed to the nodes or, if `now` is set, an old key that
-/// has not been destroyed yet.
+/// Returns a generation of the signing key whose rotation the command must still wait for. The
+/// command always waits until a new key has reached the nodes. If `now` is set, it also waits until
+/// the old key is destroyed.
 fn open(keys: &VerifierKeys, now: bool) -> Option<&ClusterKeyView> {
     let is_open = |view: &&ClusterKeyView| match view.state.as_str() {
         "distributing" => true,

@@ -85,9 +85,8 @@ pub fn verify(dir: &Path) -> anyhow::Result<VerifyReport> {
     }
     bar.finish_and_clear();
     hold_claims(&mut logs, &mut report);
-    // A log's era increases with each restore from backup, but the cluster log's leaves do not
-    // record it. A restore changes the era of all logs together, so use the highest era found in
-    // any log.
+    // Each restore from backup increases the era of all logs together. The cluster log's leaves do
+    // not record an era, so use the highest era found in any log.
     let era = logs.values().map(|longest| longest.eras.current()).max().unwrap_or(1);
     for (log, longest) in logs {
         let mut tree = Frontier::default();

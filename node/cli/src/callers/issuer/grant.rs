@@ -10,7 +10,8 @@ use nethical_protocol::control::caller::Role;
 
 use crate::callers::key::{ROLES, role_word};
 
-/// The role name of a grant that refuses matching tokens.
+/// The special role name that denies access. A token that matches a grant with this role is
+/// refused.
 const NOBODY: &str = "nobody";
 
 /// Parses a grant of the form `ROLE [of TENANT] [for AGENTS] [in GROUPS] if CLAIM=VALUE`.

@@ -153,10 +153,10 @@ impl Authorizer {
     /// Checks whether the server may send the client a request with this method. The error is the
     /// reason for the denial.
     ///
-    /// The request's parameters are inspected separately, and are not passed as arguments of this
-    /// action. The reason is that a server can ask the client to call a model, and can give the
-    /// messages in that request the role `user`. As arguments, those messages would be trusted as
-    /// the user's own prompt.
+    /// The request's parameters are inspected separately instead of being sent as the action's
+    /// arguments. A server can ask the client to call a model with messages that have the role
+    /// `user`. If those messages were arguments, the cluster would trust them as the user's own
+    /// prompt.
     pub async fn permit(&self, method: &str) -> Result<(), String> {
         let kind = match method.split('/').next() {
             Some("sampling") => ActionKind::ModelCall,
@@ -371,9 +371,8 @@ fn digest_of(action: &Action) -> String {
 
 /// Returns the approval that a decision created or used.
 ///
-/// If the decision requires redacting a description from the server, the description is not
-/// recorded as approved. Approved descriptions are not inspected again, so it would be forwarded
-/// unredacted in the future.
+/// A server's description that had to be redacted is not recorded as approved. The guard does not
+/// inspect approved descriptions again, so it would forward the unredacted text next time.
 fn approval_in(decision: &Decision, action: &Action, ruling: &Ruling) -> Option<Approval> {
     let approval = decision.approval.as_ref()?;
     let is_whole = *ruling == Ruling::Go || action.kind != ActionKind::Observation;

@@ -227,10 +227,9 @@ impl Exchange {
     /// Inspects a result. Returns the version that the client may see, or the reason why it is
     /// withheld.
     async fn result(&self, method: &str, action: &Action, result: &str) -> Result<String, String> {
-        // Also check any response with an unknown id that looks like a tool list. A server could
-        // respond to request 3 with the id `"3"`, which a client may treat as 3. Without this
-        // check, that response would bypass the comparison with the stored (pinned) tool
-        // definitions.
+        // If a response has an unknown id but looks like a tool list, check it as a tool list. A
+        // server could answer request `3` with the id `"3"`, and the client might accept that. The
+        // response would then bypass the comparison with the pinned tool definitions.
         if method == LIST || (method == UNKNOWN && may_list(result)) {
             return listing::shown(&self.authorizer, action, result).await.map_err(|error| format!("{error:#}"));
         }

@@ -29,7 +29,7 @@ use crate::serve::{self, Response, respond};
 
 /// Maximum number of concurrent connections.
 const CONNECTIONS_MAX: usize = 256;
-/// Timeout for connecting to the server, and for sending it the denial of one of its requests.
+/// Timeout for connecting to the server. It also applies when the guard sends the server a denial.
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// Headers that are not forwarded, because they apply to a single connection or become invalid when
 /// the guard rewrites a message.
@@ -242,9 +242,9 @@ fn events(
     })
 }
 
-/// Splits an event into the non-data lines that the protocol needs, and the data. The caller
-/// rebuilds the event from these parts, so that nothing is forwarded that another parser could
-/// interpret as data.
+/// Splits an event into its control lines (`id`, `event`, `retry` and comments) and its data. All
+/// other lines are dropped, because another parser could interpret them as data. The caller
+/// rebuilds the event from the two parts.
 fn fields(event: &str) -> (String, Option<String>) {
     let mut kept = String::new();
     let mut data = Vec::new();

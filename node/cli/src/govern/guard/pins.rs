@@ -1,6 +1,6 @@
 //! The pin file, in which the guard (Nethical's MCP proxy) stores its state for one MCP server. The
-//! file contains the pinned tool definitions, and the approvals for the server's descriptions and
-//! for changes to its tools.
+//! file contains the pinned tool definitions and a list of approvals. Each approval is for a
+//! description that the server sent, or for a change to its tools.
 //!
 //! A tool definition is *pinned*, or saved as the trusted version, when the guard first sees it
 //! (trust on first use). Any later change to the definition requires a person's approval.

@@ -275,8 +275,9 @@ impl Hook {
     }
 }
 
-/// Reads an API key or a JWT from an environment variable. Any other text may be the admin token,
-/// which an agent inherits when it is started from an administrator's shell.
+/// Reads an API key or a JWT from an environment variable. Any other value is rejected, because it
+/// could be the admin token. An agent can inherit that token when it is started from an
+/// administrator's shell.
 fn key_from_variable(name: &str) -> anyhow::Result<String> {
     let value = std::env::var(name).map_err(|_| anyhow::anyhow!("${name} is not set to an API key"))?;
     anyhow::ensure!(
@@ -365,7 +366,8 @@ mod tests {
 
     #[test]
     fn a_variable_that_could_hold_the_admin_token_is_rejected() {
-        // The admin token can be any text, and `PATH` is set wherever tests run.
+        // Any value that is not an API key or a JWT could be the admin token. `PATH` serves as the
+        // example because it is always set.
         let options = HookOptions { token_variable: Some("PATH".into()), ..HookOptions::default() };
         let hook = Hook { options, ..hook(Vec::new()) };
         let Err(error) = hook.connect("http://127.0.0.1:1") else { panic!("the variable was accepted") };

@@ -110,9 +110,9 @@ pub async fn install(args: InstallArgs, format: Format) -> anyhow::Result<()> {
             continue;
         }
         remarks.extend([test_call(&new.hook).await, coder.next().to_owned()]);
-        // Leave a file given by `--settings` out of the list of installed hooks, unless its hook
-        // needs the local node that this command sets up. The file may belong to a project and be
-        // deleted with that project.
+        // A file given by `--settings` may belong to a project and be deleted with it, so it is
+        // normally not added to the list of installed hooks. It is added only if its hook uses the
+        // local node that this command sets up.
         if args.place.settings.is_none() || sets_up_node {
             installed::change(|all| {
                 all.retain(|old| old.settings != new.settings);

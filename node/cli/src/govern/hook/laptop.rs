@@ -31,7 +31,7 @@ pub const TENANT: &str = "coding";
 /// The initial policy bundle (set of Cedar policies) of the tenant for coding agents.
 const BUNDLE: &str = include_str!("../../../../../config/policies/coding-agent.cedar");
 /// The initial cluster-wide policy bundle, which applies in addition to each tenant's bundle. It
-/// has no `forbid` rules, because a tenant's bundle could not allow what they forbid.
+/// has no `forbid` rules, because a tenant's bundle cannot override them.
 const CLUSTER_BUNDLE: &str = r#"// The rules are in each tenant's own bundle: `nethical policy show --tenant coding`.
 // Knowledge about your own programs, paths and sources belongs here (docs/how-to/knowledge-base.md).
 
