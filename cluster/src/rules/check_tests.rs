@@ -38,6 +38,23 @@ fn the_initial_policy_is_activated_after_other_changes_but_never_replaces_a_poli
 }
 
 #[test]
+fn an_omitted_placement_is_unchanged_and_defaults_to_spread_for_a_new_tenant() {
+    let mut state = ControlState::default();
+    let put = |name: &str| ControlCommandV1::PutTenant {
+        spec: TenantSpec { text_search: Some(true), ..TenantSpec::named(name) },
+        wrapped_key: vec![1],
+    };
+    change(&mut state, tenant("one", Placement::Single));
+    assert_eq!(change(&mut state, put("one")), ChangeResult::Revision(ControlRevision(2)));
+    assert_eq!(change(&mut state, tenant("one", Placement::Single)), ChangeResult::Unchanged(ControlRevision(2)));
+    assert!(matches!(change(&mut state, tenant("one", Placement::Spread)), ChangeResult::Refused(_)));
+
+    assert_eq!(change(&mut state, put("new")), ChangeResult::Revision(ControlRevision(3)));
+    assert_eq!(change(&mut state, tenant("new", Placement::Spread)), ChangeResult::Unchanged(ControlRevision(3)));
+    assert!(matches!(change(&mut state, tenant("new", Placement::Single)), ChangeResult::Refused(_)));
+}
+
+#[test]
 fn a_tenants_settings_change_and_its_key_does_not() {
     let mut state = ControlState::default();
     let put = |redaction, off: Option<&[&str]>| ControlCommandV1::PutTenant {
