@@ -992,7 +992,7 @@ pub(super) fn tenants(state: &ControlState) -> BTreeMap<&str, Placement> {
     for event in state.events() {
         match &event.event {
             EventV1::Tenant { spec, .. } => {
-                found.insert(spec.tenant.as_str(), spec.placement);
+                found.insert(spec.tenant.as_str(), spec.placement.unwrap_or_default());
             }
             EventV1::TenantEnded(ended) => {
                 found.remove(ended.tenant.as_str());

@@ -92,9 +92,8 @@ pub struct TenantSpec {
     #[serde(default)]
     pub tenant: String,
     /// How the tenant's agents are distributed over partitions. It cannot be changed after the
-    /// tenant is created.
-    #[serde(default)]
-    pub placement: Placement,
+    /// tenant is created. Default: `spread`.
+    pub placement: Option<Placement>,
     /// The home (set of partitions) that hosts the tenant's agents. It cannot be changed after the
     /// tenant is created. Defaults to the home in the region of the node that receives the request.
     pub home: Option<String>,

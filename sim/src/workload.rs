@@ -277,8 +277,13 @@ impl Workload {
             let text_search = (tenant == SPREAD && has_text_search()).then_some(true);
             let stays = TierAges { warm: Some(Age::FOREVER), ..TierAges::default() };
             let tier_ages = (tenant == SINGLE && self.work.house.stays).then_some(stays);
-            let spec =
-                TenantSpec { placement, model_blending, text_search, tier_ages, ..self.work.homes.tenant(tenant) };
+            let spec = TenantSpec {
+                placement: Some(placement),
+                model_blending,
+                text_search,
+                tier_ages,
+                ..self.work.homes.tenant(tenant)
+            };
             self.administer(rng, move |service| {
                 let spec = spec.clone();
                 async move {

@@ -103,9 +103,10 @@ async fn assign_home(auth: &Auth, caller: Arc<Caller>, credential: &Credential, 
     // A rule that assigns agents to a home cannot be removed again, so validate the credential
     // before adding such a rule.
     rules::credentials::check(None, credential)?;
-    let placement = auth.rules.tenant(&credential.tenant)?.spec.placement;
+    // Fail for an unknown tenant, which `put_tenant` would create.
+    auth.rules.tenant(&credential.tenant)?;
     let rules = credential.agents.iter().map(|agents| AgentHome { agents: agents.clone(), home: home.to_owned() });
-    let spec = TenantSpec { placement, agent_homes: Some(rules.collect()), ..TenantSpec::named(&credential.tenant) };
+    let spec = TenantSpec { agent_homes: Some(rules.collect()), ..TenantSpec::named(&credential.tenant) };
     homes::put_tenant(&auth.agents, caller, spec).await.map(drop)
 }
 

@@ -188,7 +188,7 @@ fn settings(now: &TenantSpec, then: &TenantSpec) -> Vec<Step> {
     // Destructure without `..`, so that adding a setting causes a compile error here.
     let TenantSpec {
         tenant,
-        placement,
+        placement: _,
         home: _,
         pending_agent_homes: _,
         agent_homes,
@@ -203,7 +203,7 @@ fn settings(now: &TenantSpec, then: &TenantSpec) -> Vec<Step> {
         time_zone,
         tool_aliases,
     } = then.clone();
-    let unchanged = TenantSpec { placement, ..TenantSpec::named(tenant) };
+    let unchanged = TenantSpec::named(tenant);
     let mut steps = Vec::new();
     macro_rules! revert {
         ($($setting:ident or $default:expr),+) => {$(

@@ -17,7 +17,10 @@ fn change(state: &mut ControlState, change: ControlCommandV1) -> ChangeResult {
 }
 
 fn tenant(name: &str, placement: Placement) -> ControlCommandV1 {
-    ControlCommandV1::PutTenant { spec: TenantSpec { placement, ..TenantSpec::named(name) }, wrapped_key: vec![1] }
+    ControlCommandV1::PutTenant {
+        spec: TenantSpec { placement: Some(placement), ..TenantSpec::named(name) },
+        wrapped_key: vec![1],
+    }
 }
 
 fn limit(tenant: &str, key: Vec<KeyPart>) -> LimitSpec {

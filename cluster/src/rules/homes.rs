@@ -70,18 +70,19 @@ pub fn complete(
     Ok(())
 }
 
-/// Merges the home settings in `spec` with the tenant's `old` settings. Existing rules are always
-/// kept. New rules take effect immediately for a new tenant, and become pending for an existing
-/// tenant.
+/// Merges the placement and home settings in `spec` with the tenant's `old` settings. Existing
+/// rules are always kept. New rules take effect immediately for a new tenant, and become pending
+/// for an existing tenant.
 ///
 /// # Errors
 /// Returns `invalid-change` if the settings are invalid or would change an assigned home, and
 /// `not-ready` if different rules are already pending.
 pub fn merge(spec: &mut TenantSpec, old: Option<&TenantSpec>) -> Result<(), Problem> {
+    spec.placement = Some(spec.placement.or_else(|| old?.placement).unwrap_or_default());
     let in_force = old.and_then(|old| old.agent_homes.as_deref()).unwrap_or_default();
     let mut rules = in_force.to_vec();
     spec.agent_homes.iter().flatten().try_for_each(|rule| insert(&mut rules, rule))?;
-    if !rules.is_empty() && spec.placement == Placement::Single {
+    if !rules.is_empty() && spec.placement == Some(Placement::Single) {
         return Err(invalid(
             "a tenant with the placement `single` keeps all agents in one partition, so it cannot have \
             home assignment rules",

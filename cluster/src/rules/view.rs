@@ -427,7 +427,7 @@ impl ControlView {
 
     /// Returns `true` if actions in several partitions count against the limit.
     pub fn is_shared(&self, spec: &LimitSpec) -> bool {
-        let placement = self.tenant(&spec.tenant).map_or_else(Placement::default, |tenant| tenant.spec.placement);
+        let placement = self.tenant(&spec.tenant).and_then(|tenant| tenant.spec.placement).unwrap_or_default();
         placement == Placement::Spread && spec.agent.is_empty() && !spec.key.contains(&KeyPart::Agent)
     }
 
@@ -664,7 +664,7 @@ impl ControlView {
         let id_of = |tenant: &str| self.tenant(tenant).map(|tenant| tenant.id);
         Some(match &event.event {
             EventV1::Tenant { spec, .. } => {
-                let tenant = TenantFact { tenant: id_of(&spec.tenant)?, placement: spec.placement };
+                let tenant = TenantFact { tenant: id_of(&spec.tenant)?, placement: spec.placement.unwrap_or_default() };
                 match spec.retention {
                     Some(retention) => ControlFact::TenantRetention { tenant, ages: retention.ages() },
                     None => ControlFact::Tenant(tenant),

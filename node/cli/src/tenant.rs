@@ -22,8 +22,7 @@ use crate::{one_of, when};
 #[derive(Debug, Subcommand)]
 pub enum TenantCommand {
     /// Create a tenant or change its settings.
-    #[command(after_help = "Settings that you omit are unchanged, except that --placement defaults to spread. If you \
-            created the tenant with `--placement single`, repeat that option every time.\n\n\
+    #[command(after_help = "Settings that you omit are unchanged.\n\n\
             --placement single puts all agents of the tenant in one partition (a shard of the cluster). Rate limits \
             and budgets are then counted exactly, but the tenant gets only one partition's throughput. --placement \
             spread distributes the agents over several partitions. A limit that the agents share is then divided among \
@@ -39,12 +38,12 @@ pub enum TenantCommand {
             `--model-blending shadow`, the blended score appears only in reports.\n\n\
             Examples:\n  nethical tenant put airline\n  nethical tenant put bank --placement single\n  \
             nethical tenant put shop --home eu-west-1 --agent-home 'us-*=us-east-1'\n  \
-            nethical tenant put bank --placement single --storage-redaction standard\n  \
-            nethical tenant put bank --placement single --sla 99.95,150,400\n  \
-            nethical tenant put bank --placement single --privacy-mode differential\n  \
-            nethical tenant put bank --placement single --retention routine=30d,notable=forever\n  \
+            nethical tenant put bank --storage-redaction standard\n  \
+            nethical tenant put bank --sla 99.95,150,400\n  \
+            nethical tenant put bank --privacy-mode differential\n  \
+            nethical tenant put bank --retention routine=30d,notable=forever\n  \
             nethical tenant put airline --text-search on\n  \
-            nethical tenant put bank --placement single --tier-ages hot=1d,warm=forever\n  \
+            nethical tenant put bank --tier-ages hot=1d,warm=forever\n  \
             nethical tenant put airline --detectors-off ip,phone\n  nethical tenant put airline --detectors-off ''\n  \
             nethical tenant put airline --model-blending shadow\n  \
             nethical tenant put airline --timezone Europe/Berlin")]
@@ -92,9 +91,9 @@ pub struct PutArgs {
     /// Name of the tenant.
     tenant: String,
     /// Whether the tenant's agents are spread across the cluster's partitions (shards) or kept in a
-    /// single partition. Cannot be changed later.
-    #[arg(long, default_value = "spread", value_parser = one_of([Placement::Spread, Placement::Single], Placement::as_str))]
-    placement: Placement,
+    /// single partition. New tenants default to spread. Cannot be changed later.
+    #[arg(long, value_parser = one_of([Placement::Spread, Placement::Single], Placement::as_str))]
+    placement: Option<Placement>,
     /// Home of the tenant's agents, which determines where their actions are decided and stored
     /// (see `nethical cluster home list`). Default: the home in the region of the node at
     /// --endpoint. Cannot be changed later.
@@ -224,7 +223,7 @@ async fn list(endpoint: EndpointArgs, format: Format) -> anyhow::Result<()> {
         row![
             tenant.tenant,
             [tenant.default_home_name().to_owned()].into_iter().chain(rules).join(", "),
-            tenant.placement.as_str(),
+            tenant.placement.unwrap_or_default().as_str(),
             tenant.storage_redaction.unwrap_or_default().as_str(),
             tenant.model_blending.unwrap_or_default().as_str(),
             tenant.privacy_mode.unwrap_or_default().as_str(),

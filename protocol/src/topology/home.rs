@@ -201,7 +201,11 @@ impl Topology {
         if tenant.is_home_pending(agent) {
             return None;
         }
-        self.home(tenant.home_of(agent))?.partition_of(slot_of(&tenant.tenant, agent, tenant.placement))
+        self.home(tenant.home_of(agent))?.partition_of(slot_of(
+            &tenant.tenant,
+            agent,
+            tenant.placement.unwrap_or_default(),
+        ))
     }
 
     /// Returns the open partitions that may contain a tenant's agents and records, ordered by id.

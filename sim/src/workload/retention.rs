@@ -7,7 +7,7 @@ use rand_chacha::ChaCha12Rng;
 
 use nethical_env::Clock;
 use nethical_protocol::api::*;
-use nethical_protocol::control::{Placement, TenantSpec};
+use nethical_protocol::control::TenantSpec;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::settings::retention::{Age, RetentionSpec};
 
@@ -30,7 +30,7 @@ impl Workload {
         let routine = Some(Age::seconds(routine_s));
         let notable = Some(Age::seconds(notable_s));
         let retention = Some(RetentionSpec { routine, notable, administrative: None });
-        let spec = TenantSpec { placement: Placement::Spread, retention, ..TenantSpec::named(SPREAD) };
+        let spec = TenantSpec { retention, ..TenantSpec::named(SPREAD) };
         let put =
             self.administer(rng, move |service| {
                 let spec = spec.clone();

@@ -402,7 +402,7 @@ fn body_plaintext(
 
 /// Returns an agent's hash slot and the keyed ids of the agent and its tenant.
 pub fn actor_keys(tenant: &Tenant, agent: &str) -> ActorKeys {
-    let slot = slot_of(&tenant.spec.tenant, agent, tenant.spec.placement);
+    let slot = slot_of(&tenant.spec.tenant, agent, tenant.spec.placement.unwrap_or_default());
     ActorKeys { slot, tenant: tenant.id, agent: tenant.keys.keyed_id("agent", agent) }
 }
 

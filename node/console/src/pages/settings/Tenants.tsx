@@ -36,8 +36,6 @@ function changes(values: Values, old: Tenant): Tenant {
   );
   const text_search = !!values("text_search");
   return {
-    // Always send the placement. The node treats an omitted placement as the default, and refuses to change it.
-    placement: old.placement,
     retention: ages.length > 0 ? Object.fromEntries(ages) : undefined,
     storage_redaction: changed("storage_redaction", old.storage_redaction ?? "none") as
       | Schemas["Redaction"]
