@@ -147,7 +147,7 @@ def test_a_failed_settlement_is_logged_and_the_response_is_returned(models: Fake
 
 
 def test_a_client_with_an_agent_key_omits_costs(models: FakeModels, caplog: Any) -> None:
-    with FakeNode(problem("forbidden", "refused", 403, detail="cost is stated by a gateway, not"), allows) as node:
+    with FakeNode(problem("cost-requires-gateway", "refused", 403), allows) as node:
         guard = node.guard()
         for agent in "ab":
             guard.for_agent(agent).wrap(plain("OpenAI", models)).chat.completions.create(**asking())

@@ -98,12 +98,7 @@ spends("a failed settlement is logged and the response is returned", async (node
 
 spends("a client with an agent key omits costs", async (node, { settings }, t) => {
   const warned = t.mock.method(console, "warn", () => {});
-  node.script.splice(
-    0,
-    1,
-    problem("forbidden", "refused", 403, { detail: "cost is stated by a gateway, not" }),
-    allows,
-  );
+  node.script.splice(0, 1, problem("cost-requires-gateway", "refused", 403), allows);
   const guard = node.guard();
   for (const agent of "ab") await (await wrapped(guard.forAgent(agent), settings)).chat.completions.create(asking());
   assert.deepEqual([warned.mock.callCount(), ...node.requests.map((one) => "cost" in one)], [1, true, false, false]);

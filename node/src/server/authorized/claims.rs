@@ -115,6 +115,7 @@ mod tests {
         ] {
             let refused = own_word(claiming).expect_err(named);
             assert!(refused.detail.starts_with(named), "{refused}");
+            assert_eq!(refused.code.as_str(), if named == "cost" { "cost-requires-gateway" } else { "forbidden" });
         }
         let implied = ["requests", "tokens"].map(|unit| Cost::charged(unit, u64::from(unit == "requests")));
         assert!(own_word(Action { cost: implied.to_vec(), ..action("a") }).is_ok(), "it costs that anyway");
