@@ -203,6 +203,9 @@ codes! {
     /// The bundle would block most of the actions that were recently allowed.
     PolicyTooRestrictive = "policy-too-restrictive", Refused, 409,
         "Correct the rule named in the error, or activate the policy bundle anyway with `--force` or `force=true`.";
+    /// The action specifies a cost, but the caller's role may not report costs.
+    CostRequiresGateway = "cost-requires-gateway", Refused, 403,
+        "Omit `cost`, or use an API key with the gateway role.";
 }
 
 impl std::fmt::Display for Code {

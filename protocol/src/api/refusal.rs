@@ -99,6 +99,7 @@ impl RefusedCall {
                 | Code::UnknownVersion
                 | Code::Unauthenticated
                 | Code::Forbidden
+                | Code::CostRequiresGateway
         );
         let code = problem.code;
         let request_id = request_id.to_owned();

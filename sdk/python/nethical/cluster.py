@@ -26,7 +26,7 @@ _PAUSE, _PAUSE_MAX = 0.05, 1.0
 #: Error codes for refusals by a single node. They do not prove that an earlier attempt was not decided.
 _NODE_LOCAL_CODES = frozenset({
     "unauthenticated", "forbidden", "not-found", "method-not-allowed", "unsupported-media-type",
-    "residency-redirect", "denial-repeated",
+    "residency-redirect", "denial-repeated", "cost-requires-gateway",
 })  # fmt: skip
 
 

@@ -91,7 +91,7 @@ class ModelCall:
             try:
                 return client.authorize(self.model, args, kind="model_call", cost=cost)
             except Refused as refused:
-                if refused.code != "forbidden" or not refused.detail.startswith("cost is stated by a gateway"):
+                if refused.code != "cost-requires-gateway":
                     raise
             if not client.costs_refused.is_set():
                 client.costs_refused.set()

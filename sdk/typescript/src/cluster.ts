@@ -23,6 +23,7 @@ const NODE_LOCAL_CODES = new Set([
   "unsupported-media-type",
   "residency-redirect",
   "denial-repeated",
+  "cost-requires-gateway",
 ]);
 
 /** The result of an attempt that did not produce a final response. */

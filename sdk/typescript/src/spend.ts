@@ -119,8 +119,7 @@ async function authorize(guard: Nethical, model: string, request: Json, hasOutpu
     try {
       return await guard.authorize(model, args, { kind: "model_call", cost: Object.fromEntries(cost) });
     } catch (error) {
-      const isForbidden = error instanceof Refused && error.code === "forbidden";
-      if (!isForbidden || !error.detail.startsWith("cost is stated by a gateway")) throw error;
+      if (!(error instanceof Refused) || error.code !== "cost-requires-gateway") throw error;
     }
     if (!guard.shared.areCostsRefused) {
       console.warn("nethical: tokens are not counted: reporting costs requires an API key with the `gateway` role");

@@ -10,8 +10,7 @@ use std::borrow::Cow;
 use nethical_policy::taint::SELF_REPORTED;
 use nethical_protocol::action::price::IN_FLIGHT;
 use nethical_protocol::action::{Action, ActionKind, Cost};
-use nethical_protocol::control::caller::forbidden;
-use nethical_protocol::error::Problem;
+use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::fields::{JsonField, JsonFields};
 use nethical_protocol::request::{joined, object};
 
@@ -27,24 +26,24 @@ const CLAIMED: &str = "claimed.";
 /// the context field `user` becomes `claimed.user`.
 ///
 /// # Errors
-/// Returns `forbidden` if the action specifies a priority, region, cohort or cost, because silently
-/// ignoring them would mislead the caller. A cost also affects other agents, since it consumes
-/// limits that the whole tenant shares.
+/// Returns `forbidden` if the action specifies a priority, region or cohort, and
+/// `cost-requires-gateway` if it specifies a cost. Silently ignoring these fields would mislead the
+/// caller. A cost also affects other agents, since it consumes limits that the whole tenant shares.
 pub(super) fn demote(action: &mut Action) -> Result<(), Problem> {
     // Drop the `in_flight` cost, which reserves capacity in a concurrency limit. An agent's
     // credential may not settle reservations, so it could not release that capacity. If a
     // concurrency limit applies to the call, the decision reports that the call was not counted.
     action.cost.retain(|cost| cost.unit != IN_FLIGHT);
-    let stated = [
-        ("options.priority", action.is_critical),
-        ("region", !action.region.is_empty()),
-        ("cohort", !action.cohort.is_empty()),
-        ("cost", action.cost.iter().any(|cost| !is_implied(cost))),
+    let restricted = [
+        ("options.priority", Code::Forbidden, action.is_critical),
+        ("region", Code::Forbidden, !action.region.is_empty()),
+        ("cohort", Code::Forbidden, !action.cohort.is_empty()),
+        ("cost", Code::CostRequiresGateway, action.cost.iter().any(|cost| !is_implied(cost))),
     ];
-    if let Some((what, _)) = stated.into_iter().find(|(_, is_stated)| *is_stated) {
-        return Err(forbidden(format!(
-            "{what} is stated by a gateway, not by an agent; omit the field or use an API key with the gateway role"
-        )));
+    if let Some((field, code, _)) = restricted.into_iter().find(|(_, _, is_set)| *is_set) {
+        let detail =
+            format!("{field} cannot be set by an agent; omit the field or use an API key with the gateway role");
+        return Err(Problem::new(code, detail));
     }
     if let Some(renamed) = claimed(&action.context_json)? {
         action.context_json = renamed;

@@ -180,7 +180,7 @@ fn reserve(call: &Call, bytes: usize) -> Result<Option<Permit>, Problem> {
 pub fn refusal(problem: &Problem) -> Reply {
     let code = match (problem.code, problem.code.class()) {
         (Code::Unauthenticated, _) => GrpcCode::Unauthenticated,
-        (Code::Forbidden, _) => GrpcCode::PermissionDenied,
+        (Code::Forbidden | Code::CostRequiresGateway, _) => GrpcCode::PermissionDenied,
         (_, Class::Refused) => GrpcCode::InvalidArgument,
         (_, Class::Redirect) => GrpcCode::FailedPrecondition,
         (_, Class::Retry) => GrpcCode::Unavailable,
