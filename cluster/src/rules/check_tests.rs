@@ -292,6 +292,16 @@ fn only_authorized_callers_can_lift_a_hold() {
 }
 
 #[test]
+fn an_approval_to_lift_a_hold_is_attributed_to_the_holds_tenant() {
+    let mut state = ControlState::default();
+    change(&mut state, tenant("t", Placement::Single));
+    change(&mut state, ControlCommandV1::PlaceHold(HoldSpec { approvers: 2, ..hold(CLUSTER, &[], "") }));
+    change(&mut state, ControlCommandV1::LiftHold(hold(CLUSTER, &[], "ann")));
+    let summary = state.events().last().expect("an event").summary();
+    assert_eq!((summary.what.as_str(), summary.tenant.as_str()), ("approval to lift hold 2 recorded", "t"));
+}
+
+#[test]
 fn a_tenants_own_hold_does_not_replace_a_cluster_wide_hold() {
     let mut state = ControlState::default();
     change(&mut state, tenant("t", Placement::Single));

@@ -109,3 +109,12 @@ fn lifted_holds_are_listed_until_the_horizon_and_active_holds_indefinitely() {
     forget_lifted(&mut holds, state.revision());
     assert_eq!(listed(&holds), [(standing, false)]);
 }
+
+#[test]
+fn lifting_a_legal_hold_is_attributed_to_the_holds_tenant() {
+    let mut state = control();
+    let id = submit(&mut state, hold(LegalScope::Tenant)).expect("the hold is set");
+    submit(&mut state, lift(id)).expect("the hold is lifted");
+    let summary = state.events().last().expect("an event").summary();
+    assert_eq!((summary.what.as_str(), summary.tenant.as_str()), ("legal hold 2 lifted", "bank"));
+}
