@@ -420,6 +420,8 @@ pub enum EventV1 {
         id: ControlRevision,
         /// Name of the person who approved.
         approver: String,
+        /// The tenant that the hold applies to, or empty if the hold is not limited to one tenant.
+        tenant: String,
     },
     /// Automatic quarantine rules were set. An empty list removes the existing rules.
     Quarantine(QuarantineSpec),
@@ -610,6 +612,7 @@ impl EventV1 {
             Self::Tenant { spec, .. } => &spec.tenant,
             Self::Limit { spec, .. } => &spec.tenant,
             Self::LimitRemoved { tenant, .. }
+            | Self::HoldVoiced { tenant, .. }
             | Self::HoldLifted { tenant, .. }
             | Self::ChannelRemoved { tenant, .. } => tenant,
             Self::Channel(channel) => &channel.spec.tenant,
@@ -617,6 +620,7 @@ impl EventV1 {
             Self::Quarantine(spec) => &spec.tenant,
             Self::SubjectErased(erasure) => &erasure.tenant,
             Self::LegalHold(hold) => &hold.tenant,
+            Self::LegalHoldLifted(lifted) => &lifted.hold.tenant,
             Self::Credential { credential, .. } => &credential.tenant,
             Self::TenantEnded(ended) => &ended.tenant,
             Self::TenantPolicy(event) => &event.tenant,

@@ -33,7 +33,7 @@ fn holds(state: &ControlState) -> BTreeMap<ControlRevision, ActiveHold<'_>> {
             EventV1::Hold { spec, until_ns, .. } if *until_ns == 0 || *until_ns > state.now_ns() => {
                 found.insert(event.revision, ActiveHold { spec, approved_by: BTreeSet::new() });
             }
-            EventV1::HoldVoiced { id, approver } => {
+            EventV1::HoldVoiced { id, approver, .. } => {
                 if let Some(held) = found.get_mut(id) {
                     held.approved_by.insert(approver.as_str());
                 }
@@ -251,7 +251,7 @@ fn release_event(id: ControlRevision, held: &ActiveHold<'_>, request: &HoldSpec)
     match held.approved_by.contains(approver) {
         true => Ok(None),
         false if held.approved_by.len() + 1 >= usize::from(held.spec.approvers) => lifted(),
-        false => Ok(Some(EventV1::HoldVoiced { id, approver: approver.to_owned() })),
+        false => Ok(Some(EventV1::HoldVoiced { id, approver: approver.to_owned(), tenant: tenant() })),
     }
 }
 

@@ -289,7 +289,7 @@ impl ControlView {
                 self.holds.insert(event.revision, HeldScope { spec, at_ns, until_ns, approved_by });
                 pattern_of.iter().for_each(|tenant| self.collect_patterns(tenant));
             }
-            EventV1::HoldVoiced { id, approver } => {
+            EventV1::HoldVoiced { id, approver, .. } => {
                 if let Some(held) = self.holds.get_mut(id) {
                     held.approved_by.insert(approver.clone());
                 }
