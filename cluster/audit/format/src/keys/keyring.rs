@@ -113,7 +113,7 @@ impl Keyring {
     ///   is present.
     fn contents(&self) -> Vec<u8> {
         assert!(self.cluster.len() <= CLUSTER_NAME_BYTES_MAX, "the configuration bounds the cluster's name");
-        assert!(self.ring_keys.len() <= KEKS_MAX, "old key-encryption keys are destroyed after an erasure");
+        assert!(self.ring_keys.len() <= KEKS_MAX, "the keyring has more than {KEKS_MAX} key-encryption keys");
         let mut out = Vec::new();
         put!(&mut out, self.cluster.len() as u16);
         out.extend_from_slice(self.cluster.as_bytes());
