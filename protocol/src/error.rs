@@ -197,7 +197,7 @@ codes! {
         "Correct the name, or place the hold anyway with `--allow-unmatched` or `\"allow_unmatched\": true`.";
     /// There is no matching hold to lift.
     NotHeld = "not-held", Refused, 409, "Run `nethical hold list` to see the active holds.";
-    /// The disks of most of the partition's nodes are nearly full.
+    /// A majority of the partition's nodes have nearly full disks.
     StorageFull = "storage-full", Retry, 503,
         "Free disk space on the nodes. Until then, you can still read data, report usage, and place or lift holds.";
     /// The bundle would block most of the actions that were recently allowed.
