@@ -206,6 +206,7 @@ mod tests {
         let audience = Audience { tenant: "shop".to_owned(), deleted: 3, owners, unknown: 0 };
         for (revision, tenant, what, is_shown) in [
             (9, "shop", "limit l set for shop", Some(true)),
+            (9, "", "approval to lift hold 4 recorded", Some(true)),
             (2, "shop", "limit l set for shop", Some(false)),
             (9, "bank", "policy 00 of tenant bank activated", Some(false)),
             (9, "", "policy 00 activated", Some(true)),
