@@ -225,11 +225,6 @@ impl Fleet {
         &self.inner.clock
     }
 
-    /// Returns the run's trace.
-    pub fn trace(&self) -> &Trace {
-        &self.inner.trace
-    }
-
     /// Returns the receiver of notifications.
     pub fn receiver(&self) -> &Receiver {
         &self.inner.receiver
