@@ -67,7 +67,7 @@ async fn no_bucket(place: &StoreLocation, environment: &[(String, String)]) {
 }
 
 async fn ranges(store: &RealObjectStorage, directory: &str) {
-    let name = format!("{directory}/large/1.parquet");
+    let name = format!("{directory}/large/1.warm");
     let large: Bytes = (0..LARGE_BYTES).map(|at| (at % 251) as u8).collect::<Vec<_>>().into();
     store.put(&name, Bytes::from_static(b"first")).await.expect("put");
     store.put(&name, large.clone()).await.expect("put again");
