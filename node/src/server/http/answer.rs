@@ -93,8 +93,8 @@ pub fn status_of<'a>(answer: impl Into<AnswerBody<'a>>, strict: bool) -> StatusC
         _ if !strict => StatusCode::OK,
         Verdict::Allow | Verdict::Restrict => StatusCode::OK,
         Verdict::Escalate => StatusCode::ACCEPTED,
-        // Reasons are sorted by severity. Retrying later only helps if the exceeded quota is the
-        // most severe reason.
+        // Status 429 invites a retry, so use it only if an exceeded quota is the most severe reason
+        // for the block. The most severe reason comes first.
         Verdict::Block if answer.reasons.first().is_some_and(|reason| reason.code == "quota-exceeded") => {
             StatusCode::TOO_MANY_REQUESTS
         }
@@ -201,8 +201,9 @@ fn with_quota(mut reply: Reply, answer: AnswerBody<'_>) -> Reply {
 
 /// Formats an item of the `RateLimit` header, such as `"per-minute";r=12;t=30`.
 ///
-/// For a violated limit, the reset time `t` is capped at the `Retry-After` value, because the IETF
-/// draft gives that header precedence. `t` is omitted for a limit that never resets.
+/// `t` is the number of seconds until the limit resets, and is omitted if the limit never resets.
+/// For an exceeded limit, `t` is capped at the `Retry-After` value, because the IETF draft gives
+/// that header precedence.
 fn rate_limit(quota: &QuotaState, wait_s: Option<u64>) -> String {
     let reset_s =
         if quota.violated { wait_s.map_or(quota.reset_s, |wait_s| wait_s.min(quota.reset_s)) } else { quota.reset_s };

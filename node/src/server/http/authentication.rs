@@ -100,8 +100,9 @@ fn as_last_known(server: &HttpServer, proof: &Proof, problem: Problem, may_be_st
 /// Returns the credential in the request's login session cookie, if this request may use a login
 /// session.
 ///
-/// Cookies are ignored in authorization requests from a reverse proxy. The proxy copies the cookies
-/// of its own client into these requests, and their `Origin` header is not checked.
+/// Cookies are ignored in authorization requests from a reverse proxy, because the proxy copies
+/// them from its own client. These requests also skip the `Origin` check, so accepting their
+/// cookies would allow cross-site request forgery.
 fn session(server: &HttpServer, route: &Route, request: &Parts) -> Option<String> {
     let counts = !matches!(route.permission, Some(Permission::Decide | Permission::Assert))
         && !NOT_FOR_SESSIONS.contains(&route.name)
@@ -190,11 +191,11 @@ fn check_origin(server: &HttpServer, request: &Parts) -> Result<(), Problem> {
     }
 }
 
-/// Returns `true` if the request's host is absent, `localhost` or a loopback address.
+/// Returns `true` if the request's host is absent, `localhost` or a loopback address. This check
+/// prevents DNS rebinding attacks through a browser.
 ///
-/// This check prevents DNS rebinding attacks through a browser. Browsers do not support HTTP/2
-/// without TLS, so any host is accepted over that protocol. Proxies that use it send whatever name
-/// they have configured for this node.
+/// Any host is accepted over HTTP/2 without TLS, because browsers do not support that protocol.
+/// Proxies do use it, and they send whatever host name they have configured for this node.
 fn names_this_machine(request: &Parts) -> bool {
     let is_plain = request.version == Version::HTTP_2 && request.uri.scheme_str() != Some("https");
     is_plain || host(request).is_none_or(names_loopback)

@@ -25,8 +25,8 @@ use super::state::HttpServer;
 use crate::server::authorized::Authorized;
 use crate::server::listen::Link;
 
-/// Maximum number of JSON nesting levels that may surround an action's arguments and context in a
-/// request body. Examples of such levels are the batch, the item, `action` and `properties`.
+/// Maximum number of JSON nesting levels that a request body may wrap around an action's arguments
+/// and context. For example, the batch, the item, `action` and `properties` each add a level.
 const ENVELOPE_DEPTH_MAX: usize = 8;
 /// Base limit on the number of JSON values in a body that is parsed into a tree. The limit grows
 /// with the size of the body. A parsed value takes 80 bytes, so this many values need 1 MB of

@@ -17,9 +17,9 @@ use super::{authentication, not_found};
 /// The route that admission control uses for console and documentation requests.
 pub const ROUTE: Route = Route { name: "Console", ..not_found::ROUTE };
 
-/// The first segments of the URL paths that belong to the console. Other unknown paths return 404
-/// instead of the console's page. Otherwise, a reverse proxy with a misconfigured authorization URL
-/// would receive a 200 and treat it as permission.
+/// The first path segments of the console's pages. Any other unknown path returns 404. If it
+/// returned the console's page, a reverse proxy with a mistyped authorization URL would receive a
+/// 200 and allow every request.
 const SECTIONS: [&str; 14] = [
     "agents",
     "approvals",

@@ -59,8 +59,9 @@ struct Query {
     tenant: Option<String>,
 }
 
-/// Handles `GET /auth`. Responds with 200 if the request is allowed and with 403 if it is denied.
-/// An exceeded limit returns 429 instead, except to nginx, which does not support that status.
+/// Handles `GET /auth`. Responds with 200 if the request is allowed, with 429 if it exceeds a
+/// limit, and with 403 for any other denial. nginx gets 403 instead of 429, because it does not
+/// support 429 from an authorization service.
 pub async fn auth(call: Call) -> Handled {
     let Query { agent, agent_header, tenant } = call.query()?;
     let header = |names: &[&str]| names.iter().find_map(|name| text(call.headers.get(*name)?));
@@ -89,7 +90,7 @@ pub async fn auth(call: Call) -> Handled {
     let (status, wait_ms) = match ruled.ruling {
         Ruling::Fault(problem) => return Err(problem),
         Ruling::Go => (StatusCode::OK, None),
-        // nginx treats a 429 from its authorization service as an internal error, so it gets a 403.
+        // Send nginx a 403 instead, because it would treat a 429 as an internal error.
         Ruling::No { retry_after_ms: Some(ms) } if !is_nginx => (StatusCode::TOO_MANY_REQUESTS, Some(ms)),
         _ => (StatusCode::FORBIDDEN, None),
     };
@@ -118,9 +119,9 @@ fn host_of<'a>(headers: &'a HeaderMap, target: &'a str) -> Result<&'a str, Probl
     Ok(in_url.or_else(|| headers.get("host").and_then(text)).unwrap_or_default())
 }
 
-/// Returns the value of the headers in `names`, and fails if they have different values. Each kind
-/// of proxy overwrites only one of these headers and passes the others on unchanged, so a client
-/// could forge the others.
+/// Returns the common value of the headers in `names`, and fails if their values differ. Each kind
+/// of proxy sets only one of these headers, and passes the others on from its client. A differing
+/// value may therefore be forged.
 fn agreed<'a>(headers: &'a HeaderMap, names: &[&str]) -> Result<&'a str, Problem> {
     let mut given = names.iter().flat_map(|name| headers.get_all(*name));
     let first = given.next();

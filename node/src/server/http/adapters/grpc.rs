@@ -25,10 +25,11 @@ use crate::server::admission::fair_share::{Permit, holder_of};
 /// Base limit on the number of fields in a message. The limit grows with the size of the message
 /// (see [`BYTES_PER_FIELD`]).
 ///
-/// An empty entry of a list or map takes 2 bytes on the wire, but up to 256 bytes once decoded.
-/// This many fields therefore need at most 1 MB of memory.
+/// The limit bounds memory use. An empty entry of a list or map takes 2 bytes on the wire, but up
+/// to 256 bytes once decoded. At 256 bytes each, 4,096 fields need 1 MB.
 const FIELDS_MAX: usize = 4_096;
-/// A message may have one additional field for every `BYTES_PER_FIELD` bytes of its size.
+/// The limit on fields, [`FIELDS_MAX`], is raised by one for every `BYTES_PER_FIELD` bytes of the
+/// message.
 const BYTES_PER_FIELD: usize = 32;
 /// Maximum nesting depth of messages. The prost library has the same limit.
 const DEPTH_MAX: usize = 100;
@@ -37,10 +38,10 @@ const DEPTH_MAX: usize = 100;
 /// it is decoded. Each entry is the field number and the layout of a nested message. Only nested
 /// messages that contain lists or maps, at any depth, are listed.
 ///
-/// The layout is needed because the wire format does not distinguish nested messages from strings,
-/// and guessing could go wrong in two ways. A proxied request body that happens to look like a
-/// message could be counted as one and refused. A message that is malformed only at its end could
-/// be taken for a string, so that its fields would not be counted.
+/// The layout is needed because the wire format does not distinguish nested messages from strings.
+/// Guessing could go wrong in both directions. If a string, such as a proxied request body, were
+/// mistaken for a message, a valid request could be refused. If a message with a malformed ending
+/// were mistaken for a string, its fields would escape the limit.
 pub struct Layout(pub &'static [(usize, &'static Layout)]);
 
 /// The layout of a message that has no nested messages whose fields need to be counted.

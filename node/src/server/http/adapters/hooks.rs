@@ -41,8 +41,8 @@ pub use event::Event;
 use event::HookPhase;
 use follow_up::FollowUp;
 
-/// Deadline for one decision. A hook times out after 10 seconds, and may need two decisions in that
-/// time: one that finds the action's approval, and one that uses it.
+/// Deadline for one decision. Two decisions must fit into a hook's timeout of 10 seconds: the first
+/// may reveal that the action has been approved, and the second then uses that approval.
 const DEADLINE: Duration = Duration::from_secs(4);
 /// Header that indicates how Claude Code was started: `sdk-cli` for `claude -p`, and `cli` for an
 /// interactive session.
@@ -100,8 +100,8 @@ struct Protocol {
     waits: bool,
     /// `true` if a hook can replace a tool's result.
     changes: bool,
-    /// `true` if the agent runs the tool after an error status, so that errors must be sent with
-    /// status 200 too.
+    /// `true` if errors must be sent with status 200, because the agent would run the tool after an
+    /// error status.
     needs_ok: bool,
     /// Builds the response that allows or denies a tool call.
     before: fn(&EnforcedDecision, &Setup) -> Json,
@@ -149,9 +149,9 @@ pub fn refusal(path: &str, problem: &Problem, request_id: &str) -> Option<Reply>
 
 async fn answer(protocol: &Protocol, call: Call) -> Handled {
     let mut setup: Setup = call.query()?;
-    // Ignore `headless` in an interactive session, which shares its hook settings with
-    // non-interactive runs. With `headless`, a call that needs approval gets the response `defer`.
-    // An interactive session ignores `defer` and would run the tool.
+    // Interactive and non-interactive runs share their hook settings, so an interactive session may
+    // send `headless` too. Ignore it in that case. Otherwise, a call that needs approval would get
+    // the response `defer`, which an interactive session treats as permission to run the tool.
     if call.headers.get(ENTRYPOINT).is_some_and(|entrypoint| !entrypoint.as_bytes().starts_with(b"sdk")) {
         setup.headless = None;
     }
@@ -195,9 +195,10 @@ async fn answer(protocol: &Protocol, call: Call) -> Handled {
 
 /// Decides a tool call.
 ///
-/// If a call is sent again, the cluster normally returns the original decision. If that decision
-/// allowed the call, a dry run first checks that the agent may still act. A kill switch that was
-/// activated in the meantime therefore stops the call.
+/// If a call is sent again, the cluster returns the original decision, which may be out of date.
+/// For example, an operator may have used the kill switch since then. So before repeating a
+/// decision that allowed the call, this function checks the call with a dry run. If the dry run
+/// blocks the call or fails, the function requests a new decision.
 async fn decide(call: &Call, action: Action, can: &Capabilities) -> EnforcedDecision {
     let ruled = enforce_with_approval(call, Ok(action.clone()), DEADLINE, can).await;
     if !ruled.answer.result.as_ref().is_ok_and(|decision| decision.replayed && decision.allowed) {
@@ -246,9 +247,9 @@ fn identity(protocol: &Protocol, call: &Call, setup: &Setup) -> Action {
 /// Builds the response to a reported prompt or tool result. `denial` is the value of the `decision`
 /// field that the agent treats as a denial.
 ///
-/// This function is for agents that respond to a denial by showing the model its reason instead of
-/// the tool's result. To deliver a redacted result, the response denies the original and gives the
-/// redacted text as the reason.
+/// After a denial, some agents show the model the denial's reason instead of the tool's result.
+/// This function is for those agents. To deliver a redacted result, it denies the original result
+/// and gives the redacted text as the reason.
 fn pass_or_withhold(ruling: &Ruling, text: &str, denial: &str) -> Json {
     match ruling {
         Ruling::Go => raw("{}"),

@@ -30,12 +30,12 @@ use crate::server::submit::{self, Item, refuse};
 
 /// The conventional name of a rule that returns a boolean.
 const ALLOW: &str = "allow";
-/// Words that mark a rule name as a boolean permission check. Such rules must return a boolean,
-/// because their clients would treat any object as true.
+/// If a rule's name contains one of these words, the result is a boolean. A client that queries a
+/// rule such as `allow` would treat any object as true.
 const YES: [&str; 9] = [ALLOW, "allowed", "authorized", "authorised", "can", "granted", "may", "permit", "permitted"];
-/// Words that mark a rule name as a negative check, such as `deny`. Requests for such rules are
-/// refused. Nethical returns `true` for an allowed action, which these clients would read as a
-/// denial, and vice versa.
+/// If a rule's name contains one of these words, the request is refused. A client that queries a
+/// rule such as `deny` reads `true` as a denial, whereas Nethical returns `true` for an allowed
+/// action.
 const NO: [&str; 7] = ["blocked", "denied", "deny", "forbidden", "not", "violation", "violations"];
 
 endpoints! {

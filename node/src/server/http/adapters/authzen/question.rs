@@ -22,9 +22,9 @@ use crate::server::http::memory::names::{Entity, Parts};
 const EXPANSION_BYTES_MAX: usize = 384 * 1024;
 /// The options of `/v1/decisions` that an evaluation supports too. Other options are ignored.
 const OPTIONS: [&str; 5] = ["deadline_ms", "explain", "approval", "priority", "receipt"];
-/// Context fields that carry the time or belong to extensions (profiles) of AuthZEN. They are
-/// removed from the action's context, because their values may change when an approved action is
-/// retried. The retry would then no longer match its approval.
+/// Context fields that are removed from the action: `time`, and the fields that AuthZEN profiles
+/// define. Their values may change when an approved action is retried. If they were kept, the retry
+/// would no longer match its approval.
 const PASSING: [&str; 7] =
     ["time", "approval", "access_request", "evaluation_id", "evaluated_at", "reason", "supported_obligations"];
 
@@ -91,8 +91,7 @@ pub fn parts_of(text: &str, sought: Option<EntityKind>) -> Result<Parts, Problem
     if let Some((what, ..)) = needed.iter().find(|one| lacks(one)) {
         return Err(missing(what));
     }
-    // Names must not contain control characters. The resource id may contain them, because it is
-    // not a name.
+    // Only the resource id may contain control characters.
     if let Some((what, ..)) = needed[..4].iter().find(|(_, text, _)| text.contains(char::is_control)) {
         let detail = format!("{what} must not contain control characters");
         return Err(Problem::new(Code::MalformedRequest, detail));

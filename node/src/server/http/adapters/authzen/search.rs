@@ -145,7 +145,8 @@ fn tenant_of(call: &Call, subject: &Entity) -> Result<String, Problem> {
 ///
 /// A search specifies two entities and looks for the third, for example a subject for a given
 /// action and resource. If either specified entity is not in the cache, there are no candidates.
-/// Otherwise, a rule that permits everything would produce results for entities that do not exist.
+/// Without this check, a search on a nonexistent resource could return results, because a policy
+/// may permit every resource.
 fn known(names: &Names, parts: &Parts, sought: EntityKind) -> Vec<Entity> {
     let is_known = |part: EntityKind| names[part as usize].iter().any(|known| known.is(&parts[part as usize]));
     if EntityKind::ALL.into_iter().any(|part| part != sought && !is_known(part)) {

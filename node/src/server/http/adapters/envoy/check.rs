@@ -91,8 +91,9 @@ fn is_unread(http: &HttpRequest, body: &[u8]) -> bool {
     http.method == "POST" && (is_partial || is_missing)
 }
 
-/// Returns `true` if a JSON body is compressed or uses a charset other than UTF-8. The upstream
-/// server would then see different JSON than a parser of the raw bytes does.
+/// Returns `true` if a JSON body is compressed or uses a charset other than UTF-8. Such a body
+/// cannot be checked, because this adapter parses the raw bytes, whereas the upstream server would
+/// decode them first.
 fn is_encoded(http: &HttpRequest) -> bool {
     let media = media(http).replace(['"', ' ', '-'], "");
     let has_other_charset = media.split("charset").skip(1).any(|rest| !rest.starts_with("=utf8"));

@@ -6,8 +6,8 @@
 //! units, `requests` and `hits`. Use the unit `hits` for a limit that should only count this
 //! service's traffic.
 //!
-//! A node charges a *block* of hits to the cluster in advance, caches the block, and admits
-//! requests from it until it is used up.
+//! A node prepays hits by charging a whole *block* of them in one decision. It then admits requests
+//! from the cached block, without contacting the cluster, until the block is used up.
 
 use std::sync::Arc;
 use std::time::Instant;

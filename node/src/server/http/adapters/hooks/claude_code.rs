@@ -1,8 +1,8 @@
 //! The hook protocol of Claude Code, based on the [hooks
 //! reference](https://code.claude.com/docs/en/hooks) and tested with version 2.1.351.
 //!
-//! Claude Code ignores a hook that returns an error status unless its settings contain
-//! `"onFailure": "block"`, so every response has status 200.
+//! Every response has status 200. After an error status, Claude Code would ignore the hook and run
+//! the tool, unless its settings contain `"onFailure": "block"`.
 //!
 //! If a call needs approval in a headless run (`claude -p`), the response is `defer`. That stops
 //! the run, and `--resume` later continues with the same tool call. An interactive session would
@@ -28,9 +28,9 @@ pub(super) const PROTOCOL: Protocol = Protocol {
     after,
 };
 
-/// Fields of a tool result that contain identifiers. They keep their values when the rest of the
-/// result is withheld from the model, because Claude Code ignores a replacement result in which
-/// they are invalid.
+/// Fields of a tool result that contain identifiers. These fields are left unchanged when a result
+/// is withheld from the model. If they were invalid, Claude Code would ignore the replacement and
+/// use the original result.
 const NAMES: [&str; 8] = ["filePath", "file_path", "id", "mimeType", "media_type", "mode", "status", "type"];
 
 #[derive(Serialize, Default)]
@@ -69,8 +69,8 @@ fn before(ruled: &EnforcedDecision, setup: &Setup) -> Json {
         Ruling::Go => return raw("{}"),
         Ruling::GoWith(args) => {
             // Leave out `permissionDecision` unless a person approved the call. The value `allow`
-            // would let this redacted call skip Claude Code's own permission checks, which even a
-            // call that Nethical allows unchanged must pass.
+            // would skip Claude Code's own permission checks, and a redacted call must pass those
+            // checks like any other call.
             let mut answer = answer_with(if is_approved(ruled) { "allow" } else { "" });
             answer.hook_specific_output.updated_input = Some(raw(args));
             answer

@@ -20,8 +20,8 @@ use super::tools;
 /// A tool call id of at least this length is assumed to be unique. Shorter ids, such as `call_7`,
 /// are counters that restart with each turn of a conversation.
 const UNIQUE_BYTES_MIN: usize = 16;
-/// When a tool's result is reported, the tool's arguments are attached if they do not exceed this
-/// size.
+/// Maximum size of the tool arguments that are attached to a reported tool result. Larger arguments
+/// are omitted.
 const CALL_BYTES_MAX: usize = 16 * 1024;
 
 /// A hook request. Unknown fields are ignored, because new versions of the coding agents regularly
@@ -116,9 +116,9 @@ pub enum HookPhase {
 }
 
 impl<'a> Event<'a> {
-    /// Returns `true` if the agent might run a tool without asking its user, even though the hook
-    /// requested confirmation. In `bypassPermissions` mode, Claude Code does this when the call
-    /// also writes a file such as `.vscode/x.json`.
+    /// Returns `true` if the agent might ignore a hook's request to ask the user for confirmation.
+    /// In `bypassPermissions` mode, Claude Code runs some tool calls without asking, for example a
+    /// call that writes `.vscode/x.json`.
     pub fn may_skip_prompts(&self) -> bool {
         self.permission_mode.as_deref() == Some("bypassPermissions")
     }
@@ -151,9 +151,9 @@ impl<'a> Event<'a> {
     /// Converts the tool call into an action for the tenant and agent in `identity`.
     pub fn action(&self, identity: Action) -> Action {
         let given = self.tool_use_id.as_deref().unwrap_or_default();
-        // The tool call id becomes the request id. If the id is long enough to be unique, attach a
-        // timestamp to it. The cluster then recognizes a retry of the call for as long as an
-        // approval can remain valid.
+        // The tool call id becomes the request id. An id that is long enough to be unique also gets
+        // a timestamp. With the timestamp, the cluster can recognize a retry of the call for the
+        // whole lifetime of an approval.
         let now_ms = time_in(&id::mint()).filter(|_| given.len() >= UNIQUE_BYTES_MIN);
         let id = id::resolve(Some(id::shortened(given).to_owned()), now_ms);
         let (kind, name) = self.tool();

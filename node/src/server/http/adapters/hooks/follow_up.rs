@@ -55,8 +55,9 @@ impl<'a> FollowUp<'a> {
         questions.asked(self.session, self.tool_call.as_deref().unwrap_or_default(), pending);
     }
 
-    /// Processes a reported prompt or tool result. Closes the approvals that it makes obsolete, and
-    /// raises an alarm if the tool call was never submitted for a decision.
+    /// Processes a reported prompt or tool result, and closes the pending approvals that are now
+    /// obsolete. Raises an alarm if a result arrives for a tool call that was never submitted for a
+    /// decision.
     pub async fn shown(&self, from: Source) {
         let questions = &self.call.server.adapters.questions;
         let moot = match &self.tool_call {
