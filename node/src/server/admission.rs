@@ -137,9 +137,9 @@ impl Admission {
 
     /// Returns `true` if `caller` is served even when its address is on the block list.
     ///
-    /// Only callers with the root role are exempt, so that blocking an address cannot lock out
-    /// every administrator. If an admin token is configured and is too long to guess, they are
-    /// exempt at any address. Otherwise, they are exempt only at a loopback address.
+    /// Callers with the root role are exempt, so that blocking an address cannot lock out every
+    /// administrator. No other caller is exempt. If the admin token is missing or short enough to
+    /// guess, the exemption applies only to loopback addresses.
     pub fn is_exempt_from_blocks(&self, caller: &Caller, address: IpAddr) -> bool {
         caller.role == Role::Root && (self.is_exempt_from_bans(caller) || address.to_canonical().is_loopback())
     }

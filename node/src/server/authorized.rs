@@ -185,8 +185,9 @@ impl Authorized {
         self.caller.check_in(permission, tenant)
     }
 
-    /// Checks data residency using only the caller's credential. If this node may not process any
-    /// of the caller's actions, the request can be redirected without reading its body.
+    /// Checks data residency using only the caller's credential, so that a request can be
+    /// redirected before its body is read. The check fails if this node is not allowed to process
+    /// actions for the credential's tenant or agent.
     ///
     /// # Errors
     /// Returns `residency-redirect` if the caller must use a node in another region.
@@ -220,9 +221,8 @@ impl Authorized {
         })
     }
 
-    /// Reports the actual usage of the action of decision `id`, which settles the cost that was
-    /// reserved for it. The caller must have the `assert` permission and be allowed to act for the
-    /// decision's agent.
+    /// Settles the reservation of decision `id` by reporting the action's actual usage. The caller
+    /// must have the `assert` permission and be allowed to act for the decision's agent.
     ///
     /// # Errors
     /// Returns `not-found` if the reservation belongs to another tenant or agent, or any error from

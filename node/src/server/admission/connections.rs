@@ -96,8 +96,9 @@ impl ConnectionTable {
 
     /// Acquires a permit for a new connection, evicting another connection if the table is full.
     ///
-    /// Returns `None` if the table is full, every connection is busy, and no other client has more
-    /// than half of the permits.
+    /// Returns `None` if the table is full and no connection can be evicted. The new connection may
+    /// evict a busy one only if the busy one belongs to another client with more than half of the
+    /// permits.
     pub fn take(self: &Arc<Self>, address: IpAddr) -> Option<Arc<ConnectionPermit>> {
         let newcomer = Holder::Address(client_of(address));
         let mut table = self.table.lock();
@@ -211,9 +212,9 @@ impl Table {
     /// Finds the client with the most permits, and returns its connection that has been idle the
     /// longest.
     ///
-    /// Unauthenticated clients are chosen first, but only if together they have more than `spared`
-    /// permits. This threshold protects legitimate clients, because every new connection is
-    /// unauthenticated until it presents a credential.
+    /// If unauthenticated clients together have more than `spared` permits, they are chosen before
+    /// authenticated clients. Below that threshold they are treated like other clients, because
+    /// even a legitimate connection is unauthenticated until it presents a credential.
     fn longest_idle(&self, spared: usize) -> Option<u64> {
         let is_stranger = |holder: &Holder| matches!(holder, Holder::Address(_));
         let strangers = self.holders.iter().filter(|(holder, _)| is_stranger(holder));
@@ -234,13 +235,14 @@ impl Table {
     /// Returns `true` if connection `id` must be evicted because its client fills buffers faster
     /// than eviction frees them.
     ///
-    /// An evicted connection releases its memory only when its task finishes, and on a busy node an
-    /// attacker can open new connections faster than that. Connection `id` is therefore evicted if
-    /// all of these conditions are true:
+    /// An evicted connection releases its memory only when its task finishes. On a busy node, an
+    /// attacker can open new connections faster than those tasks finish. To stop that, connection
+    /// `id` is evicted if all of these conditions are true:
     ///
-    /// - The unreleased memory is far above the limit.
+    /// - Buffers use more than 1.5 times the memory limit, counting those of evicted connections.
     /// - The connection has a large buffer.
-    /// - The connection belongs to the client that was evicted last.
+    /// - The most recently evicted connection belonged to the same client. For this check, all
+    ///   unauthenticated clients count as one.
     fn outruns_evictions(&self, id: u64) -> bool {
         let is_suspect = |connection: &Connection| match (&connection.holder, &self.evicted) {
             (Holder::Address(_), Some(Holder::Address(_))) => true,

@@ -1,9 +1,10 @@
 //! Charges callers for the CPU time that their requests consume in the listeners, including refused
 //! requests. A caller that has used up its share must wait before its next request is parsed.
 //!
-//! The work of deciding actions is already limited by [`super::rates`]. A request therefore gets a
-//! free allowance of CPU time for each of its actions that reaches the cluster. Time beyond the
-//! allowance is charged to two *accounts*, one for the credential and one for its tenant.
+//! Each request gets a free allowance of CPU time for every action that it submits to the cluster.
+//! That work needs no limit here, because [`super::rates`] already limits the rate of actions. Time
+//! beyond the allowance is charged to two *accounts*, one for the credential and one for its
+//! tenant.
 //!
 //! CPU time is *wasted* if the request is refused or *padded*. A padded request takes far more time
 //! than its actions justify. All other CPU time is *useful*. Each account may use the following
@@ -19,13 +20,14 @@
 //! who is trying to stop them. Unauthenticated clients are charged by address, and together they
 //! are treated as one tenant.
 //!
-//! These shares limit a caller's total CPU time, but not how long a single poll of a request's
-//! future runs. Parsing a large body blocks a Tokio worker thread for tens of milliseconds. If that
-//! thread was also running Tokio's I/O driver, network I/O stalls too. A credential that causes
-//! such *long polls* is therefore *isolated* while it is throttled or has little CPU time left. The
-//! requests of an isolated credential are polled outside the worker threads. HTTP requests of
-//! isolated credentials may also use at most half of the cores at a time, and otherwise wait in a
-//! queue.
+//! These shares limit a caller's total CPU time, but not the duration of a single poll of a
+//! request's future. For example, parsing a large body blocks a Tokio worker thread for tens of
+//! milliseconds. If that thread was also running Tokio's I/O driver, network I/O stalls too.
+//!
+//! To prevent such stalls, the requests of an *isolated* credential are polled outside the worker
+//! threads. A credential is isolated if it recently caused a long poll, and is also throttled or
+//! close to its CPU limit. Together, the HTTP requests of isolated credentials may use at most half
+//! of the cores. Additional requests wait in a queue.
 
 use std::net::IpAddr;
 use std::pin::pin;
@@ -50,16 +52,16 @@ use crate::telemetry::metrics::THROTTLED_TOTAL;
 /// The CPU time that is free of charge for one small action. A larger action gets a multiple of
 /// this, according to its weight. An optimised build uses only about a tenth of the allowance.
 const ALLOWANCE: Duration = Duration::from_millis(1);
-/// The factors by which wasted CPU time is multiplied when it is charged to a credential and to a
-/// tenant. For example, with a factor of 100, a caller can waste 1 ms in every 100 ms, which is 1 %
+/// Multipliers for wasted CPU time: the first for the credential's account, the second for the
+/// tenant's. With a multiplier of 100, wasting 1 ms is charged as 100 ms, which limits waste to 1 %
 /// of a core.
 const WASTE_COST: [u32; 2] = [100, 20];
-/// CPU time that was not wasted is divided by this factor before it is charged. A caller may
-/// therefore use this many times more CPU time for useful requests than for refused or padded ones.
+/// Useful CPU time is this many times cheaper than wasted CPU time. For example, a credential may
+/// waste 1 % of a core, but may use 25 % for useful work.
 const USEFUL_DISCOUNT: u32 = 25;
-/// How large a charge an account can accumulate before its requests must wait. This allows short
-/// bursts. For a credential, it corresponds to 100 ms of wasted CPU time, because of the factor in
-/// [`WASTE_COST`].
+/// The charge that an account may accumulate before its requests must wait. This allows short
+/// bursts. For example, a credential reaches 10 s by wasting 100 ms of CPU time, because
+/// [`WASTE_COST`] multiplies that time by 100.
 const TOLERANCE: Duration = Duration::from_secs(10);
 /// Maximum time that an account must wait to regain CPU time, however much it has used.
 const DELAY_MAX: Duration = Duration::from_secs(30);
@@ -77,9 +79,9 @@ const TRANSFER_BYTE_NS: u64 = 4;
 /// A poll that uses more CPU time than this counts as long, because it noticeably delays other
 /// tasks.
 const LONG_POLL: Duration = Duration::from_millis(1);
-/// How long the limiter remembers that a credential caused a long poll. This is longer than the
-/// pauses between the requests of a throttled caller, so the caller is still remembered at its next
-/// request.
+/// How long the limiter remembers that a credential caused a long poll. This must be longer than
+/// the pause between two requests of a throttled caller, or the caller's next request would not be
+/// isolated.
 const LONG_POLL_KEPT: Duration = Duration::from_secs(30);
 
 /// Tracks and limits the CPU time of all callers on a node.
@@ -104,8 +106,8 @@ pub struct Account {
     /// are never throttled: callers with the root role, and anonymous callers of a development
     /// cluster.
     keys: Option<[Arc<str>; 2]>,
-    /// Whether the caller may request decisions, and can therefore contribute to an overload caused
-    /// by its tenant.
+    /// Whether the caller may request decisions. Only such callers are isolated when their tenant
+    /// is throttled for overloading the cluster.
     is_agent: bool,
 }
 
@@ -162,10 +164,10 @@ impl CpuLimiter {
 
     /// Runs the request `work`, and adds the CPU time of each poll to `used`.
     ///
-    /// The request of an isolated credential normally waits for a permit to use a core. Set
-    /// `is_ordered` to skip that wait for requests that must be processed in order. While such a
-    /// request waited, a later request could overtake it. It could also be granted the permit while
-    /// no task is polling it.
+    /// If the credential is isolated, each poll first waits for a permit to use a core. Setting
+    /// `is_ordered` skips this wait. Use it for requests that must be processed in order, because a
+    /// later request could otherwise overtake a waiting one. A waiting request could also receive
+    /// the permit while no task is polling it, which would keep the permit from other requests.
     pub async fn measure<T>(
         &self,
         account: &Account,
@@ -227,8 +229,9 @@ impl CpuLimiter {
     }
 }
 
-/// Returns `true` if a decision request used much more CPU time than its actions justify. Such a
-/// request must consist mostly of filler data or of refused batch items.
+/// Returns `true` if a decision request exceeded the free allowance for its actions by more than
+/// [`ALLOWANCE`]. This indicates that the request consists mostly of filler data or of refused
+/// batch items.
 pub fn is_padded(used: Duration, weight: u32) -> bool {
     used.saturating_sub(ALLOWANCE * weight) > ALLOWANCE
 }

@@ -40,8 +40,8 @@ impl FairShare {
         Arc::new(Self { most, held: Mutex::default(), freed: Notify::new() })
     }
 
-    /// Acquires `size` units for `holder`. Returns `None` if the holder already uses at least as
-    /// much as is free, or if fewer than `size` units are free.
+    /// Acquires `size` units for `holder`. Returns `None` if fewer than `size` units are free, or
+    /// if the holder's current usage is not less than the free capacity.
     pub fn take(self: &Arc<Self>, holder: &Arc<str>, size: usize) -> Option<Permit> {
         let mut held = self.held.lock();
         let free = self.most - held.total;

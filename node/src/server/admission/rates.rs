@@ -28,15 +28,15 @@ use nethical_protocol::request::Mode;
 
 use crate::server::submit::Answer;
 
-/// Timers have limited resolution, so a waiting request may wake up late. The tenant may catch up
-/// on at most this much lost time.
+/// Maximum timer delay that the rate limiter compensates for. If a waiting request wakes up late,
+/// the tenant may send extra actions to make up for the delay.
 const SLACK: Duration = Duration::from_millis(2);
 /// Minimum time that a request waits before it is refused. An immediate refusal would let the
 /// caller keep sending at full speed.
 const TIMEOUT_MIN: Duration = Duration::from_millis(500);
 /// The weight of an audit query, where a small action weighs 1.
 const READ_WEIGHT: u64 = 32;
-/// The weight of a request while it waits for CPU time, where a small action weighs 1.
+/// The load that a request counts as while it waits for CPU time, in units of one small action.
 const THROTTLED_WEIGHT: u64 = 8;
 /// Idle queues are evicted once there are more than this many queues.
 const HOLDERS_TIDIED: usize = 1_024;
@@ -114,10 +114,11 @@ impl Rates {
         open
     }
 
-    /// Counts a throttled tenant's request as in flight while it waits for CPU time, until the
-    /// returned guard is dropped. Overload is detected from the requests in flight. If waiting
-    /// requests were not counted, the overload would appear to be over, and the tenant could resume
-    /// at full speed.
+    /// If the tenant is throttled, counts one request as in flight until the returned guard is
+    /// dropped. Call this while a request waits for CPU time.
+    ///
+    /// Overload detection is based on the requests in flight. If it missed the waiting requests,
+    /// the overload would appear to be over, and the tenant could resume at full speed.
     pub fn keep_slowed(&self, holder: &Arc<str>) -> impl Sized + use<'_> {
         self.floods.rate(holder).map(|_| self.open(holder.clone(), THROTTLED_WEIGHT, self.clock.now()))
     }

@@ -30,9 +30,9 @@ const CLAIMED: &str = "claimed.";
 /// `cost-requires-gateway` if it specifies a cost. Silently ignoring these fields would mislead the
 /// caller. A cost also affects other agents, since it consumes limits that the whole tenant shares.
 pub(super) fn demote(action: &mut Action) -> Result<(), Problem> {
-    // Drop the `in_flight` cost, which reserves capacity in a concurrency limit. An agent's
-    // credential may not settle reservations, so it could not release that capacity. If a
-    // concurrency limit applies to the call, the decision reports that the call was not counted.
+    // Drop the `in_flight` cost, which reserves capacity in a concurrency limit. An agent could not
+    // release that capacity, because its credential may not settle reservations. If a concurrency
+    // limit applies, the decision reports that the call was not counted against it.
     action.cost.retain(|cost| cost.unit != IN_FLIGHT);
     let restricted = [
         ("options.priority", Code::Forbidden, action.is_critical),

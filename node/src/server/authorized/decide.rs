@@ -4,7 +4,7 @@
 //! A single pass over the batch checks size limits and permissions, and splits the batch by tenant
 //! and by mode (decision or dry run). Refused items never reach the cluster. If the cluster misses
 //! its deadline, the answer is `outcome-unknown`, because the actions may already be in the Raft
-//! log. Answers are large, so their original order is restored in place instead of by copying.
+//! log.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -125,8 +125,9 @@ impl Authorized {
 
     /// Returns leader hints, which let a client send its next actions directly to the right node.
     ///
-    /// There is one hint for each partition in `answers` that another node leads. `listener`
-    /// selects which of that node's addresses to return.
+    /// Each hint is a partition and the address of its leader. The hints cover the partitions that
+    /// decided `answers`, except those that this node leads. `listener` selects which of the
+    /// leader's addresses to return.
     pub fn leaders<'a>(
         &self,
         answers: impl IntoIterator<Item = &'a ItemAnswer>,
