@@ -17,6 +17,7 @@ const DESTROYED: &str = "a key-encryption key was destroyed";
 /// - `ring.received`: a node has received a new key-encryption key, and has not stored it yet.
 /// - `ring.fetched`: a replica has fetched and stored a key-encryption key that it lacked.
 /// - `topology.poll`: a node is about to ask the control group or its peers for changes.
+#[cfg(test)]
 pub const PLACES: [&str; 3] = ["ring.received", "ring.fetched", "topology.poll"];
 
 /// The erasure scenarios.
