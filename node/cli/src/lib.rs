@@ -117,9 +117,9 @@ pub enum AuthCommand {
 impl Command {
     /// Runs the command to completion.
     ///
-    /// This function is deliberately not `async`. A future's code is compiled in the crate that
-    /// awaits it, which would be the node crate, and that crate has more expensive optimisation
-    /// settings.
+    /// A future's code is compiled in the crate that awaits it. If this function were `async`, the
+    /// commands would be compiled in the node crate, whose optimisation settings make compilation
+    /// slower.
     pub fn run(self, format: Format) -> anyhow::Result<()> {
         match self {
             Self::Submit(args) => block_on(submit::run(args, format)),

@@ -45,8 +45,8 @@ const LATE: Duration = Duration::from_millis(5);
 /// The minimum sleep time of the scheduler thread. Requests that become due during one sleep are
 /// sent together.
 const PAUSE_MIN: Duration = Duration::from_micros(200);
-/// Maximum number of requests that are due but are queued because the limit on in-flight requests
-/// has been reached. The scheduler thread blocks when the queue is full.
+/// Capacity of the queue of overdue requests. A request waits there while the limit on in-flight
+/// requests is reached. The scheduler thread blocks when the queue is full.
 const MOMENTS_MAX: usize = 1_024;
 /// The default limit on in-flight requests for closed-loop load (`--rps 0`).
 const IN_FLIGHT_CLOSED: u64 = 256;

@@ -254,8 +254,8 @@ fn describe_change(found: &MemberList, node: NodeId, verb: &str, dry_run: bool, 
 /// Waits until `node` has left the cluster, printing progress, and returns a description of the
 /// result. `admin` must be a client of a different node.
 ///
-/// For a dead node, the wait ends once its replicas have been rebuilt elsewhere, although its disk
-/// still contains the data.
+/// If the node is unreachable, the wait ends once its replicas have been rebuilt on other nodes.
+/// The unreachable node's disk then still contains its data.
 pub async fn until_left(admin: Admin, node: NodeId, wait: Duration) -> anyhow::Result<String> {
     let found = admin.call(ListMembers {}).await?;
     let servers = ServerPool::new(admin, &found);

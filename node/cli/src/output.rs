@@ -379,9 +379,9 @@ pub fn print_next_page_hint(cursor: Option<&str>, format: Format) {
     }
 }
 
-/// Fails with exit code 4 if a change to the cluster's configuration, such as a new policy or
-/// limit, is still pending. Some partitions or nodes have not confirmed a pending change, so the
-/// user must not rely on it yet.
+/// Fails with exit code 4 if a configuration change, such as a new policy or limit, is still
+/// pending. A change is pending until all partitions and nodes have confirmed it, and the user must
+/// not rely on it before then.
 pub fn require_acknowledged(ack: &ControlAck) -> anyhow::Result<()> {
     if ack.state == AckState::Acknowledged {
         return Ok(());

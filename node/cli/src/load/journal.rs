@@ -36,8 +36,9 @@ pub struct DecisionRecord {
 impl DecisionRecord {
     /// Builds the record of a decision that the client received in response to `request_id`.
     ///
-    /// The request id inside `decision` is deliberately ignored. Using it would hide the case where
-    /// the client received the response to a different request.
+    /// The record uses `request_id`, not the request id inside `decision`. If the client was given
+    /// the response to a different request, comparing the journal with the audit trail then reveals
+    /// the mismatch.
     pub fn of(request_id: &str, decision: &Decision) -> Self {
         Self {
             request_id: request_id.to_owned(),

@@ -33,8 +33,8 @@ fn health_problem(status: &ClusterStatus) -> Option<String> {
     (diagnosis.condition != Condition::Healthy).then(|| diagnosis.summary.clone())
 }
 
-/// Returns the reason why replica placement is not final yet, if there is one. Old replicas that
-/// only await deletion on unreachable nodes are ignored.
+/// Returns the reason why replica placement is not final yet, if there is one. A move counts as
+/// finished if its only remaining step is to delete old replicas on unreachable nodes.
 fn pending_move(found: &MemberList) -> Option<String> {
     if let Some(view) = found.members.iter().find(|view| view.member.state == MemberState::Invited) {
         return Some(format!(

@@ -9,10 +9,10 @@ use nethical_protocol::api::{ListMembers, MoveStep, Operation};
 
 use super::*;
 
-/// Polls `operation` until `why` returns `None`, and returns the last response.
+/// Polls `operation` until the callback `why` returns `None`, and returns the last response.
 ///
-/// `why` returns the reason to keep waiting, which is printed whenever it changes. Fails with exit
-/// code 10 once the deadline `until` has passed.
+/// The callback returns the reason to keep waiting, which is printed whenever it changes. Fails
+/// with exit code 10 after the deadline given by `until`.
 pub async fn until<O: Operation + Clone>(
     mut servers: ServerPool,
     operation: O,

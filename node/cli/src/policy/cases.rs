@@ -102,7 +102,7 @@ struct Failure {
     name: String,
     expected: Verdict,
     actual: Verdict,
-    /// The rules that the test case expected to determine the verdict, but that did not.
+    /// The expected rules that did not determine the verdict.
     missing_rules: Vec<String>,
     /// The rules that actually determined the policy verdict.
     rules: Vec<String>,
