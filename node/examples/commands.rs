@@ -22,7 +22,8 @@ This page is generated from the same definitions as `nethical COMMAND --help`.
 
 fn main() -> anyhow::Result<()> {
     let page = render();
-    // Rewriting an unchanged page would make Cargo rebuild the embedded documentation.
+    // Skip the write if the page is unchanged, so that Cargo does not rebuild the embedded
+    // documentation.
     if std::fs::read_to_string(PATH).is_ok_and(|old| old == page) {
         return Ok(());
     }

@@ -17,8 +17,8 @@ use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
 /// Validity period of the CA and of all certificates. It is long because renewal is manual, and all
-/// certificates of a cluster expire on the same day. Expiry is not needed to revoke access, because
-/// a node loses access when it leaves the cluster.
+/// certificates of a cluster expire on the same day. A long validity does not delay revocation: a
+/// node loses access when it leaves the cluster, even if its certificate is still valid.
 const VALID: Duration = Duration::from_secs(10 * 365 * 86_400);
 /// Certificates are backdated by this much, so that a node with a slow clock accepts a newly issued
 /// certificate.

@@ -172,8 +172,8 @@ impl DevOptions {
             (1..=self.nodes).map(|id| self.place(id, self.region_of(id))).collect::<anyhow::Result<_>>()?;
         let mut addresses = std::collections::BTreeSet::new();
         for address in places.iter().flat_map(|place| [&place.http, &place.quic, &place.peer]) {
-            // An HTTP (TCP) port could have the same number as a QUIC or peer (UDP) port without a
-            // conflict. Refuse that too, because it would confuse users.
+            // Refuse duplicate port numbers even if one port is TCP and the other is UDP. They
+            // would not conflict, but would confuse users.
             if !addresses.insert(address) {
                 let message = format!("{address} would be used twice; move --http-base and --quic-base further apart");
                 return Err(stop(Exit::Usage, message));

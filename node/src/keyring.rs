@@ -1,13 +1,13 @@
 //! The encrypted keyring file, which stores a node's secret keys.
 //!
 //! A node reads the file at startup. It rewrites the file to store the cluster id, and to add or
-//! remove a cosigning seed. A cosigning seed is the secret behind the key with which the node signs
-//! audit checkpoints.
+//! remove a cosigning seed. The seed is the private key with which the node signs audit
+//! checkpoints.
 //!
-//! The file contains the cluster's key-encryption key, without which no record can be decrypted, so
-//! a rewrite must never lose the file. The previous version of the file must not remain readable
-//! after a rewrite, so it is overwritten with zeros before it is deleted. Copies of the file in
-//! backups are not affected.
+//! A rewrite must never lose the file, because no record can be decrypted without the cluster's
+//! key-encryption key, which the file contains. A rewrite must also leave no readable copy of
+//! removed keys, so the previous file is overwritten with zeros before it is deleted. Copies of the
+//! file in backups are not affected.
 #![allow(clippy::disallowed_methods, reason = "the keyring is not part of the node's data directory")]
 
 use std::io;
@@ -105,8 +105,9 @@ impl EncryptedKeyringFile {
         self.sweep()
     }
 
-    /// Overwrites and deletes the `.old` file, if it exists. If it is still a hard link to the
-    /// current keyring, only the link is removed.
+    /// Overwrites and deletes the `.old` file, if it exists. After a crash, `.old` may still be a
+    /// hard link to the current keyring. In that case, the link is removed without overwriting the
+    /// contents.
     fn sweep(&self) -> io::Result<()> {
         let old = self.beside("old");
         let inode = |path: &Path| std::fs::metadata(path).map(|found| (found.dev(), found.ino()));

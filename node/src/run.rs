@@ -55,8 +55,9 @@ mod maintenance;
 const SEAL_WAIT: Duration = Duration::from_secs(5);
 /// How long shutdown waits for snapshots to be written.
 const SNAPSHOT_WAIT: Duration = Duration::from_secs(2);
-/// For this long after startup, the node exits if a peer reports another process with the same node
-/// id. After this period, the node is assumed to be the older process and keeps running.
+/// If a peer reports another process with the same node id within this time after startup, this
+/// node exits. A later report is ignored, because the other process is then assumed to be the newer
+/// one.
 const TWIN_WAIT: Duration = Duration::from_secs(15);
 
 /// Runs a node until it receives SIGINT or SIGTERM.
@@ -217,12 +218,12 @@ async fn serve_in(scope: &Scope, disk: RealDisk, ballast: Ballast, config: &Node
     ended
 }
 
-/// Waits until most peers turn out to belong to a different cluster, and returns the error with
-/// which this node must exit.
+/// Waits until a majority of peers have rejected this node because they belong to a different
+/// cluster. Returns the error with which this node must exit.
 ///
 /// Returns `None` as soon as this node reaches its control group, the Raft group that stores the
-/// cluster's configuration. The node is then known to work, and peers that were started with the
-/// wrong data must not stop it.
+/// cluster's configuration. That proves that this node is in the right cluster, so it must keep
+/// running even if some peers were started with the wrong data.
 async fn refused_as_foreign(handles: &NodeHandles, transport: &QuicPeerTransport) -> Option<Refusal> {
     let peers = tokio::select! {
         biased;

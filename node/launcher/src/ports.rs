@@ -1,9 +1,10 @@
 //! Reserves loopback ports for local clusters that run at the same time.
 //!
-//! A node must get the same ports again after a restart, so it cannot bind port 0. Instead, the
-//! ports from 20,000 upwards are divided into blocks, and a cluster locks a block by binding a UDP
-//! socket to its first port. This lock works across threads, processes and users, stays in place
-//! while the nodes are stopped, and is released by the kernel if its owner dies.
+//! A node must get the same ports again after a restart, so it cannot let the kernel choose them by
+//! binding port 0. Instead, the ports from 20,000 upwards are divided into blocks. A cluster locks
+//! a block by binding a UDP socket to the block's first port. This lock works across threads,
+//! processes and users. It stays in place while the nodes are stopped, and the kernel releases it
+//! if its owner dies.
 
 use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 use std::ops::Range;
@@ -12,7 +13,7 @@ use anyhow::{bail, ensure};
 
 /// First port of the first block.
 const FIRST_PORT: u16 = 20_000;
-/// Number of ports in a block, including the one that locks it.
+/// Number of ports in a block, including the first port, which serves as the block's lock.
 const BLOCK_PORTS: u16 = 130;
 /// Number of blocks. The last block ends below Linux's ephemeral port range (32,768 and above), so
 /// that an outgoing connection cannot take the port of a stopped node.

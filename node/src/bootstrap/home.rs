@@ -16,10 +16,9 @@ use crate::config::file::Setting;
 use crate::config::keys::Kind;
 use crate::config::{Layers, Origin, PeerConfig};
 
-/// Settings that are not copied from an existing node to a new node. The `cluster.*` settings do
-/// not apply, because a new node never bootstraps the cluster and learns the number of partitions
-/// when it joins. `keys.kek_command` does not apply, because the key that it prints decrypts only
-/// the existing node's keyring.
+/// Settings that are not copied from an existing node to a new node. The `cluster.*` settings in
+/// this list concern the bootstrap, in which a new node takes no part. `keys.kek_command` prints a
+/// key that decrypts only the existing node's keyring.
 const OWN: [&str; 5] =
     ["cluster.partitions", "cluster.bootstrap", "cluster.joined", "cluster.restored", "keys.kek_command"];
 /// Hint for errors about a directory that is not a cluster directory.

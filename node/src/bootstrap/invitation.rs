@@ -106,9 +106,9 @@ fn peer_config(id: NodeId, region: &str, zone: &str, host: &str, ports: Ports) -
 
 /// Chooses the ports of a new node.
 ///
-/// A node on a new host uses the lowest ports that existing members use. A node that shares a host
-/// gets ports above the highest ports in use there. How far above depends on the node id, so that
-/// two invited nodes that have not joined yet get different ports.
+/// On a host without members, the node gets the lowest HTTP, QUIC and peer ports that any member
+/// uses. On a host with members, it gets the highest ports in use there, plus an offset. The offset
+/// grows with the node id, so two invited nodes get different ports even if neither has joined yet.
 ///
 /// # Errors
 /// Fails with exit code 2 if no port can be derived, for example because it would exceed 65,535.

@@ -41,7 +41,7 @@ pub fn authority(dir: &Path) -> anyhow::Result<CaFiles> {
     let authority = certs::make_ca()?;
     replace(&dir.join("ca-key.pem"), authority.key_pem.as_bytes())?;
     replace(&dir.join("ca.pem"), authority.cert_pem.as_bytes())?;
-    // Read the files back to pick up an aliases file that was written before the CA was created.
+    // Read the directory back to include the aliases file, which may have been written earlier.
     read_ca_files(dir).with_context(|| format!("reading the CA in {}", dir.display()))
 }
 

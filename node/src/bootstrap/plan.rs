@@ -25,10 +25,9 @@ const PORTS: [u16; 3] = [8000, 9000, 9100];
 /// Maximum number of initial nodes. With more nodes on one host, the QUIC ports would overlap the
 /// peer ports.
 const INITIAL_MEMBERS_MAX: u64 = (PORTS[2] - PORTS[1]) as u64;
-/// Raft timers for a multi-region cluster. The leader lease must outlast one lost heartbeat plus a
-/// round trip of 330 ms. After a leader fails, waiting for its lease to expire and then for one
-/// election timeout takes at most 2.4 s. Failover can therefore finish within 5 s even if the first
-/// election ends in a split vote.
+/// Raft timers for a multi-region cluster. They are long enough for the leader's lease to survive
+/// one lost heartbeat with a round-trip time of 330 ms. Lease expiry and one election timeout
+/// together take at most 2.4 s, so failover can finish within 5 s even after one split vote.
 const TIMERS_BETWEEN_REGIONS: [(&str, u64); 3] =
     [("raft.heartbeat_ms", 250), ("raft.election_min_ms", 750), ("raft.election_max_ms", 1_200)];
 /// The value of `--admin-token` that requests a randomly generated token.
@@ -134,9 +133,9 @@ impl Plan {
         !self.no_tls && !self.hosts.iter().all(|name| host::is_loopback(name))
     }
 
-    /// Returns the initial topology, which assigns the replicas of each partition to nodes. After
-    /// measuring their round-trip times, the nodes plan the topology again. They may then place the
-    /// voting replicas differently, but the cluster still tolerates the same failures.
+    /// Returns the initial topology, which assigns the replicas of each partition to nodes. Once
+    /// the nodes are running, they measure their round-trip times and may move voting replicas.
+    /// Such moves do not change which failures the cluster tolerates.
     ///
     /// # Errors
     /// Fails with exit code 3 if a region has no node, if `--residency` does not allow a node's
@@ -188,10 +187,12 @@ impl Plan {
             .collect()
     }
 
-    /// Returns the zone of the node at index `turn`. Regions and zones are both assigned
-    /// round-robin, which alone could put all nodes of a region in one zone. So if each region is
-    /// listed only once, every pass through the regions starts one zone later. For example, regions
-    /// `a,b` and zones `1,2` yield `a/1 b/2 a/2 b/1`.
+    /// Returns the zone of the node at index `turn`.
+    ///
+    /// Regions and zones are both assigned round-robin. With regions `a,b` and zones `1,2`, plain
+    /// round-robin would yield `a/1 b/2 a/1 b/2`, which puts each region in a single zone. To avoid
+    /// that, every pass through the regions starts one zone later: `a/1 b/2 a/2 b/1`. This shift is
+    /// not applied if a region is listed more than once.
     fn zone(&self, turn: usize, nodes: usize) -> String {
         let regions = self.regions.len();
         let is_shifted = self.zones.len() < nodes && self.distinct_regions().len() == regions;

@@ -177,8 +177,8 @@ async fn check_gone(member: &Member, former: &ClusterDirectory, clock: &Arc<dyn 
     let authority = &former.authority;
     let authorities = load_certificates(&authority.cert_pem)?;
     let (cert, key) = certs::issue_node(authority, node.0, &[])?;
-    // The topology in the backup lacks node addresses if it never changed after the cluster was
-    // bootstrapped. So also use the addresses in the former cluster's configuration files.
+    // Also use the addresses in the former cluster's configuration files. The backup contains node
+    // addresses only if the topology changed after the bootstrap.
     let listed =
         former.peers()?.into_iter().filter(|peer| peer.ring_node().node == node).map(|peer| peer.peer.to_string());
     let mut addresses: Vec<String> =
@@ -230,8 +230,8 @@ fn write_directories(
     let keyring = Keyring { cosigning_seed: None, cluster_id: None, ..former.cluster_keys.clone() };
     let members = plan.members();
     provision_with(dir, HEAD, &shared, &members, &authority, &keyring)?;
-    // Copy the settings of each region's restored home into the `home.*` settings of that region's
-    // nodes. A node would log a warning if the two differed.
+    // Set each node's `home.*` settings to match the restored home in its region. The node would
+    // log a warning if they differed.
     for member in &members {
         let home = topology.homes.iter().find(|home| home.spec.region == member.region);
         let mut own = shared.clone();

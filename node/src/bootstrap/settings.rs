@@ -38,8 +38,8 @@ pub fn joined(mut shared: Settings) -> Settings {
     shared
 }
 
-/// Converts the definition of a home (a set of partitions) to `home.*` settings. A node with these
-/// settings asks the cluster for such a home in the node's region.
+/// Converts the definition of a home (a set of partitions) to `home.*` settings. If a node's region
+/// has no home yet, the cluster creates one from the node's `home.*` settings.
 pub fn of_home(home: &HomeSpec) -> Settings {
     let mut all = settings([
         ("home.residency", residency_text(&home.residency)),

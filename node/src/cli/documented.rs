@@ -78,7 +78,8 @@ fn invocations(page: &str) -> Vec<Invocation> {
 
 fn in_code_block(code: &str, line: usize, is_shell: bool) -> Vec<Invocation> {
     let code = code.replace("\\\n", "");
-    // In a block with prompts, the lines without a prompt are output.
+    // If any line starts with the shell prompt `$ `, the other lines show output and are not
+    // commands.
     let has_prompts = code.lines().any(|text| text.starts_with("$ "));
     let prompt = if has_prompts { "$ " } else { "" };
 

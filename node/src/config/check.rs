@@ -93,8 +93,8 @@ fn is_endpoint(text: &str) -> bool {
 }
 
 fn contradictions(config: &NodeConfig, effective: &[Setting], problems: &mut Vec<ConfigProblem>) {
-    // Missing and invalid settings have already been reported and replaced with placeholder values.
-    // Skip conflicts that involve only those placeholders.
+    // Do not report a conflict for a setting that is missing or invalid. Such a setting has already
+    // been reported, and its value in `config` is only a placeholder.
     let mut add_problem = |severity, path: &str, message: &str| {
         if let Some(setting) = find_valid(effective, path) {
             problems.push(ConfigProblem::at(severity, &setting.origin, message));
@@ -128,10 +128,10 @@ fn contradictions(config: &NodeConfig, effective: &[Setting], problems: &mut Vec
     if config.election_min_ms >= config.election_max_ms {
         add_problem(Severity::Error, "raft.election_min_ms", "election_min_ms must be below election_max_ms");
     }
-    // A node stops accepting credentials if it has had no contact with the control group (the Raft
-    // group that stores them) for `admission_bound()`. A failover of that group must therefore be
-    // faster. Failover waits for the old leader's lease to expire and for one election timeout. The
-    // node then needs a heartbeat and must fetch the group's state.
+    // A node refuses all credentials once it has lost contact with the control group for
+    // `admission_bound()`, so that group must replace a failed leader in less time. The sum below
+    // estimates the outage: the old leader's lease, one election timeout, one heartbeat, and the
+    // time to fetch the group's state.
     if u128::from(2 * config.election_max_ms + config.heartbeat_ms + 1_500) > admission_bound().as_millis() {
         let message = "election_max_ms is so high that all nodes may refuse API keys and tokens while a failed \
             leader is being replaced";

@@ -12,7 +12,8 @@ use super::file::{Content, Setting};
 use super::keys::{self, KEYS, Key};
 use super::{ConfigProblem, Origin, Severity};
 
-/// Variables of V1B3hR/nethical that correspond to a setting, with the path of that setting.
+/// Environment variables of the Python project V1B3hR/nethical that are accepted as aliases. Each
+/// is paired with the path of its setting.
 const ALIASES: &[(&str, &str)] = &[
     ("NETHICAL_DATA_RESIDENCY_POLICY", "home.residency"),
     ("NETHICAL_MAX_PAYLOAD_BYTES", "listener.body_bytes_max"),
@@ -24,7 +25,8 @@ const ALIASES: &[(&str, &str)] = &[
 
 const USE_OTLP_URL: &str = "set traces.otlp_url to export traces; metrics are served at /metrics";
 
-/// Variables of V1B3hR/nethical that have no effect, each with the explanation for its warning.
+/// Environment variables of the Python project V1B3hR/nethical that have no effect here. Each is
+/// paired with the explanation that its warning shows.
 const WITHOUT_EFFECT: &[(&str, &str)] = &[
     ("NETHICAL_ENABLE_ANOMALY_DETECTION", "anomaly detection is always enabled"),
     ("NETHICAL_ENABLE_ETHICAL_TAXONOMY", "findings are always classified"),

@@ -92,7 +92,7 @@ impl Story {
         decision.reasons.iter().try_for_each(|reason| self.show("because", &reason.detail))
     }
 
-    /// Records and prints the failure message `otherwise` if `holds` is `false`.
+    /// If `holds` is `false`, records a failed check and prints the message in `otherwise`.
     pub fn check(&mut self, holds: bool, otherwise: &str) -> anyhow::Result<()> {
         if holds {
             return Ok(());

@@ -24,9 +24,8 @@ use crate::config::PeerConfig;
 
 /// Name of every development cluster.
 const CLUSTER: &str = "nethical-dev";
-/// Size of each node's ballast file, which reserves disk space for when the disk fills up. This is
-/// twice the size of a write-ahead log segment, and less than the default for a node on a dedicated
-/// host.
+/// Size of each node's ballast file, which reserves space for use when the disk is full. It is
+/// smaller than the production default, but has room for two write-ahead log segments.
 const BALLAST_BYTES: u64 = 32 * 1024 * 1024;
 /// Header comment of the generated configuration files.
 const HEAD: &str = "Written by `nethical dev` at each start; edits are lost.";

@@ -37,8 +37,8 @@ mod fleet;
 
 use fleet::{BUDGET, Fleet, Task, Tenant};
 
-/// At startup, each agent immediately runs all the sessions that it would normally run in this many
-/// seconds. A task that repeats less often than this is called *rare*.
+/// At startup, each agent runs this many seconds' worth of sessions in one burst. A task whose
+/// period is longer than this is called *rare*.
 const BURST_S: u64 = 60;
 /// Mean delay before the first session of a rare task, in seconds. Some rare tasks violate the
 /// policy, and an agent's risk score depends on the fraction of its actions that are violations.

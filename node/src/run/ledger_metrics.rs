@@ -3,8 +3,8 @@
 //!
 //! The data is in each partition's *ledger*, which is its replicated state machine. Computing a
 //! metric scans a whole table while holding the ledger's lock. To limit contention, the scans run
-//! infrequently and pause after each table. A Prometheus scrape never triggers a scan, because any
-//! client can request a scrape.
+//! infrequently and pause after each table. A Prometheus scrape never triggers a scan. Otherwise,
+//! any client could keep the lock busy by requesting `/metrics` repeatedly.
 #![allow(clippy::disallowed_methods, reason = "the outermost layer looks at things from time to time")]
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,7 +23,8 @@ use crate::telemetry::metrics::{APPROVALS_OLDEST_SECONDS, APPROVALS_WAITING, BUD
 
 /// Interval between metric updates.
 const INTERVAL: Duration = Duration::from_secs(30);
-/// After each scan, the task sleeps for this multiple of the time that it held the ledger lock.
+/// Ratio of the pause after a scan to the time that the scan held the ledger lock. For example, a
+/// scan of 1 ms is followed by a pause of 200 ms.
 const REST_FACTOR: u32 = 200;
 
 /// Updates the metrics periodically until the node stops.

@@ -80,8 +80,9 @@ pub async fn run(args: InviteArgs, format: Format) -> anyhow::Result<()> {
             format!("the cluster directory does not belong to the cluster of the node at {}", admin.address());
         return Err(stop(Exit::Refused, format!("{message}; correct --cluster or --endpoint")));
     };
-    // Clusters that were started from the same cluster directory share their keys and CA. Record
-    // the cluster id in the new node's keyring, so that the node can join only this cluster.
+    // Record the cluster id in the new node's keyring, so that the node can join only this cluster.
+    // The keys and CA do not identify the cluster, because all clusters that were started from the
+    // same cluster directory share them.
     let cluster_id = hex::decode(&found.cluster_id).ok().and_then(|id| id.try_into().ok());
     let unknown = || {
         stop(

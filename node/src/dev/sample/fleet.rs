@@ -15,8 +15,8 @@ use nethical_protocol::control::{CalendarWindow, KeyPart, LimitKind, LimitSpec};
 const SAMPLE: &str = include_str!("../../../../config/sample.toml");
 /// Id of each tenant's monthly budget.
 pub const BUDGET: &str = "model-budget";
-/// How long the tokens reserved for a model call stay reserved, in seconds. The agent must report
-/// its actual usage within this time.
+/// Lifetime of a model call's token reservation, in seconds. The agent must report its actual usage
+/// within this time.
 const RESERVATION_TTL_S: u64 = 120;
 
 /// The contents of `config/sample.toml`.
@@ -94,9 +94,9 @@ impl Fleet {
         toml::from_str(SAMPLE).context("reading the sample fleet")
     }
 
-    /// Returns the actions of one agent session, one per step and without request ids. `number`
-    /// replaces the placeholder `{n}`, and selects which value replaces each of the other
-    /// placeholders.
+    /// Returns the actions of one agent session, one per step and without request ids. The
+    /// placeholder `{n}` is replaced with `number`. Every other placeholder has a list of values,
+    /// and `number` selects one of them.
     pub fn session(&self, tenant: &Tenant, agent: &str, task: &Task, number: usize) -> anyhow::Result<Vec<Action>> {
         let mut actions = Vec::new();
         for step in &task.steps {
