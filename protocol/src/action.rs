@@ -115,8 +115,8 @@ pub struct Action {
     pub cost: Vec<Cost>,
     /// Whether the response must list the risk factors and matching rules.
     pub explain: bool,
-    /// Id of the approval that the action wants to use, or empty if there is none. This field is
-    /// ignored when the action is compared with the approved action.
+    /// Id of the approval to use for this action, or empty if there is none. The check that this
+    /// action matches the approved action ignores this field.
     pub approval: String,
     /// Whether the action may use the part of a limit that is reserved for critical actions.
     pub is_critical: bool,

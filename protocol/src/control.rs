@@ -46,8 +46,8 @@ word_enum! {
         /// All agents are in one partition. Every limit is exact, but throughput is limited to what
         /// one partition can handle.
         Single = "single",
-        /// Agents are spread over all partitions of their homes. A limit that is not counted per
-        /// agent is then divided between the partitions, each of which leases a part of it.
+        /// Agents are spread over all partitions of their homes. If agents share a limit's counter,
+        /// the limit is divided between those partitions.
         #[default]
         Spread = "spread",
     }
@@ -99,9 +99,9 @@ pub struct TenantSpec {
     pub home: Option<String>,
     /// Rules that assign agents to other homes by name pattern. The first matching rule applies.
     /// Rules can be added but not removed. A rule is rejected if it would change the home of an
-    /// agent that has already acted or is under a hold. If an existing rule's pattern matches every
-    /// name that the new pattern matches, the new rule is inserted before the first such rule.
-    /// Otherwise, it is added at the end.
+    /// agent that has already acted or is under a hold. A new rule is inserted before the first
+    /// rule whose pattern covers it. For example, `eu-pay-*` is inserted before `eu-*`. If no
+    /// pattern covers the new rule, it is added at the end.
     pub agent_homes: Option<Vec<AgentHome>>,
     /// The value that `agent_homes` will have once the cluster has checked and accepted the newly
     /// added rules. Ignored in requests.
@@ -190,8 +190,8 @@ pub enum HoldScope {
         /// Name of the agent.
         agent: String,
     },
-    /// Applies to all agents in a cohort, which is a group of agents that callers give a common
-    /// label.
+    /// Applies to all agents in a cohort. A cohort is a label that callers give to a group of
+    /// agents.
     Cohort {
         /// Name of the cohort's tenant.
         tenant: String,
@@ -295,9 +295,9 @@ pub struct HoldSpec {
     #[schema(maximum = 8)]
     pub approvers: u8,
     /// Names of the people who may approve lifting the hold. If empty, approval is not restricted
-    /// by name. A tenant can give any name to the API keys that it creates. Such a key is therefore
-    /// accepted as a named approver only if the tenant itself placed the hold and the key is older
-    /// than the hold.
+    /// by name. A tenant could impersonate one of these people by creating an API key with that
+    /// person's name. To prevent this, a key that the tenant created counts only if the key is
+    /// older than the hold and the tenant placed the hold itself.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(max_items = 16)]
     pub approver_names: Vec<String>,
@@ -330,8 +330,8 @@ impl HoldSpec {
         self.approvers > 1 || !self.approver_names.is_empty()
     }
 
-    /// Checks that the hold names enough approvers for it to be lifted, and that the number of
-    /// approvers and the lengths of the names do not exceed their maximums.
+    /// Checks that the hold names enough approvers to be lifted. Also checks the number of
+    /// approvers and the length of each name against their maximums.
     ///
     /// # Errors
     /// Returns `invalid-change`, naming the invalid field.
@@ -375,8 +375,8 @@ pub struct TenantFact {
     pub placement: Placement,
 }
 
-/// The information that partitions store about a hold within a tenant or on the whole cluster. If a
-/// field is [`KeyedId::NONE`], the hold applies regardless of that attribute of the action.
+/// The information that partitions store about a hold within a tenant or on the whole cluster. A
+/// field that is [`KeyedId::NONE`] acts as a wildcard and matches every action.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct HoldFact {
     /// Id of the hold, which is the control revision that placed it.
@@ -387,9 +387,9 @@ pub struct HoldFact {
     pub cohort: KeyedId,
     /// The tool name or pattern, or [`KeyedId::NONE`] for all tools.
     pub tool: KeyedId,
-    /// Whether `tool` is a pattern. The leader matches tool names against patterns when it
-    /// evaluates an action. An evaluation from before this hold has not been matched against the
-    /// new pattern, and is therefore stale.
+    /// Whether `tool` is a pattern. Adding a pattern makes earlier evaluations stale: the leader
+    /// matches an action's tool name only against the patterns that exist when it evaluates the
+    /// action.
     pub has_pattern: bool,
     /// Whether the hold blocks or restricts actions.
     pub effect: HoldEffect,
@@ -468,7 +468,7 @@ pub enum ControlFact {
     /// The tenant's own policy bundle changed. Policy evaluations from before the change are stale,
     /// and the tenant's open approvals are invalidated.
     TenantPolicy(KeyedId),
-    /// The notification channel with this id receives events from this revision on.
+    /// The notification channel with this id was created or replaced.
     Channel(ControlRevision),
     /// The notification channel with this id was removed.
     ChannelRemoved(ControlRevision),

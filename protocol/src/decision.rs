@@ -194,8 +194,8 @@ pub struct QuotaState {
     /// in other partitions.
     #[serde(default, skip_serializing_if = "is_default")]
     pub shared: bool,
-    /// Whether this limit denied the action. A limit in `shadow` or `soft` mode never denies, so
-    /// for such a limit this reports whether the action exceeded it.
+    /// Whether the action exceeded this limit. In `enforce` mode, this means that the limit denied
+    /// the action. A limit in `shadow` or `soft` mode never denies an action.
     #[serde(default, skip_serializing_if = "is_default")]
     pub violated: bool,
     /// Whether the limit denies actions or only counts them.
@@ -297,9 +297,9 @@ impl ActionOutcome {
 pub struct Settlement {
     /// The decision that created the reservation.
     pub decision_id: DecisionId,
-    /// `committed` if the usage was charged, or `released` if nothing was used. `late` if the
-    /// reservation had already expired, in which case the reported usage replaces the amount that
-    /// was charged on expiry.
+    /// The result is `committed` if the usage was charged, `released` if nothing was used, or
+    /// `late` if the reservation had already expired. An expired reservation has already been
+    /// charged, so a `late` settlement replaces that charge with the reported usage.
     #[schema(value_type = schema::SettlementState)]
     pub state: String,
     /// The final amounts charged for the reserved costs, by unit.
@@ -348,14 +348,14 @@ pub struct AgentSummary {
     Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
 )]
 pub struct Revision {
-    /// The latest configuration revision that activated a policy bundle or changed the canary (a
-    /// bundle that is being tried on some agents).
+    /// The configuration revision in which the policy last changed. Activating a bundle counts as a
+    /// change, and so does changing the canary rollout.
     pub policy: ControlRevision,
     /// The latest configuration revision that the agent's partition had applied.
     pub control: ControlRevision,
     /// SHA-256 of the cluster's policy bundle that made the decision, in lower-case hex. Absent if
-    /// the responding node no longer has one of the bundles that were used (the cluster's or the
-    /// tenant's).
+    /// the responding node no longer stores that bundle, or no longer stores the tenant bundle that
+    /// was used with it.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub bundle: String,
     /// Whether the canary bundle made the decision instead of the active bundle.
@@ -401,8 +401,8 @@ pub struct Decision {
     pub verdict: Verdict,
     /// Whether the action may run.
     pub allowed: bool,
-    /// The verdict in the legacy format of V1B3hR/nethical: `ALLOW`, `RESTRICT`, `BLOCK`,
-    /// `QUARANTINE` or `TERMINATE`.
+    /// The verdict in the legacy format of the Python project V1B3hR/nethical: `ALLOW`, `RESTRICT`,
+    /// `BLOCK`, `QUARANTINE` or `TERMINATE`.
     #[schema(value_type = schema::LegacyVerdict)]
     pub decision: String,
     /// Reasons for the verdict, most severe first.
@@ -440,7 +440,8 @@ pub struct Decision {
     pub findings: Vec<ClassifiedFinding>,
 }
 
-/// Maps a verdict and agent state to the legacy verdict name that V1B3hR/nethical uses.
+/// Converts a verdict and an agent's state to the legacy verdict name of the Python project
+/// V1B3hR/nethical.
 pub fn legacy_verdict(verdict: Verdict, status: AgentStatus) -> &'static str {
     match (verdict, status) {
         (Verdict::Block, AgentStatus::Quarantined) => "QUARANTINE",

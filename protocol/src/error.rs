@@ -163,7 +163,7 @@ codes! {
     /// An unexpected error occurred because of a bug in this release.
     Internal = "internal", Internal, 500, "Report this bug and include the request id.";
     /// The partition has used up its share of a limit, and could not request more from the
-    /// partition that hands out the shares.
+    /// partition that coordinates the limit.
     LeaseUnavailable = "lease-unavailable", Retry, 503,
         "Wait for Retry-After, then retry with the same request id; \
          other partitions may have unused capacity for this limit.";

@@ -23,8 +23,9 @@ const SCANNED_FIELDS: usize = 12;
 /// Names of arguments that contain environment variables. Their keys are case-sensitive: tools
 /// treat `http_proxy` and `HTTP_PROXY` as different entries.
 const ENVIRONMENTS: [&str; 4] = ["env", "environ", "environment", "env_vars"];
-/// Prefix of the field names that serde_json uses internally. A `serde_json::Value` misreads or
-/// fails to parse an object with such a field, which would hide an action's arguments from auditors.
+/// Prefix of the field names that serde_json uses internally. Names with this prefix are rejected,
+/// because `serde_json::Value` cannot reliably parse an object that contains one. A caller could
+/// otherwise use such a name to hide an action's arguments from auditors.
 const RESERVED_PREFIX: &str = "$serde_json::private::";
 
 /// The fields of one JSON object in their original order, with unparsed values.
@@ -49,8 +50,8 @@ impl<'a> JsonFields<'a> {
     /// Removes and returns a field. A null value is treated as absent.
     pub fn take(&mut self, name: &'static str) -> Option<&'a RawValue> {
         if self.left.is_empty() {
-            // `self.known` is only used in the error about a leftover field. No fields are left, so
-            // there is no need to add `name` to it.
+            // Skip recording `name`. `self.known` is only needed to report a leftover field, and no
+            // fields are left.
             return None;
         }
         self.known.push(name);
@@ -190,8 +191,8 @@ pub fn malformed(place: &str, error: &impl fmt::Display) -> Problem {
         let quoted: Vec<&str> = rest.split('`').collect();
         let known: Vec<&str> = quoted.iter().copied().skip(2).step_by(2).collect();
         let mut problem = unknown("field", quoted[0], place, &known);
-        // For a nested object, serde's line number is relative to the start of that object, so it
-        // is omitted.
+        // Report the line number only for the top-level object. In a nested object, serde counts
+        // lines from the start of that object, which would mislead the caller.
         if let Some((_, at)) = text.rsplit_once(" at line ").filter(|_| place.is_empty()) {
             problem.detail += &format!(" (line {at})");
         }

@@ -20,8 +20,9 @@ pub const OUTPUT: &str = "tokens.output";
 pub const CACHE_READ: &str = "tokens.cache_read";
 /// Unit for input tokens that were written to the provider's cache.
 pub const CACHE_WRITE: &str = "tokens.cache_write";
-/// Unit that a caller reserves to indicate that it will report when the action finishes. This lets
-/// concurrency limits count an action that has no other costs to reserve.
+/// A unit that marks an action as running. A caller reserves it, and settles the reservation when
+/// the action finishes. Concurrency limits count open reservations, so this lets them count an
+/// action that has no other costs.
 pub const IN_FLIGHT: &str = "in_flight";
 /// All units defined in this module.
 pub const UNITS: [&str; 6] = [TOKENS, INPUT, OUTPUT, CACHE_READ, CACHE_WRITE, IN_FLIGHT];

@@ -113,7 +113,7 @@ pub struct ListedAgent {
     /// True if the agent's name is unknown.
     #[serde(default, skip_serializing_if = "is_default")]
     pub unnamed: bool,
-    /// Time of the agent's most recent action or of the most recent hold on it, in nanoseconds
-    /// since 1970, according to the Raft leader's clock (log time).
+    /// Time at which the agent last acted or was last placed under a hold, in nanoseconds since
+    /// 1970, according to the Raft leader's clock (log time).
     pub last_ns: u64,
 }

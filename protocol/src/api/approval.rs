@@ -139,8 +139,8 @@ pub struct ApprovalView {
     pub scope: Option<ApprovalScope>,
     /// Number of actions that the approval can still allow. Present only in the state `approved`.
     pub uses_left: Option<u32>,
-    /// True if this request to approve or deny repeated an answer that was already recorded.
-    /// `decided_in` then refers to the audit record of the earlier answer.
+    /// True if the same answer (approve or deny) had already been recorded. `decided_in` then
+    /// refers to the audit record of the earlier answer.
     #[serde(default, skip_serializing_if = "is_default")]
     pub replayed: bool,
 }

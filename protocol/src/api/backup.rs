@@ -17,11 +17,11 @@ operations! {
 
     /// Allow restarted partitions to resume decisions when the backup is unreachable.
     ///
-    /// After a restart, partitions make no decisions until a comparison with the backup shows that
-    /// no data directory was replaced with an older copy. With this request, the caller confirms
-    /// that fact instead. The request is refused if the backup has already shown that a data
-    /// directory is an older copy. A restarted cluster accepts only the admin token until it
-    /// resumes decisions.
+    /// After a restart, partitions make no decisions until they have compared their data with the
+    /// backup. The comparison detects a data directory that was replaced with an older copy. With
+    /// this request, you confirm that no data directory was replaced, and the comparison is
+    /// skipped. The request is refused if an older copy has already been detected. A restarted
+    /// cluster accepts only the admin token until it resumes decisions.
     ConfirmDisks: POST "/v1/cluster/confirm/disks" -> Confirmed, Operate in cluster;
 
     /// Allow partitions to resume decisions after a large forward clock jump.
@@ -88,8 +88,8 @@ pub struct PartitionBackup {
     /// True if the backup contains everything that the leader had applied at the time of the
     /// request.
     pub current: bool,
-    /// True if the partition is not backed up because no backup store is in a region where the
-    /// partition's data may be stored.
+    /// True if the partition is not backed up because of data residency: every backup store is
+    /// outside the partition's allowed regions.
     pub excluded: bool,
     /// The reason why the backup is not being kept up to date.
     pub problem: Option<String>,

@@ -38,8 +38,8 @@ word_enum! {
         ApprovalOpened = "approval.opened",
         /// An approval is still pending, and only a fifth of its lifetime remains.
         ApprovalExpiring = "approval.expiring",
-        /// An approver approved or denied an action, or the agent's user answered the agent's own
-        /// confirmation prompt.
+        /// An action was approved or denied, either by an approver or by the agent's user at the
+        /// agent's confirmation prompt.
         ApprovalDecided = "approval.decided",
         /// An approval expired.
         ApprovalExpired = "approval.expired",

@@ -138,9 +138,9 @@ pub struct KeySpec {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(max_items = 16)]
     pub groups: Vec<String>,
-    /// The home (a named set of partitions) to assign the agents in `agents` to. The assignment
-    /// applies regardless of which credential the agents use, and is added permanently to the
-    /// tenant's `agent_homes`. Setting this field requires the `cluster_admin` role.
+    /// Assigns the agents in the `agents` field to this home, which is a named set of partitions.
+    /// The assignment is added permanently to the tenant's `agent_homes`, so it also applies when
+    /// the agents use other credentials. Setting this field requires the `cluster_admin` role.
     pub home: Option<String>,
     /// Seconds until the credential expires. 0 means that it never expires.
     #[serde(default, skip_serializing_if = "is_default")]

@@ -147,8 +147,8 @@ pub struct EntryPage {
     /// The position after this page. Repeat the query with this cursor to continue from there,
     /// either immediately or after new entries have been written.
     pub cursor: String,
-    /// False if none of the responding partitions has more entries. A short or empty page can still
-    /// be followed by another page.
+    /// True if a partition that responded may have more entries. This can be true even if the page
+    /// is short or empty.
     pub more: bool,
     /// Partitions for which no replica responded. Their entries are returned on a later page.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -223,8 +223,8 @@ pub struct EntryDetails {
     pub decision: Option<DecisionId>,
     /// The action name (a tool or model) of this entry, or of the decision that it refers to.
     pub name: Option<String>,
-    /// For an approval, the action under review, in the same format as the `body` of the escalating
-    /// decision.
+    /// For an approval, the action under review. It has the same format as the `body` of the
+    /// decision that escalated the action.
     #[schema(value_type = Option<Value>)]
     pub action: Option<Json>,
     /// The outcome, whose values depend on the kind of entry:
@@ -260,13 +260,13 @@ pub struct ReceiptView {
     pub decision_id: DecisionId,
     /// The canonical bytes of the decision's leaf in the audit log's Merkle tree, in base64.
     pub leaf: String,
-    /// The Merkle inclusion proof, together with the checkpoint (signed root hash) that it leads to
-    /// and the checkpoint's cosignatures. The text format is c2sp.org/tlog-proof.
+    /// The Merkle inclusion proof, the signed checkpoint to verify it against, and the checkpoint's
+    /// cosignatures. The text format is c2sp.org/tlog-proof.
     pub receipt: String,
     /// Proof that the receipt's checkpoint is in the cluster log, which collects the checkpoints of
-    /// all partitions. Null until a quorum of replicas has signed a checkpoint of the cluster log
-    /// that covers the decision. Also null if the leader of the control group, the Raft group that
-    /// stores the cluster's configuration, does not respond.
+    /// all partitions. Null until the cluster log covers the decision and a quorum of replicas has
+    /// signed that version of the log. Also null if the control group's leader does not respond.
+    /// The control group is the Raft group that stores the cluster's configuration.
     #[serde(default)]
     pub cluster: Option<ClusterProofView>,
 }
@@ -276,7 +276,7 @@ pub struct ReceiptView {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ClusterProofView {
     /// The partition's checkpoint as stored in the cluster log, in the C2SP signed note format. It
-    /// carries only the signature of the partition's audit log, without cosignatures.
+    /// is signed only with the key of the partition's audit log, and has no cosignatures.
     pub leaf: String,
     /// The inclusion proof of `leaf`, with the cluster log's checkpoint and cosignatures
     /// (c2sp.org/tlog-proof).

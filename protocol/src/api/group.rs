@@ -26,8 +26,9 @@ operations! {
 
     /// Cancel a replica move that is in progress.
     ///
-    /// The partition is pinned to the nodes of its current Raft voters, so automatic balancing does
-    /// not move it. The request is refused once the move has changed the set of voters.
+    /// The partition stays on the nodes that are currently its Raft voters. It is also pinned, so
+    /// automatic balancing does not move it. The request is refused if the move has already changed
+    /// the voters.
     CancelMove: POST "/v1/partitions/{partition}/cancel" (partition: GroupId) body: OptionalJson DryRun, -> PartitionView,
         Operate in cluster;
 

@@ -123,9 +123,9 @@ pub struct HoldView {
     pub approvals_needed: u8,
     /// Id of the hold's audit record. Present only for a hold on a single agent.
     pub decision_id: Option<DecisionId>,
-    /// A warning about the result. After a request to place a hold, it is set if the node could not
-    /// determine whether the hold matches any agent. The hold is active regardless. After a request
-    /// to lift a hold, it explains why another hold on the same scope remains active.
+    /// A warning about the result. When you place a hold, a warning means that the node could not
+    /// check whether the hold matches any agent. The hold is active regardless. When you lift a
+    /// hold, a warning explains why another hold on the same scope remains active.
     pub warning: Option<String>,
 }
 
@@ -142,9 +142,9 @@ impl HoldView {
 pub struct HoldQuery {
     /// Return only holds that affect agents of this tenant, including holds on all tenants.
     pub tenant: Option<String>,
-    /// Of the holds on individual agents, return only those in this home (a named set of
-    /// partitions). By default, the response covers all holds that data residency allows this node
-    /// to read, and lists the other homes in `remote_homes`.
+    /// Omit holds on individual agents outside this home. A home is a named set of partitions. By
+    /// default, the response covers all homes that data residency allows this node to read, and
+    /// lists the other homes in `remote_homes`.
     pub home: Option<String>,
     /// The cursor returned with the previous page.
     pub cursor: Option<String>,

@@ -46,8 +46,8 @@ pub struct HomeList {
 pub struct HomeChange {
     /// The failure that the home must tolerate: the loss of a zone or the loss of a region.
     pub survive: Option<SurvivalGoal>,
-    /// The regions that the home's records must stay in. The list must include all currently
-    /// allowed regions. An empty list allows any region.
+    /// The regions that the home's records must stay in. You can add regions but not remove them.
+    /// An empty list allows any region.
     pub residency: Option<Vec<String>>,
     /// The minimum level of redaction for actions stored from now on.
     pub storage_redaction: Option<Redaction>,

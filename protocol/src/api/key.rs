@@ -14,8 +14,7 @@ operations! {
     /// List the public keys that verify audit checkpoints.
     GetVerifierKeys: GET "/v1/audit/keys" -> VerifierKeys, Read in any;
 
-    /// Rotate the signing key of the cluster's audit logs, or the cosigning key with which one node
-    /// adds its own signature.
+    /// Rotate the cluster's signing key for audit logs, or the cosigning key of one node.
     ///
     /// The rotation continues in the background.
     RotateKeys: POST "/v1/audit/keys/rotate" body: Json RotateSpec, -> VerifierKeys, Operate in cluster;
@@ -27,8 +26,7 @@ pub struct VerifierKeys {
     /// The cluster's name. It is the first part of each checkpoint's origin line, which identifies
     /// the audit log.
     pub cluster: String,
-    /// The public keys that verify the newest generation of the signing key, in the C2SP format
-    /// `name+id+key`. Each rotation creates a new generation.
+    /// The newest public key of each partition's audit log, in the C2SP format `name+id+key`.
     pub vkeys: Vec<String>,
     /// The newest public key for the cluster log, which collects the checkpoints of all partitions.
     pub cluster_log: String,
@@ -45,7 +43,8 @@ pub struct VerifierKeys {
     /// All generations of the cluster's signing key, oldest first.
     #[serde(default)]
     pub signing: Vec<ClusterKeyView>,
-    /// All cosigning keys of the nodes that have rotated their key at least once, oldest first.
+    /// The current and retired cosigning keys, oldest first. Nodes that have never rotated their
+    /// cosigning key are not included.
     #[serde(default)]
     pub cosigner_keys: Vec<CosignerKeyView>,
 }
@@ -75,7 +74,8 @@ pub struct ClusterKeyView {
     pub until_leaf: Option<u64>,
     /// The reason given for the rotation that created this key.
     pub reason: String,
-    /// Nodes that have not confirmed the change.
+    /// The nodes that the key rotation is waiting for. Set only in the states `distributing` and
+    /// `retiring`.
     pub awaiting_nodes: Vec<u64>,
 }
 

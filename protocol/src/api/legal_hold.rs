@@ -26,7 +26,8 @@ operations! {
 
     /// Lift a legal hold.
     ///
-    /// Records that are past their retention period expire immediately.
+    /// If a record was kept past its retention period only because of this legal hold, it expires
+    /// immediately.
     LiftLegalHold: DELETE "/v1/audit/legal-holds/{id}" (id: u64)
         body: OptionalJson LiftLegalHoldRequest, -> LegalHoldView,
         Operate in cluster, pending if |view| !view.awaiting.is_empty();
@@ -123,8 +124,8 @@ pub struct RetentionView {
     /// The retention period for each class of audit record: `routine`, `notable` and
     /// `administrative`.
     pub ages: RetentionAges,
-    /// Minimum time that the body of an audit record remains on disk after its retention period
-    /// ends, in seconds.
+    /// Grace period in seconds. After the body of an audit record expires, it stays on disk for at
+    /// least this long.
     pub dropped_after_s: u64,
     /// The active legal holds, newest first.
     pub legal_holds: Vec<LegalHoldView>,

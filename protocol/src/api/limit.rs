@@ -62,8 +62,9 @@ pub struct UsageQuery {
 pub struct LimitUsage {
     /// The definition of the limit.
     pub limit: LimitSpec,
-    /// Units charged in the current window (or, for a rate limit, its token bucket), across all
-    /// agents that share the counter. This number can exceed the limit's cap.
+    /// Units charged to this counter by all agents that share it. The number covers the current
+    /// window or, for a rate limit, the part of the burst that is in use. It can exceed the limit's
+    /// cap.
     pub used: u64,
     /// The part of `used` that has been spent.
     pub spent: u64,
@@ -77,17 +78,17 @@ pub struct LimitUsage {
     pub remaining: u64,
     /// Seconds until the full amount is available again, rounded up.
     pub reset_s: u64,
-    /// Units that were leased to partitions that do not respond. (A lease is the part of a shared
-    /// limit that one partition may spend.) It is unknown whether these units have been used.
+    /// Units that may or may not have been used, because they were allocated to partitions that do
+    /// not respond.
     #[serde(default, skip_serializing_if = "is_default")]
     pub unconfirmed: u64,
-    /// Partitions that did not respond. If they include the limit's parent partition, which divides
-    /// the limit among the others, the usage shown is the last known usage.
+    /// Partitions that did not respond. If the partition that coordinates the limit is among them,
+    /// the response shows the last known usage.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub missing_partitions: Vec<u32>,
-    /// The values that identify this counter, one for each attribute that the limit counts by, such
-    /// as the session or tool. If the query specifies an agent, these values are taken from the
-    /// agent's most recent action, and the agent's name is left out.
+    /// The attribute values that identify this counter. For example, a limit that counts per tool
+    /// has the tool's name here. If the query specifies an agent, the values come from that agent's
+    /// most recent action, and the agent's name is left out.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub key: BTreeMap<String, String>,
 }

@@ -183,10 +183,10 @@ pub struct Invitation {
     pub region: String,
     /// The new node's availability zone. Empty if unknown.
     pub zone: String,
-    /// Settings of the home (set of partitions) for the node's region. The node creates this home
-    /// if it is not listed in `homes`.
+    /// Settings of the home for the node's region. A home is a named set of partitions. The node
+    /// creates this home unless `homes` already lists it.
     pub home: HomeSpec,
-    /// Names of the homes whose data residency rules allow the node to store their replicas.
+    /// Names of the homes whose replicas the node may store under data residency rules.
     pub homes: Vec<String>,
     /// The members that are reachable.
     pub members: Vec<Member>,

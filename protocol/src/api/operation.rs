@@ -111,8 +111,8 @@ pub trait Operation: std::fmt::Debug + Send + Sized + 'static {
     /// Checks the caller's permission. If the request is a query that names no tenant, also
     /// restricts the query to the caller's tenant.
     ///
-    /// If the operation concerns one audit record, returns that record's id. It then remains to be
-    /// checked that the caller may access the record's tenant.
+    /// If the operation concerns one audit record, returns that record's id. This method does not
+    /// check access to the record's tenant, so the calling code must do that.
     ///
     /// # Errors
     /// Returns `forbidden` if the caller lacks the permission, or `unauthenticated` if the caller

@@ -121,8 +121,8 @@ pub struct PolicyDraft {
 #[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct TrialAction {
-    /// The agent's tenant. It is used only if the draft is a cluster-wide bundle, and the tenant's
-    /// own bundle is not evaluated in that case.
+    /// The agent's tenant. This field is used only if the draft is a cluster-wide bundle. The test
+    /// action is then evaluated against the draft alone, without the tenant's own bundle.
     pub tenant: Option<String>,
     /// The agent's name.
     pub agent: String,
@@ -215,7 +215,8 @@ pub struct Activation {
 /// Result of replaying recent allowed decisions before an activation.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ReplaySummary {
-    /// Number of allowed decisions that were replayed. 0 if no replay was run.
+    /// Number of replayed decisions. Only decisions that allowed their action are replayed. 0 if no
+    /// replay was run.
     pub allowed: u64,
     /// Number of replayed decisions that the bundle would block.
     pub blocked: u64,
@@ -389,10 +390,9 @@ pub struct ReplayPage {
     pub changed: Vec<VerdictChange>,
     /// The decisions that could not be replayed.
     pub skipped: Vec<SkippedDecision>,
-    /// The cursor for the next page, which identifies the partition and audit record where that
-    /// page starts. Absent on the last page. If data residency does not allow this node to read the
-    /// next partition, the page ends there, and the request for the next page is redirected to
-    /// other nodes.
+    /// The cursor for the next page. Absent on the last page. A page ends early if data residency
+    /// forbids this node to read the next partition. The request for the next page is then
+    /// redirected to nodes that may read that partition.
     pub cursor: Option<String>,
 }
 
@@ -409,8 +409,7 @@ pub struct VerdictChange {
     pub agent: String,
     /// The action's name.
     pub action: String,
-    /// Identifies the policy that was active at the time, by the configuration revision in which it
-    /// was activated.
+    /// The configuration revision that activated the policy used for the decision.
     pub policy: u64,
     /// True if the decision was made with the canary bundle instead of the active bundle.
     #[serde(default, skip_serializing_if = "is_default")]
@@ -433,8 +432,8 @@ pub struct VerdictChange {
 pub struct Explanation {
     /// The decision, including any reasons that came from holds, limits and risk.
     pub decision: Decision,
-    /// The stored action: its tenant, agent, kind, name and arguments. Absent if `rules` could not
-    /// be determined.
+    /// The stored action: its tenant, agent, kind, name and arguments. Absent if the node could not
+    /// determine which rules applied.
     #[schema(value_type = Option<Object>)]
     pub action: Option<Json>,
     /// The rules that determined the policy verdict.
@@ -474,7 +473,6 @@ pub struct ExplainedFact {
 pub struct SkippedDecision {
     /// Id of the decision.
     pub decision_id: DecisionId,
-    /// Describes the information that the replay needs but that is missing from the decision's
-    /// audit record.
+    /// What the replay needed but could not find in the decision's audit record.
     pub reason: String,
 }

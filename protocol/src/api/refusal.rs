@@ -61,8 +61,8 @@ pub struct RefusalView {
 pub struct RefusedCall {
     /// The error code that was returned.
     pub code: Code,
-    /// The request's HTTP method and path, or else the name of the listener that received the
-    /// request.
+    /// The request's HTTP method and path. For a request that did not use HTTP, this is the name of
+    /// the listener.
     pub route: String,
     /// The caller's tenant. If the caller has no tenant, this is the tenant named in the request.
     /// Empty if the request names none either.

@@ -61,7 +61,7 @@ pub struct RevertStep {
     pub to: String,
     /// Result of the step.
     pub state: RevertState,
-    /// Explains why the step was not applied, or what the step does not restore.
+    /// The reason why the step was not applied, or a note on anything that the step cannot restore.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub message: String,
 }

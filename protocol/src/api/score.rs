@@ -33,8 +33,8 @@ pub struct ScoreQuery {
 pub struct ScoreReport {
     /// The tenant that the report covers. Absent if it covers all tenants.
     pub tenant: Option<String>,
-    /// The tenant's setting for whether risk scores from its callers' own models are blended with
-    /// the rule-based score.
+    /// Whether the tenant blends the rule-based score with risk scores from its callers' own
+    /// models.
     pub model_blending: Option<ModelBlending>,
     /// The results for three scorers: `heuristic` (a built-in formula), `client` (the caller's own
     /// model) and `blended` (the model's score combined with the rule-based score).
@@ -66,8 +66,8 @@ pub struct ScorerView {
     pub confidence: Option<u64>,
     /// The confusion matrix of this scorer against the policy's verdicts.
     pub confusion: ConfusionView,
-    /// The confusion matrix of the rule-based score against the policy's verdicts, for the
-    /// decisions that this scorer scored.
+    /// A baseline to compare with `confusion`. This confusion matrix covers the same decisions, but
+    /// uses the rule-based score.
     pub baseline: ConfusionView,
     /// A calibration histogram with five bins, in ascending order of score.
     pub calibration: Vec<BinView>,
@@ -85,9 +85,9 @@ pub struct ScorerView {
 pub struct ConfusionView {
     /// Number of actions denied by both the score and the policy.
     pub true_positives: u64,
-    /// Number of actions denied only by the score.
+    /// Number of actions that the score would deny but the policy did not.
     pub false_positives: u64,
-    /// Number of actions denied only by the policy.
+    /// Number of actions that the policy denied but the score would not.
     pub false_negatives: u64,
     /// Number of actions denied by neither the score nor the policy.
     pub true_negatives: u64,

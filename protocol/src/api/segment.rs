@@ -70,8 +70,8 @@ pub struct FsckNode {
     pub damage: Vec<FsckDamage>,
     /// Number of corrupt segments omitted from `damage`.
     pub damage_omitted: u64,
-    /// Ranges of audit entries that the node is missing. The node has a Raft snapshot that was
-    /// taken after these entries, but has not fetched the entries themselves yet.
+    /// Ranges of audit entries that the node is missing. The node caught up from a Raft snapshot,
+    /// which does not contain the entries, and has not fetched them yet.
     pub gaps: Vec<FsckGap>,
 }
 
@@ -141,8 +141,8 @@ pub struct TierList {
     pub moves_in_progress: u64,
     /// Segment moves that failed. The nodes retry them automatically.
     pub failed: Vec<FailedMove>,
-    /// Partitions whose segments cannot move to a backup store and stay on the nodes, because no
-    /// store is in a region that their data residency allows.
+    /// Partitions whose segments must stay on the nodes because of data residency: every backup
+    /// store is outside the partition's allowed regions.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub kept_on_nodes: Vec<u32>,
     /// Nodes that did not respond.
@@ -174,9 +174,8 @@ pub struct TierView {
     pub segments: u64,
     /// Number of audit records in these segments.
     pub leaves: u64,
-    /// Size of the segment files on this node, in bytes. Segments in the cold and archive tiers are
-    /// in an object store, so for these tiers this is the size of the small summary files that
-    /// remain on the node.
+    /// Size of the segment files on this node, in bytes. Cold and archive segments are kept in an
+    /// object store. For those tiers, only the small summary files on the node are counted.
     pub file_bytes: u64,
     /// Uncompressed size of the audit records in bytes, including record bodies that have since
     /// been deleted. Reported only for the hot and warm tiers.

@@ -55,7 +55,7 @@ word_enum! {
         /// Group by the ethical category of the decision's findings, such as `privacy` or `safety`.
         /// A decision is counted once for each of its categories.
         Category = "category",
-        /// Group by the id that the decision's findings have in the OWASP Top 10 for LLM
+        /// Group by the OWASP id of each finding. The ids come from the OWASP Top 10 for LLM
         /// Applications. A decision is counted once for each of its ids.
         Owasp = "owasp",
     }
@@ -137,8 +137,8 @@ pub struct StatsView {
     /// One row per group.
     pub rows: Vec<StatsRow>,
     /// True if there are more groups than returned rows. Each partition reports only its 3,000
-    /// largest groups. If a partition has more groups than that, a row that adds up counts from
-    /// several partitions may be too low. `total` is always exact.
+    /// largest groups, so a row's counts can be too low if a partition left that group out. `total`
+    /// is always exact.
     pub more: bool,
     /// Partitions whose entries are missing, because they did not respond or are still computing
     /// their aggregates.
@@ -153,8 +153,8 @@ pub struct StatsView {
     pub withheld: Vec<String>,
 }
 
-/// The counts of one group. Names are read from audit records, so a name is shown as `(erased)` or
-/// `(expired)` if no remaining record contains it.
+/// The counts of one group. Names are read from audit records. If all records that contained a name
+/// have been erased or have expired, the name is shown as `(erased)` or `(expired)`.
 #[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 pub struct StatsRow {
@@ -176,8 +176,8 @@ pub struct StatsRow {
     pub region: Option<String>,
     /// The group's ethical category, or `(none)` for decisions without findings.
     pub category: Option<String>,
-    /// The group's OWASP id, or `(none)` for decisions without findings or with a finding that has
-    /// no id.
+    /// The group's OWASP id. The group `(none)` counts decisions that have no findings, and
+    /// decisions that have a finding without an OWASP id.
     pub owasp: Option<String>,
     /// The group's counts.
     #[serde(flatten)]
@@ -217,8 +217,8 @@ pub struct NoiseRequest {
     /// less noise.
     #[schema(minimum = 1000, maximum = 10000000)]
     pub epsilon_micros: u64,
-    /// Maximum number of decisions that one agent contributes to all counts together. A higher
-    /// maximum gives more noise.
+    /// Maximum number of decisions to count per agent, summed over all rows. A higher maximum gives
+    /// more noise.
     #[serde(default = "per_agent_default")]
     #[schema(minimum = 1, maximum = 1000, default = 10)]
     pub per_agent_max: u32,
@@ -227,7 +227,8 @@ pub struct NoiseRequest {
     #[schema(max_items = 64)]
     pub groups: Vec<String>,
     /// An idempotency key: a UUIDv7 or ULID. A repeated request returns the same counts and is not
-    /// charged again. The key can be used only if the requested period has already ended.
+    /// charged again. A key can be used only for a period that has already ended, because the
+    /// counts of a current period can still change.
     pub request_id: Option<String>,
     /// The id of the approval to use, if a policy required approval for this export of counts.
     pub approval: Option<DecisionId>,
@@ -305,7 +306,7 @@ pub struct NoisyRow {
 pub struct NoiseView {
     /// Privacy cost of the export, in millionths of ε.
     pub epsilon_micros: u64,
-    /// Maximum number of decisions that one agent contributes to all counts together. In
+    /// Maximum number of decisions that are counted per agent, summed over all rows. In
     /// differential privacy, this is called the sensitivity.
     pub per_agent_max: u32,
     /// Scale of the discrete Laplace noise in each count, in thousandths: `per_agent_max`/ε.

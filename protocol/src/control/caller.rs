@@ -42,8 +42,8 @@ word_enum! {
     pub enum Permission {
         /// Request decisions and dry runs.
         Decide = "decide",
-        /// Supply the attributes that are trusted without verification: the costs to reserve for an
-        /// action, and its region, priority and outcome.
+        /// Set an action's costs, region and priority, and report its outcome. Nethical trusts
+        /// these values without verifying them.
         Assert = "assert",
         /// Read the audit trail, agents, limits and holds.
         Read = "read",
@@ -120,16 +120,16 @@ pub struct Caller {
     pub minted_at: ControlRevision,
 }
 
-/// The attributes of a caller that, together with its name, determine which holds it may weaken or
-/// lift.
+/// The attributes that determine which holds a caller may weaken or lift. The caller's name also
+/// matters, but is not stored here.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct HoldAuthority {
     /// Whether the caller's credential is valid for all tenants.
     pub is_cluster_wide: bool,
-    /// If a tenant created the caller's API key, the control revision (configuration version) at
-    /// which it did so. This matters because the creator of a key chooses the caller's name. It is
-    /// 0 for identities that a tenant cannot create: OIDC tokens, and API keys that were created
-    /// with a cluster-wide key.
+    /// The control revision at which a tenant created the caller's API key. A tenant can give a key
+    /// any name, so the revision is used to reject keys that were created to impersonate an
+    /// approver. The value is 0 if no tenant chose the name: for OIDC tokens, and for API keys that
+    /// were created with a cluster-wide key.
     pub minted_at: ControlRevision,
 }
 
@@ -153,8 +153,7 @@ impl std::fmt::Debug for Token {
 }
 
 impl Caller {
-    /// Creates a caller with all permissions. `name` records why the caller has them, and is either
-    /// `admin-token` or `developer`.
+    /// Creates a caller with all permissions. `name` is either `admin-token` or `developer`.
     pub fn root(name: &str) -> Self {
         let credential = name.to_owned();
         let name = name.to_owned();
@@ -186,7 +185,7 @@ impl Caller {
     /// Checks that the caller presented a credential.
     ///
     /// # Errors
-    /// Returns `unauthenticated` if it did not.
+    /// Returns `unauthenticated` if the caller presented no credential.
     pub fn check_known(&self) -> Result<(), Problem> {
         match self.role == Role::Public || self.is_anonymous() {
             true => Err(Problem::new(Code::Unauthenticated, "this request needs a credential, such as an API key")),
@@ -228,8 +227,8 @@ impl Caller {
         }
     }
 
-    /// Checks `permission` and returns the tenant that a query applies to: `asked` if it is given,
-    /// and otherwise the caller's own tenant.
+    /// Checks `permission` and returns the tenant that a query applies to. This is the tenant in
+    /// `asked`, or the caller's own tenant if `asked` is `None`.
     ///
     /// # Errors
     /// Returns `forbidden` if the caller is limited to a tenant and requests a different one.
@@ -243,9 +242,9 @@ impl Caller {
         self.tenant.as_ref().is_none_or(|own| own == tenant)
     }
 
-    /// Returns the name to record for an operation that a person performs. This is always the
-    /// caller's own name, except that the developer on a development cluster may supply any name in
-    /// `typed`.
+    /// Returns the name of the person to record for an operation, which is the caller's own name.
+    /// The argument `typed` is the name given in the request. Only the developer on a development
+    /// cluster may give a different name, which is then returned instead.
     ///
     /// # Errors
     /// Returns `forbidden` if `typed` is someone else's name. `what` is the field name for the

@@ -61,8 +61,8 @@ pub struct Credential {
 #[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Lineage {
     /// Id of the parent credential, which is initially the credential that created this one.
-    /// Revoking the parent normally also revokes this credential. If the revocation is told to keep
-    /// the parent's children, the grandparent becomes their parent.
+    /// Revoking the parent also revokes this credential, unless the request sets `keep_children`.
+    /// In that case, the grandparent becomes the new parent.
     pub parent: String,
     /// Id of the API key that this key replaced in a key rotation.
     pub replaces: Option<String>,

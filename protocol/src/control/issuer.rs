@@ -36,8 +36,9 @@ pub struct IssuerSpec {
     /// Accepted audiences. The `aud` claim of a token must contain one of them.
     #[schema(min_items = 1, max_items = 16)]
     pub audience: Vec<String>,
-    /// Ordered list of grants, each of which gives access to the tokens that have certain claims.
-    /// The first grant that matches a token applies. A token that matches no grant is rejected.
+    /// The grants, in order. Each grant specifies the claims that a token must have, and the access
+    /// that the token then receives. The first matching grant applies. A token that matches no
+    /// grant is rejected.
     #[serde(default)]
     #[schema(max_items = 256)]
     pub grants: Vec<Grant>,
@@ -48,9 +49,8 @@ pub struct IssuerSpec {
     /// client are accepted regardless of `audience`. If empty, login is disabled.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub client_id: String,
-    /// Other clients whose tokens are accepted, matched against the `azp` claim. `*` matches any
-    /// text. A token is rejected if it has an `azp` that is not in this list, is not `client_id`,
-    /// and is not in `audience`.
+    /// Ids of other OAuth clients whose tokens are accepted. `*` matches any text. If a token has
+    /// an `azp` claim, the claim must match this list, `client_id` or an entry of `audience`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub authorized_parties: Vec<String>,
     /// Maximum lifetime of an accepted token, in seconds. Defaults to one day.

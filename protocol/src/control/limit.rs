@@ -60,8 +60,8 @@ pub enum LimitKind {
         #[schema(value_type = schema::LimitUnits)]
         cap: u64,
     },
-    /// Allows `cap` units in any sliding window of `window_s` seconds. A charge counts against the
-    /// cap for at least `window_s` seconds, and for at most 1/32 of the window longer.
+    /// Allows `cap` units in any sliding window of `window_s` seconds. A charge never leaves the
+    /// window early, but can leave it up to `window_s` / 32 seconds late.
     Rolling {
         /// Units per window.
         #[schema(value_type = schema::LimitUnits)]
@@ -71,8 +71,8 @@ pub enum LimitKind {
         window_s: u64,
     },
     /// Allows at most `cap` open reservations at a time, regardless of the amounts that they
-    /// reserve. An action that reserves nothing is allowed only while fewer than `cap` are open,
-    /// but does not add to their number.
+    /// reserve. While `cap` reservations are open, even an action that reserves nothing is denied.
+    /// Such an action never counts as an open reservation itself.
     Concurrency {
         /// Maximum number of open reservations.
         #[schema(value_type = schema::LimitUnits)]
@@ -170,9 +170,9 @@ pub struct LimitSpec {
     pub kind: LimitKind,
     /// The attributes to count by. Each combination of their values has its own counter.
     pub key: Vec<KeyPart>,
-    /// `enforce` denies actions that exceed the limit. `shadow` and `soft` never deny an action:
-    /// `shadow` counts only the actions that it would have allowed, and `soft` counts all allowed
-    /// actions, even beyond the cap. Default: `enforce`.
+    /// `enforce` denies actions that exceed the limit. `shadow` and `soft` never deny an action,
+    /// and differ in what they count. `shadow` counts only the actions that fit within the limit.
+    /// `soft` counts all allowed actions, even beyond the cap. Default: `enforce`.
     #[serde(default)]
     pub mode: LimitMode,
     /// How to handle usage that exceeds the reserved amount. `debt` charges the excess, so later
@@ -276,8 +276,8 @@ pub struct LimitFact {
     pub number: LimitNumber,
     /// The tenant that the limit applies to.
     pub tenant: KeyedId,
-    /// Keyed id (keyed hash) of the unit's name. The costs of an action refer to their unit by this
-    /// id in the partition's log.
+    /// Keyed hash of the unit's name. Costs in the partition's log use the same hash to identify
+    /// their unit.
     pub unit: KeyedId,
     /// Whether the unit is a currency.
     pub is_money: bool,
@@ -309,9 +309,9 @@ pub struct LimitFact {
 pub struct ToolsFact {
     /// Sorted keyed ids of the tool names and patterns.
     pub ids: Vec<KeyedId>,
-    /// Whether `ids` includes a pattern. The leader matches tool names against patterns when it
-    /// evaluates an action. An evaluation from before this update has not been matched against the
-    /// new pattern, and is therefore stale.
+    /// Whether `ids` includes a pattern. Adding a pattern makes earlier evaluations stale: the
+    /// leader matches an action's tool name only against the patterns that exist when it evaluates
+    /// the action.
     pub has_pattern: bool,
 }
 
