@@ -1,7 +1,7 @@
 //! The task supervisor of a node, which lets operators list and restart background tasks.
 //!
-//! Each task supervisor is an actor of the `ractor_cluster` crate, and can serve requests about any
-//! node by calling that node's supervisor. Decisions on actions never depend on task supervisors.
+//! Each task supervisor is a `ractor_cluster` actor. It forwards a request about another node to
+//! that node's supervisor. Decisions on actions never depend on task supervisors.
 
 use std::sync::Arc;
 

@@ -24,9 +24,9 @@ pub async fn undrain_when_ready(service: Arc<dyn Service>, node: NodeId) {
     let cluster = Arc::new(Caller::root(""));
     let order = |dry_run| service.call(&cluster, UndrainMember { node, body: DryRun { dry_run } });
     loop {
-        // Read the node's state from a dry run of the undrain operation. The control group, which
-        // stores the membership, confirms that the dry run's member list is current. An ordinary
-        // member listing could be stale.
+        // Find out whether the node is drained from a dry run of the undrain operation. An ordinary
+        // member listing could be stale, but a dry run gets the current membership from the control
+        // group.
         match is_drained(order(true).await, node) {
             Some(false) => return,
             Some(true) => match order(false).await {

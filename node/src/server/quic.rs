@@ -49,8 +49,8 @@ const UNAUTHENTICATED_BYTES_MAX: usize = 4 * frames::BYTES_IN_FLIGHT_MIN;
 /// The flow control window of an unauthenticated client: how many bytes it may send beyond what the
 /// listener has read.
 const UNAUTHENTICATED_WINDOW: VarInt = VarInt::from_u32(64 * 1024);
-/// The flow control window of an authenticated caller's connection. It is larger than the combined
-/// windows of all streams on the connection.
+/// The flow control window of an authenticated client's connection. It is larger than the windows
+/// of all streams on the connection combined.
 const CALLERS_WINDOW: VarInt = VarInt::from_u32(16 * 1024 * 1024);
 /// Timeout for the handshake, measured from the client's first packet.
 const HANDSHAKE_WAIT: Duration = Duration::from_secs(10);
@@ -190,9 +190,8 @@ pub async fn serve(
 
 /// Acquires a permit for an incoming connection, or refuses the connection.
 ///
-/// If the listener has more than half of its maximum number of connections, the client must first
-/// validate its address with a QUIC Retry. This prevents connection attempts from spoofed addresses
-/// from evicting real clients.
+/// Once the listener is more than half full, a new client must first validate its address with a
+/// QUIC Retry. Otherwise an attacker could evict real clients by connecting from spoofed addresses.
 fn admit(incoming: Incoming, permits: &Arc<ConnectionTable>) -> Option<(Incoming, Arc<ConnectionPermit>)> {
     let address = incoming.remote_address().ip();
     if permits.is_crowded() && !incoming.remote_address_validated() && incoming.may_retry() {
@@ -259,9 +258,8 @@ fn first_caller(server: &QuicServer, connection: &Connection) -> Result<Caller, 
 
 /// Keeps the connection marked as busy while its streams carry data.
 ///
-/// The function only returns when the client's address is banned and the client has not presented a
-/// credential that is exempt from bans. The first check for a ban is delayed to give the client
-/// time to authenticate.
+/// Returns only when the client's address is banned and the client has no credential that exempts
+/// it from bans. The first ban check is delayed, so that the client has time to authenticate.
 #[allow(clippy::disallowed_methods, reason = "the node's outermost layer looks at a connection from time to time")]
 async fn watch_activity(Client { connection, permit, passes }: &Client, bans: &Bans) {
     let mut seen = None;

@@ -45,7 +45,7 @@ pub(crate) struct Scripted {
     trail: Mutex<trail::Trail>,
     /// Every audit query acquires this lock, which simulates the lock of a real audit store.
     pub(crate) store_lock: tokio::sync::Mutex<()>,
-    /// If set, the error returned to authenticated callers to simulate a revoked credential.
+    /// If set, authenticated callers receive this error, which simulates a revoked credential.
     revoked: Mutex<Option<Problem>>,
     is_blocking: Mutex<bool>,
     signers: Mutex<Vec<String>>,
@@ -109,7 +109,7 @@ impl Scripted {
         *self.is_blocking.lock() = true;
     }
 
-    /// Returns the credential of each operation that has been executed, in order.
+    /// Returns the caller's credential id for each executed operation, in order.
     pub(crate) fn signers(&self) -> Vec<String> {
         self.signers.lock().clone()
     }

@@ -32,13 +32,13 @@ pub fn caller_of(service: &Arc<dyn Service>, settings: &Settings, token: &str) -
 
 /// Returns the caller for a request that has no token.
 ///
-/// If the node has no admin token and the client is on the same host, this caller may request
-/// decisions, but nothing else. Otherwise it is unauthenticated.
+/// If the node has no admin token, a client on the same host may request decisions, but nothing
+/// else. In all other cases, the caller is unauthenticated.
 pub fn without_token(settings: &Settings, address: Option<IpAddr>) -> Caller {
     let is_near = address.is_none_or(|address| address.to_canonical().is_loopback());
     match settings.admin_token.is_none() && is_near {
-        // Listener unit tests configure tokens only when they test credentials, so the other tests
-        // run as root.
+        // Only the unit tests of credentials configure tokens. All other listener unit tests run as
+        // root.
         true if cfg!(test) && settings.developer_token.is_none() => Caller::root(DEVELOPER),
         true => Caller::anonymous(),
         false => Caller::public(),

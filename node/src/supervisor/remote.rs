@@ -95,8 +95,8 @@ async fn run(supervisor: TaskSupervisor, tunnels: Arc<Tunnels>) -> Result<(), Ac
     let server = server.with_listen_addr(Ipv4Addr::LOCALHOST.into()).with_max_inbound_frame_size(MESSAGE_BYTES_MAX);
     let (server, _) = Actor::spawn(None, server, ()).await?;
     let _server = KillOnDrop(server.get_cell());
-    // The server always opens a plaintext TCP port. Kill that listener before starting the
-    // supervisor actor.
+    // The ractor_cluster server always listens on a plaintext TCP port. Close that port before
+    // starting the supervisor actor.
     for listener in server.get_children() {
         listener.unlink(server.get_cell());
         listener.kill_and_wait(None).await.map_err(|error| format!("closing the TCP port: {error}"))?;

@@ -288,8 +288,8 @@ pub fn count_problem(code: Code) {
     counter!(ERRORS_TOTAL, "code" => code.as_str()).increment(1);
 }
 
-/// Creates one series for each combination of the label values in `open`. Every series also has the
-/// fixed labels in `chosen`.
+/// Creates one series for each combination of label values. The argument `open` lists the labels
+/// whose values vary, and `chosen` lists the labels that every series has.
 fn create_series(kind: &Kind, name: &'static str, chosen: Vec<Label>, open: &[(&'static str, &[&'static str])]) {
     match (open, kind) {
         ([(label, values), rest @ ..], _) => {

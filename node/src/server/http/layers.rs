@@ -8,8 +8,10 @@
 //! 3. [`read`] reads the request body, limited by the caller's fair share of memory.
 //!
 //! The layers call each other directly. If they were registered on the axum router, each one would
-//! allocate a boxed clone of all inner layers for every request. The tower-http layers pass on only
-//! responses, so an error from an inner layer is attached to an empty response as an extension.
+//! allocate a boxed clone of all inner layers for every request.
+//!
+//! The tower-http layers cannot pass errors through. An inner layer therefore returns an error as
+//! an empty response, and attaches the error to that response as an extension.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -145,9 +147,9 @@ async fn admit(routed: Arc<Routed>, request: Request) -> Response {
 /// Redirects a request that submits actions, if data residency forbids this node to process the
 /// actions. This check uses only the caller's credential, so it can run before the body is read.
 ///
-/// Envoy's authorization check is not redirected, because a redirect is an error and Envoy can be
-/// configured to allow requests after an error. Instead, the node reads the request and responds
-/// with a denial.
+/// Envoy's authorization check is not redirected. Envoy would treat a redirect as an error, and it
+/// can be configured to allow the request after an error. Instead, the node reads the request and
+/// responds with a denial.
 fn check_residency(api: &Authorized, route: &Route) -> Result<(), Problem> {
     let has_actions = matches!(route.permission, Some(Permission::Decide | Permission::Assert));
     if has_actions && route.name != "EnvoyCheck" { api.check_residency() } else { Ok(()) }

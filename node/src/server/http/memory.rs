@@ -10,7 +10,8 @@ pub mod questions;
 /// The state that the protocol adapters keep between requests.
 #[derive(Default)]
 pub struct Memory {
-    /// Pending approvals of agents that cannot send an approval id when they retry an action.
+    /// Pending approvals, cached for agents that cannot send the approval id themselves when they
+    /// retry an action.
     pub waiting: PendingApprovals,
     /// Recent tool calls that coding agent hooks have submitted for a decision.
     pub questions: questions::HookHistory,

@@ -1,6 +1,6 @@
 //! Encodes errors as RFC 9457 problem documents. A document's `type` is normally a URN, so that it
-//! does not depend on a host name. The exceptions are the types that the IETF draft
-//! draft-ietf-httpapi-ratelimit-headers registers.
+//! does not depend on a host name. A few problems, such as overload and exceeded limits, use the
+//! types defined in draft-ietf-httpapi-ratelimit-headers instead.
 
 use axum::http::StatusCode;
 use serde::{Deserialize, Serialize};

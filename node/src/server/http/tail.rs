@@ -64,9 +64,9 @@ pub async fn tail(call: Call) -> Handled {
     })
 }
 
-/// Parses the same query parameters as `GET /v1/audit/entries`, and fixes the order to oldest
-/// first. The `Last-Event-ID` header overrides the cursor in the URL, because browsers reuse the
-/// original URL when they reconnect.
+/// Parses the same query parameters as `GET /v1/audit/entries`. The order is always oldest first.
+/// The `Last-Event-ID` header overrides the cursor in the URL, because browsers reuse the original
+/// URL when they reconnect.
 fn question(call: &Call) -> Result<EntryQuery, Problem> {
     let asked: EntryQuery = call.query()?;
     if asked.order.is_some() || asked.limit.is_some() {

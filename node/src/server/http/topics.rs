@@ -40,8 +40,8 @@ const ARGUMENTS_CHARS_MAX: usize = 160;
 /// Maximum number of topics (distinct live feeds) on a node. Each topic runs two queries per
 /// interval.
 const TOPICS_MAX: usize = 128;
-/// Maximum time span of the cumulative decision counts from which rates are computed. Counting
-/// restarts from zero after this time, so that the query for the counts stays cheap.
+/// Decision rates are computed from cumulative counts. The counts restart from zero after this
+/// time, so that querying them stays cheap.
 const TOTALS_AGE_MAX_NS: u64 = 3 * 3_600_000_000_000;
 
 /// The most recent decisions and the current decision rates.

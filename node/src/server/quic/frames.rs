@@ -22,7 +22,7 @@ use crate::server::authorized::Authorized;
 #[derive(Clone)]
 pub(super) struct User {
     pub(super) api: Authorized,
-    /// The memory budget that the caller's frames are charged to, under the name `holder`.
+    /// The memory budget that the caller's frames are charged to.
     pub(super) budget: Arc<FairShare>,
     pub(super) holder: Arc<str>,
 }
@@ -71,10 +71,11 @@ async fn read(receive: &mut RecvStream, user: &Mutex<User>) -> Result<Option<Fra
     let header = decode_header(&head).map_err(problem_of)?;
     let User { api, budget, holder } = user.lock().clone();
     let shows_credential = header.kind == KIND_IDENTIFY && header.length <= IDENTIFY_BYTES_MAX;
-    // Apply backpressure by not reading from a caller that has used up its share of CPU time.
-    // Waiting here keeps the caller's frames in order. A frame that authenticates the stream does
-    // not wait. Until then, the stream shares its CPU time with all unauthenticated clients, and
-    // their usage must not delay authentication.
+    // Apply backpressure: stop reading from a caller that has used up its share of CPU time.
+    // Waiting here keeps the caller's frames in order.
+    //
+    // A frame that authenticates the stream does not wait. All unauthenticated clients have one
+    // share of CPU time between them, and their usage must not delay authentication.
     let is_exempt = shows_credential && api.caller.role == Role::Public;
     while !is_exempt && api.throttle().await.is_err() {}
     let bytes = if shows_credential { None } else { Some(budget.wait(&holder, header.length).await) };

@@ -215,8 +215,8 @@ fn no_decision_waits_for_a_collector_that_does_not_work() {
         let traces = Traces::to(&url, 7).expect("a way");
         let _subscribed = subscribe(&traces);
         let began = Instant::now();
-        // Create more spans than the exporter can queue. An exporter that blocked on the collector
-        // would take at least `TIMEOUT`.
+        // Create more spans than the exporter can queue. If the exporter blocked on the collector,
+        // this loop would take at least `TIMEOUT`.
         for _ in 0..2_000 {
             decide(None, &[action("a"), action("b")]);
         }

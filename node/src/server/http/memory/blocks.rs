@@ -23,8 +23,9 @@ use crate::server::admission::fair_share::FairShare;
 const BLOCK_TTL: Duration = Duration::from_secs(1);
 /// Maximum number of hits in a block.
 const BLOCK_MAX: u64 = 64;
-/// Restricts a block of prepaid hits to a fraction of the remaining capacity: 8 means one eighth.
-/// If several limits apply, the one with the least remaining capacity is used.
+/// A block of prepaid hits is at most one eighth of the limit's remaining capacity, unless a single
+/// request needs more. If several limits apply, the limit with the least remaining capacity is
+/// used.
 const SHARE_OF_REMAINING: u64 = 8;
 /// Maximum number of cached counters on a node (about 500 bytes each). When the cache is full, each
 /// request for an uncached counter is decided individually by the cluster.
@@ -65,9 +66,9 @@ pub struct Counter {
 #[derive(Default)]
 struct State {
     grants: VecDeque<Grant>,
-    /// The number of hits in the last block. `unused` counts the hits that expired without being
-    /// used.
+    /// The number of hits in the last block.
     size: u64,
+    /// The number of hits that expired unused since the last block was granted.
     unused: u64,
     /// Expiry time of the last block.
     until: Option<Instant>,

@@ -4,8 +4,9 @@
 //! already run or the user has entered a new prompt. It also detects that a tool ran without a
 //! decision, which raises an alarm.
 //!
-//! The history is never used to allow an action, so it is safe to lose. In that case, an obsolete
-//! approval stays pending until it expires, and the alarm is not raised.
+//! The history is never used to allow an action, so it is safe to lose. If it is lost, obsolete
+//! approvals stay pending until they expire, and a tool that ran without a decision raises no
+//! alarm.
 
 use std::collections::VecDeque;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -76,9 +77,9 @@ impl HookHistory {
 
     /// Returns `true` if it is certain that a tool call was never submitted for a decision.
     ///
-    /// A call may also be missing from the history because it was evicted. The function therefore
-    /// returns `true` only if the history still contains a prompt from the call's session. Entries
-    /// are evicted oldest first, so all calls after that prompt are still present.
+    /// A call that is missing from the history may simply have been evicted. To rule that out, the
+    /// history must still contain a prompt from the call's session. Entries are evicted oldest
+    /// first, so no call after that prompt has been evicted.
     pub fn was_never_checked(&self, session: Session, call: &str) -> bool {
         let wanted = Some(digest(call));
         let entries = self.0.lock();

@@ -26,14 +26,13 @@ pub enum Event {
     /// The set of unresponsive partitions has changed. A partition's entries are delivered once it
     /// responds again.
     Incomplete {
-        /// The cursor that resumes the tail after all entries sent so far. It does not skip any
-        /// entries of the missing partitions.
+        /// The cursor that resumes the tail after all entries sent so far. A client that resumes
+        /// from it still receives the entries of the unresponsive partitions.
         id: String,
         /// The unresponsive partitions. The list is empty if all partitions have recovered.
         groups: Vec<u32>,
-        /// The homes (sets of partitions) whose data must stay in other regions, so that this node
-        /// may not read it. Their partitions are reported as missing, and this node never delivers
-        /// their entries.
+        /// The homes that data residency forbids this node to read. Their partitions are reported
+        /// as missing, and this node never delivers their entries.
         remote_homes: Vec<RemoteHome>,
     },
     /// A heartbeat. It is sent at the start of the tail and after a period without events.

@@ -161,10 +161,9 @@ impl TailFollower {
 
     /// Returns a future that waits for `wait` and then fetches the next page.
     ///
-    /// The query runs in a separate task, which is cancelled when the future is dropped. The task
-    /// is needed because the query holds locks on the audit store. The future is not polled while a
-    /// heartbeat is being sent, so a client that reads slowly could otherwise suspend the query and
-    /// keep the store locked.
+    /// The query holds locks on the audit store, so it runs in a separate task. Without that task,
+    /// a slow client could keep the store locked, because the future is not polled while a
+    /// heartbeat is being sent to the client. Dropping the future cancels the task.
     #[allow(clippy::disallowed_methods, reason = "the HTTP layer polls for new entries in real time")]
     fn fetch_page(&self, wait: Duration) -> PageFuture {
         let api = self.api.clone();

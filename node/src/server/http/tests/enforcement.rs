@@ -64,7 +64,8 @@ fn adapter_clients() -> Vec<AdapterClient> {
     let prompt = json!({ "body": { "messages": [{ "role": "user", "content": "hello" }] } });
     vec![
         AdapterClient::new("/hooks/claude-code?obligations=sandbox", tool("PreToolUse"), [true, true], |answer| {
-            // Without `onFailure`, Claude Code ignores a hook that returns an error status.
+            // Claude Code ignores a hook that returns an error status, unless its `onFailure`
+            // setting is `block`.
             let permission = answer.json()["hookSpecificOutput"]["permissionDecision"].clone();
             answer.status != 200 || permission.is_null() || permission == "allow"
         }),
@@ -205,8 +206,7 @@ async fn grpc_clients_run_an_action_only_if_the_decision_allows_it() {
     }
 }
 
-/// Returns a decision that has one obligation and names the policy version (bundle) that produced
-/// it.
+/// Returns a decision that has one obligation and a non-empty bundle digest.
 fn obliged(verdict: Verdict, id: &str) -> Decision {
     let mut found = Decision { obligations: vec![Obligation { id: id.into() }], ..with_verdict(verdict) };
     found.revision.bundle = "ab".into();

@@ -132,9 +132,9 @@ async fn the_approval_id_is_attached_when_an_approved_call_is_retried() {
     let allowed = Decision { approval: Some(used), ..decision("") };
     let repeated = Decision { replayed: true, ..escalated() };
     for second in [vec![], vec![Ok(repeated)]] {
-        // A node may have no cached approval, for example after a restart. It then learns the
-        // approval id from the original decision, which the service returns again for the retried
-        // call.
+        // The node may not have the approval id in its cache, for example after a restart. The
+        // service answers the retried call with the original decision, and the node takes the
+        // approval id from that decision.
         let is_known = second.is_empty();
         let first = if is_known { vec![Ok(escalated())] } else { vec![] };
         let rig = rig(Scripted::deciding([first, second, vec![Ok(allowed.clone())]].concat())).await;

@@ -1,6 +1,6 @@
 //! Tests that a node redirects a client if data residency requires another region to process the
-//! action. Also tests that the node tells the client which partition leader it forwarded an action
-//! to.
+//! action. Also tests that a node reports the partition's leader to the client after forwarding an
+//! action to that leader.
 
 use super::*;
 use crate::server::scripted::decision;
