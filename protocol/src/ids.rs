@@ -100,8 +100,8 @@ pub struct LogId {
 }
 
 impl LogId {
-    /// Returns the id of the same log in era 1. A log's Merkle tree continues across restores, so
-    /// its files are always named after this id.
+    /// Returns the id of the same log in era 1. A log keeps the same Merkle tree and files across
+    /// restores, so its file names always use the id from era 1.
     pub fn first_era(self) -> Self {
         Self { era: 1, ..self }
     }

@@ -4,15 +4,15 @@
 //!
 //! For configurable limits, this module defines the defaults. Nothing here is computed at run time.
 //!
-//! Some capacity is shared by all tenants. Where a comment says that each tenant is limited to its
-//! *fair share*, a tenant may use at most as much capacity as remains free. The first tenant can
-//! therefore take half of the capacity, the second tenant half of the rest, and so on.
+//! Some capacity is shared by all tenants. A tenant that is limited to its *fair share* may use at
+//! most as much capacity as remains free. For example, with a capacity of 100, the first tenant can
+//! take 50, the second 25, and so on.
 //!
 //! In the comments below, a *home* is a set of partitions that is led from one region, and a *hold*
 //! is a kill switch. The *control group* is the Raft group that stores the cluster's configuration.
 
-/// Number of hash slots per home (set of partitions). An agent's slot is computed from its name
-/// alone, so this number must never change.
+/// Number of hash slots per home. An agent's slot is a hash modulo this number. Changing the number
+/// would move agents to other slots, so it must never change.
 pub const SLOTS: u16 = 4096;
 /// Maximum number of homes per cluster. Each home has a 16 KB table that maps its hash slots to
 /// partitions. The tables of all homes that are created at bootstrap must fit into one Raft entry.
@@ -62,9 +62,10 @@ pub const MESSAGE_PAGE_BYTES_MAX: usize = FRAME_BYTES_MAX / 2;
 pub const ENTRY_BYTES_MAX: usize = 1024 * 1024;
 /// Maximum number of commands in one Raft entry.
 pub const ENTRY_COMMANDS_MAX: usize = 256;
-/// Maximum number of Raft entries per partition that have been proposed but not yet applied. On a
-/// low-latency link, at most four entries are in flight. On a high-latency link, the leader sends
-/// 16 entries in the time that one commit normally takes, which is half of this limit.
+/// Maximum number of Raft entries per partition that have been proposed but not yet applied.
+///
+/// On a low-latency link, at most four entries are in flight. On a high-latency link, the leader
+/// paces entries so that up to 16 are normally in flight.
 pub const ENTRIES_IN_FLIGHT_MAX: usize = 32;
 /// Maximum number of actions that are queued at a partition's leader. It is also the maximum number
 /// of commands that wait to be batched into Raft entries. Each tenant is limited to its fair share,
@@ -117,20 +118,18 @@ pub const TOOL_PATTERNS_MAX: usize = 256;
 /// Maximum number of limits that can match one action.
 pub const LIMITS_MATCHING_MAX: usize = 16;
 /// Maximum number of leases that a partition tracks (about 210 B each). A *lease* is the part of a
-/// shared limit that one partition may spend. The maximum applies separately to the leases that a
-/// partition has granted and to the leases that it has received. Each tenant is limited to its fair
-/// share, beyond which no lease is granted.
+/// shared limit that one partition may spend. Granted leases and received leases are counted
+/// separately. A tenant that has reached its fair share gets no more leases.
 pub const LEASES_MAX: usize = 65_536;
-/// Maximum number of leases that a leader requests concurrently in advance, before any action is
-/// waiting for them. Each such prefetch is a task of a few KB. Each tenant is limited to its fair
-/// share. If a prefetch is skipped, the next action or the leader's next scan of its leases
-/// requests the lease instead.
+/// Maximum number of concurrent lease prefetches per leader (a few KB each). A prefetch requests a
+/// lease before any action needs it. Each tenant is limited to its fair share. If a prefetch is
+/// skipped, the leader requests the lease later, when an action needs it or during a lease scan.
 pub const LEASE_PREFETCHES_MAX: usize = 256;
 /// Number of consecutive denials of an action after which the leader may deny further repeats of
 /// that action from a cache, without evaluating them.
 pub const DENIALS_BEFORE_CACHING: u32 = 8;
-/// Maximum number of cached denials for which a leader counts how often the denied action is
-/// repeated (about 60 B each). The leader records the counts twice per second.
+/// Maximum number of repeat counters that a leader keeps (about 60 B each). Each counts how often
+/// one action was denied from the cache. The leader records the counts twice per second.
 pub const CACHED_DENIALS_MAX: usize = 4_096;
 /// Maximum number of usage counters that a node's overshoot checker tracks (up to 600 B each). This
 /// checker verifies from the audit records that no rate limit or budget was exceeded. It resets
@@ -145,8 +144,9 @@ pub const CORRELATE_TENANTS_MAX: usize = 64;
 /// Maximum number of agents per tenant that a node tracks to find suspicious patterns across agents
 /// (about 190 B each). Only agents seen in the last 15 minutes are tracked.
 pub const CORRELATE_AGENTS_MAX: usize = 4_096;
-/// Maximum number of distinct actions per tenant for which a node counts attempts by new agents, in
-/// order to find suspicious patterns across agents (up to 430 B each).
+/// Maximum number of distinct actions per tenant that a node tracks to find suspicious patterns
+/// across agents (up to 430 B each). For each action, the node counts the new agents that attempt
+/// it.
 pub const CORRELATE_ACTIONS_MAX: usize = 256;
 /// Maximum number of agents listed in an alarm.
 pub const ALARM_AGENTS_MAX: usize = 8;
@@ -154,7 +154,7 @@ pub const ALARM_AGENTS_MAX: usize = 8;
 /// Similar calls share one entry.
 pub const REFUSALS_PER_TENANT_MAX: usize = 64;
 /// Maximum number of tenants for which a node stores refused calls (11 MB in total). A new tenant
-/// evicts the tenant whose latest refused call is the oldest.
+/// evicts the tenant that has gone the longest without a refused call.
 pub const REFUSALS_TENANTS_MAX: usize = 256;
 /// Maximum number of refused calls in one response.
 pub const REFUSALS_PAGE_MAX: usize = 1_000;
@@ -170,8 +170,8 @@ pub const RESERVATIONS_PER_AGENT_MAX: usize = 64;
 pub const RESERVATIONS_PER_GROUP_MAX: usize = 16_384;
 /// Maximum lifetime of a reservation.
 pub const RESERVATION_TTL_S_MAX: u64 = 3_600;
-/// How long after a reservation expires a late settlement can still replace the amount that was
-/// charged on expiry.
+/// Grace period for settling an expired reservation. During this period, a late settlement replaces
+/// the amount that was charged when the reservation expired.
 pub const RESERVATION_OVERDUE_S: u64 = 3_600;
 /// Maximum number of pending approvals per agent. With more, people would approve requests without
 /// reading them.
@@ -241,8 +241,8 @@ pub const UNDO_AGE_S: u64 = 30 * 86_400;
 pub const UNDO_BYTES_MAX: u64 = 16 * 1024 * 1024;
 /// Maximum number of tenants per cluster in this release.
 pub const TENANTS_MAX: usize = 10_000;
-/// A cluster that has no admin token creates an unknown tenant automatically on its first action,
-/// until the cluster has this many tenants. After that, an administrator must create tenants.
+/// Number of tenants at which automatic tenant creation stops. Below this number, a cluster without
+/// an admin token creates a tenant when that tenant's first action arrives.
 pub const TENANTS_OPEN_MAX: usize = 1_000;
 /// Maximum number of tenants whose service level a node measures (up to 55 KB each, 56 MB in
 /// total). A new tenant evicts the tenant that has been idle the longest.
@@ -253,9 +253,9 @@ pub const SCORED_TENANTS_MAX: usize = 1_024;
 /// Maximum number of tenants in one page of service levels (up to 12 KB each in messages between
 /// nodes).
 pub const SLA_PAGE_MAX: usize = 100;
-/// Maximum number of names (of tools, models, rules or regions) that one request for differentially
-/// private counts can ask to have counted separately. Each name may be up to [`NAME_BYTES_MAX`]
-/// bytes long.
+/// Maximum number of groups in one request for differentially private counts. A group is a tool,
+/// model, rule or region that gets its own count. Its name may be up to [`NAME_BYTES_MAX`] bytes
+/// long.
 pub const NOISY_GROUPS_MAX: usize = 64;
 /// Highest value that a request for differentially private counts may set for `per_agent_max`,
 /// which caps how much one agent contributes to the counts. A higher cap requires more noise.
@@ -281,8 +281,8 @@ pub const POLICY_BUNDLES_MAX: usize = 32;
 pub const POLICY_STORE_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Maximum size of the text of a tenant's own bundle. It counts towards [`RULES_BYTES_MAX`].
 pub const TENANT_POLICY_BYTES_MAX: usize = 128 * 1024;
-/// Maximum number of bundles stored per tenant. A new bundle evicts the oldest bundle other than
-/// the active and the previous bundle.
+/// Maximum number of policy bundles stored per tenant. A new bundle evicts the oldest one, but the
+/// active bundle and the previous bundle are never evicted.
 pub const TENANT_BUNDLES_MAX: usize = 8;
 /// Maximum number of redacted spans listed in a decision's `transform` (about 100 B each). It
 /// ensures that the response to a batch fits into a frame.
@@ -296,8 +296,8 @@ pub const REASONS_MAX: usize = 8;
 /// Maximum difference between a node's clock and the clocks of a quorum. A node that exceeds it
 /// gives up leadership.
 pub const CLOCK_ERROR_MS_MAX: u64 = 250;
-/// A partition's leader stops making decisions when it has had no confirmed contact with the
-/// control group, which stores the cluster's configuration, for this long.
+/// How long a partition's leader may keep making decisions after its last confirmed contact with
+/// the control group. This limits how long the leader can use an outdated configuration.
 pub const REVOCATION_BOUND_MS: u64 = 10_000;
 
 /// Size of a write-ahead log (WAL) segment.
@@ -307,8 +307,8 @@ pub const WAL_SEGMENT_BYTES: u64 = 16 * 1024 * 1024;
 /// partition must take a snapshot.
 pub const WAL_PINNED_SEGMENTS_MAX: u64 = 4;
 /// Number of bytes that a partition writes to its Raft log between snapshots. If the last snapshot
-/// was larger than this, the next one is delayed until the partition has written as many bytes as
-/// that snapshot had. The delay ends early if the partition exceeds [`WAL_PINNED_SEGMENTS_MAX`].
+/// was larger than this value, the snapshot's size is used instead. A partition that exceeds
+/// [`WAL_PINNED_SEGMENTS_MAX`] takes a snapshot earlier.
 pub const SNAPSHOT_LOG_BYTES: u64 = 16 * 1024 * 1024;
 /// Size of the chunks in which a snapshot is transferred.
 pub const SNAPSHOT_CHUNK_BYTES: usize = 1024 * 1024;
@@ -346,10 +346,12 @@ pub const AGENTS_PER_GROUP_MAX: usize = 131_072;
 /// [`AGENTS_PER_GROUP_MAX`] only because agents that are under a hold or terminated are never
 /// evicted. A tenant that exceeds its fair share of this maximum cannot add new agents.
 pub const AGENTS_STOPPED_MAX: usize = 2 * AGENTS_PER_GROUP_MAX;
-/// Depth of the binary tree of secrets (*seeds*) from which the encryption key of each data subject
-/// (an agent or person) is derived. Erasing a subject replaces one stored seed with the seeds that
-/// all other subjects need. This adds up to `SEED_DEPTH` seeds (about 110 B each) in each partition
-/// that has records about the subject.
+/// Depth of the binary tree of secret *seeds* that is used to derive encryption keys. Each data
+/// subject (an agent or person) has its own key.
+///
+/// Erasing a subject deletes the stored seed that its key is derived from. To keep the keys of all
+/// other subjects, up to `SEED_DEPTH` seeds from lower in the tree are stored instead. These seeds
+/// use about 110 B each, in every partition that has records about the erased subject.
 pub const SEED_DEPTH: u8 = 48;
 /// Maximum number of erasures that have not been confirmed as complete (about 150 B each on every
 /// node).
@@ -390,8 +392,8 @@ const _: () = {
     // The store must always have room for the active, previous, canary and shadow bundles, plus a
     // new bundle.
     assert!(POLICY_BUNDLES_MAX >= 5 && POLICY_STORE_BYTES_MAX >= 5 * POLICY_BYTES_MAX);
-    // A partition must store all approvals that an agent created in the last hour, because the
-    // number of approvals per hour is limited.
+    // The hourly limit on an agent's approvals is enforced by counting the stored approvals, so
+    // they must be kept for at least an hour.
     assert!(APPROVAL_KEPT_S >= 3_600 && APPROVAL_TTL_S_DEFAULT <= APPROVAL_TTL_S_MAX);
     assert!(APPROVALS_PENDING_PER_AGENT_MAX <= APPROVALS_PER_AGENT_HOUR_MAX);
     assert!(BODY_BYTES_DEFAULT <= BODY_BYTES_MAX);

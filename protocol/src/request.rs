@@ -35,8 +35,8 @@ pub use person::{person_in, user_in};
 /// caller includes this tenant name.
 pub const TENANT_DEFAULT: &str = "default";
 /// Header in a node's response to a coding agent's hook. Its value is the decision id, `none` if
-/// the event needed no decision, or `failed`. The header shows that the response came from a node,
-/// since any server could return the body `{}`.
+/// the event needed no decision, or `failed`. The header shows that the response came from a
+/// Nethical node. The body cannot show this, because it may be just `{}`.
 pub const HOOK_DECISION_HEADER: &str = "nethical-decision";
 /// Name of the event that notifies a node that a hook was removed from an agent's settings.
 pub const HOOK_REMOVED_EVENT: &str = "NethicalHookRemoved";

@@ -34,8 +34,8 @@ where
 }
 
 /// Returns how many leading items fit into `bytes_max` encoded bytes. The first item is always
-/// included, even if it is too large, so that pagination makes progress. The code that accepts an
-/// item must therefore limit the item's size.
+/// included, even if it is too large, so that pagination makes progress. To keep pages bounded,
+/// callers must limit the size of each item separately.
 pub fn page_len<T>(items: &[T], bytes_max: usize) -> usize
 where
     T: for<'a> rkyv::Serialize<HighSerializer<ByteCounter, ArenaHandle<'a>, Error>>,

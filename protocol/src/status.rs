@@ -60,8 +60,9 @@ pub struct HomeStatus {
     pub name: String,
     /// The region in which the home's partition leaders run.
     pub region: String,
-    /// The kind of failure that the home must survive. If null, the home survives the loss of a
-    /// region if its nodes allow that, and otherwise the largest failure that they do allow.
+    /// The kind of failure that the home must survive. If null, the home aims to survive the loss
+    /// of a region. If its nodes are not spread widely enough for that, it survives the largest
+    /// failure that it can.
     pub survive: Option<SurvivalGoal>,
     /// The regions that the home's records must stay in. If empty, any region is allowed.
     pub residency: Vec<String>,
@@ -198,10 +199,13 @@ pub struct ClusterStatus {
     /// Human-readable description of the failures that all homes can currently survive. Empty
     /// before bootstrap.
     pub survival: String,
-    /// Human-readable warnings. They report an unfinished bootstrap, replicas that are still
-    /// starting or have stopped, and homes that cannot survive the failure that they are configured
-    /// to survive. They also report nodes whose settings differ from their home's settings, and
-    /// regions without a home.
+    /// Human-readable warnings about these conditions:
+    ///
+    /// - The bootstrap is unfinished.
+    /// - A replica is still starting or has stopped.
+    /// - A home does not meet its survival goal.
+    /// - A node's settings differ from its home's settings.
+    /// - A region has no home.
     pub warnings: Vec<String>,
     /// Human-readable descriptions of the external services that are failing.
     pub outages: Vec<String>,

@@ -43,8 +43,8 @@ pub mod survival;
 /// How many incarnation numbers a node may use for one placement of a partition.
 ///
 /// An incarnation is one lifetime of a replica. Each time a node loses its disk, its replica starts
-/// a new incarnation with a higher number. A node that rejoins a partition starts above all the
-/// numbers that it used for that partition before.
+/// a new incarnation with a higher number. Each placement has its own range of numbers. A node that
+/// leaves a partition and later rejoins it thus never reuses a number.
 pub const INCARNATIONS_PER_PLACEMENT: u16 = 16;
 /// Maximum number of times that a partition can move. Each move reserves a new range of incarnation
 /// numbers, and more moves would exhaust these numbers.
@@ -300,8 +300,8 @@ pub enum Change {
     },
     /// Creates a home, initially without partitions.
     HomeCreated(HomeSpec),
-    /// Changes the settings of a home. This is the only way to add regions to those in which the
-    /// home may store data (its residency).
+    /// Changes the settings of a home. This is the only way to add regions to a home's data
+    /// residency.
     HomeChanged {
         /// The settings that the change is based on. As in a compare-and-swap, the change is
         /// refused if these are no longer the current settings.
@@ -495,8 +495,8 @@ impl Topology {
     fn check_placed(&self, placement: &Placement, wanted: &[NodeId]) -> Result<bool, String> {
         let group = placement.group;
         let twice = (1..wanted.len()).any(|at| wanted[..at].contains(&wanted[at]));
-        // The control group's leader may have planned this change before it learned that one of the
-        // nodes is leaving.
+        // Every newly added node must be `Up`. The control group's leader may have planned this
+        // change before it learned that one of the nodes is leaving.
         let may_hold = |node: &NodeId| placement.wanted.contains(node) || self.state(*node) == Some(MemberState::Up);
         if wanted.is_empty() || twice || !wanted.iter().all(may_hold) {
             return Err(format!("partition {group} cannot be placed on nodes {wanted:?}"));
@@ -530,11 +530,11 @@ impl Topology {
                 self.check_drain(node, &present).map(|()| true)
             }
             (Up | Draining, Leaving | Lost) => self.check_leave(node).map(|()| true),
-            // A leaving node is already transferring its partitions, and draining it would cancel
-            // its removal.
+            // Ignore a request to drain a leaving node. The node is already transferring its
+            // partitions, and changing its state to `Draining` would cancel its removal.
             (Leaving, Draining) => Ok(false),
-            // The removal has already progressed past this state. The request may be a retry after
-            // a lost response.
+            // The node's removal is already past the requested state, so there is nothing to do.
+            // The request may be a retry after a lost response.
             (Lost | Left, Leaving) | (Left, Lost) => Ok(false),
             (Leaving | Lost, Left) if self.holds_data(node) => {
                 Err(format!("node {node} cannot leave the cluster yet, because it still holds data"))

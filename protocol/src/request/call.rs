@@ -36,9 +36,9 @@ const NAMES: [&str; 4] = ["name", "tool", "toolname", "functionname"];
 /// Names of the fields that wrap the tool name and arguments in an object. `params` is also a
 /// wrapper if it contains both a tool name and arguments, as in MCP's `tools/call`.
 const WRAPPERS: [&str; 5] = ["function", "functioncall", "toolcall", "toolcalls", "tooluse"];
-/// Fields that identify an object as a tool call, with their accepted values. If such a field has
-/// any other value, the request is rejected. Ignoring the field could drop a real argument, such as
-/// an HTTP `method`.
+/// Fields that identify an object as a tool call, with their accepted values. Any other value
+/// causes the request to be rejected, because the field may then be a real argument that must not
+/// be dropped. For example, `"method": "tools/call"` marks a call, but `"method": "POST"` does not.
 const MARKS: [(&str, &[&str]); 4] = [
     ("type", &["function", "functioncall", "toolcall", "tooluse", "custom", "customtoolcall", "servertooluse"]),
     ("jsonrpc", &["2.0"]),
@@ -48,8 +48,8 @@ const MARKS: [(&str, &[&str]); 4] = [
 /// Names of the fields that contain a tool call's id. These ids are validated and then discarded,
 /// because Nethical uses only `request_id` to detect retries.
 const IDS: [&str; 4] = ["step", "callid", "toolcallid", "tooluseid"];
-/// Field names that are treated as call ids only inside an object that is known to be a call.
-/// Elsewhere they may have a different meaning.
+/// Names of fields that contain a call id, but only in an object that is known to be a tool call.
+/// In other objects, `id` and `index` may have a different meaning.
 const OWN_IDS: [&str; 2] = ["id", "index"];
 const ID_BYTES_MAX: usize = 128;
 /// Maximum nesting depth of wrappers. For example, OpenAI's `tool_calls` with `function` inside has
@@ -84,8 +84,8 @@ impl Call {
         Ok(())
     }
 
-    /// Parses an object with caller-defined fields. Fields that contain an argument object are
-    /// unpacked, and every other field becomes an argument.
+    /// Parses an object with caller-defined fields. The contents of an argument field, such as
+    /// `args`, are merged into the arguments. Every other field becomes an argument itself.
     pub fn free(&mut self, mut fields: JsonFields<'_>) -> Result<(), Problem> {
         self.take_arguments(&mut fields)?;
         self.add(&object(fields.left()))
@@ -219,8 +219,8 @@ fn refusal(detail: String) -> Problem {
 }
 
 fn is_like(name: &str, known: &[&str]) -> bool {
-    // Compare the first letter before the whole name, because almost all names already differ in
-    // that letter. The known names are ASCII, so their first byte is their first letter.
+    // As an optimisation, compare the first letters before the whole names. The known names are
+    // ASCII, so their first byte is their first letter.
     let first = letters(name).next();
     let begins_alike = |known: &&&str| known.bytes().next().map(char::from) == first;
     known.iter().filter(begins_alike).any(|known| letters(name).eq(known.chars()))

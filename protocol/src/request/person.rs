@@ -53,7 +53,8 @@ pub fn user_in(context_json: &str) -> Option<String> {
         #[serde(borrow)]
         id: &'a RawValue,
     }
-    // A backslash forces a full parse, because JSON can spell the name with escape sequences.
+    // Skip parsing if the field name `user` does not occur. A backslash forces a full parse,
+    // because JSON can spell the name with escape sequences.
     if !["\"user\"", "\\"].iter().any(|mark| context_json.contains(mark)) {
         return None;
     }

@@ -88,8 +88,8 @@ crate::schemas! {
         session: Option<String>,
         cohort: Option<String>,
         region: Option<String>,
-        /// An informational label of up to 128 letters, digits and `_-.:/|=+`. Actions are ordered
-        /// by the order of their requests, and this label has no effect on that order.
+        /// An informational label of up to 128 letters, digits and `_-.:/|=+`. It does not affect
+        /// the order of actions, which is always the order of their requests.
         step: Option<Value>,
         kind: ActionKind,
         name: Name,
@@ -133,8 +133,8 @@ crate::schemas! {
     ///
     /// - The field may be named `arguments`, `input`, `parameters`, `params`, `tool_input`,
     ///   `tool_args` or similar, in any letter case.
-    /// - The value may be a JSON-encoded string. Any other string becomes a single argument under
-    ///   the field's name.
+    /// - The value may be a string that contains a JSON object. Any other string becomes a single
+    ///   argument that is named after the field.
     /// - The arguments and the tool name may be wrapped in `function`, `function_call`,
     ///   `tool_call`, `tool_use`, `tool_calls` (with a single call) or MCP's `params`.
     ///
@@ -210,9 +210,9 @@ crate::schemas! {
         source: Name,
         /// The content, as a string or as JSON that contains strings.
         content: Value,
-        /// Additional attributes. `injection_score` is a prompt injection score from 0 to 1 from
-        /// your own classifier. `call.args` and `failed` describe the call that returned this
-        /// content.
+        /// Additional attributes. If you run your own prompt injection classifier, set
+        /// `injection_score` to its score, from 0 to 1. `call.args` and `failed` describe the call
+        /// that returned this content.
         context: Option<BTreeMap<String, Value>>,
     }
 

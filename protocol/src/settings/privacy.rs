@@ -9,8 +9,8 @@ pub const EXPORT_ACTION: &str = "stats.export";
 /// Unit for the privacy cost of exports, in millionths of ε (the privacy loss parameter of
 /// differential privacy). A privacy budget is a limit that is counted in this unit.
 pub const EPSILON_UNIT: &str = "epsilon_micros";
-/// Default for the maximum amount that one agent can contribute to all counts of an export
-/// together.
+/// Default for `per_agent_max`, which caps how much one agent can add to an export, summed over all
+/// of its counts.
 pub const PER_AGENT_DEFAULT: u32 = 10;
 /// Label of the export row that counts the decisions for all tools, models, rules or regions that
 /// the request did not list in `groups`.
@@ -23,8 +23,8 @@ word_enum! {
         /// Statistics contain exact counts.
         #[default]
         Standard = "standard",
-        /// Noise is added to counts for differential privacy. The privacy cost is charged to a
-        /// limit in [`EPSILON_UNIT`].
+        /// Noise is added to counts for differential privacy. Each export is charged to a privacy
+        /// budget, which is a limit with the unit [`EPSILON_UNIT`].
         Differential = "differential",
     }
 }

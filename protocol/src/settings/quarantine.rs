@@ -1,9 +1,8 @@
 //! Automatic quarantine rules, which let a partition place a hold on an agent without an operator's
 //! involvement. A *hold* is the kill switch: it blocks or restricts the agent's actions.
 //!
-//! The rules exist in two forms. Administrators submit them as a *spec*, and partitions store them
-//! as the types whose names end in `Fact`. Automatic quarantine is disabled until an administrator
-//! sets a rule.
+//! The rules exist in two forms. Administrators submit a [`QuarantineSpec`], and partitions store a
+//! [`QuarantineFact`]. Automatic quarantine is disabled until an administrator sets a rule.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -54,15 +53,15 @@ pub struct QuarantineRule {
     pub ttl_s: u64,
 }
 
-/// The condition that triggers a quarantine rule. The hold already applies to the action that
-/// triggers it.
+/// The condition that triggers a quarantine rule. The resulting hold takes effect immediately, so
+/// it also applies to the action that triggered the rule.
 #[derive(
     Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
 )]
 #[serde(rename_all = "snake_case", tag = "when")]
 pub enum QuarantineWhen {
-    /// The agent's risk tier was `elevated` after each of `actions` consecutive actions. Only
-    /// actions that were allowed or were violations are counted.
+    /// The agent's risk tier stayed `elevated` for a number of consecutive actions, given by
+    /// `actions`. An action counts only if it was allowed or was a violation.
     Elevated {
         /// Number of actions, 1 to 1,000.
         actions: u16,

@@ -37,8 +37,8 @@ pub(super) struct PlacementPenalty {
 }
 
 impl PlacementPenalty {
-    /// Returns `true` if this score is worse than `other` when distance is ignored, that is, if
-    /// these voters tolerate fewer failures or cannot lead from the home's region.
+    /// Returns `true` if this score is worse than `other`, ignoring distance. A worse score means
+    /// that the voters tolerate fewer failures, or that none of them is in the home's region.
     pub(super) fn is_less_diverse_than(self, other: Self) -> bool {
         Self { distance: 0, ..self } > Self { distance: 0, ..other }
     }
@@ -93,8 +93,9 @@ impl Topology {
     /// Returns the number of voters that a Raft group in `home` should have, given enough nodes.
     ///
     /// The meta and control groups normally grow to five voters, but stay at three if five would
-    /// tolerate fewer failures. This happens when a majority of five voters would be in one region
-    /// or zone, while three voters could each be in a different region or zone.
+    /// tolerate fewer failures. For example, suppose that three regions have 3, 1 and 1 nodes.
+    /// Three voters, one per region, survive the loss of any region. Five voters would lose their
+    /// quorum if the largest region failed.
     pub(super) fn voters_wanted(&self, home: &str) -> usize {
         let replicas = self.replicas as usize;
         let all: Vec<NodeId> = self.staying().map(|member| member.node).collect();
@@ -118,8 +119,8 @@ impl Topology {
 
     /// Returns the replica count below which a Raft group is reported as under-replicated.
     ///
-    /// The regions that a home's data must stay in may have too few nodes for full replication. The
-    /// home's groups then need only as many replicas as these regions can host.
+    /// Data residency may leave a home with too few nodes for full replication. Its Raft groups
+    /// then need only as many replicas as the allowed regions can host.
     pub fn replication_target(&self, group: GroupId) -> usize {
         let replicas = self.replicas as usize;
         let Some(placement) = self.placement(group) else { return replicas };

@@ -68,9 +68,9 @@ pub struct HomeSpec {
     /// The region that hosts the leaders of the home's partitions. While this region has no
     /// members, the leaders may be in any region that `residency` allows.
     pub region: String,
-    /// The survival goal: the failure that the home must tolerate. If absent, the home survives the
-    /// loss of a region if its nodes allow that, and otherwise the largest failure that they do
-    /// allow.
+    /// The survival goal: the failure that the home must tolerate. If absent, the home aims to
+    /// survive the loss of a region. If its nodes are not spread widely enough for that, it
+    /// survives the largest failure that it can.
     pub survive: Option<SurvivalGoal>,
     /// The regions that the home's records must stay in (data residency). An empty list allows any
     /// region.
@@ -102,10 +102,9 @@ pub struct Home {
     /// The slot table, which maps each of the [`SLOTS`] hash slots to a partition. Empty until the
     /// home's first partition is ready for use.
     pub slots: Vec<GroupId>,
-    /// The partitions that the home started with. They act as *parent partitions* for the limits
-    /// that several partitions share: a parent grants each partition a lease, which is a part of
-    /// the limit that the partition may spend. They keep this role when hash slots move to other
-    /// partitions.
+    /// The partitions that the home started with. They act as *parent partitions* for shared
+    /// limits. A parent divides a limit into leases and grants them to the partitions that spend
+    /// from the limit. Parents keep this role when hash slots move to other partitions.
     pub first_partitions: Vec<GroupId>,
     /// True if the home should grow to one partition per node in its region. A home that was
     /// created at bootstrap keeps its initial partitions until a new node joins.
@@ -186,9 +185,9 @@ impl Topology {
 
     /// Returns the default home for a tenant that is created through `node`.
     ///
-    /// This is the first home in the node's region, or otherwise a home without a region. Another
-    /// region's home is never chosen, because the node's own region may be about to get a home that
-    /// restricts where data may be stored.
+    /// This is the first home in the node's region, or otherwise a home without a region. A home in
+    /// another region is never chosen. The node's region may be about to get its own home with a
+    /// data residency rule, and the tenant's data would then be stored in the wrong region.
     pub fn default_home(&self, node: NodeId) -> Option<&Home> {
         let near = self.homes.iter().find(|home| home.spec.region == self.region(node));
         near.or_else(|| self.homes.iter().find(|home| home.spec.region.is_empty()))
@@ -383,8 +382,8 @@ impl Topology {
         self.homes.iter().filter_map(|home| home.handoff.as_ref())
     }
 
-    /// Returns a threshold for handoff ids: in the home of the partition `group`, every handoff
-    /// with a lower id has ended.
+    /// Returns an id such that all handoffs with lower ids have ended. Only handoffs in the home of
+    /// `group` are considered.
     pub fn handoffs_ended_below(&self, group: GroupId) -> u64 {
         self.home_of(group).map_or(0, |home| home.handoff.as_ref().map_or(self.epoch, |handoff| handoff.id))
     }

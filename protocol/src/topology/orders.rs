@@ -31,8 +31,8 @@ impl Topology {
             false => self.hosts().filter(|other| *other != node).collect(),
         };
         for Placement { group, home, wanted, .. } in &self.groups {
-            // The meta and control groups may shrink to the same number of voters as ordinary
-            // partitions.
+            // Require at most `replicas` nodes. The meta and control groups may have more voters
+            // than that, but they are allowed to shrink.
             let needed = wanted.len().min(self.replicas as usize);
             let left = others.iter().filter(|other| self.may_hold(home, **other)).count();
             if left < needed && self.may_hold(home, node) {
@@ -82,8 +82,8 @@ impl Topology {
     /// `to`.
     ///
     /// If `from` is `None`, this function chooses the replica to move. It prefers a replica on an
-    /// unreachable node. If there is no such replica, it chooses the replica on the most loaded
-    /// node, provided that the partition still spans as many regions and zones afterwards.
+    /// unreachable node. Next, it prefers the move that gives the best placement score. Remaining
+    /// ties go to the replica on the most loaded node.
     ///
     /// # Errors
     /// Returns a message that explains why the replica cannot move.
@@ -130,8 +130,8 @@ impl Topology {
         for node in wanted.iter().filter(|node| !placement.wanted.contains(node)) {
             self.check_host(*node)?;
         }
-        // Moving the partition back to nodes that still run its replicas does not start a new move.
-        // The following checks therefore apply only if another node is involved.
+        // Apply the limits on moves only if some target node has no running replica of the
+        // partition. Otherwise, no new move starts, because the target nodes already have the data.
         if wanted.iter().any(|node| !placement.runs_on(*node)) {
             let moving = self.moving_count();
             if !placement.is_settled {

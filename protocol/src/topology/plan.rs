@@ -14,8 +14,8 @@
 //! 4. The nodes in a home's region lead equal numbers of its partitions.
 //! 5. All nodes host equal numbers of replicas.
 //!
-//! No change sacrifices a higher-priority goal. The search therefore terminates, and a balanced
-//! cluster is left unchanged.
+//! The planner never improves one goal at the expense of a higher-priority goal. Changes cannot
+//! undo each other, so the search terminates. A balanced cluster is left unchanged.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -111,8 +111,8 @@ impl Topology {
         let count = voters_max(allowed.len(), self.voters_wanted(home));
         if self.is_single_for_now(count) {
             // With fewer than three nodes, each Raft group has a single replica. Put all groups on
-            // the same node, so that in a two-node cluster the failure of the other node causes no
-            // outage.
+            // the same node. A two-node cluster then survives the failure of the node that hosts no
+            // groups.
             allowed.sort_unstable();
             allowed.truncate(if self.staying().count() < 3 { 1 } else { allowed.len() });
             voters.clear();
@@ -222,9 +222,9 @@ impl Topology {
         growing.find_map(|home| self.handoff(home, present).or_else(|| self.added(&home.spec, takers)))
     }
 
-    /// Plans a handoff of hash slots within a home. The source is the partition with the most
-    /// slots. The destination is the partition with the fewest slots among those that were added
-    /// after the home's initial partitions.
+    /// Plans a handoff of hash slots within a home, from the partition with the most slots to the
+    /// partition with the fewest. The home's initial partitions are never chosen as the
+    /// destination.
     fn handoff(&self, home: &Home, present: &BTreeSet<NodeId>) -> Option<Change> {
         let mut counts = self.slot_counts(home);
         let share = usize::from(SLOTS).checked_div(counts.len()).filter(|_| home.handoff.is_none())?;

@@ -54,7 +54,7 @@ const EU: &[&str] = &[
     "westeurope",
 ];
 
-/// The name and regions of each preset. A preset with an empty list allows transfers to any region.
+/// The name and regions of each preset. An empty list allows any region.
 pub const PRESETS: [(&str, &[&str]); 2] = [(ANYWHERE, &[]), (EU_PRESET, EU)];
 
 /// A residency parsed from operator input, such as `EU_GDPR,eu-central-2`.

@@ -1,5 +1,5 @@
-//! The topology of a cluster that is restored from backup, and eras. An *era* is the period between
-//! two restores.
+//! Builds the topology of a cluster that is restored from backup, and tracks eras. An *era* is the
+//! period between two restores.
 //!
 //! A restore loses the newest records (*leaves*) of each audit log, and clients may already have
 //! seen signed checkpoints that cover these leaves. To avoid reusing the ids of the lost leaves,
@@ -29,8 +29,8 @@ pub struct Restore {
     /// Number of records that survived the restore in each audit log. If a log is not listed, none
     /// of its records survived.
     pub kept: Vec<(GroupId, u64)>,
-    /// If the latest timestamp in the backup's logs was too far in the future, the restore set the
-    /// logs' clock back. This is that incorrect timestamp, in nanoseconds since 1970.
+    /// The latest timestamp in the backup's logs, in nanoseconds since 1970. It is set only if that
+    /// timestamp was so far in the future that the restore set the logs' clock back.
     pub rewound_from_ns: Option<u64>,
 }
 
