@@ -172,9 +172,9 @@ impl Builder {
 
     /// Returns a transport for an endpoint named in a redirect.
     ///
-    /// Returns `None` if the endpoint uses a different protocol than this client. Also returns
-    /// `None` if any configured endpoint uses TLS but this endpoint would receive the credential in
-    /// plaintext.
+    /// Returns `None` if the endpoint uses a different protocol than this client. A client that has
+    /// any `https://` endpoint configured also refuses `http://` endpoints, so that a redirect
+    /// cannot make it send its credential in plaintext.
     fn redirected(&self, endpoint: &str) -> Option<Box<dyn Transport>> {
         let needs_tls = self.endpoints.iter().any(|configured| configured.starts_with("https://"));
         match (self.protocol, endpoint.split_once("://")?) {

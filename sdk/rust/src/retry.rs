@@ -7,8 +7,8 @@
 //! `outcome-unknown`, regardless of what the last attempt returned. A redirected action is sent to
 //! the nodes named in the redirect, and so are later actions of the same agent or tenant.
 //!
-//! Each endpoint has a circuit breaker. Breakers reject a call only before its first attempt. Their
-//! `not-ready` error therefore always means that nothing was sent.
+//! Each endpoint has a circuit breaker. A breaker can reject a call with `not-ready`, but only
+//! before the call's first attempt. A call that is rejected in this way was never sent.
 
 use std::collections::VecDeque;
 use std::future::Future;
@@ -276,8 +276,8 @@ impl ServerPool {
         let doubled = self.policy.pause * (1 << rounds.saturating_sub(1).min(16));
         let own = if rounds == 0 { Duration::ZERO } else { jittered(doubled.min(self.policy.pause_max)) };
         let paced = if self.spend() { own } else { own.max(self.policy.pause_max) };
-        // If a node requested a delay, jitter may only lengthen that delay, because the node would
-        // refuse an earlier attempt again.
+        // Never wait less than the delay that the node requested, because the node would refuse an
+        // earlier attempt. Jitter is only added on top of that delay.
         asked.map_or(paced, |asked| paced.max(asked + jittered(asked / 10)))
     }
 

@@ -20,8 +20,8 @@ pub use waiting::PendingApprovals;
 
 /// Obligations that the cluster fulfils itself when it records the decision.
 pub const FULFILLED: [&str; 3] = ["log-full", "notify", "redact-logs"];
-/// Maximum number of dangers (kinds of harm, such as `deletes_data`) that a message lists. A
-/// message lists at most the same number of other reasons.
+/// Maximum number of dangers that a message lists. A danger is a kind of harm, such as
+/// `deletes_data`. The same limit applies separately to the other reasons in the message.
 const REASONS_SHOWN_MAX: usize = 3;
 
 /// The capabilities of an enforcement point. By default, it can only allow or deny an action.
@@ -133,9 +133,9 @@ fn unmet_obligations(decision: &Decision, can: &Capabilities) -> Option<String> 
 /// Returns `true` if an enforcement point with these capabilities can fulfil all of the
 /// obligations.
 ///
-/// Use this for dry runs and for decisions that require approval. These do not yet include the
-/// redacted arguments (`transform`), so it is unknown whether anything needs redacting. This
-/// function therefore requires [`Capabilities::transform`] for every redaction obligation.
+/// Use this for dry runs and for decisions that require approval. Neither has a `transform` with
+/// the redacted arguments, so it is unknown whether anything needs redacting. To be safe, this
+/// function requires [`Capabilities::transform`] for every redaction obligation.
 pub fn fulfils(obligations: &[Obligation], can: &Capabilities) -> bool {
     obligations.iter().all(|duty| match duty.id.as_str() {
         id if redacts(id) => can.transform,

@@ -23,7 +23,7 @@ const PAUSE_MIN: Duration = Duration::from_millis(50);
 /// Maximum backoff between connection attempts.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// How long a connection must stay open to count as successful. A completed handshake is not
-/// enough, because a node rejects a client only after the handshake.
+/// enough, because a node may still reject the client right after the handshake.
 const STEADY: Duration = Duration::from_secs(1);
 /// The state of the connection.
 pub(super) enum Link {

@@ -73,8 +73,8 @@ pub fn check(action: &Action) -> Result<(), Problem> {
     action.check_bounds()?;
     check_reserved(action)?;
     match action.kind {
-        // An observation is never passed to a tool as arguments, so it may contain two field names
-        // that differ only in case.
+        // Field names that differ only in case, such as `path` and `Path`, are dangerous only if a
+        // tool reads them. An observation is never passed to a tool, so it may contain them.
         ActionKind::Observation => json::check_object("args", &action.args_json)?,
         _ => json::check_arguments(&action.args_json)?,
     }

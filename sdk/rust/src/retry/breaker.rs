@@ -6,11 +6,10 @@
 //! - *Half-open*: once the probe interval has passed since the last failure, a single call probes
 //!   the endpoint. A response closes the breaker, and a failure opens it again.
 //!
-//! This implementation differs from the standard pattern in one way. When all breakers are open,
-//! calls keep retrying until one call has reached its deadline, and only then start to fail fast.
-//! The reason is that concurrent calls can open a breaker within milliseconds. With the standard
-//! pattern, a client that has only one node would see failed requests every time that node
-//! restarts.
+//! This implementation differs from the standard pattern in one way: calls do not fail fast as soon
+//! as all breakers are open. They keep retrying until one call reaches its deadline, and only later
+//! calls fail fast. Concurrent calls can open a breaker within milliseconds. With the standard
+//! pattern, a client with only one node would see failures whenever that node restarts.
 
 use std::time::Duration;
 
@@ -18,13 +17,15 @@ use tokio::time::Instant;
 
 /// Number of consecutive failures that open a breaker.
 const FAILURES_TO_OPEN: u32 = 3;
-/// The cooldown of an unresponsive endpoint is this multiple of the failed attempt's duration. This
-/// limits the fraction of the caller's time that is spent on retrying the endpoint.
+/// The cooldown of an unresponsive endpoint is the failed attempt's duration multiplied by this
+/// factor. A longer wait thus leads to a longer cooldown, so callers spend little of their time
+/// waiting for that endpoint.
 const COOLDOWN_FACTOR: u32 = 10;
 /// Maximum cooldown for an unresponsive endpoint.
 const COOLDOWN_MAX: Duration = Duration::from_secs(30);
-/// How long calls fail fast after the last call gave up. Without this time limit, a client that
-/// resumes after being idle would reject concurrent calls because of an old outage.
+/// How long calls fail fast after the last call gave up. The limit matters for a client that has
+/// been idle since an outage. Without the limit, that client would reject all calls except the
+/// probe, even if the outage ended long ago.
 const FAIL_FAST: Duration = Duration::from_secs(30);
 
 /// The way in which an attempt failed.
@@ -105,8 +106,8 @@ impl Breaker {
             self.reason = reason;
         }
         self.rests_until = Some(now + rest.max(interval));
-        // If this attempt started before the current probe, its failure must not allow a second
-        // probe.
+        // Schedule the next probe, unless this attempt started before the latest probe. That probe
+        // may still be running, and only one probe may run at a time.
         if self.probed_at <= Some(begun) {
             self.open_until = Some(now + interval);
         }

@@ -27,8 +27,7 @@ const REMEMBERED_MAX: usize = 65_536;
 const LEARNED_MAX: usize = 256;
 /// Maximum number of listeners taken from one redirect.
 const ROUTE_MAX: usize = 16;
-/// Number of redirects that a call may follow. One more redirect is allowed for each configured
-/// listener.
+/// A call may follow this many redirects, plus one for each configured listener.
 const REDIRECTS_MAX: usize = 3;
 
 /// One node's listener, with its transport and circuit breaker.
@@ -100,8 +99,9 @@ pub(super) struct Walk {
     redirects: usize,
     /// The route on which the call started.
     origin: Route,
-    /// True if the call started during an outage that is still ongoing. Such a call is a probe: it
-    /// tries each listener whose circuit breaker is half-open once, without backoff.
+    /// True if the call started during an outage that is still ongoing. The call then acts as a
+    /// probe. It makes one attempt at each listener that has a half-open circuit breaker, without
+    /// backoff.
     pub(super) is_probe: bool,
 }
 
@@ -287,8 +287,8 @@ impl Routes {
     }
 }
 
-/// If calls must fail fast for every listener on the route, returns the last error message of the
-/// first listener.
+/// If all listeners on the route are failing fast, returns the first listener's most recent error
+/// message.
 fn outage(route: &Route) -> Option<String> {
     let reason = route[0].breaker().outage(now())?.to_owned();
     route[1..].iter().all(|server| server.breaker().outage(now()).is_some()).then_some(reason)

@@ -59,9 +59,9 @@ pub fn observations(about: &Action, from: Source, content: &str) -> Vec<Action> 
 
 /// Returns the combined ruling for the parts of an observation, together with an explanation.
 ///
-/// If any part is denied, all of the content is denied. If the caller can change the content
-/// (`can_change`), the ruling may be [`Ruling::GoWith`], which contains the observation's arguments
-/// with a replaced `content`.
+/// If any part is denied, all of the content is denied. If `can_change` is true and there is only
+/// one part, the ruling may be [`Ruling::GoWith`]. That ruling contains the observation's
+/// arguments, in which `content` has been replaced.
 pub fn ruling_for_observation(answers: &[ItemAnswer], can_change: bool) -> (Ruling, String) {
     let can = Capabilities { transform: can_change && answers.len() == 1, ..Capabilities::default() };
     let ruled = answers.iter().map(|answer| ruling_for(answer, &can));

@@ -49,9 +49,10 @@ impl PendingApprovals {
 
     /// Updates the cache from the response to an action.
     ///
-    /// For a retried request, the cluster repeats its earlier decision. If that decision required
-    /// approval, an approver may have answered in the meantime. This method then returns a new
-    /// request that includes the approval id, which the caller should submit instead.
+    /// Returns a new request if the response only repeats an earlier decision that required
+    /// approval. The cluster repeats decisions for retried requests, even if an approver has
+    /// answered in the meantime. The caller should submit the new request, which includes the
+    /// approval id.
     pub fn learn(&self, asked: &Action, answer: &mut ItemAnswer) -> Option<Action> {
         let Ok(decision) = &mut answer.result else { return None };
         name_pending(asked, decision);
