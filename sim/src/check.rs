@@ -216,9 +216,8 @@ impl<'a> Findings<'a> {
 
     /// Returns the leaves of all logs, sorted by log time.
     ///
-    /// Each agent's leaves stay in order even if the agent was handed off to another partition.
-    /// This is because the new partition takes over the agent's hash slot only at a later log time
-    /// than the one at which the old partition gave it up.
+    /// Each agent's leaves stay in order even across a handoff, because all of its leaves in the
+    /// new partition have later log times than those in the old partition.
     pub fn timeline(&self) -> Vec<&LeafV1> {
         let mut leaves: Vec<&LeafV1> = self.longest().into_values().flat_map(|log| &log.leaves).collect();
         leaves.sort_by_key(|leaf| leaf.now_ns);

@@ -11,9 +11,10 @@ pub mod runtimes;
 
 /// Returns the content detectors that all nodes share.
 ///
-/// They are compiled on a separate thread. The iteration order of a hash map depends on how many
-/// maps its thread has already created. Compiling the detectors on a run's thread would create
-/// maps, and would therefore change the run.
+/// The detectors are compiled on a separate thread to keep runs deterministic. Compiling them
+/// creates hash maps, and a map's iteration order depends on how many maps its thread has already
+/// created. A run that compiled the detectors on its own thread would behave differently from a run
+/// that reused them.
 pub fn detectors() -> &'static Detectors {
     static DETECTORS: OnceLock<Detectors> = OnceLock::new();
     DETECTORS.get_or_init(|| {

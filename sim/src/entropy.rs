@@ -1,10 +1,10 @@
 //! Replaces the system's `getrandom` with a deterministic function that derives its output from a
 //! seed. Every thread receives the same sequence of bytes.
 //!
-//! The standard library's hash maps seed their hash functions from `getrandom`, which determines
-//! their iteration order. Some dependencies iterate over such maps, so real randomness would make
-//! runs differ. Only the simulator may link this module, because the cryptographic keys of a node
-//! that linked it would be predictable.
+//! The standard library's hash maps get their seeds from `getrandom`, and the seed determines a
+//! map's iteration order. Some dependencies iterate over hash maps, so real randomness would make
+//! runs differ. Only the simulator may link this module: a real node that linked it would generate
+//! predictable cryptographic keys.
 
 #![allow(unsafe_code, reason = "a C symbol can be defined in no other way")]
 

@@ -42,8 +42,8 @@ const PROOFS: usize = 6;
 /// Collects all input for the checks from the running nodes.
 pub async fn gather<'a>(plan: &'a Plan, workload: &Workload, rng: &mut ChaCha12Rng) -> Findings<'a> {
     let fleet = &workload.fleet;
-    // Finish every step that waits before reading the logs. New audit leaves are appended during a
-    // wait, and all replicas must be read at the same point in time.
+    // Wait for erasures and key rotations before reading any log. New leaves are appended during a
+    // wait, so waiting between two reads would make the replicas appear to differ.
     let unfinished = unfinished(fleet).await;
     let signing = keys::gather(fleet).await;
     // Read the checkpoints before the logs that they describe. The logs keep growing, so a
@@ -182,8 +182,8 @@ pub async fn read_log(handles: &NodeHandles, group: GroupId) -> Result<Option<Lo
                 .map_err(|error| format!("cannot decode leaf {} of {size}: {error}", leaves.len()))?;
             if let LeafEvent::Control { from_rev, to_rev } = leaf.event {
                 // A partition that was added after bootstrap starts from a copy of the control
-                // state. After a restore, the topology no longer shows which partitions were added
-                // later, so any partition may have started from such a copy.
+                // state, so its log lacks the earlier revisions. Allow this for every partition
+                // after a restore, because the topology then no longer shows which ones were added.
                 if facts.is_empty() && (handles.topology.was_added(group) || handles.topology.now().era() > 1) {
                     copied_rev = from_rev;
                 }
@@ -244,8 +244,9 @@ fn entry_of(view: EntryView) -> Entry {
 
 /// Fills in the request ids of decisions whose bodies are unreadable.
 ///
-/// An audit leaf contains only the keyed id (an HMAC) of its request id. This function therefore
-/// computes the keyed id of every client request and matches it against the leaves.
+/// An audit leaf contains only an HMAC of the request id, called the keyed id. To recover the
+/// request ids, this function computes the keyed id of every client request and matches it against
+/// the leaves.
 fn name_erased(
     fleet: &Fleet,
     entries: &mut [Entry],

@@ -245,9 +245,9 @@ impl History {
 
     /// Records that a request was refused with an error that is not retryable.
     pub fn refused(&self, request_id: &str, code: Code) {
-        // A refusal proves that the request had no effect only if this is the first attempt.
-        // Otherwise, an earlier attempt may have succeeded without a response, and this attempt may
-        // have been refused as its duplicate.
+        // Record the refusal only for a first attempt, where it proves that the request had no
+        // effect. A retry may be refused as the duplicate of an earlier attempt that succeeded but
+        // whose response was lost.
         if let Some(operation) = self.inner.lock().operations.get_mut(request_id).filter(|one| one.attempts == 1) {
             operation.refused = Some(code);
         }

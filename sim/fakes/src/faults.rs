@@ -74,8 +74,8 @@ impl MemoryDisk {
         true
     }
 
-    /// Returns the offset of a random nonzero durable byte. In a file that was preallocated with
-    /// zeros, such a byte must be written data.
+    /// Returns the offset of a random durable byte that is not zero. Skipping zeros avoids the
+    /// unwritten part of a preallocated file.
     fn written_byte(&self, path: &str, rng: &mut impl Rng) -> Option<u64> {
         const TRIES: u32 = 64;
         let inner = self.inner.lock();
@@ -83,8 +83,8 @@ impl MemoryDisk {
         let length = inode.durable.len();
         let mut byte = [0];
         (0..TRIES).filter(|_| length > 0).find_map(|_| {
-            // Files are filled from the start, so written data is most likely to be there. Half of
-            // the attempts therefore sample only the first sixteenth of the file.
+            // Half of the attempts sample only the first sixteenth of the file. In a mostly empty
+            // file, the written data is near the start.
             let reach = if rng.random_bool(0.5) { length } else { length.div_ceil(16) };
             let at = rng.random_range(0..reach);
             inode.durable.read(at, &mut byte);

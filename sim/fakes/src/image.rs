@@ -20,8 +20,13 @@ impl DiskImage {
     ///
     /// The result has one image for each subset of the unsynced sector writes and directory
     /// changes. For each written sector, it also has an image in which that sector contains
-    /// garbage. With more than ten unsynced changes, only some subsets are used: every prefix and
-    /// every suffix of the list of changes, each change on its own, and all changes except one.
+    /// garbage.
+    ///
+    /// With more than ten unsynced changes, only these subsets are used:
+    ///
+    /// - every prefix and every suffix of the list of changes
+    /// - each change on its own
+    /// - the whole list with one change left out
     pub fn crashes(&self) -> Vec<DiskImage> {
         let units = self.store.units();
         let mut kept: Vec<Vec<Unit>> = if units.len() <= EXHAUSTIVE_UNITS_MAX {

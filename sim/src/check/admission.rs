@@ -82,9 +82,9 @@ fn too_many_within(times: &[u64], cap: u64, window_s: u64) -> Option<String> {
 /// Describes the first interval in which an agent was allowed more than `rate · span + burst`
 /// actions.
 ///
-/// Let n be the number of actions allowed up to time t, in seconds. The value n − rate·t must never
-/// exceed its earlier minimum by more than `burst`. The code scales all terms by 10⁹ to use integer
-/// nanoseconds.
+/// Let n(t) be the number of actions allowed in the first t seconds, and let f(t) = n(t) − rate·t.
+/// The limit is exceeded if f rises by more than `burst` above its lowest earlier value. The code
+/// scales all terms by 10⁹ to use integer nanoseconds.
 fn over(agent: &str, times: &[u64], rate: u64, burst: u64) -> Option<String> {
     let rate = i128::from(rate);
     let capacity = (u128::from(burst) * SECOND_NS) as i128;

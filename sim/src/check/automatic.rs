@@ -66,7 +66,8 @@ fn judge(
             let wrong = (decision.verdict < 2).then(|| "allows an action during an automatic quarantine".to_owned());
             (Some(held), wrong)
         }
-        // The agent's epoch has changed, so either the agent was terminated or the hold has ended.
+        // A new agent epoch means that the hold has ended. This is always valid if the agent was
+        // terminated.
         Some(_) if status == AgentStatus::Terminated => (None, None),
         Some(held) if leaf.now_ns < held.since_ns.saturating_add(shortest_ns) => (
             None,

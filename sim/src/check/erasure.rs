@@ -1,6 +1,6 @@
 //! Checks that the bodies of erased audit records are unreadable and that all other bodies are
-//! readable. After the cluster has recovered, a record must have no body if a client received its
-//! decision before the agent was erased.
+//! readable. Erasing an agent covers every decision that a client received before the erasure. The
+//! bodies of those decisions must be unreadable once the cluster has recovered.
 
 use super::Findings;
 

@@ -3,9 +3,9 @@
 //! the control revision.
 //!
 //! - Control revisions never decrease within a log.
-//! - A decision records the revision of the last `Control` leaf before it, and uses the latest
-//!   policy as of that revision. The check infers which revisions activated a policy from the
-//!   decisions in all logs.
+//! - A decision records the control revision from the last `Control` leaf before it, and must use
+//!   the policy that was active at that revision. The check learns when each policy became active
+//!   by comparing the decisions in all logs.
 //! - A canary policy covers the same subset of agents in all logs, and the rule that it adds
 //!   applies to no other agents.
 //! - Whether a tenant-specific rule applies depends only on the control revision.
@@ -37,8 +37,9 @@ pub fn check(findings: &Findings<'_>) -> Vec<String> {
     found
 }
 
-/// Finds control revisions under which a tenant-specific rule applied to only some of the tenant's
-/// matching actions. Also detects if the rule applied to another tenant.
+/// Checks that a tenant-specific rule is applied consistently. At each control revision, the rule
+/// must apply to either all or none of the tenant's matching actions. It must never apply to a
+/// different tenant.
 fn tenant_rules(logs: &BTreeMap<GroupId, &Log>) -> Vec<String> {
     let mut outcomes: BTreeMap<(KeyedId, u64), BTreeSet<bool>> = BTreeMap::new();
     for leaf in logs.values().flat_map(|log| &log.leaves) {
@@ -94,9 +95,9 @@ fn shares(findings: &Findings<'_>, logs: &BTreeMap<GroupId, &Log>) -> Vec<String
     found
 }
 
-/// A run may activate a stricter policy, which has one extra rule. Checks that this rule matches
-/// exactly the decisions that it should. A rule with a more severe verdict may take precedence over
-/// the extra rule.
+/// Checks that the canary rule matches exactly the decisions that it should. This rule is the only
+/// extra rule of the stricter policy that a run may activate. A decision need not list the canary
+/// rule if a rule with a more severe verdict took precedence.
 fn wrong_rules(decision: &DecisionLeaf, by_canary: bool, is_strict_for_all: bool) -> Option<&'static str> {
     let applies = decision.action_kind == ActionKind::Message as u8 && decision.policy_verdict <= Verdict::Block as u8;
     let speaks = decision.rules.contains(&rule_hash(STRICTER_RULE));

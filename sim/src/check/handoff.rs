@@ -1,6 +1,6 @@
 //! Checks that an agent keeps its state when it is handed off to another partition. The log time of
-//! the agent's decisions must increase across the handoff. Neither their control revision nor the
-//! agent's epoch (a counter of changes to its status or hold) may decrease.
+//! the agent's decisions must increase across the handoff. The control revision and the agent's
+//! epoch must not decrease. The epoch counts the changes to the agent's status or hold.
 
 use std::collections::BTreeMap;
 

@@ -26,8 +26,9 @@ pub fn check(findings: &Findings<'_>) -> Vec<String> {
 
 fn in_real_time(findings: &Findings<'_>, quarantine: &Quarantine, all: &[Quarantine]) -> Vec<String> {
     let Some(placed) = quarantine.placed else { return Vec::new() };
-    // The first request to release an agent lifts all holds on that agent. A hold with an expiry
-    // time ends at that time at the latest.
+    // Find the time until which the hold must be enforced. It may end at the next request to
+    // release the agent, because a release lifts all of the agent's holds. It also ends if it
+    // expires.
     let releases = all.iter().filter(|other| other.agent == quarantine.agent).filter_map(|other| other.release_called);
     let until = releases.filter(|released| *released >= placed).min().unwrap_or(Duration::MAX);
     let until = until.min(quarantine.lapses.unwrap_or(Duration::MAX));

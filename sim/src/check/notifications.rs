@@ -1,6 +1,6 @@
 //! Checks that every event is delivered to the notification channel at least once, and always with
-//! the same id (docs/how-to/notifications.md). Also checks that reaching a threshold of a shared
-//! budget produces only one notice, which is the audit record of that event.
+//! the same id (docs/how-to/notifications.md). Also checks that only one notice is written when a
+//! shared budget reaches a threshold. A *notice* is the audit record of such an event.
 //!
 //! The simulated channel covers the whole cluster and is active before the first action is sent.
 

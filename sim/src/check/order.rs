@@ -111,8 +111,8 @@ fn asked(request: &Operation, work: &WorkSpec) -> BudgetOperation {
 /// Returns whether some order of the requests is consistent with all responses. Returns `None` if
 /// the search is inconclusive because too many requests were in flight at the same time.
 fn is_explained(history: &[BudgetOperation]) -> Option<bool> {
-    // If a call and a response have the same timestamp, sort the call first, because the two
-    // requests may have overlapped.
+    // If one request was sent at the same time as another was answered, the two may have
+    // overlapped. Sort calls before responses, so that both orders are considered.
     let calls = history.iter().map(|asked| (asked.called, false, asked));
     let answers = history.iter().filter_map(|asked| Some((asked.answered?, true, asked)));
     let mut moments: Vec<(Duration, bool, &BudgetOperation)> = calls.chain(answers).collect();
@@ -134,10 +134,9 @@ fn is_explained(history: &[BudgetOperation]) -> Option<bool> {
     Some(true)
 }
 
-/// Returns all states in which the request at `position` has taken effect. That request's bit is
-/// cleared in each returned state, so that a later request can reuse the bit. Other in-flight
-/// requests may be applied before the request, in any order. Returns `None` if there are too many
-/// states.
+/// Returns all states in which the request at `position` has taken effect. Other in-flight requests
+/// may take effect first, in any order. The bit for `position` is cleared in each returned state,
+/// so that a later request can reuse it. Returns `None` if there are too many states.
 fn happened(position: usize, open: &[Option<&BudgetOperation>], from: BTreeSet<State>) -> Option<BTreeSet<State>> {
     let mut todo: Vec<State> = from.iter().copied().collect();
     let mut seen = from;
@@ -176,9 +175,9 @@ mod tests {
         assert_eq!(is_explained(&refused_too_early), Some(false));
         let overspent = [asked(0, Some(9), 6, Allowed), asked(1, Some(8), 6, Allowed)];
         assert_eq!(is_explained(&overspent), Some(false));
-        // The budget is ten credits. Seven credits were denied, so the request without a response
-        // must already have spent its four credits. A later request for seven credits therefore
-        // cannot be allowed.
+        // The budget is ten credits. The request for seven was denied, which is possible only if
+        // the unanswered request had already spent its four. That leaves six credits, so a later
+        // request for seven cannot be allowed.
         let taken = [asked(0, None, 4, Nothing), asked(1, Some(2), 7, OverBudget)];
         assert_eq!(is_explained(&taken), Some(true));
         let taken_too_late = [taken[0], taken[1], asked(3, Some(4), 7, Allowed)];

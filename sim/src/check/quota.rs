@@ -84,8 +84,8 @@ fn judge(recorded: &Recorded<'_>, credits: u64, is_critical: bool, spent: u64, k
     let budget = recorded.decision.quota.first()?;
     let allowed = recorded.decision.verdict < 2;
     let is_violated = budget.flags & VIOLATED != 0;
-    // An administrator may have lowered the cap below the amount that is reserved for critical
-    // requests.
+    // `keep` credits are reserved for critical requests. Clamp that amount, because an
+    // administrator may have lowered the budget's cap below it.
     let kept = if is_critical { 0 } else { keep.min(budget.cap.saturating_sub(1)) };
     let would_fit = spent + credits <= budget.cap - kept;
     let after = if allowed { spent + credits } else { spent };

@@ -102,7 +102,7 @@ impl Times {
     }
 
     /// Returns the log time at which a body expires, or `u64::MAX` if it never does. A legal hold
-    /// that was set up to `late_ns` after the expiry is still assumed to preserve the body.
+    /// still preserves the body if it was placed less than `late_ns` after the body expired.
     fn ends_ns(&self, leaf: &LeafV1, class: RetentionClass, late_ns: u64) -> u64 {
         let Some((_, tenant, agent)) = leaf.event.agent() else { return u64::MAX };
         let mut ends_ns = self.aged_ns(leaf, tenant, class);
@@ -116,8 +116,8 @@ impl Times {
         ends_ns
     }
 
-    /// Returns the earliest log time at which a body is older than the retention period that is
-    /// active at that time.
+    /// Returns the log time at which a body's retention period ends, ignoring legal holds. A change
+    /// to the retention period applies to the body unless the body has already expired.
     fn aged_ns(&self, leaf: &LeafV1, tenant: KeyedId, class: RetentionClass) -> u64 {
         let mut since_ns = 0;
         let mut ages = RetentionAges::default();

@@ -73,9 +73,8 @@ struct Conditions {
     heartbeat_ms: u64,
 }
 
-/// The benchmark results. Rates are per simulated second, unless their name says that they are per
-/// CPU second. The simulated time includes the wait for the cluster to converge at the end of each
-/// run.
+/// The benchmark results. Rates are per simulated second, unless the field name mentions CPU time.
+/// The simulated time includes the wait for the cluster to converge at the end of each run.
 #[derive(Serialize)]
 struct Figures {
     conditions: Conditions,

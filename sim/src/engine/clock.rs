@@ -30,8 +30,8 @@ thread_local! {
     static ALIGNED: Cell<Option<Aligned>> = const { Cell::new(None) };
 }
 
-/// One moment as measured by the clocks of two runtimes. The clocks start at different values, and
-/// this pair converts between them.
+/// The readings of two runtimes' clocks at the same moment. The clocks start at different values,
+/// so these readings are needed to convert times from one clock to the other.
 #[derive(Clone, Copy)]
 pub struct Aligned {
     /// The moment on the clock of a node's runtime.
@@ -49,8 +49,8 @@ impl Aligned {
         done
     }
 
-    /// Converts an instant of the main runtime to the clock of the node's runtime. An instant
-    /// before the moment that `self` stores is clamped to that moment.
+    /// Converts an instant of the main runtime to the clock of the node's runtime. The result is
+    /// never earlier than `self.here`.
     pub fn of(self, there: Instant) -> Instant {
         self.here + there.saturating_duration_since(self.there)
     }

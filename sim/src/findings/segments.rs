@@ -20,8 +20,8 @@ use nethical_protocol::settings::retention::Age;
 use crate::check::{Copy, Segments};
 use crate::world::Fleet;
 
-/// Time allowed for deleting audit record bodies, in seconds. It is counted from the next round of
-/// the background task that moves and rewrites segments (the warm-tier task).
+/// Time allowed for deleting audit record bodies, in seconds. It starts with the next round of the
+/// warm-tier task, which moves and rewrites segments in the background.
 const MOVER_TIMEOUT_S: u64 = 30;
 
 /// Reads every closed segment on every node.
@@ -79,9 +79,8 @@ async fn copy_of(
 /// that deletes them has had time to run.
 pub async fn misplaced(fleet: &Fleet) -> Vec<String> {
     let mut left: Option<BTreeSet<String>> = None;
-    // Wait for the longest interval between two rounds of the background task that moves segments
-    // to the warm tier. Even plans that do not shorten this interval need the wait, because short
-    // retention periods also make segments move.
+    // Allow enough time for the warm-tier task to start its next round and finish it. Every plan
+    // needs this wait, because short retention periods also give the task segments to move.
     for _ in 0..warm_tier::pause_max().as_secs() + MOVER_TIMEOUT_S {
         let (wrong, late) = check_placement(fleet).await;
         // More bodies expire during the wait, so report only bodies that were overdue in every
@@ -137,8 +136,8 @@ async fn check_store(handles: &NodeHandles, store: &AuditStore) -> (Vec<String>,
                 let gone = dropped(stored);
                 let is_wrong =
                     |rule: &Rule| gone.is_some_and(|gone| !rule.permits(&leaf, gone.sealed_for(), gone.reason));
-                // Check again with the latest rule for which bodies may be deleted. Raft entries
-                // that the node applied during the read may have permitted the deletion.
+                // If a deletion looks wrong, check it again with the node's current deletion rule.
+                // During the read, the node may have applied Raft entries that permit the deletion.
                 if is_wrong(&rule) && is_wrong(&handles.replicas.drop_rule(store)) {
                     wrong.push(format!(
                         "the body of leaf {index} in {name} of partition {group} was deleted but must be retained"

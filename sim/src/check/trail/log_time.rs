@@ -1,6 +1,7 @@
 //! Checks that log time, the timestamp that a leader writes into each Raft entry, never decreases
 //! within a log, regardless of clock faults. Log time may be ahead of true time by at most twice
-//! the allowed clock error, plus a margin because log time is corrected only gradually (slewed).
+//! the allowed clock error, plus a margin. The margin is needed because errors in log time are
+//! corrected only gradually.
 
 use crate::check::{Findings, Log};
 use crate::engine::clock::EPOCH_NS;

@@ -17,8 +17,8 @@ pub struct Keys {
     pub unfinished: Vec<String>,
     /// All generations of the cluster's signing key. Each key rotation adds a generation.
     pub generations: Generations,
-    /// For each signing seed that a machine stores in any location, the node and the seed's public
-    /// key.
+    /// One entry for each signing seed (private key) that was found on a machine. The entry
+    /// contains the node's id and the matching public key.
     pub remembered: Vec<(NodeId, [u8; 32])>,
 }
 
@@ -29,9 +29,9 @@ pub fn check(findings: &Findings<'_>) -> Vec<String> {
     let mut found = unfinished.clone();
     let in_force =
         |public: &[u8; 32]| generations.0.iter().any(|known| known.is_currently_active() && known.public == *public);
-    // Skip the search for retired seeds if a node is down, because no key generations were
-    // collected then. Also skip it during a key rotation, when any node may store the seed being
-    // rotated.
+    // Skip the search for retired seeds in two cases. If a node is down, `generations` was not
+    // collected and is empty. If a key rotation is unfinished, nodes may legitimately store the
+    // seed that is being rotated.
     if !generations.0.is_empty() && unfinished.is_empty() {
         let kept = remembered.iter().filter(|(_, public)| !in_force(public));
         found.extend(kept.map(|(node, public)| {
