@@ -4,7 +4,8 @@
 //! The monitor checks three invariants:
 //!
 //! - A Raft group has at most one leader per term.
-//! - Replicas of a log that have the same size have the same root, even across power losses.
+//! - If two copies of an audit log have the same size, they have the same Merkle root, even across
+//!   power losses.
 //! - Every Raft group still has a quorum without the nodes that an administrator has drained.
 
 use std::collections::BTreeMap;

@@ -84,8 +84,8 @@ pub struct Plan {
     /// Length of the run in milliseconds, excluding the time that the cluster needs to converge
     /// afterwards.
     pub length_ms: u64,
-    /// The requested length in seconds, if the plan generator had to make the run longer than
-    /// requested.
+    /// The length in seconds that the plan generator was asked for. It is set only if the generator
+    /// had to make the run longer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drawn_for_s: Option<u64>,
     /// The machines.
@@ -317,9 +317,9 @@ pub enum AdminOpKind {
     /// Set an automatic quarantine rule for all tenants. It quarantines an agent that has `count`
     /// blocked actions within `within_s` seconds.
     Rules {
-        /// Number of violations that triggers a quarantine. 0 removes the rule.
+        /// Number of blocked actions that triggers a quarantine. 0 removes the rule.
         count: u8,
-        /// Window in which violations are counted, in seconds.
+        /// Window in which blocked actions are counted, in seconds.
         within_s: u64,
         /// Duration of a quarantine, in seconds. With 0, the quarantine does not expire.
         ttl_s: u64,
@@ -369,8 +369,9 @@ pub enum AdminOpKind {
         /// Id of the destination node.
         to: u64,
     },
-    /// Create a home (a set of partitions that is led from one region). If a tenant has agents in
-    /// the home, the run's setup already creates the home, before it creates that tenant.
+    /// Create a home (a set of partitions that is led from one region). A home to which agents are
+    /// assigned is created earlier, during setup, because it must exist before their tenant is
+    /// created.
     CreateHome(HomeSpec),
     /// Add a region to a home's residency, which lists the regions that may store the home's data.
     Widen {
@@ -425,8 +426,8 @@ impl AdminOpKind {
     /// Returns an operation that either changes the policy for all agents, or starts or ends a
     /// canary rollout.
     ///
-    /// The choice depends on whether `at_ms` is even or odd. Drawing a random number instead would
-    /// change the plans that existing seeds generate.
+    /// An even `at_ms` selects the policy change, and an odd one selects the canary. Drawing a
+    /// random number instead would change the plans that existing seeds generate.
     pub fn of_policy(strict: bool, at_ms: u64) -> Self {
         match at_ms % 2 {
             0 => Self::Policy { strict },

@@ -3,8 +3,8 @@
 //! pass observations to the invariant checks.
 //!
 //! The implementation is installed only on the run's thread. An optimised build without the
-//! `probes` feature has no probes. It can still run plans safely, but it cannot do any of the
-//! above.
+//! `probes` feature has no probes. Such a build can still run plans, but without injected bugs,
+//! overridden constants, fault injection points or observations.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -50,8 +50,8 @@ const CLIENTS_MAX: Duration = Duration::from_secs(360);
 /// Maximum time to wait for the cluster to converge, for example for all Raft groups to elect
 /// leaders or for all replicas to catch up.
 const CONVERGENCE_MAX: Duration = Duration::from_secs(30);
-/// Maximum number of `CONVERGENCE_MAX` periods to wait while the cluster's topology is still
-/// changing.
+/// How many times the convergence check may wait for `CONVERGENCE_MAX`. The check waits again only
+/// if the topology changed during the previous wait.
 const GROWTH_ROUNDS_MAX: usize = 12;
 /// Maximum time to wait for the last notification after the cluster has converged. The wait is long
 /// because deliveries of old events are retried with a long backoff.
@@ -308,7 +308,7 @@ impl Run {
     }
 
     /// Describes every node that is not ready and every partition that has no leader able to make
-    /// decisions. A wrong clock is ignored unless it leaves a partition without such a leader.
+    /// decisions. A node that is not ready only because its clock is wrong is not listed.
     fn not_leading(&self) -> Vec<String> {
         let fleet = &self.workload.fleet;
         let running = fleet.running_nodes();
@@ -360,9 +360,9 @@ impl Run {
         }
     }
 
-    /// Checks that, after recovery, all replicas reach the same log position. A replica that
-    /// skipped audit leaves by installing a snapshot must also have fetched them. Other checks
-    /// compare the contents of the replicas.
+    /// Checks that, after recovery, all replicas reach the same log position. Installing a snapshot
+    /// can leave a gap in a replica's audit log, so this also checks that each replica has fetched
+    /// the missing records. Other checks compare the contents of the replicas.
     async fn check_convergence(&self) {
         let fleet = self.workload.fleet.clone();
         let is_equal = |_: &Self| {
@@ -402,8 +402,8 @@ impl Run {
     }
 
     /// Checks that each Raft group's voters end up spread over as many regions and zones as
-    /// possible. Also checks that leadership returns to the region from which the group's home is
-    /// meant to be led.
+    /// possible. Also checks that each partition's leader ends up in the region of the partition's
+    /// home.
     async fn check_placement(&self) {
         if !self.until(|run| placement::flaws(&run.workload.fleet).is_empty()).await {
             placement::flaws(&self.workload.fleet).into_iter().for_each(|what| self.violated("placement", what));

@@ -79,8 +79,8 @@ pub struct Bounds {
     pub unanswered_max: u64,
     /// Maximum number of requests that need more than one attempt.
     pub called_again_max: u64,
-    /// Maximum number of times that an action waits for its partition to be granted a part of a
-    /// shared limit (a lease). Each wait is counted once per replica.
+    /// Maximum number of times that actions wait for a lease, which is a partition's share of a
+    /// shared limit. Each wait is counted once per replica.
     pub lease_waits_max: u64,
     /// Maximum number of topology changes, such as replica moves, that the rebalancer makes.
     pub rebalances_max: u64,
@@ -102,8 +102,8 @@ pub const LONG: Bounds = Bounds { healed_ms_max: 12_000, unanswered_max: u64::MA
 /// The checks that are expected to fail when a Raft group has stopped. A violation of any other
 /// check indicates an incorrect decision.
 const LIVENESS_CHECKS: [&str; 3] = ["liveness", "convergence", "restart"];
-/// Violations that are expected from a replica that has lost its state, as pairs of check name and
-/// message fragment. Such a replica cannot serve inclusion proofs. Audit record bodies are also
+/// Violations that are expected after a replica has lost its state. Each pair is a check name and a
+/// fragment of the message. The replica cannot serve inclusion proofs. Audit record bodies are also
 /// unreadable, because only a leader decrypts them and the stopped Raft group has no leader.
 const HAS_NOTHING: [(&str, &str); 3] =
     [("proofs", "there is no decision"), ("erasure", "in state unavailable"), ("erasure", "report from the leader")];

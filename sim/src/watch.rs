@@ -5,7 +5,7 @@
 //! safety, log matching and state machine safety). They also cover:
 //!
 //! - The durability of votes and entries.
-//! - Term fencing: an entry has no effect if it was proposed in a term other than its own.
+//! - Term fencing: an entry that was proposed in one term but appended in another has no effect.
 //! - Request forwarding.
 //! - Log time, which is the timestamp that a leader writes into each entry.
 //!
@@ -26,8 +26,7 @@ use crate::engine::clock::{EPOCH_NS, SimClock};
 const VIOLATIONS_MAX: usize = 200;
 /// Maximum amount by which an entry's timestamp may be ahead of true time. A leader's clock may
 /// differ from the cluster's median by 250 ms, and the median may differ from true time by another
-/// 250 ms. The remaining margin is needed because timestamps follow the leader's clock only
-/// gradually.
+/// 250 ms. The last 100 ms are needed because timestamps follow the leader's clock only gradually.
 const LOG_TIME_AHEAD_NS_MAX: u64 = 600_000_000;
 
 /// A violated invariant.
@@ -223,8 +222,8 @@ impl Inner {
     }
 
     /// Checks that a durable vote still exists after a restart (Ongaro's dissertation, section
-    /// 3.8). A replica that lost its data starts as a new incarnation, which has not voted yet. It
-    /// must not reuse the id of an incarnation that has voted.
+    /// 3.8). A replica that lost its data has also lost its vote, so it could vote twice in one
+    /// term. Such a replica must restart with a new `incarnation` id if it has ever voted.
     fn vote_loaded(&mut self, node: NodeId, group: u64, incarnation: u64, loaded: (u64, u64)) -> MaybeViolation {
         if loaded.0 == 0 && self.gone.contains(&(node, group, incarnation)) {
             let what = format!(
@@ -325,8 +324,8 @@ impl Inner {
                 format!("{place}: log time is {} ms ahead of the true time", (now_ns - true_ns) / 1_000_000),
             ));
         }
-        // An entry has no effect if it was proposed in a term other than the term under which the
-        // log stores it.
+        // An entry that was proposed in one term but appended in another has no effect, so its log
+        // time is not compared with that of other entries.
         if proposer != term {
             return None;
         }

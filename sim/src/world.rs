@@ -375,8 +375,8 @@ impl Fleet {
         self.with(node, |machine| machine.ailing.insert(fault));
     }
 
-    /// Marks the end of a disk fault. The node may still exit for five more seconds, because the
-    /// effects of the fault can appear late.
+    /// Marks the end of a disk fault. The effects of the fault can appear late, so an exit of the
+    /// node in the next five seconds is not a violation either.
     pub fn recover(&self, node: NodeId, fault: u32) {
         let until = self.inner.clock.real() + Duration::from_secs(5);
         self.with(node, |machine| {
@@ -482,7 +482,7 @@ impl Fleet {
             CrashKind::Clean => machine.disk.power_off(),
             CrashKind::Process => {}
             CrashKind::Wipe => {
-                // Make any operations that are still waiting for the old disk fail.
+                // Fail all operations that are still waiting for the old disk.
                 machine.disk.stall_syncs(false);
                 machine.disk.power_off();
                 machine.disk = MemoryDisk::new();

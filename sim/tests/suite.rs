@@ -58,8 +58,8 @@ fn slow_ten_random_seeds_find_no_violation() {
 fn slow_runs_with_a_runtime_per_node_find_no_violation_and_are_deterministic() {
     succeeds(&["fuzz", "--runtime", "per-node", "--from", "1", "--seeds", "10", "--seconds", "40"]);
     // Tokio's task ids keep increasing across the runs in one process, so the run of seed 1 changes
-    // the task ids in the run of seed 2. This must not change the order in which a node's tasks are
-    // cancelled.
+    // the task ids in the run of seed 2. Different task ids must not change the order in which a
+    // node's tasks are cancelled.
     let output =
         succeeds(&["verify-determinism", "--runtime", "per-node", "--from", "1", "--seeds", "3", "--seconds", "40"]);
     assert!(output.contains("3 of 3 seeds"), "{output}");

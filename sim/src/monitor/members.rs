@@ -8,8 +8,8 @@ use crate::world::Fleet;
 
 /// Maximum number of log entries by which a replica may lag when it is promoted to voter.
 const BEHIND_MAX: u64 = 256;
-/// Once a Raft group's entries prevent this many write-ahead log (WAL) segments from being
-/// recycled, its leader may purge entries without waiting for new replicas to copy them.
+/// Maximum number of write-ahead log (WAL) segments that a Raft group must retain for new replicas.
+/// At this limit, the leader may purge entries that those replicas have not copied yet.
 const HELD_SEGMENTS_MAX: u64 = 64;
 
 /// Processes an observation from production code on `node`, and records any violation.
@@ -28,7 +28,7 @@ pub fn observe(fleet: &Fleet, node: NodeId, name: &str, facts: &[u64]) {
     }
 }
 
-/// Returns the node's replica of `group`, provided that its id is `replica`.
+/// Returns the replica of `group` on `node`. Returns `None` unless that replica has the given id.
 fn replica_of(fleet: &Fleet, group: GroupId, replica: u64, node: NodeId) -> Option<Group> {
     fleet.node(node)?.handles.replicas.replica(group).filter(|found| found.replica().0 == replica)
 }

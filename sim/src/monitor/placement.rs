@@ -91,8 +91,9 @@ mod tests {
 
     use super::*;
 
-    /// Checks a placement whose voters are the nodes `wanted`, for a home in region `eu`, and
-    /// describes its flaw, if any. Nodes 1 to 4 are in that region, in the zones a, a, b and c.
+    /// Returns the flaw of a placement with the voters `wanted`, or an empty string. The
+    /// partition's home is in region `eu`, which contains nodes 1 and 2 (zone `a`), node 3 (zone
+    /// `b`) and node 4 (zone `c`).
     fn judged(survive: Option<SurvivalGoal>, wanted: &[u64]) -> String {
         let places = [("eu", "a"), ("eu", "a"), ("eu", "b"), ("eu", "c"), ("us", "a"), ("ap", "a"), ("sa", "a")];
         let nodes: Vec<RingNode> = (1..)

@@ -24,7 +24,7 @@ pub struct SharedSpec {
     /// size.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ghost: Option<(u64, u64)>,
-    /// A budget in soft mode, which charges actions beyond its cap instead of denying them. It is
+    /// A budget in soft mode, which still allows and counts actions after its cap is reached. It is
     /// given as the number of requests per calendar window and the window length in seconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tally: Option<(u64, u64)>,

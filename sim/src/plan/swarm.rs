@@ -32,9 +32,9 @@ pub use places::{BUGGIFIED, PLACES};
 /// Time allowed for bootstrapping the Raft groups, in milliseconds. Random faults start only after
 /// this time.
 const BOOTSTRAPPED_BY_MS: u64 = 6_000;
-/// Guard intervals before and after a fault that destroys a replica's data, in milliseconds. No
-/// other machine crashes during them, because the remaining replicas must preserve the acknowledged
-/// writes.
+/// Time before and after a fault that destroys a replica's data, in milliseconds, during which no
+/// other machine crashes. Until the replica is rebuilt, the other replicas hold the only copies of
+/// acknowledged writes.
 const COSTLY_BEFORE_MS: u64 = 8_000;
 const COSTLY_AFTER_MS: u64 = 14_000;
 /// Minimum and maximum number of faults per ten seconds.
@@ -445,9 +445,9 @@ impl FaultGenerator {
         if self.rng.random_bool(0.5) { by_ms } else { -by_ms }
     }
 
-    /// Finalizes the faults and assigns their ids. Shortly before and after a fault that destroys
-    /// one machine's data, crashes of other machines are removed. All faults are made to end at
-    /// least two seconds before the run does.
+    /// Finalizes the faults and assigns their ids. Removes any crash that is close in time to a
+    /// fault that destroys another machine's data. Shortens faults so that they end at least two
+    /// seconds before the run does.
     fn finish(mut self) -> Vec<Entry> {
         let last_ms = self.length_ms - Duration::from_millis(2_000).as_millis() as u64;
         let costly: Vec<u64> =

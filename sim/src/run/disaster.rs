@@ -12,8 +12,8 @@
 //!   every agent until it is lifted.
 //! - Records in the cold and archive storage tiers can still be queried, and their inclusion proofs
 //!   are valid.
-//! - Nodes with rolled-back disks and nodes of the cluster from before the restore make no
-//!   decisions and do not overwrite the backup.
+//! - An outdated node makes no decisions and does not overwrite the backup. A node is outdated if
+//!   its disk was rolled back, or if it belongs to the cluster from before the restore.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -54,8 +54,8 @@ use crate::plan::{AdminOp, AdminOpKind, Disaster};
 use crate::workload::{Workload, agent_name};
 use crate::world::RunningNode;
 
-/// How long nodes with outdated disks are left running before the check verifies that they make no
-/// decisions.
+/// How long nodes with outdated disks run before the check sends them a request, which they must
+/// refuse.
 const WATCHED: Duration = Duration::from_secs(8);
 /// Tolerance between a leader's wall clock and true time.
 const CLOCK_ERROR: Duration = Duration::from_millis(500);
@@ -137,9 +137,10 @@ impl Run {
         let logs = self.restored_logs(&restored.report).await?;
         let mut report = restored.report.clone();
         if disaster == Disaster::Rollback {
-            // Ignore the times from which the report says that records may be lost. If a
-            // partition's backup was no newer than its rolled-back disk, the partition did not
-            // notice the rollback and has since marked the backup as complete.
+            // The report states for each partition up to which time its backup is complete. After a
+            // rollback, that time may be too late, so ignore it. A partition notices a rollback
+            // only if its backup is newer than its disk. Otherwise it keeps marking the backup as
+            // complete.
             report.partitions.iter_mut().for_each(|gap| gap.until_ns = None);
         }
         check_gaps(
@@ -283,17 +284,17 @@ impl Run {
         Ok(())
     }
 
-    /// Saves the data on some of the surviving disks to the backup. If all disks were saved,
-    /// returns the partitions that were saved successfully, which must not lose any records.
-    /// Otherwise, returns an empty list.
+    /// Saves the data on some of the surviving disks to the backup. Returns the partitions that
+    /// must not lose any records in the restore. These are the successfully saved partitions if
+    /// every node's disk survived, and none otherwise.
     async fn save_survivors(&mut self, scope: &Scope) -> Checked<Vec<GroupId>> {
         let fleet = &self.workload.fleet;
         let mut saved = Vec::new();
         let count = *[1, 2, usize::MAX].choose(&mut self.rng).expect("not empty");
         let survivors = fleet.nodes().into_iter().sample(&mut self.rng, count.min(fleet.nodes().len()));
-        // Save each disk twice, as `nethical backup save` advises. On the disks that are saved
-        // first, a partition may have applied a newer revision of the control state than those
-        // disks contain.
+        // Save each disk twice, as `nethical backup save` advises. A partition's data may depend on
+        // a control state revision that only another disk contains. The second pass runs after
+        // every disk's control state has been saved.
         for node in survivors.iter().chain(&survivors) {
             let command = Scope::new(rng::seed_of(self.rng.random(), "save"));
             let offline =
@@ -330,9 +331,9 @@ impl Run {
     /// Restores the cluster. A first attempt is cancelled at a random time before its final step,
     /// and a second attempt runs to completion.
     ///
-    /// The new cluster uses all machines, with one exception. The spare machines are left out if
-    /// including them would violate a home's survival goal (the zone or region failure that its
-    /// partitions must tolerate).
+    /// The new cluster uses all machines, with one exception. The spare machines are left out if,
+    /// with them, a home could no longer tolerate the zone or region failure that it is configured
+    /// to survive.
     async fn restore(&mut self, offline: &Offline) -> BackupResult<(Restored, Vec<RingNode>)> {
         let fleet = &self.workload.fleet;
         let write = async || -> BackupResult<(Restored, Vec<RingNode>)> {
@@ -357,8 +358,8 @@ impl Run {
     /// approvals cannot be executed again.
     async fn check_holds(&mut self, before: &PreDisasterState) -> Checked {
         let workload = self.workload.clone();
-        // Set the client history aside. Otherwise, it would record the responses below as
-        // contradicting the responses from before the disaster.
+        // Use an empty client history for now. The old history contains responses from before the
+        // disaster, and would report the different responses below as contradictions.
         let history = std::mem::take(&mut self.workload.history);
         let actions = (0..3).map(|agent| workload.action(SPREAD, &agent_name(agent), &mut self.rng)).collect();
         let allowed = self.ask_all(actions).await.into_iter().find(|(_, decision)| decision.allowed);
@@ -426,8 +427,8 @@ impl Run {
         Ok(())
     }
 
-    /// Reads the audit log of each partition. Checks that its replicas agree and that they start a
-    /// new era, which is the period between two restores.
+    /// Reads the audit log of each partition. Checks that its replicas agree, and that all records
+    /// written since the restore carry the new era number.
     async fn restored_logs(&self, report: &RestoreReport) -> Checked<BTreeMap<GroupId, Log>> {
         let mut logs = BTreeMap::<GroupId, Log>::new();
         for gap in &report.partitions {
@@ -456,8 +457,8 @@ impl Run {
         Ok(logs)
     }
 
-    /// Checks that the oldest decision of each partition can be queried and has a valid inclusion
-    /// proof, if the decision has been moved to the object store.
+    /// Checks the oldest decision of each partition, if it has been moved to the object store. A
+    /// query must return the decision, and its inclusion proof must be valid.
     async fn check_old_records(&self, findings: &Findings<'_>) -> Checked {
         let fleet = &self.workload.fleet;
         for ((group, node), log) in &findings.logs {
@@ -472,8 +473,8 @@ impl Run {
 
             let id = running.handles.topology.now().id_of(*group, index as u64);
             let mut result = query_and_prove(&running, id, &log.hashes[index]).await;
-            // Retry, because the segment may be in the process of being fetched back to disk to
-            // remove expired bodies.
+            // Retry, because the node may be downloading the segment to remove expired bodies from
+            // it.
             for _ in 0..ATTEMPTS {
                 if result.is_ok() {
                     break;

@@ -35,7 +35,7 @@ impl Run {
 
     /// Deletes the root objects (heads) of the first partition's backup while all nodes are down.
     /// The partition's next leader then has no manifest, which is the list of the segments in the
-    /// backup. It must still find the files of offloaded segments and must not delete them.
+    /// backup. The leader must still find the offloaded segments, and must not delete them.
     pub(super) async fn lose_heads(&mut self) {
         let fleet = self.workload.fleet.clone();
         let heads = format!("/{:05}/heads/", GroupId::FIRST_PARTITION);

@@ -235,8 +235,8 @@ pub const SCENARIOS: &[Scenario] = &[
                 work.clients = 100;
                 work.pause_ms = (1_000, 12_000);
             });
-            // The node with the partition's remaining replica stays in contact with the control
-            // group.
+            // Power off two of the partition's three replicas. The third replica's node can still
+            // reach the control group.
             let mut nodes = draft.placed(GroupId(GroupId::FIRST_PARTITION));
             nodes.sort_unstable();
             draft

@@ -398,8 +398,8 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &["a replica had lost what it acknowledged", "a lost replica was replaced under a new id"],
         bounds: LONG,
         build: |seed| {
-            // Target a node that leads no partition, because only the leader can detect that a
-            // replica has lost entries that it acknowledged.
+            // Target a node that is a follower in both partitions. The loss of acknowledged entries
+            // is detected by a partition's leader, so the leader's own disk must stay intact.
             let draft = PlanBuilder::three(seed).fleet(|fleet| fleet.partitions = 2);
             let leaders = [draft.leader(0), draft.leader(1)];
             let nodes = (1..=3).filter(|node| !leaders.contains(node)).collect();

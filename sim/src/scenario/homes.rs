@@ -23,9 +23,9 @@ fn names(names: &[&str]) -> Vec<String> {
     names.iter().map(|name| (*name).to_owned()).collect()
 }
 
-/// Builds a plan in which zone `a` fails. Zone `c` has only one of the five nodes. Every partition
-/// therefore gets a replica in each zone only if replica placement prefers distinct zones to an
-/// even load.
+/// Builds a plan in which zone `a` fails. Zone `c` has only one of the five nodes. To put a replica
+/// of every partition in each zone, the cluster must give that node more replicas than the others.
+/// This tests that distinct zones take priority over an even load.
 fn zone_dies(seed: u64) -> Plan {
     let draft = PlanBuilder::of(seed, &[0; 5], 4).homes().fleet(|fleet| {
         fleet.zones = names(&["a", "a", "b", "b", "c"]);
@@ -53,11 +53,12 @@ fn restarts_in_congestion(seed: u64) -> Plan {
     draft.at(11_000, 3_000, Fault::Kill { node: 1 }).done()
 }
 
-/// Builds a plan that powers off two voters of the control group that share no partition.
+/// Builds a plan that powers off two nodes that vote in the control group. The nodes are chosen so
+/// that no partition has a replica on both.
 ///
-/// A partition leader stops deciding if it has no contact with the control group for a time called
-/// the revocation bound. The outage lasts longer than that bound plus the longest time that a
-/// request is allowed to wait.
+/// The *revocation bound* is how long a partition leader may keep deciding without contact with the
+/// control group. The outage is longer than that bound plus the longest allowed wait for a
+/// response, so a leader that stops deciding is noticed.
 fn two_of_ten_die(seed: u64) -> Plan {
     const HOMES: u32 = 5;
     let draft = PlanBuilder::of(seed, &[0, 1, 2, 3, 4, 0, 1, 2, 3, 4], HOMES).homes().seconds(46);
@@ -108,8 +109,8 @@ fn records_stay(seed: u64) -> Plan {
 }
 
 /// Builds a plan in which a home has one voter at bootstrap, and three voters after a region is
-/// added to its residency. The original voter then loses its disk, so it knows only the outdated
-/// replica placement from bootstrap.
+/// added to its residency. The original voter then loses its disk. It restarts with the placement
+/// from bootstrap, which still lists it as the only voter.
 fn first_voter_is_wiped(seed: u64) -> Plan {
     let draft = PlanBuilder::five(seed).homes().seconds(40).fleet(|fleet| fleet.homes[1].residency = names(&[EU]));
     let partitions = (0..u32::MAX).map(|at| draft.placed(GroupId(GroupId::FIRST_PARTITION + at)));

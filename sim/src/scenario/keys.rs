@@ -86,9 +86,9 @@ pub const SCENARIOS: &[Scenario] = &[
     },
 ];
 
-/// Rotates the cluster's signing key twice. The second rotation has no overlap period, in which
-/// both the old and the new key would sign. Between the two rotations, the cosigning key of node 2
-/// is rotated.
+/// Rotates the cluster's signing key twice. In the first rotation, the old and the new key both
+/// sign for three seconds. The second rotation has no such overlap. Between the two rotations, the
+/// cosigning key of node 2 is rotated.
 fn with_key_rotations(draft: PlanBuilder) -> PlanBuilder {
     let turn = |overlap_s, node| AdminOpKind::RotateKeys { overlap_s, node };
     draft.order(8_000, turn(3, 0)).order(12_000, turn(0, 2)).order(18_000, turn(0, 0))

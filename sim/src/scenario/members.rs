@@ -51,8 +51,8 @@ fn joins(seed: u64, spares: usize) -> PlanBuilder {
 /// Builds a plan in which a node joins, and machines lose power when they reach the fault injection
 /// point `place` during a replica move.
 fn stops_in_moves(seed: u64, place: &str) -> Plan {
-    // There are already enough partitions for every node, so the new node receives replicas and no
-    // partition splits.
+    // There are already enough partitions for every node, so the cluster moves replicas to the new
+    // node instead of splitting a partition.
     joins(seed, 1)
         .fleet(|fleet| fleet.partitions = 8)
         .each(3, 8_000, 5_000, 4_000, |turn| stop(0, place, turn as u32 + 1, 700))
@@ -70,7 +70,7 @@ fn leaves_late(seed: u64) -> Plan {
 }
 
 /// Builds a plan in which a node is isolated and declared lost. The control group then elects a new
-/// leader, and API keys that the lost node still stores are revoked.
+/// leader, and an administrator revokes API keys that the lost node still has on disk.
 fn lives_on(seed: u64) -> Plan {
     let draft = PlanBuilder::lopsided(seed);
     let control = draft.placed(GroupId::CONTROL);

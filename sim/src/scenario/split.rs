@@ -36,9 +36,9 @@ fn crawls(seed: u64) -> Plan {
     grows(seed).at(8_000, 34_000, wait("handoff.staged", 1_000)).at(8_000, 34_000, late).done()
 }
 
-/// Builds a plan in which the cluster abandons the first partition that a split creates. The leader
-/// of that partition stays down for a long time. The next leader is so slow that the failed node is
-/// presumed dead before the partition starts to serve agents.
+/// Builds a plan in which the cluster abandons the first partition that a split creates. That
+/// partition's first leader loses power and stays down. Its second leader is delayed, so the first
+/// leader's node is presumed dead before the partition starts to serve agents.
 fn is_given_up(seed: u64) -> Plan {
     let draft = grows(seed).fleet(|fleet| fleet.replace_after_s = Some(1));
     draft.at(7_000, 16_000, stop(0, "split.staged", 1, 22_000)).at(7_000, 16_000, wait("split.loaded", 18_000)).done()

@@ -5,8 +5,8 @@
 //! resubmitting the action with the approval's id. The agent may claim once or twice, before or
 //! after the approval expires, and for the approved action or a different one.
 //!
-//! This module only records responses that contradict an approver's answer. The simulator's checks
-//! verify everything else from the audit logs.
+//! This module checks only that the cluster's responses do not contradict an approver's answer. The
+//! simulator's checks verify everything else from the audit logs.
 
 use std::time::Duration;
 
@@ -66,9 +66,9 @@ impl Workload {
         action
     }
 
-    /// Claims an approval, usually for the approved action. Makes up to three rounds of claims
-    /// until one claim is allowed. Sometimes it continues after that, to claim an approval that was
-    /// already used.
+    /// Claims an approval, usually for the approved action. Makes up to three rounds of claims, and
+    /// usually stops once a claim is allowed. Sometimes it continues, to test that an approval
+    /// cannot be used twice.
     async fn claim(&self, number: u32, asked: &Action, id: DecisionId, rng: &mut ChaCha12Rng) {
         for _ in 0..3 {
             self.fleet.clock().sleep(Duration::from_millis(rng.random_range(300..4_000))).await;
@@ -158,7 +158,8 @@ impl Workload {
     }
 
     /// Records an approver's acknowledged answer, and checks that the approval's state matches it.
-    /// The state may also result from an identical earlier answer.
+    /// After an approving answer, the state may also be `used` or `expired`, because the same
+    /// answer may have been given earlier.
     fn record_approval_answer(&self, view: &ApprovalView, approves: bool) {
         let fits = match approves {
             true => ["approved", "used", "expired"].contains(&view.state.as_str()),

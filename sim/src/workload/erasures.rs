@@ -65,8 +65,8 @@ impl Workload {
     }
 
     /// Checks the response to an erasure request against the legal holds, which forbid erasure. The
-    /// cluster must not accept the request while a legal hold is certainly active. It may give a
-    /// legal hold as the reason for a refusal only if one might be active.
+    /// cluster must not accept the request while a legal hold is certainly active. It may refuse
+    /// with `LegalHold` only if a hold could have been active during the request.
     fn check_legal_holds(&self, agent: &str, begun: Duration, asked: Result<&ErasureView, &Problem>) {
         let what = match asked {
             Ok(view) if self.history.is_legally_held(agent, begun) => {
@@ -159,9 +159,9 @@ impl Workload {
         }
     }
 
-    /// Finds the text indexes that still contain words from the agent's erased records. Returns the
-    /// node and audit log of each, and the generation of the agent's encryption key that the words
-    /// belong to.
+    /// Finds the text indexes that still contain words from the agent's erased records. Each result
+    /// is the index's node, its audit log, and the generation of the agent's encryption key under
+    /// which the words were indexed.
     async fn leftover_index_words(&self, agent: KeyedId) -> BTreeSet<(NodeId, LogId, u32)> {
         let mut kept = BTreeSet::new();
         for node in self.fleet.nodes() {
@@ -190,8 +190,8 @@ impl Workload {
         self.fleet.running_nodes().iter().filter_map(|(_, running)| of(running)).max().unwrap_or(0)
     }
 
-    /// Checks that no disk stores a key-encryption key that its partition has replaced. The disks
-    /// of stopped machines are included.
+    /// Checks that, after a partition has replaced a key-encryption key, no disk still stores the
+    /// old key. The disks of stopped machines are included.
     async fn check_keys_erased(&self, groups: &BTreeSet<GroupId>, before: &BTreeMap<GroupId, BTreeSet<u64>>) {
         let now = self.ring_keys();
         let is_in = |of: &BTreeMap<GroupId, BTreeSet<u64>>, group: &GroupId, ring: &u64| {

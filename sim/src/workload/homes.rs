@@ -23,9 +23,9 @@ use super::Workload;
 const OUTSIDE_EVERY: u32 = 8;
 
 impl Workload {
-    /// Returns the node to which a client sends a request. If `node` is outside the residency of
-    /// the request's home, this is usually another node inside the residency, as if the client had
-    /// been redirected.
+    /// Returns the node to which a client sends a request. This is `node` if it may store the
+    /// request's data. Otherwise, the client usually picks a node that may, as if it had been
+    /// redirected.
     pub(super) fn pick_resident_node(&self, node: NodeId, request_id: &str, rng: &mut ChaCha12Rng) -> NodeId {
         let homes = self.fleet.homes();
         let Some(home) = homes.marked(request_id.as_bytes()).next() else { return node };

@@ -2,8 +2,8 @@
 //! rotation.
 //!
 //! A checkpoint must never be signed by a key that was never active. After a key is retired, the
-//! nodes have a limited time to learn of this. From then on, every checkpoint needs at least one
-//! signature from a key that is not retired.
+//! nodes have a limited time to learn of this. Once that time has passed, every checkpoint needs at
+//! least one signature from a key that is not retired.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -32,8 +32,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(700);
 /// Maximum number of polls in total, and the number of polls after a rotation has completed.
 const POLLS_MAX: usize = 60;
 const POLLS_AFTER_ROTATION: usize = 12;
-/// Additional time for which a retired key's signature is tolerated after all nodes must have
-/// learned of the retirement. A checkpoint that was signed earlier may still be in flight.
+/// Grace period that starts at the deadline for nodes to learn that a key is retired. The key's
+/// signatures are still accepted during it, because a checkpoint that was signed earlier may be in
+/// flight.
 const IN_FLIGHT_GRACE: Duration = Duration::from_secs(4);
 
 /// The cluster's public signing keys, each with the time at which it was first seen as retired.

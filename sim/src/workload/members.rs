@@ -109,8 +109,8 @@ impl Workload {
             // The removal request failed. An earlier attempt with an unknown outcome may still take
             // effect, so wait and check again whether the node is leaving.
             //
-            // If the node was already leaving, the cluster should not have refused the request. In
-            // that case, return the error and let other checks report that the node was never
+            // The cluster should accept a repeated request for a node that is already leaving. If
+            // it refused one, return the error. Other checks then report that the node was never
             // removed.
             let was_leaving = self.is_leaving(node);
             self.fleet.clock().sleep(LATE_ADMIN_OP_MAX).await;

@@ -155,8 +155,8 @@ impl Workload {
             return;
         }
         self.fleet.clock().sleep(Duration::from_millis(for_ms)).await;
-        // If the release needs two approvers, the last request lifts the hold. The first approver
-        // asks twice, which must count as one approval.
+        // If the release needs two approvers, Ann asks twice, which must count as one approval.
+        // Only Ben's request may then lift the hold.
         let people: &[&str] = if spec.is_guarded() { &["ann", "ann", "ben"] } else { &[""] };
         for (at, approver) in people.iter().enumerate() {
             if at + 1 == people.len() {

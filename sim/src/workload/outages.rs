@@ -99,9 +99,9 @@ impl Workload {
 /// Returns `true` if, according to the topology, `home` survives the loss of the `lost` nodes.
 /// Returns `false` if none of them is a member.
 ///
-/// `Topology::survival` reports the effect of losing one node in addition to the nodes that are
-/// presumed dead. This function therefore marks all lost nodes as presumed dead, and looks up the
-/// result for one of them.
+/// `Topology::survival` evaluates the loss of one node at a time, but treats nodes that are
+/// presumed dead as already lost. To evaluate several nodes at once, this function marks them all
+/// as presumed dead and looks up the result for one of them.
 fn survives(topology: &Topology, home: &str, lost: &[NodeId]) -> bool {
     let mut during = topology.clone();
     during.members.iter_mut().for_each(|member| member.presumed_dead |= lost.contains(&member.node));

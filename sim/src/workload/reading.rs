@@ -67,9 +67,9 @@ impl Workload {
         }
     }
 
-    /// Checks that no audit entry was returned with the body of another entry. The body contains a
-    /// request id, and the client that sent that request must have received this entry's decision
-    /// id.
+    /// Checks that no audit entry was returned with the body of another entry. The request id in
+    /// the body identifies a client request. The decision id in the response to that request must
+    /// equal the entry's decision id.
     fn check_against_history(&self, entries: &[EntryView]) {
         let operations = self.history.operations();
         for entry in entries {

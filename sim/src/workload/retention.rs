@@ -87,8 +87,8 @@ impl Workload {
     }
 
     /// Reads entries from a random node, and checks that it returns no body that was previously
-    /// reported as expired. Agents that ever had a legal hold are exempt, because the hold may have
-    /// been set after the expiry.
+    /// reported as expired. Agents that ever had a legal hold are exempt, because a hold that is
+    /// set after the expiry may make the body readable again.
     async fn check_expired(&self, rng: &mut ChaCha12Rng) {
         let node = self.any_node(rng);
         let Some(running) = self.fleet.node(node) else { return };

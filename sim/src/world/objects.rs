@@ -75,7 +75,8 @@ struct CallRandomness {
     half: Duration,
     /// Whether the request still reaches the store if the calling node crashes.
     arrives: bool,
-    /// A number below 1,000 that determines whether an unreliable store acknowledges the call.
+    /// A number below 1,000. If it is also below the rate of an active [`StoreFault::Doubtful`],
+    /// the store does not acknowledge the change.
     doubt: u32,
 }
 

@@ -27,8 +27,8 @@ use crate::world::CLUSTER;
 
 /// Fraction of requests that are lost, in thousandths. The same fraction of responses is lost.
 const LOST_PERMILLE: u32 = 80;
-/// The witness is unavailable in one out of every `OUTAGE_ONE_IN` periods. Each period lasts
-/// `STRETCH_S` seconds.
+/// Time is divided into periods of `STRETCH_S` seconds. The witness is unavailable for one period
+/// in this many.
 const OUTAGE_ONE_IN: u64 = 5;
 const STRETCH_S: u64 = 4;
 /// Maximum round-trip time of a call to the witness, in milliseconds.

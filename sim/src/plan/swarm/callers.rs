@@ -14,8 +14,8 @@ use crate::plan::{AdminOp, AdminOpKind, CALM, WorkSpec};
 /// Adds API keys to two thirds of all runs.
 ///
 /// This function also makes two independent choices about the control state (tenants, policies,
-/// credentials and other configuration). In half of all runs, a node that comes back fetches the
-/// control state in small chunks. In half of all runs, the history of control state changes is
+/// credentials and other configuration). In half of all runs, a node that has fallen behind fetches
+/// the control state in small chunks. In half of all runs, the history of control state changes is
 /// compacted after every change.
 pub(super) fn draw(work: &mut WorkSpec, knobs: &mut BTreeMap<String, u64>, seed: u64, length_ms: u64) {
     let mut rng = rng::fork(seed, "callers");

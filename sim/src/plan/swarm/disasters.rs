@@ -28,7 +28,8 @@ pub(super) fn draw(plan: &mut Plan) {
         plan.knobs.extend([("archive.after-ms".to_owned(), 9_000), ("archive.every-ms".to_owned(), 500)]);
     }
     // A plan with homes may end with a zone or region outage, during which the `survival` check
-    // measures how long requests stall. No other fault may overlap that outage.
+    // measures how long requests stall. No other fault may overlap that outage, so plans with homes
+    // get no object store faults.
     let last_ms = plan.drawn_for_s.map_or(plan.length_ms, |seconds| seconds * 1_000) - CALM.as_millis() as u64;
     for _ in 0..if plan.fleet.homes.is_empty() { rng.random_range(0..4) } else { 0 } {
         let fault = match rng.random_range(0..3) {

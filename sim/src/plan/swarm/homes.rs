@@ -33,8 +33,8 @@ const SET_UP_ROUND_TRIPS: u64 = 50;
 /// is how long a leader may keep deciding without contact to the control group, the Raft group that
 /// stores the cluster's configuration. A distant leader needs this much time to renew its contact.
 const FAR_REVOCATION_MS: u64 = 5_000;
-/// How much longer the outage at the end of a run lasts than the longest time for which a request
-/// may stall, in milliseconds.
+/// Margin for the outage at the end of a run, in milliseconds. The outage lasts for the longest
+/// time that a request may stall, plus this margin.
 const OUTLASTS_MS: u64 = 2_000;
 const ZONES: [&str; 3] = ["a", "b", "c"];
 
@@ -120,8 +120,8 @@ impl HomeGenerator {
         self.draw_work(plan);
         protect_single_voters(plan);
         // Do not append an outage if a replica may lose its data. Such a replica cannot vote for a
-        // while, but the topology does not show this. The `survival` check relies on the topology
-        // to tell which homes must survive the outage.
+        // while, but the topology does not show this. The `survival` check reads the topology, so
+        // it could wrongly expect that replica's home to survive the outage.
         if self.rng.random_bool(0.5) && !plan.faults.iter().any(|entry| entry.fault.is_costly()) {
             self.append_outage(plan);
         }
@@ -199,7 +199,7 @@ fn protect_single_voters(plan: &mut Plan) {
     let initial = plan.fleet.initial_members();
     let homes = Homes::of(plan);
     let is_single = |home: &&HomeSpec| initial.iter().filter(|one| home.allows(&one.region)).count() < fleet.replicas;
-    // During the run, the voter may move to any node that is ever allowed to store the home's data.
+    // The voter may move during the run, so protect every node that may ever store the home's data.
     let may_be_single = |node: &u64| {
         fleet.homes.iter().filter(is_single).any(|home| homes.is_inside(&home.name, NodeId(*node), Duration::MAX))
     };

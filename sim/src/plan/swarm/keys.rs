@@ -5,8 +5,8 @@ use crate::plan::{AdminOp, AdminOpKind};
 
 /// Returns three key rotations for a third of all plans, and none for the rest.
 ///
-/// The choice depends on the time of the first operation in `orders`. Drawing a random number
-/// instead would change the rest of the plan that an existing seed generates.
+/// The start time of the first operation in `orders` serves as the random value. Drawing a random
+/// number instead would change the rest of the plan that an existing seed generates.
 pub fn draw(orders: &[AdminOp], length_ms: u64) -> Vec<AdminOp> {
     let drawn = orders.first().map_or(0, |order| order.at_ms);
     let turn = |share: u64, overlap_s, node| AdminOp {

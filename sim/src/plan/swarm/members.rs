@@ -16,7 +16,8 @@ use crate::engine::rng;
 use crate::plan::fault::{Entry, Fault};
 use crate::plan::{AdminOp, AdminOpKind, CALM, FleetSpec, WorkSpec};
 
-/// Number of initial nodes that are the target of a membership operation at nearly the same time.
+/// Number of initial nodes that get a membership operation. The operations start at nearly the same
+/// time.
 const ORDERED: usize = 2;
 /// Length of the window in which the membership operations start, in milliseconds.
 const TOGETHER_MS: u64 = 3_000;
@@ -27,9 +28,9 @@ const GROWING_NODES_MAX: usize = 9;
 /// copies the audit trail. At the second, the old node deletes the replica's keys.
 const STEPS: [&str; 2] = ["copy.leaves", "leave.lost"];
 
-/// Adds membership operations on some initial members. If a fleet has more nodes than replicas per
-/// partition, and at most [`GROWING_NODES_MAX`] nodes, there is a 50% chance that some of its nodes
-/// become spares that join later.
+/// Adds membership operations on some initial members. In half of the eligible fleets, one or two
+/// nodes become spares that join later. A fleet is eligible if its number of nodes is above the
+/// replication factor and at most [`GROWING_NODES_MAX`].
 pub(super) fn draw(fleet: &mut FleetSpec, work: &mut WorkSpec, seed: u64, length_ms: u64) {
     let mut rng = rng::fork(seed, "members");
     let nodes = fleet.regions.len();
