@@ -84,8 +84,9 @@ impl Carrier {
         action.check_bounds().is_ok().then_some(action)
     }
 
-    /// Returns a final action that makes the analyser use what it recorded earlier in the session.
-    /// For example, the action runs the file that was written.
+    /// Returns an action to append to the session, so that the analyser has to use the fuzzed text
+    /// from earlier actions. For example, if the text was written to a file, this action runs that
+    /// file.
     fn follow_up(self) -> Option<Action> {
         match self {
             Self::File { command, .. } => Some(tool_call("Bash", json!({ "command": command }).to_string())),

@@ -73,8 +73,8 @@ pub fn wal_segment(bytes: &mut [u8]) {
         at = end;
     }
 
-    // A batch marker ends with the length and checksum of the records that follow it, so fix the
-    // markers after the records.
+    // Fix the batch markers last, because each marker contains a checksum of the records in its
+    // batch. The last eight bytes of a marker are the batch's length and that checksum.
     for Range { start, end } in marks {
         let batch = end..end + u32_at(bytes, end - 8).unwrap_or(0);
         store(bytes, end - 4, 0, &[batch]);

@@ -22,8 +22,8 @@ const HEAP_BYTES_MAX: usize = 64_000_000;
 const SLOWDOWN_DEFAULT: u32 = 8;
 /// Environment variable that overrides [`SLOWDOWN_DEFAULT`].
 const SLOWDOWN_VARIABLE: &str = "NETHICAL_FUZZ_SLOWDOWN";
-/// Minimum divisor when computing the cost per input byte. For shorter inputs, fixed costs would
-/// dominate the ratio.
+/// When the cost per input byte is computed, shorter inputs count as this many bytes. Otherwise
+/// their fixed costs would dominate the ratio.
 const DIVISOR_BYTES_MIN: usize = 256;
 
 #[global_allocator]

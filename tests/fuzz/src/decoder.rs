@@ -7,7 +7,7 @@ use crate::{cost, input_for, select};
 /// most types.
 const ZERO_SEED_BYTES: usize = 512;
 
-/// A decoder, together with the code that first consumes the decoded value.
+/// A decoder to fuzz. It includes the first steps that a node performs on the decoded value.
 pub struct Decoder {
     /// Describes the operation in failure messages, for example `decoding a leaf`.
     pub operation: &'static str,

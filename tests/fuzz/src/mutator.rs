@@ -1,7 +1,7 @@
 //! A mutator that repeats and nests parts of an input, in addition to libFuzzer's mutations.
 //!
-//! Byte-level mutations almost never produce 50 lines of `a=[a,a]` or 20,000 brackets, but inputs
-//! of this shape are what exposes exponential and quadratic cost, and deep recursion.
+//! Byte-level mutations almost never produce 50 lines of `a=[a,a]` or 20,000 brackets. Such inputs
+//! are needed to find exponential cost, quadratic cost and deep recursion.
 
 use std::ops::Range;
 
@@ -62,8 +62,9 @@ pub fn mutate(data: &mut [u8], size: usize, seed: u32) -> usize {
     grown.len()
 }
 
-/// Picks a slice or line and inserts copies of it directly after the original. Sometimes the copies
-/// are numbered, which defeats deduplication and fills symbol tables.
+/// Picks a slice or line and inserts copies of it directly after the original. Sometimes each copy
+/// contains a different number, so that an analyser cannot merge the copies and must track many
+/// distinct names.
 fn repeat(input: &[u8], spare_bytes: usize, rng: &mut Rng) -> Vec<u8> {
     let range = pick_range(input, rng);
     let mut unit = input[range.clone()].to_vec();

@@ -113,8 +113,8 @@ impl Api {
         let target = self.target(method, path, operation);
         let (status, answer) = self.send(key, method, &target, &body_of(method, path));
         // Search the body for error codes, because adapters and batch endpoints report errors
-        // inside a 200 response. Some successful responses, such as the list of refused requests,
-        // contain error codes that are unrelated to this request, so those paths are excluded.
+        // inside a 200 response. Skip the paths whose normal output contains error codes, such as
+        // the list of refused requests.
         let has = |code: &str| {
             answer.contains(code)
                 && (status != 200

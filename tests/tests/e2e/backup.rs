@@ -177,7 +177,8 @@ fn slow_one_disk_of_three_is_enough_without_a_backup() {
     zoo.machines.start("zoo", &[3]);
     zoo.until("nethical status -o json", HEALTHY);
     let revoked = zoo.make_admin_changes();
-    // From here on, node 1 is part of every quorum, so it stores everything that is acknowledged.
+    // With node 3 down, every quorum includes node 1, so node 1 stores everything that is
+    // acknowledged.
     zoo.machines.kill("zoo/node-3");
     zoo.until("nethical limit set bank other --lifetime 9 --key agent --tool mail && echo done", "done");
     assert_eq!(zoo.run("nethical backup status").0, 10);
@@ -310,8 +311,7 @@ fn a_revert_undoes_configuration_changes_but_keeps_holds_and_revocations() {
     zoo.ok("nethical policy put wrong.cedar --activate --force && nethical policy put wrong.cedar --activate --force --tenant bank");
     assert_eq!(zoo.verdict("other", "read"), "deny");
 
-    // A tenant administrator can revert only the settings that the administrator is also allowed to
-    // change directly.
+    // To revert a setting, a tenant administrator needs the permission to change that setting.
     let key = zoo.json("nethical key create ann --role tenant-admin --tenant bank");
     let own = format!("NETHICAL_TOKEN={}; nethical cluster revert --to $TIME", key["key"].as_str().expect("a key"));
     let (code, printed) = zoo.run(&own);

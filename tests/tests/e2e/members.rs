@@ -244,8 +244,8 @@ fn a_cluster_on_a_non_loopback_address_is_reachable_over_tls_with_the_settings_f
     let variables = format!("NETHICAL_ENDPOINT=https://192.0.2.1:8000 NETHICAL_CA={} ", text(&ca));
     assert!(printed.contains(&variables), "{printed}");
 
-    // The test host does not have the address 192.0.2.1, so listen on 127.0.0.1, for which the
-    // certificate is also valid.
+    // The test host does not have the address 192.0.2.1, so listen on 127.0.0.1. The certificate is
+    // valid for both addresses.
     let mut ports = Ports::default();
     let [http, quic, peer] = ports.reserve_node_addresses().expect("free ports");
     let config = dir.join("node-1/config.toml");

@@ -116,9 +116,9 @@ fn approvers_are_notified_immediately_and_no_event_is_lost_in_a_failover() {
     std::fs::write(&receivers.flag, "").expect("written");
     let escalate_all = |agents: std::ops::Range<u32>| agents.map(|n| escalate(&cluster, &format!("a{n}"))).collect();
     let replicated: Vec<String> = escalate_all(0..20);
-    // Once per second, the leader replicates how far it has got in delivering notifications. Wait
-    // for that, so that the new leader must deliver failed notifications from both before and after
-    // the last such update.
+    // The leader replicates its delivery progress once per second. Wait until that progress covers
+    // the first 20 notifications, and then create 20 more. After the failover, the new leader must
+    // deliver both groups.
     pause(Duration::from_millis(1_500));
     let newest: Vec<String> = escalate_all(20..40);
     cluster.kill(leader_of(&cluster, &id)).expect("killed");

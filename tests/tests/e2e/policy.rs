@@ -150,8 +150,9 @@ async fn a_bundle_that_blocks_most_allowed_actions_needs_force_but_a_rollback_do
     assert_eq!(decide(&cluster, "refund")["verdict"], "allow");
     ok(&cluster, &["policy", "activate", digest, "--force"]);
 
-    // Uploading the active bundle again changes nothing. Each rollback then switches to the other
-    // bundle, and never needs `--force`, whether that bundle is stricter or more permissive.
+    // Uploading the active bundle again changes nothing. Repeated rollbacks then alternate between
+    // the two bundles. A rollback never needs `--force`, even if it activates a stricter or a more
+    // permissive bundle.
     assert_eq!(put("/v1/policy", BLOCKS_REFUNDS).0, 200);
     for verdict in ["allow", "block"] {
         ok(&cluster, &["policy", "rollback"]);

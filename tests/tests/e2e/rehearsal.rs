@@ -105,8 +105,9 @@ fn a_second_cluster_from_one_init_directory_has_a_new_identity_and_refuses_the_o
     put(&old, "data");
     let message = refusal(&own);
     assert!(message.contains("this is another cluster's disk"), "{message}");
-    // The node has the test cluster's disk. If it also has the test cluster's keyring, or an unused
-    // keyring, it can detect that the disk is from another cluster only by contacting its peers.
+    // Keep the test cluster's disk, and add the test cluster's keyring or an unused one. Neither
+    // keyring conflicts with the disk, so the node can detect the mistake only by contacting its
+    // peers.
     for keyring in [old, init.join("node-2")] {
         put(&keyring, "keyring");
         let message = refusal(&own);
@@ -136,7 +137,7 @@ fn slow_a_reinstalled_node_does_not_replace_a_partitions_only_replica_with_an_em
     let arguments = ["--name", "nethical-dev", "--host", "127.0.0.1", "--nodes", "3", "--region", "eu-west-1"];
     assert!(nethical().arg("init").arg(&init).args(arguments).output().expect("it runs").status.success());
     set_up_again(&cluster, &init);
-    // Restrict the data of node 2's home to node 2's region, which contains no other node.
+    // Node 2 is the only node in its region. Restrict its home's data to that region.
     let start = |dir: &Path, residency: &str| {
         let mut node = nethical();
         node.args(["node", "--config"]).arg(dir.join("config.toml")).env("NETHICAL_HOME_RESIDENCY", residency);

@@ -32,8 +32,9 @@ fn clusters_of_one_two_and_three_nodes_are_ready_after_a_shutdown_and_after_a_cr
 fn an_idle_group_does_not_write_its_snapshot_again() {
     let cluster =
         Cluster::start_with(|_| vec!["--nodes=1".to_owned(), "--partitions=1".to_owned()]).expect("a cluster");
-    // Write a small number of large entries. After a snapshot, the log retains some older entries,
-    // and these alone exceed the size that triggers a snapshot. They must not trigger another one.
+    // Write a small number of large entries. After a snapshot, the log retains some of them, and
+    // their total size is above the threshold for taking a snapshot. These retained entries must
+    // not trigger another snapshot.
     let mut state = 1u64;
     let mut incompressible = || {
         state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);

@@ -45,8 +45,8 @@ fn forty_agents_share_five_dollars_and_all_totals_agree() {
 }
 
 /// The agent's partition leases part of the budget for the first reservation, and keeps the unused
-/// amount after the reservation is settled. The second reservation exceeds both that amount and the
-/// part of the budget that has not been leased, but fits into their sum.
+/// amount after the reservation is settled. The second reservation needs both this leftover lease
+/// and the unleased rest of the budget, because neither is large enough alone.
 #[test]
 fn a_call_that_fits_into_the_rest_of_a_shared_budget_is_allowed() {
     let cluster = shared::cluster();

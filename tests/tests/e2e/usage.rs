@@ -50,8 +50,8 @@ fn the_reported_usage_of_a_shared_limit_includes_all_partitions() {
             let cap = limit["cap"].as_u64().unwrap_or(0);
             let left = limit["remaining"].as_u64().unwrap_or(0);
             let used = if limit["limit"] == "tokens" { 5 } else { 1 };
-            // The reported remainder may be higher than the true remainder, because it may not
-            // include the recent usage of other partitions yet.
+            // `remaining` may be too high, because the deciding partition may not know yet what
+            // other partitions have recently used.
             assert!((cap - used * acted..=cap - used).contains(&left), "after {acted}: {limit}");
         }
     }
@@ -66,8 +66,8 @@ fn the_reported_usage_of_a_shared_limit_includes_all_partitions() {
             _ => AGENTS,
         };
         assert_eq!((&limit["used"], &limit["missing_partitions"]), (&json!(used), &Value::Null), "{limit}");
-        // The clocks of the partitions may differ. To allow for that, a shared rate limit withholds
-        // the amount that it refills in one second.
+        // The clocks of the partitions may differ. As a safety margin, a shared rate limit
+        // subtracts one second of refill from its capacity. Here that is 1 of 1,000.
         let cap = if limit["limit"]["id"] == "rate" { 999 } else { 1_000 };
         assert_eq!(limit["remaining"], cap - used, "{limit}");
     }

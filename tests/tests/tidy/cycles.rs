@@ -1,13 +1,14 @@
-//! Finds import cycles between sibling modules. An import from or into a submodule counts as an
-//! import from or into the sibling that contains it. A module may freely import its own ancestors
-//! and descendants.
+//! Finds import cycles between sibling modules. Submodules count as part of their parent: if `a::x`
+//! imports `b::y`, then `a` imports `b`. A module may freely import its own ancestors and
+//! descendants.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::modules::{Dependency, Modules};
 use crate::source::Source;
 
-/// Maps each module to the siblings that it imports, and to the file and line of one such import.
+/// Maps each module to the siblings that it imports. The inner value is the file and line of one
+/// import of that sibling.
 type Graph = BTreeMap<String, BTreeMap<String, String>>;
 
 /// Finds the imports that are part of a cycle.
@@ -27,8 +28,8 @@ pub fn cycles(modules: &Modules<'_>) -> Vec<String> {
     complaints
 }
 
-/// Returns the ancestors of `from` and `to` at the level where their paths diverge. Returns `None`
-/// if one module contains the other.
+/// Returns the two sibling modules that contain `from` and `to`. For example, `a/b/x` and `a/c/y`
+/// give `a/b` and `a/c`. Returns `None` if one module contains the other.
 fn siblings(from: &str, to: &str) -> Option<(String, String)> {
     let from: Vec<&str> = from.split('/').collect();
     let to: Vec<&str> = to.split('/').collect();

@@ -105,8 +105,8 @@ impl Visitor {
         self.reference(&path, None);
     }
 
-    /// Runs `walk`, treating everything that it visits as test code if `attributes` contains
-    /// `#[cfg(test)]`.
+    /// Runs `walk`. If `attributes` contains `#[cfg(test)]`, everything that `walk` visits counts
+    /// as test code.
     fn within(&mut self, attributes: &[Attribute], walk: impl FnOnce(&mut Self)) {
         let is_cfg_test = |attribute: &Attribute| {
             attribute.path().is_ident("cfg") && attribute.parse_args::<Ident>().is_ok_and(|name| name == "test")

@@ -1,9 +1,9 @@
 //! Fuzzes the decoding of backup objects and the first steps of a restore.
 //!
 //! Objects use authenticated encryption, so a mutated ciphertext is always rejected before it is
-//! decoded. Only one decoder therefore receives ciphertext. The other decoders receive the
-//! plaintext that a node would decode after decryption. Snapshots and segment files have the same
-//! format in a backup as on disk, so the `log` target covers them.
+//! decoded. Fuzzing ciphertext thus tests little, so only one decoder receives it. The other
+//! decoders receive the plaintext that a node would decode after decryption. Snapshots and segment
+//! files have the same format in a backup as on disk, so the `log` target covers them.
 
 use std::hint::black_box;
 use std::sync::Arc;

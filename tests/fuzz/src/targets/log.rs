@@ -85,8 +85,8 @@ const DECODERS: &[Decoder] = &[
     },
 ];
 
-/// The minimum WAL segment size. A fuzz input consists of the WAL's high-water mark file, which
-/// identifies a batch that is known to be durable, followed by segments of this size.
+/// The minimum WAL segment size. A fuzz input is the WAL's high-water mark file followed by
+/// segments of this size. The high-water mark identifies a batch that is known to be durable.
 const WAL_SEGMENT_BYTES: usize = 2_048;
 /// Frame kind of the metadata in a snapshot file.
 const KIND_SNAPSHOT_META: u16 = 40;
@@ -187,8 +187,8 @@ fn snapshot_after(group: GroupId, entry: &Bytes) -> Vec<u8> {
     })
 }
 
-/// Decodes the bytes twice: as a complete snapshot file, and as the metadata inside a snapshot file
-/// whose checksums are correct.
+/// Decodes the bytes as a complete snapshot file. Then uses them as the metadata of a new snapshot
+/// file with correct checksums, and decodes that file.
 fn snapshot_file(bytes: &[u8]) -> bool {
     black_box(nethical_raft::snapshot::decode(bytes).is_ok());
 
