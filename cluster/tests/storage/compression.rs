@@ -1,7 +1,9 @@
 //! Tests the compression ratio of the audit trail's compressed segment files. They are called
 //! *warm* segment files, but the cold and archive storage tiers use the same format.
-
-use serde_json::{Map, Value};
+//!
+//! The generated actions contain about 120 words of free text each. Bodies are compressed one by
+//! one, so free text limits the ratio, and these actions do not reach 3:1. The thresholds detect
+//! regressions, and are documented in `docs/operations/audit-storage.md`.
 
 use nethical_audit::body::{self, BodyKeyIds};
 use nethical_audit::keys::BodyKeys;
@@ -21,47 +23,30 @@ use crate::samples::{bodies, leaves};
 
 const CLUSTER: &str = "test";
 const RECORDS: u64 = 8_192;
+/// Minimum ratio of the records' size as JSON, as `audit export` writes them, to the file's size.
+const JSON_RATIO_MIN: f64 = 2.7;
+/// Minimum ratio of the size of the uncompressed leaves and bodies to the file's size.
+const BINARY_RATIO_MIN: f64 = 2.1;
 
 #[test]
-fn tool_calls_take_at_most_a_third_of_their_size_as_json() {
+fn a_warm_segment_is_smaller_than_its_records_as_json_and_in_binary_form() {
     let leaves = leaves(2, RECORDS);
     let bodies = bodies(&Prose::of(CORPUS), 2, leaves.len());
-    let tool_calls: Vec<Vec<u8>> = bodies.iter().map(|body| without_commentary(body)).collect();
-
     let view = ControlView::default();
     let names = NameSources { cluster: CLUSTER, view: &view };
-    let json_bytes: usize = leaves.iter().zip(&tool_calls).map(|(leaf, body)| json_of(names, leaf, body).len()).sum();
 
-    let ratio = json_bytes as f64 / warm_file_bytes(&leaves, &tool_calls) as f64;
-    println!("{} B per entry as JSON: {ratio:.2}:1", json_bytes / leaves.len());
-    assert!(ratio >= 3.0, "the compression ratio is {ratio:.2}:1");
-}
-
-#[test]
-fn actions_with_much_free_text_take_at_most_half_of_their_binary_size() {
-    let leaves = leaves(2, RECORDS);
-    let bodies = bodies(&Prose::of(CORPUS), 2, leaves.len());
+    let json_bytes: usize = leaves.iter().zip(&bodies).map(|(leaf, body)| json_of(names, leaf, body).len()).sum();
     let binary_bytes: usize = leaves.iter().chain(&bodies).map(Vec::len).sum();
+    let warm_bytes = warm_file_bytes(&leaves, &bodies);
 
-    let ratio = binary_bytes as f64 / warm_file_bytes(&leaves, &bodies) as f64;
-    println!("{} B per record in binary form: {ratio:.2}:1", binary_bytes / leaves.len());
-    assert!(ratio >= 2.0, "the compression ratio is {ratio:.2}:1");
-}
-
-/// Removes the two free-text fields that the generator adds to every action. The tool's arguments
-/// are retained, including messages and code.
-fn without_commentary(plaintext: &[u8]) -> Vec<u8> {
-    let mut body = BodyV1::from_bytes(plaintext).expect("a generated body");
-    let BodyV1::Decision { action, .. } = &mut body else { panic!("the body is not a decision") };
-    action.args_json = without_field(&action.args_json, "intent");
-    action.context_json = without_field(&action.context_json, "explain");
-    body.to_bytes()
-}
-
-fn without_field(json: &str, name: &str) -> String {
-    let mut object: Map<String, Value> = serde_json::from_str(json).expect("a JSON object");
-    object.remove(name);
-    Value::Object(object).to_string()
+    let json_ratio = json_bytes as f64 / warm_bytes as f64;
+    let binary_ratio = binary_bytes as f64 / warm_bytes as f64;
+    println!(
+        "{} B per record: {json_ratio:.2}:1 against JSON, {binary_ratio:.2}:1 against binary",
+        warm_bytes / RECORDS
+    );
+    assert!(json_ratio >= JSON_RATIO_MIN, "the compression ratio against JSON is {json_ratio:.2}:1");
+    assert!(binary_ratio >= BINARY_RATIO_MIN, "the compression ratio against the binary form is {binary_ratio:.2}:1");
 }
 
 /// Serializes a decision as JSON, in the format that the API and `audit export` return.
