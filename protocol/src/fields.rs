@@ -1,8 +1,9 @@
 //! Strict parsing of JSON objects received from callers. An unknown or duplicate field causes an
 //! error that names the field.
 //!
-//! The HTTP API, the SDK and command files use this module to parse requests. Clients do not use it
-//! for responses, so that they stay compatible with newer nodes that add fields.
+//! This module parses requests to the HTTP API, and requests in files such as policy test cases.
+//! Clients do not use it for responses, so that they stay compatible with newer nodes that add
+//! fields.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};

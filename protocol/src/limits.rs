@@ -119,7 +119,7 @@ pub const TOOL_PATTERNS_MAX: usize = 256;
 pub const LIMITS_MATCHING_MAX: usize = 16;
 /// Maximum number of leases that a partition tracks (about 210 B each). A *lease* is the part of a
 /// shared limit that one partition may spend. Granted leases and received leases are counted
-/// separately. A tenant that has reached its fair share gets no more leases.
+/// separately. Each tenant may use only its fair share of this maximum.
 pub const LEASES_MAX: usize = 65_536;
 /// Maximum number of concurrent lease prefetches per leader (a few KB each). A prefetch requests a
 /// lease before any action needs it. Each tenant is limited to its fair share. If a prefetch is

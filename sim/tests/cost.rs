@@ -88,7 +88,7 @@ fn totals(fleet: &Fleet) -> [u64; 6] {
     [allocations, memory.bytes_allocated as u64, fleet.datagrams(), syncs, written, wake_ups]
 }
 
-/// Returns `calls` batches of `batch` actions each.
+/// Generates batches of actions. `calls` is the number of batches, and `batch` is their size.
 fn calls_of(workload: &Workload, batch: usize, calls: usize, rng: &mut ChaCha12Rng) -> Vec<Vec<Action>> {
     let mut actions = (0..AGENTS)
         .cycle()

@@ -185,9 +185,10 @@ async fn await_time(
     Ok(())
 }
 
-/// Builds the source's confirmation that it released the hash slots of handoff `id`. The
-/// confirmation includes one page of the slots' snapshot, starting at `offset`. Returns `None` if
-/// the ledger does not have that snapshot.
+/// Builds the source's confirmation that it released the hash slots of handoff `id`. On release,
+/// the ledger saves a snapshot of the state in those slots, which the target fetches in pages. The
+/// confirmation carries the page that starts at byte `offset`. Returns `None` if the ledger does
+/// not have that snapshot.
 fn release_of(ledger: &Ledger, id: u64, offset: u64) -> Option<ReleasedV1> {
     let released = ledger.ownership().released.as_ref().filter(|released| released.id == id)?;
     let first = copy::page_of(&released.copy, offset);

@@ -4,8 +4,9 @@
 //! The search runs on the leader of the control group, the Raft group that stores tenants and other
 //! configuration. That leader queries the leader of every partition that may store the tenant's
 //! records. A partition responds only after it has stopped deciding actions for the tenant, so the
-//! list of agents is complete once every audit log has been read to the end. A new control group
-//! leader restarts the search, but agents that were already found are not listed again.
+//! list of agents is complete once every audit log has been read to the end. If the control group
+//! elects a new leader, the search starts over. Partitions omit agents whose keys have already been
+//! destroyed from their responses.
 //!
 //! The search continues after an offloaded segment that is lost or corrupt, but the deletion does
 //! not complete until that segment has been read. An agent may have records only in that segment,

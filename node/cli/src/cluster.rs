@@ -34,7 +34,7 @@ pub enum ClusterCommand {
 /// restarted cluster cannot verify. Both require the admin token.
 #[derive(Debug, Subcommand)]
 pub enum ConfirmCommand {
-    /// Confirm that no node's data was replaced with an older copy.
+    /// Skip the startup check for outdated disks, if you know that all nodes have current data.
     #[command(after_help = "After a restart, the cluster compares the nodes' data directories with the backup to \
         check that they are up to date. If the backup is unreachable, use this command to continue without the check. \
         If a data directory was in fact restored from an older copy, the audit trail splits into two conflicting \

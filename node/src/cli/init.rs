@@ -26,9 +26,11 @@ use crate::config::check::token_weakness;
     `nethical node invite` needs it to add nodes.\n\n\
     You can start with a single node. Each partition (shard of the data) is stored on three nodes once the cluster has \
     three nodes.\n\n\
-    Hosts, regions and zones are assigned to nodes round-robin. Unless --region repeats a region, each region's nodes \
-    are spread across the zones. For example, four nodes with `--region a,b --zone 1,2` are placed in a/1, b/2, a/2 \
-    and b/1. Each region gets a home, which is a set of partitions (docs/concepts/regions.md).\n\n\
+    Hosts, regions and zones are assigned to nodes round-robin. To spread each region's nodes across the zones, each \
+    pass through the regions starts one zone later. For example, four nodes with `--region a,b --zone 1,2` are placed \
+    in a/1, b/2, a/2 and b/1. Zones are assigned in the listed order instead if you list a zone for every node, or \
+    list a region more than once.\n\n\
+    Each region gets a home, which is a set of partitions (docs/concepts/regions.md).\n\n\
     Exits with 3 if the nodes' regions and zones cannot satisfy --survive or --residency.\n\n\
     The first node on a host uses TCP port 8000 for HTTP, UDP port 9000 for QUIC clients, and UDP port 9100 for \
     connections from other nodes.\n\n\

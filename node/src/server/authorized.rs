@@ -34,8 +34,8 @@ pub struct Origin {
     pub address: IpAddr,
 }
 
-/// A handle to the service that acts on behalf of one caller for one request. Clones of the handle
-/// belong to the same request.
+/// A handle through which one request calls the service on behalf of its caller. Clones of the
+/// handle belong to the same request.
 #[derive(Clone)]
 pub struct Authorized {
     /// The underlying service. Calling it directly bypasses the checks of this handle.

@@ -114,7 +114,8 @@ struct Scanner<'a> {
     /// Number of unclosed parentheses and square brackets. A line break inside them does not end
     /// the statement.
     open: usize,
-    /// The most recently found line end, measured in bytes back from the end of the code.
+    /// Number of bytes of code that follow the current line, including its line break. Cached by
+    /// `line_length`, and outdated once it exceeds the length of `rest`.
     behind_line: usize,
     /// Number of bytes read by failed searches for a closing delimiter. The tokenizer has to read
     /// these bytes again, so they cost extra fuel.

@@ -96,9 +96,9 @@ pub fn sign(content: &str, facts: &[String], signers: &[Signer]) -> String {
     format!("{content}{NOTE_START}{text}\n{signatures}{NOTE_END}")
 }
 
-/// Returns copies of the log keys in `keys`, renamed to `name`. The copies can verify signatures
-/// made under that name, because a cluster signs all of its logs and its reports with the same key
-/// pair.
+/// Returns copies of the log keys in `keys`, renamed to `name`. A cluster signs all of its logs and
+/// reports with the same key pair, but under different names. A verifier key matches only
+/// signatures that carry its own name, so it must be renamed to verify a report.
 pub fn renamed(keys: &[VerifierKey], name: &str) -> Vec<VerifierKey> {
     let of_logs = keys.iter().filter(|key| key.kind() == KeyKind::Log);
     of_logs.filter_map(|key| VerifierKey::new(name, KeyKind::Log, *key.public()).ok()).collect()

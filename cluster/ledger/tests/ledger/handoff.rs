@@ -211,8 +211,9 @@ proptest! {
                 hand_over(at, &mut owner, &mut other);
                 std::mem::swap(&mut owner, &mut other);
             }
-            // The two ledgers may delete empty counters at different times. That is observable only
-            // if the limit changes later, so each limit is set only once.
+            // The two ledgers may delete empty counters at different times. If a limit then
+            // changed, an old counter and a newly created one could give different results. The
+            // test avoids this by replacing every change to an existing limit with a tick.
             let header = match portable(&whole, draws) {
                 HeaderV1::ApplyControl(control) if changes_limit(&whole, &control.facts[0].fact) => HeaderV1::Tick,
                 header => header,

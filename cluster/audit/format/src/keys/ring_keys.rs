@@ -67,7 +67,8 @@ impl KekSet {
         contents
     }
 
-    /// Decodes the plaintext contents of a slot. Returns `None` if they are invalid.
+    /// Decodes the decrypted contents of one copy of the key file. Returns `None` if they are
+    /// invalid.
     pub fn decode(contents: &[u8]) -> Option<Self> {
         let mut reader = Reader::new(contents);
         let count = reader.u32()? as usize;
