@@ -21,7 +21,7 @@ use crate::world::{CrashKind, Fleet};
 
 /// First id assigned to power losses that are triggered at fault injection points. It is higher
 /// than the ids of the faults in a plan.
-const STOPS_FROM: u32 = 1 << 30;
+const FIRST_STOP_ID: u32 = 1 << 30;
 /// A corrupt file may make a node exit. For this long after the machine restarts, such an exit is
 /// not reported as a violation.
 const CORRUPTION_GRACE: Duration = Duration::from_secs(10);
@@ -37,7 +37,7 @@ pub struct Nemesis {
 impl Nemesis {
     /// Creates the nemesis of a run.
     pub fn new(plan: &Plan, fleet: Fleet, sim_probes: SimProbes) -> Self {
-        let stops = std::sync::atomic::AtomicU32::new(STOPS_FROM);
+        let stops = std::sync::atomic::AtomicU32::new(FIRST_STOP_ID);
         let world = fleet.clone();
         sim_probes.on_stop(move |node, dark_ms| {
             let fault = stops.fetch_add(1, std::sync::atomic::Ordering::Relaxed);

@@ -28,7 +28,7 @@ const STACK_BYTES: usize = 16 * 1024 * 1024;
 
 /// A run that adds no trace event for this much real time is considered hung. Most runs add
 /// thousands of events per second, so slow runs are not affected.
-const STILL: Duration = Duration::from_secs(120);
+const HANG_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Name of the hidden subcommand that reads a plan from standard input, runs it with
 /// [`execute_here`] and prints the result as JSON.
@@ -83,7 +83,7 @@ pub fn execute_here(plan: &Plan, keep: bool) -> anyhow::Result<Done> {
         on_this_thread(&plan, &trace)
     });
     let running = running.context("spawning the run's thread")?;
-    wait_while_it_moves(&watched, &ended, STILL).with_context(|| format!("{name} is hung"))?;
+    wait_while_it_moves(&watched, &ended, HANG_TIMEOUT).with_context(|| format!("{name} is hung"))?;
     running.join().map_err(|panic| anyhow!("{name} panicked: {}", panic_message(&*panic)))?
 }
 

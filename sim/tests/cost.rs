@@ -47,10 +47,10 @@ const CEILINGS: [(Case, [f64; 6]); 3] = [
 /// Number of agents. Actions are assigned to them round-robin.
 const AGENTS: usize = 64;
 /// Pause before each case, in which leadership stabilizes and background tasks finish earlier work.
-const SETTLING: Duration = Duration::from_secs(15);
+const SETTLE_PAUSE: Duration = Duration::from_secs(15);
 /// Additional pause before the idle case. During the pause, leaders add the earlier decisions to
 /// their hourly statistics. That work must not count as idle cost.
-const SUMMING: Duration = Duration::from_secs(30);
+const STATS_PAUSE: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Clone, Copy)]
 enum Case {
@@ -116,10 +116,10 @@ async fn decide(node: &RunningNode, calls: Vec<Vec<Action>>) -> Decision {
 /// Runs a case and returns its counts per decision or per second.
 async fn measure(workload: &Workload, case: Case, rng: &mut ChaCha12Rng) -> [f64; 6] {
     let fleet = &workload.fleet;
-    fleet.clock().sleep(SETTLING).await;
+    fleet.clock().sleep(SETTLE_PAUSE).await;
     let (before, units) = match case {
         Case::Idle { seconds } => {
-            fleet.clock().sleep(SUMMING).await;
+            fleet.clock().sleep(STATS_PAUSE).await;
             let before = totals(fleet);
             fleet.clock().sleep(Duration::from_secs(seconds)).await;
             (before, seconds as f64)

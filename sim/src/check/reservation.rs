@@ -18,7 +18,7 @@ use super::{Findings, Log};
 /// Tolerance for the clock difference between two Raft groups. When a reservation ends in one
 /// group, a reservation in another group can reuse its capacity. If the groups' clocks differ, the
 /// two reservations may appear to overlap.
-const APART_NS: u64 = 2 * CLOCK_ERROR_MS_MAX * 1_000_000;
+const CLOCK_SKEW_NS: u64 = 2 * CLOCK_ERROR_MS_MAX * 1_000_000;
 /// Maximum delay before an overdue reservation is recorded as expired. The delay is bounded because
 /// a leader records the expiry with its next Raft entry, and every Raft group has a leader at the
 /// end of a run.
@@ -150,8 +150,8 @@ fn check_acknowledged(findings: &Findings<'_>, all: &BTreeMap<(GroupId, u64), Lo
 fn too_many(all: &BTreeMap<(GroupId, u64), LoggedReservation>, cap: u64) -> Option<String> {
     let mut steps: Vec<(u64, i64)> = Vec::new();
     for held in all.values() {
-        let from_ns = held.from_ns + APART_NS;
-        let until_ns = held.end.map_or(u64::MAX, |(at_ns, ..)| at_ns - APART_NS);
+        let from_ns = held.from_ns + CLOCK_SKEW_NS;
+        let until_ns = held.end.map_or(u64::MAX, |(at_ns, ..)| at_ns - CLOCK_SKEW_NS);
         if from_ns < until_ns {
             steps.extend([(from_ns, 1), (until_ns, -1)]);
         }

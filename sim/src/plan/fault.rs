@@ -256,7 +256,7 @@ pub const WARM: &str = "warm";
 /// File kind for text indexes. These files exist only if a plan enables text search.
 pub const TEXT: &str = "text";
 /// The kinds of files that randomly generated plans never target.
-const SELDOM: [&str; 2] = [WARM, TEXT];
+const SCENARIO_ONLY_FILES: [&str; 2] = [WARM, TEXT];
 
 impl Entry {
     /// Returns the time at which the fault ends, in milliseconds since the start of the run.
@@ -280,12 +280,15 @@ impl Entry {
         ensure!(self.for_ms > 0, "for_ms must be positive");
         match &self.fault {
             Fault::Rot { file, .. } | Fault::Misdirected { file, .. } => {
-                let is_known = SELDOM.contains(&file.as_str()) || FILES.contains(&file.as_str());
-                ensure!(is_known, "unknown file kind {file:?}; use one of {FILES:?} or {SELDOM:?}");
+                let is_known = SCENARIO_ONLY_FILES.contains(&file.as_str()) || FILES.contains(&file.as_str());
+                ensure!(is_known, "unknown file kind {file:?}; use one of {FILES:?} or {SCENARIO_ONLY_FILES:?}");
             }
             Fault::Vanished { file, .. } | Fault::Truncated { file, .. } => {
-                let is_copy = SELDOM.contains(&file.as_str()) || COPIES.contains(&file.as_str());
-                ensure!(is_copy, "cannot delete or truncate {file:?} files; use one of {COPIES:?} or {SELDOM:?}");
+                let is_copy = SCENARIO_ONLY_FILES.contains(&file.as_str()) || COPIES.contains(&file.as_str());
+                ensure!(
+                    is_copy,
+                    "cannot delete or truncate {file:?} files; use one of {COPIES:?} or {SCENARIO_ONLY_FILES:?}"
+                );
             }
             Fault::ZoneLost { .. } | Fault::RegionLost { .. } => ensure!(!named.is_empty(), "location has no nodes"),
             Fault::Flap { period_ms, .. } => ensure!(*period_ms > 0, "period_ms must be positive"),

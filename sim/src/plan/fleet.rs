@@ -13,7 +13,7 @@ use nethical_protocol::topology::{RoundTrips, Topology};
 use super::FleetSpec;
 
 /// Time after which a call to a node that has just crashed fails, in milliseconds.
-const DEAD_CALL_MS: u64 = 3_000;
+const CALL_TIMEOUT_MS: u64 = 3_000;
 
 #[allow(clippy::trivially_copy_pass_by_ref, reason = "serde asks for a reference")]
 pub(super) fn is_zero(number: &usize) -> bool {
@@ -80,7 +80,7 @@ impl FleetSpec {
     /// Each failover consists of a call to the dead leader that times out, an election, and several
     /// round trips.
     pub fn stall_ms_max(&self) -> u64 {
-        2 * (DEAD_CALL_MS + self.election_ms.1 + 4 * self.round_trip_ms_max())
+        2 * (CALL_TIMEOUT_MS + self.election_ms.1 + 4 * self.round_trip_ms_max())
     }
 
     /// Returns all ordered pairs of nodes, as zero-based indexes.

@@ -35,8 +35,8 @@ const BOOTSTRAPPED_BY_MS: u64 = 6_000;
 /// Time before and after a fault that destroys a replica's data, in milliseconds, during which no
 /// other machine crashes. Until the replica is rebuilt, the other replicas hold the only copies of
 /// acknowledged writes.
-const COSTLY_BEFORE_MS: u64 = 8_000;
-const COSTLY_AFTER_MS: u64 = 14_000;
+const GUARD_BEFORE_MS: u64 = 8_000;
+const GUARD_AFTER_MS: u64 = 14_000;
 /// Minimum and maximum number of faults per ten seconds.
 const FAULTS_PER_10_S: (u64, u64) = (18, 32);
 /// Region names for generated plans and scenarios.
@@ -455,7 +455,7 @@ impl FaultGenerator {
         let near = |at_ms: u64| {
             costly
                 .iter()
-                .any(|costly| (costly.saturating_sub(COSTLY_BEFORE_MS)..costly + COSTLY_AFTER_MS).contains(&at_ms))
+                .any(|costly| (costly.saturating_sub(GUARD_BEFORE_MS)..costly + GUARD_AFTER_MS).contains(&at_ms))
         };
         let victim = self.victim;
         let spares = |fault: &Fault| match fault {

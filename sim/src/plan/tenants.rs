@@ -19,13 +19,13 @@ pub const STRICTER_RULE: &str = "block-searches";
 const STRICTER: &str = "\n@id(\"block-searches\")\n@reason(\"the stricter policy of this run\")\n\
 forbid (principal, action == Action::\"message\", resource);\n";
 /// Cedar source of the rule that requires approval for calls to the `wire` tool.
-const ASKS: &str = "\n@id(\"ask-a-person\")\n@reason(\"somebody must agree to a wire\")\n@verdict(\"escalate\")\n\
+const APPROVAL_RULE: &str = "\n@id(\"ask-a-person\")\n@reason(\"somebody must agree to a wire\")\n@verdict(\"escalate\")\n\
 forbid (principal, action, resource == Tool::\"wire\");\n";
 
 /// Returns the policy bundle (the set of Cedar rules) of a run. With `strict`, returns the stricter
 /// version that canary rollouts and some policy changes activate.
 pub fn bundle_of(work: &WorkSpec, strict: bool) -> String {
-    let asks = if work.approvals > 0 { ASKS } else { "" };
+    let asks = if work.approvals > 0 { APPROVAL_RULE } else { "" };
     format!("{}{asks}{}", default_bundle_text(), if strict { STRICTER } else { "" })
 }
 

@@ -56,7 +56,7 @@ use crate::world::RunningNode;
 
 /// How long nodes with outdated disks run before the check sends them a request, which they must
 /// refuse.
-const WATCHED: Duration = Duration::from_secs(8);
+const OUTDATED_RUN_TIME: Duration = Duration::from_secs(8);
 /// Tolerance between a leader's wall clock and true time.
 const CLOCK_ERROR: Duration = Duration::from_millis(500);
 /// Maximum number of attempts for a request, with one second between attempts.
@@ -263,7 +263,7 @@ impl Run {
         fleet.clock().sleep(Duration::from_secs(1)).await;
         let stored = fleet.backup().all();
         fleet.power_on_all();
-        fleet.clock().sleep(WATCHED).await;
+        fleet.clock().sleep(OUTDATED_RUN_TIME).await;
         // A partition that passes the startup check may write new records under ids that clients
         // have already received, even if its own backup is no newer than its disks.
         for (node, running) in fleet.running_nodes() {

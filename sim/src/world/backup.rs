@@ -28,7 +28,7 @@ use crate::trace::Trace;
 /// Fault id under which the disaster powers off machines.
 const DISASTER: u32 = u32::MAX - 3;
 /// The object store is in the same region as this node.
-const STORE_BESIDE: NodeId = NodeId(1);
+const STORE_REGION_NODE: NodeId = NodeId(1);
 /// URL of the object store in the nodes' settings.
 const URL: &str = "s3://backup.simulated";
 
@@ -90,7 +90,7 @@ impl SimBackup {
         let has_backup = plan.disaster.is_some() || plan.knobs.contains_key("cold.after-ms");
         let location = has_backup.then(|| BackupLocation {
             url: URL.to_owned(),
-            region: plan.fleet.member(STORE_BESIDE).region,
+            region: plan.fleet.member(STORE_REGION_NODE).region,
             keys_url: None,
             home_urls: homes.map(|home| (home, URL.to_owned())).collect(),
         });

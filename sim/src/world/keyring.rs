@@ -17,7 +17,7 @@ use crate::engine::rng;
 use crate::world::CLUSTER;
 
 /// Time that it takes to rewrite the file.
-const REPLACED_IN: Duration = Duration::from_millis(8);
+const REWRITE_TIME: Duration = Duration::from_millis(8);
 
 /// A simulated keyring file. Clones share the same contents.
 #[derive(Clone)]
@@ -57,7 +57,7 @@ impl KeyringFile for SimKeyring {
     fn set_cosigning_seed(&self, seed: Option<[u8; 32]>) -> BoxFuture<'static, std::io::Result<()>> {
         let file = self.clone();
         async move {
-            file.clock.sleep(REPLACED_IN).await;
+            file.clock.sleep(REWRITE_TIME).await;
             file.held.lock().cosigning_seed = seed;
             file.cosigning_seeds.lock().extend(seed);
             Ok(())
@@ -68,7 +68,7 @@ impl KeyringFile for SimKeyring {
     fn set_cluster_id(&self, cluster_id: [u8; 32]) -> BoxFuture<'static, std::io::Result<()>> {
         let file = self.clone();
         async move {
-            file.clock.sleep(REPLACED_IN).await;
+            file.clock.sleep(REWRITE_TIME).await;
             file.held.lock().cluster_id = Some(cluster_id);
             Ok(())
         }

@@ -27,10 +27,10 @@ use crate::world::CLUSTER;
 
 /// Fraction of requests that are lost, in thousandths. The same fraction of responses is lost.
 const LOST_PERMILLE: u32 = 80;
-/// Time is divided into periods of `STRETCH_S` seconds. The witness is unavailable for one period
+/// Time is divided into periods of `PERIOD_S` seconds. The witness is unavailable for one period
 /// in this many.
 const OUTAGE_ONE_IN: u64 = 5;
-const STRETCH_S: u64 = 4;
+const PERIOD_S: u64 = 4;
 /// Maximum round-trip time of a call to the witness, in milliseconds.
 const LATE_MS_MAX: u64 = 900;
 
@@ -103,7 +103,7 @@ impl SimWitness {
     }
 
     fn is_unavailable(&self) -> bool {
-        (self.inner.clock.now().as_secs() / STRETCH_S) % OUTAGE_ONE_IN == OUTAGE_ONE_IN - 1
+        (self.inner.clock.now().as_secs() / PERIOD_S) % OUTAGE_ONE_IN == OUTAGE_ONE_IN - 1
     }
 
     fn judge(&self, body: &[u8]) -> Result<String, Refusal> {

@@ -35,7 +35,7 @@ const SET_UP_ROUND_TRIPS: u64 = 50;
 const FAR_REVOCATION_MS: u64 = 5_000;
 /// Margin for the outage at the end of a run, in milliseconds. The outage lasts for the longest
 /// time that a request may stall, plus this margin.
-const OUTLASTS_MS: u64 = 2_000;
+const OUTAGE_MARGIN_MS: u64 = 2_000;
 const ZONES: [&str; 3] = ["a", "b", "c"];
 
 /// Generates the homes of one plan.
@@ -184,7 +184,7 @@ impl HomeGenerator {
     /// evaluates it.
     fn append_outage(&mut self, plan: &mut Plan) {
         let at_ms = plan.length_ms;
-        let for_ms = plan.fleet.stall_ms_max() + OUTLASTS_MS;
+        let for_ms = plan.fleet.stall_ms_max() + OUTAGE_MARGIN_MS;
         let id = plan.faults.iter().map(|entry| entry.id).max().unwrap_or(0) + 1;
         plan.faults.push(Entry { id, at_ms, for_ms, fault: self.outage(&plan.fleet) });
         plan.length_ms += for_ms + CALM.as_millis() as u64 / 2;

@@ -18,9 +18,9 @@ use crate::plan::{AdminOp, AdminOpKind, CALM, FleetSpec, WorkSpec};
 
 /// Number of initial nodes that get a membership operation. The operations start at nearly the same
 /// time.
-const ORDERED: usize = 2;
+const TARGET_NODES: usize = 2;
 /// Length of the window in which the membership operations start, in milliseconds.
-const TOGETHER_MS: u64 = 3_000;
+const START_WINDOW_MS: u64 = 3_000;
 /// Maximum size of a fleet that has spare nodes. When a node joins, the cluster grows to one
 /// partition per node, which would make larger fleets too slow to simulate.
 const GROWING_NODES_MAX: usize = 9;
@@ -46,8 +46,8 @@ pub(super) fn draw(fleet: &mut FleetSpec, work: &mut WorkSpec, seed: u64, length
     let mut initial_members: Vec<u64> = (1..=(nodes - fleet.spares) as u64).collect();
     initial_members.shuffle(&mut rng);
     let from_ms = rng.random_range(first..last);
-    let soon = |rng: &mut ChaCha12Rng| (from_ms + rng.random_range(0..TOGETHER_MS)).min(last);
-    for node in initial_members.into_iter().take(ORDERED) {
+    let soon = |rng: &mut ChaCha12Rng| (from_ms + rng.random_range(0..START_WINDOW_MS)).min(last);
+    for node in initial_members.into_iter().take(TARGET_NODES) {
         let order = any_order(&mut rng, node, fleet, surplus > 0);
         work.orders.push(AdminOp { at_ms: soon(&mut rng), order });
         let erase = AdminOpKind::Erase { agent: rng.random_range(0..work.spread_agents) };

@@ -12,7 +12,7 @@ const B: NodeId = NodeId(2);
 const LATENCY_MS: u64 = 40;
 const NOTHING: [u8; 0] = [];
 /// Longest time that a datagram can take without a fault.
-const ALL_ARRIVED: Duration = Duration::from_millis(500);
+const DELAY_MAX: Duration = Duration::from_millis(500);
 
 /// Two nodes connected by a link that the test can modify. Node A sends and node B receives.
 struct Pair {
@@ -53,11 +53,11 @@ impl Pair {
         self.a.try_send(&transmit).expect("a simulated socket never fails");
     }
 
-    /// Receives datagrams on B until none arrives for [`ALL_ARRIVED`]. Returns them with their
+    /// Receives datagrams on B until none arrives for [`DELAY_MAX`]. Returns them with their
     /// arrival times.
     async fn heard(&self) -> Vec<(Duration, Vec<u8>)> {
         let mut heard = Vec::new();
-        while let Some(datagrams) = timeout(&self.clock, ALL_ARRIVED, receive(&self.b)).await {
+        while let Some(datagrams) = timeout(&self.clock, DELAY_MAX, receive(&self.b)).await {
             heard.extend(datagrams.into_iter().map(|datagram| (self.clock.now(), datagram)));
         }
         heard
