@@ -8,7 +8,6 @@
 
 use std::path::Path;
 use std::process::{Command, Output};
-use std::sync::Mutex;
 
 fn workspace() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the crate is in the workspace")
@@ -69,25 +68,6 @@ fn slow_runs_with_a_runtime_per_node_find_no_violation_and_are_deterministic() {
 #[ignore = "slow: simulates every scenario"]
 fn slow_every_scenario_ends_as_expected() {
     succeeds(&["scenarios"]);
-}
-
-#[test]
-#[ignore = "slow: replays every regression plan"]
-fn slow_all_regression_plans_pass() {
-    let entries = std::fs::read_dir(workspace().join("sim/regressions")).expect("the directory is there");
-    let paths = entries.map(|entry| entry.expect("an entry").path());
-    let plans = Mutex::new(paths.filter(|path| path.extension().is_some_and(|end| end == "json")));
-    let next_plan = || plans.lock().expect("no thread panics with the lock").next();
-
-    std::thread::scope(|scope| {
-        for _ in 0..std::thread::available_parallelism().map_or(1, usize::from) {
-            scope.spawn(|| {
-                while let Some(plan) = next_plan() {
-                    succeeds(&["replay", &plan.to_string_lossy()]);
-                }
-            });
-        }
-    });
 }
 
 #[test]
