@@ -105,10 +105,12 @@ fn key_arrives_late(seed: u64) -> Plan {
     // report until the copies have arrived.
     let slow = Fault::Gray { from: vec![other], to: draft.others(&[other]), delay_ms: 2_500 };
     draft
-        .at(7_500, 3_500, wait("ring.received", 12_000))
+        .at(7_500, 3_500, wait("ring.received", 16_000))
         .order(8_000, AdminOpKind::Erase { agent: 0 })
         .at(13_500, 11_000, slow)
         .order(14_000, AdminOpKind::Erase { agent: 1 })
+        // Each copy has its own random delay, so duplicates make a late arrival more likely.
+        .at(7_500, 3_500, Fault::Duplicate { permille: 1_000 })
         .done()
 }
 
@@ -124,8 +126,9 @@ fn stale_leader(seed: u64) -> Plan {
         if replicas[1] == control_leader { (replicas[2], replicas[1]) } else { (replicas[1], replicas[2]) };
     let delay = |node, place: &str, wait_ms| Fault::WaitAt { node, place: place.to_owned(), permille: 1_000, wait_ms };
 
-    // The follower receives no topology until it is restarted.
-    let draft = draft.seconds(40).at(7_500, 15_000, delay(stale, "topology.poll", 600_000));
+    // The follower receives no topology until it is restarted. Each delay is random, so the limit
+    // is a whole day to make a short delay unlikely.
+    let draft = draft.seconds(40).at(7_500, 15_000, delay(stale, "topology.poll", 86_400_000));
     let draft = draft.at(24_000, 500, Fault::Kill { node: stale });
 
     // The new replica loses power before it has the audit log, so it does not become a voter.
