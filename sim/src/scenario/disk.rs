@@ -57,13 +57,16 @@ const REPAIRED: &str = "a damaged audit segment was repaired";
 
 /// Builds a plan in which each node in turn exits after a failed sync, restarts and loses power.
 /// The node is isolated in between, so that it writes nothing over the batch whose sync failed.
+///
+/// A brief `LyingDisk` fault cuts the power, because it discards all unsynced data. A `Power` fault
+/// would often keep the batch.
 fn loses_power_after_failed_sync(seed: u64) -> Plan {
     let fail = |draft: PlanBuilder, node: u64| {
         let at_ms = node * 8_000;
         draft.at(at_ms, 400, Fault::FailingDisk { node }).alone(at_ms + 400, 4_400, &[node]).at(
             at_ms + 4_500,
-            300,
-            power(node),
+            1,
+            Fault::LyingDisk { nodes: vec![node] },
         )
     };
     (1..=3).fold(PlanBuilder::three(seed), fail).done()
@@ -112,22 +115,26 @@ fn fails_audit_syncs(seed: u64) -> Plan {
 
 /// Builds a plan in which a follower acknowledges a snapshot and loses power before its write-ahead
 /// log records the new position. The leader stays up, so it still has that acknowledgement.
-fn wipes_after_snapshot_install(seed: u64) -> Plan {
+///
+/// The follower's log hangs from its restart at 16 seconds until the power loss at `power_loss_ms`.
+fn wipes_after_snapshot_install(seed: u64, power_loss_ms: u64) -> Plan {
     let draft = PlanBuilder::three(seed).knob("snapshot.keep-entries", 0).knob("snapshot.log-bytes", 16 * 1024);
     let followers = draft.others(&[draft.leader(0)]);
     draft
         .at(8_000, 8_000, power(followers[0]))
-        .at(15_900, 3_100, hang(followers[0], "wal.sync.before"))
-        .at(19_000, 500, power(followers[0]))
-        .at(19_000, 3_000, Fault::Wipe { node: followers[1] })
+        .at(15_900, power_loss_ms - 15_900, hang(followers[0], "wal.sync.before"))
+        .at(power_loss_ms, 500, power(followers[0]))
+        .at(power_loss_ms, 3_000, Fault::Wipe { node: followers[1] })
         .done()
 }
 
 /// Builds a plan that deletes a salvage file, which contains the intact records of a corrupt log.
 /// Without snapshots, salvage files are the only files of the kind `snapshot`. The node is
 /// isolated, so it can neither finish the repair nor learn which entries it had acknowledged.
+/// Small log segments make it likely that the corruption hits a segment that is in use.
 fn loses_salvage_file(seed: u64) -> Plan {
     without_snapshots(PlanBuilder::three(seed))
+        .knob("wal.segment-bytes", 64 * 1024)
         .alone(15_900, 7_000, &[2])
         .each(3, 16_000, 0, 500, |_| rot(2, "wal"))
         .at(18_000, 500, vanished(2, "snapshot"))
@@ -374,7 +381,7 @@ pub const SCENARIOS: &[Scenario] = &[
         expected: Expected::Good,
         seen: &["a leader's snapshot was installed", "a lost replica was replaced under a new id"],
         bounds: LONG,
-        build: wipes_after_snapshot_install,
+        build: |seed| wipes_after_snapshot_install(seed, 17_500),
     },
     Scenario {
         name: "two-disks-replaced-at-once",
