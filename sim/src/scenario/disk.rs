@@ -384,6 +384,16 @@ pub const SCENARIOS: &[Scenario] = &[
         build: |seed| wipes_after_snapshot_install(seed, 17_500),
     },
     Scenario {
+        name: "snapshot-covers-unsynced-entries",
+        what: "A follower whose log hangs receives a snapshot of entries that it has only in memory, and must not \
+               acknowledge it before a power loss.",
+        expected: Expected::Good,
+        seen: &["a leader's snapshot was installed", "a lost replica was replaced under a new id"],
+        bounds: LONG,
+        // The leader sends a second snapshot after its appends have timed out.
+        build: |seed| wipes_after_snapshot_install(seed, 19_000),
+    },
+    Scenario {
         name: "two-disks-replaced-at-once",
         what: "Two of three disks are replaced simultaneously, and partitions must stop because one replica is not \
                enough to rebuild them.",
