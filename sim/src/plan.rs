@@ -122,6 +122,9 @@ pub enum Disaster {
     /// All disks are lost. After the cluster has been restored, a replica of the first partition
     /// moves to another node. Only scenarios use this kind.
     DisksLostThenMove,
+    /// Like [`Self::Rollback`], but only clients run after the copy is made, and only briefly. The
+    /// backups of idle partitions are then no newer than the copy. Only scenarios use this kind.
+    QuietRollback,
 }
 
 /// The machines of a run and the network between them.

@@ -109,8 +109,9 @@ impl Run {
         if disaster == Disaster::DisksLost && probe::knob("archive.after-ms", 0) > 0 {
             self.lose_heads().await;
         }
-        let copies = (disaster == Disaster::Rollback).then(|| fleet.copy_disks());
-        let before = self.work_until_disaster(scope).await?;
+        let is_rollback = matches!(disaster, Disaster::Rollback | Disaster::QuietRollback);
+        let copies = is_rollback.then(|| fleet.copy_disks());
+        let before = self.work_until_disaster(disaster, scope).await?;
         let offline = fleet.offline(NodeId(1), MemoryDisk::new(), scope).expect("a plan with a disaster has a backup");
         let mut saved = Vec::new();
         if let Some(copies) = copies {
@@ -136,7 +137,7 @@ impl Run {
         self.check_offloaded().await;
         let logs = self.restored_logs(&restored.report).await?;
         let mut report = restored.report.clone();
-        if disaster == Disaster::Rollback {
+        if is_rollback {
             // The report states for each partition up to which time its backup is complete. After a
             // rollback, that time may be too late, so ignore it. A partition notices a rollback
             // only if its backup is newer than its disk. Otherwise it keeps marking the backup as
@@ -157,7 +158,7 @@ impl Run {
 
     /// Quarantines an agent, waits for the backup to catch up, runs clients and administrators for
     /// a random time, and then powers off all machines.
-    async fn work_until_disaster(&mut self, scope: &Scope) -> Checked<PreDisasterState> {
+    async fn work_until_disaster(&mut self, disaster: Disaster, scope: &Scope) -> Checked<PreDisasterState> {
         let workload = self.workload.clone();
         let scope_of_work = Scope::new(rng::seed_of(self.workload.seed, "work"));
         let agent = HoldScope::Agent { tenant: SPREAD.to_owned(), agent: HELD.to_owned() };
@@ -168,8 +169,14 @@ impl Run {
         let confirmed_at = self.now();
         self.confirm_backup().await?;
         self.check_keys_forgotten(scope).await?;
-        let for_ms = self.rng.random_range(200..7_000);
-        self.start_work(&scope_of_work, for_ms);
+        // Administrative operations append an entry to the logs of idle partitions. So do the
+        // leadership transfers that begin a few seconds after the preceding restart.
+        let is_quiet = disaster == Disaster::QuietRollback;
+        let for_ms = if is_quiet { 500 } else { self.rng.random_range(200..7_000) };
+        self.start_endless_clients(&scope_of_work);
+        if !is_quiet {
+            self.start_orders(&scope_of_work, for_ms);
+        }
         workload.fleet.clock().sleep(Duration::from_millis(for_ms)).await;
         let actions: Vec<Action> =
             (0..4).map(|agent| workload.action(SPREAD, &agent_name(agent), &mut self.rng)).collect();
@@ -179,9 +186,8 @@ impl Run {
         Ok(PreDisasterState { confirmed_at, last })
     }
 
-    fn start_work(&mut self, scope: &Scope, for_ms: u64) {
+    fn start_endless_clients(&self, scope: &Scope) {
         let Workload { work, .. } = &self.workload;
-        let now = self.now();
         for number in 0..work.clients {
             scope.spawn(self.workload.clone().client(number, Duration::MAX));
         }
@@ -189,8 +195,13 @@ impl Run {
             scope.spawn(self.workload.clone().approval_client(number, Duration::MAX));
             scope.spawn(self.workload.clone().approver(number, Duration::MAX));
         }
-        // Start some administrative operations, so that the disaster can interrupt a replica move
-        // or a handoff of agents to a new node at any step.
+    }
+
+    /// Starts some administrative operations, so that the disaster can interrupt a replica move or
+    /// a handoff of agents to a new node at any step.
+    fn start_orders(&mut self, scope: &Scope, for_ms: u64) {
+        let Workload { work, .. } = &self.workload;
+        let now = self.now();
         let moves = AdminOpKind::Move { group: GroupId::FIRST_PARTITION, to: self.workload.any_node(&mut self.rng).0 };
         let orders = [
             AdminOpKind::Purse { cap: work.purse + 1 },

@@ -64,7 +64,7 @@ pub const SCENARIOS: &[Scenario] = &[
         expected: Expected::Good,
         seen: &["disks from the past were noticed", RESTORED],
         bounds: LONG,
-        build: |seed| PlanBuilder::mostly_idle(seed).seconds(30).disaster(Disaster::Rollback).done(),
+        build: |seed| PlanBuilder::mostly_idle(seed).seconds(30).disaster(Disaster::QuietRollback).done(),
     },
     Scenario {
         name: "dead-nodes-return",
