@@ -102,8 +102,12 @@ pub const SCENARIOS: &[Scenario] = &[
         bounds: LONG,
         build: |seed| {
             // Disable the scrubber, so that the backup is first to detect the corruption. Keep the
-            // whole Raft log, so that no later leader needs to write another full backup.
+            // whole Raft log, so that no later leader needs to write another full backup. Close
+            // only one segment before the backup. With more, the upload makes a second pass, which
+            // may find the segment already repaired.
             let draft = PlanBuilder::of(seed, &[0, 1, 2], 1)
+                .work(|work| work.clients = 5)
+                .knob("seal.leaves", 512)
                 .knob("scrub.every-ms", 3_600_000)
                 .knob("snapshot.keep-entries", 1_000_000)
                 .knob("snapshot.pinned-segments", 1_000);
