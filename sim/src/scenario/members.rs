@@ -123,7 +123,7 @@ fn syncs_slowly(seed: u64) -> Plan {
     let draft = one_partition(seed);
     let to = follower_target(&draft);
     let draft = draft.order(14_000, AdminOpKind::Move { group: PARTITION.0, to });
-    draft.at(13_500, 5_000, wait_on(to, "seal.before", 6_000)).done()
+    draft.at(13_500, 12_000, wait_on(to, "seal.before", 8_000)).done()
 }
 
 /// Builds a plan in which a learner reports that it is ready to vote, and is then isolated until
@@ -162,12 +162,22 @@ fn deposed_before_promotion(seed: u64) -> Plan {
         .done()
 }
 
-/// Builds a plan that moves a replica between distant regions. The clients have stopped by then, so
-/// the leader's request for confirmation is queued behind a heartbeat and takes two round trips.
+/// Builds a plan in which the round trip between the voters rises above 500 ms just before the
+/// leader promotes a learner. The power loss at `members.change` is reported only if the promotion
+/// begins while the links are still slow.
 fn distant_quorum(seed: u64) -> Plan {
-    let draft = one_partition(seed).region_latency(165).work(|work| work.clients = 14);
+    let draft = one_partition(seed).work(|work| work.clients = 1).fleet(|fleet| {
+        fleet.heartbeat_ms = 500;
+        fleet.election_ms = (1_500, 2_250);
+    });
     let to = follower_target(&draft);
-    draft.order(33_000, AdminOpKind::Move { group: PARTITION.0, to }).done()
+    let voters = draft.placed(PARTITION);
+    draft
+        .order(11_500, AdminOpKind::Move { group: PARTITION.0, to })
+        .at(11_000, 5_000, buggify("members.stall", 1_000))
+        .at(15_000, 4_000, Fault::Gray { from: voters.clone(), to: voters, delay_ms: 270 })
+        .at(16_000, 2_000, stop(0, "members.change", 1, 700))
+        .done()
 }
 
 /// Builds a plan in which a follower needs a snapshot, and leaves the cluster while it slowly
@@ -187,13 +197,11 @@ fn leaves_while_fetching(seed: u64) -> Plan {
 /// Builds a plan in which a follower leaves the cluster while its scrubber runs slowly and without
 /// a pause. The scrubber reaches the next segment after the replica has been deleted.
 fn leaves_while_scrubbing(seed: u64) -> Plan {
-    let draft = one_partition(seed).work(|work| work.pause_ms = (5, 100)).knob("scrub.every-ms", 1_000);
+    let draft = one_partition(seed).knob("scrub.every-ms", 250);
     let node = draft.placed(PARTITION)[1];
-    draft
-        .at(15_000, 12_000, wait_on(node, "scrub.segment", 1_000))
-        .at(15_000, 12_000, wait_on(node, "leave.deleted", 2_000))
-        .order(17_000, AdminOpKind::Leave { node })
-        .done()
+    // Do not delay the report of the deletion. The node would then delete the replica a second
+    // time, which would also remove any repaired segments.
+    draft.at(15_000, 12_000, wait_on(node, "scrub.segment", 600)).order(17_000, AdminOpKind::Leave { node }).done()
 }
 
 /// Builds a plan in which the leader leaves after the clients have stopped, so that no response
@@ -479,10 +487,10 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "a-move-with-a-distant-quorum",
-        what: "A replica moves while the leader's round trip to every other voter takes 330 ms, and the move must \
-               finish.",
+        what: "A replica moves while the leader's round trip to every other voter exceeds 500 ms, and the learner \
+               must still be promoted.",
         expected: Expected::Good,
-        seen: &["a partition was moved by hand", "the voters of a partition were changed"],
+        seen: &["a partition was moved by hand", "members.change", "the voters of a partition were changed"],
         bounds: MOVES,
         build: distant_quorum,
     },
