@@ -59,9 +59,14 @@ pub struct Scenario {
 pub enum Expected {
     /// All checks pass.
     Good,
-    /// The faults destroy more data than a cluster can survive, and the named check must report a
-    /// violation.
-    Violation(&'static str),
+    /// The faults destroy more data than a cluster can survive, and the checks must detect this.
+    Violation {
+        /// The check that must report a violation.
+        check: &'static str,
+        /// Checks that may also fail as a consequence of the data loss. A violation of any other
+        /// check fails the scenario.
+        tolerated: &'static [&'static str],
+    },
     /// The faults destroy more state than a Raft group can recover. The group must stop and report
     /// the problem, and it must not make any incorrect decision.
     Stopped,
@@ -116,7 +121,7 @@ impl Scenario {
 
     /// Compares a report with the expected result and returns one message per mismatch.
     pub fn judge(&self, report: &Report) -> Vec<String> {
-        let mut wrong = self.expected.judge(report);
+        let mut wrong = self.expected.judge(&report.violations);
         let unseen = self.seen.iter().filter(|goal| !report.seen.contains_key(**goal));
         wrong.extend(unseen.map(|goal| format!("expected event did not occur: {goal}")));
         if self.expected == Expected::Good {
@@ -131,18 +136,24 @@ impl Expected {
     pub fn words(&self) -> String {
         match self {
             Self::Good => "good".to_owned(),
-            Self::Violation(check) => format!("violation: {check}"),
+            Self::Violation { check, .. } => format!("violation: {check}"),
             Self::Stopped => "partition stops".to_owned(),
         }
     }
 
-    fn judge(self, report: &Report) -> Vec<String> {
-        let found = |check: &str| report.violations.iter().any(|violation| violation.check == check);
+    fn judge(self, violations: &[Violation]) -> Vec<String> {
+        let found = |check: &str| violations.iter().any(|violation| violation.check == check);
         let words = |violation: &Violation| format!("{}: {}", violation.check, violation.what);
         match self {
-            Self::Good => report.violations.iter().map(words).collect(),
-            Self::Violation(check) if found(check) => Vec::new(),
-            Self::Violation(check) => vec![format!("the check {check} did not report the expected violation")],
+            Self::Good => violations.iter().map(words).collect(),
+            Self::Violation { check, .. } if !found(check) => {
+                vec![format!("the check {check} did not report the expected violation")]
+            }
+            Self::Violation { check, tolerated } => {
+                let is_expected =
+                    |violation: &&Violation| violation.check == check || tolerated.contains(&violation.check);
+                violations.iter().filter(|violation| !is_expected(violation)).map(words).collect()
+            }
             Self::Stopped if !found("liveness") => vec!["expected a partition to stop, but none did".to_owned()],
             Self::Stopped => {
                 let says_stopped = |violation: &&Violation| {
@@ -150,7 +161,7 @@ impl Expected {
                         |(check, what): &(&str, &str)| violation.check == *check && violation.what.contains(what);
                     LIVENESS_CHECKS.contains(&violation.check) || HAS_NOTHING.iter().any(has_nothing)
                 };
-                report.violations.iter().filter(|violation| !says_stopped(violation)).map(words).collect()
+                violations.iter().filter(|violation| !says_stopped(violation)).map(words).collect()
             }
         }
     }
@@ -248,6 +259,20 @@ mod tests {
         }
         assert!(names.len() >= 44, "{} scenarios", names.len());
         assert!(named("no-such-thing").is_none());
+    }
+
+    #[test]
+    fn an_expected_violation_permits_only_the_tolerated_checks_to_fail_with_it() {
+        let expected = Expected::Violation { check: "acknowledged", tolerated: &["proofs"] };
+        let violation = |check| Violation { check, at_ms: 0, what: "details".to_owned() };
+
+        assert!(expected.judge(&["acknowledged"].map(violation)).is_empty());
+        assert!(expected.judge(&["proofs", "acknowledged"].map(violation)).is_empty());
+        assert_eq!(expected.judge(&["acknowledged", "proofs", "no-panic"].map(violation)), ["no-panic: details"]);
+        assert_eq!(
+            expected.judge(&["proofs"].map(violation)),
+            ["the check acknowledged did not report the expected violation"]
+        );
     }
 
     #[test]

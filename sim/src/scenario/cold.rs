@@ -12,6 +12,11 @@ const READ: &str = "an offloaded audit segment was read";
 const STAYED: &str = "a segment stayed because a tenant wants it to";
 const COMPLETE: &str = "an erasure was complete";
 
+/// The expected result if the only copy of a segment is lost or corrupt. The simulator then cannot
+/// read that partition's audit log, so the checks that need its records fail too.
+const UNREADABLE: Expected =
+    Expected::Violation { check: "audit-reads", tolerated: &["segments-equal", "acknowledged", "proofs"] };
+
 /// Substring that occurs in the object store names of segment files and of their seals (the records
 /// of their hashes).
 const SEGMENT_OBJECTS: &str = "/segments/";
@@ -92,7 +97,7 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "lost-objects-are-told",
         what: "The object store loses segments after the nodes have deleted their local copies, and readers must get \
                an error instead of wrong data.",
-        expected: Expected::Violation("audit-reads"),
+        expected: UNREADABLE,
         seen: &[MOVED],
         bounds: LONG,
         build: |seed| {
@@ -104,7 +109,7 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "changed-objects-are-told",
         what: "Segments are corrupted in the object store after the nodes have deleted their local copies, and no \
                reader may receive an altered body.",
-        expected: Expected::Violation("audit-reads"),
+        expected: UNREADABLE,
         seen: &[MOVED],
         bounds: LONG,
         build: |seed| {

@@ -426,7 +426,26 @@ pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "lying-disks-everywhere",
         what: "All disks acknowledge syncs without persisting the data, and then all machines lose power.",
-        expected: Expected::Violation("acknowledged"),
+        expected: Expected::Violation {
+            check: "acknowledged",
+            tolerated: &[
+                // All replicas lose committed entries, and new entries reuse their positions.
+                "log-durable",
+                "log-time",
+                "one-root",
+                // Clients have responses and receipts from the lost history.
+                "once",
+                "linearizable",
+                "order",
+                "proofs",
+                // The witness may have cosigned the lost history. Nodes that detect this stop
+                // making decisions, and the bodies of audit records become unavailable.
+                "cluster-log",
+                "no-other-history-was-witnessed",
+                "liveness",
+                "erasure",
+            ],
+        },
         seen: &[],
         bounds: LONG,
         build: |seed| PlanBuilder::three(seed).at(12_000, 6_000, Fault::LyingDisk { nodes: vec![1, 2, 3] }).done(),
