@@ -1,7 +1,7 @@
 //! Scenarios in which machines lose power at specific fault injection points. They reveal writes
 //! that are made in the wrong order.
 
-use super::draft::{PlanBuilder, stop};
+use super::draft::{PlanBuilder, buggify, stop};
 use super::{Bounds, Expected, LONG, Scenario, USUAL};
 use crate::plan::fault::Fault;
 
@@ -22,6 +22,29 @@ fn stops_at_votes(seed: u64, place: &str) -> crate::plan::Plan {
     let draft =
         (0..4).fold(PlanBuilder::three(seed), |draft, turn| draft.alone(8_000 + turn * 4_000, 3_000, &[turn % 3 + 1]));
     draft.each(4, 8_000, 4_000, 3_900, |turn| stop(0, place, turn as u32 + 1, 20)).done()
+}
+
+/// Builds a plan in which a node restarts with a snapshot whose rename was never synced, purges its
+/// log and loses power. The partition has one replica, because a peer would otherwise repair a lost
+/// snapshot. Only one snapshot is taken, because a later one would sync the directory.
+fn kills_before_rename_is_synced(seed: u64) -> crate::plan::Plan {
+    let draft = PlanBuilder::three(seed).knob("snapshot.log-bytes", 1 << 30).knob("snapshot.pinned-segments", 1_000);
+    let draft = draft.fleet(|fleet| {
+        fleet.partitions = 1;
+        fleet.replicas = 1;
+    });
+    let node = draft.leader(0);
+    let place = "snapshot.rename".to_owned();
+    draft
+        .at(10_000, 600, buggify("snapshot.early", 1_000))
+        .at(10_000, 1_000, Fault::WaitAt { node, place, permille: 1_000, wait_ms: 8_000 })
+        .at(11_000, 8_200, Fault::StalledDisk { node })
+        .at(19_100, 200, Fault::Kill { node })
+        // Unlike `Power`, `LyingDisk` ends with the loss of every unsynced change. The stall ensures
+        // that the disk acknowledges no sync in the meantime.
+        .at(23_000, 200, Fault::StalledDisk { node })
+        .at(23_100, 100, Fault::LyingDisk { nodes: vec![node] })
+        .done()
 }
 
 /// The crash scenarios, in the order in which they are listed.
@@ -129,23 +152,12 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "kill-before-a-name-is-synced",
-        what: "A process is killed after it has renamed the leader's snapshot but before the rename is synced, then \
-               restarts and loses power.",
+        what: "A process is killed after it has renamed a snapshot but before the rename is synced, then restarts \
+               and loses power.",
         expected: Expected::Good,
-        seen: &["a leader's snapshot was installed"],
+        seen: &["snapshot.early"],
         bounds: LONG,
-        build: |seed| {
-            let place = "snapshot.rename".to_owned();
-            PlanBuilder::three(seed)
-                .knob("snapshot.keep-entries", 0)
-                .knob("snapshot.log-bytes", 16 * 1024)
-                .at(8_000, 8_000, Fault::Power { nodes: vec![3] })
-                .at(15_900, 2_000, Fault::WaitAt { node: 3, place, permille: 1_000, wait_ms: 2_000 })
-                .at(17_000, 2_600, Fault::StalledDisk { node: 3 })
-                .at(19_500, 200, Fault::Kill { node: 3 })
-                .at(20_000, 500, Fault::Power { nodes: vec![3] })
-                .done()
-        },
+        build: kills_before_rename_is_synced,
     },
     Scenario {
         name: "crash-of-the-segment-writer",

@@ -191,6 +191,19 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
+        name: "rot-in-most-logs",
+        what: "Two of three nodes repeatedly lose power together, and each time a bit flips in both write-ahead logs.",
+        expected: Expected::Good,
+        seen: &[MANGLED, REPLICA_REPAIRED, "a damaged log got entries from another replica"],
+        bounds: LONG,
+        build: |seed| {
+            // Without snapshots, no entries are purged, so more of the flips hit live records.
+            let draft = without_snapshots(PlanBuilder::three(seed)).seconds(48);
+            let on = |plan: PlanBuilder, node| plan.each(9, 8_000, 4_000, 600, |_| rot(node, "wal"));
+            (1..=2).fold(draft, on).done()
+        },
+    },
+    Scenario {
         name: "rot-in-most-snapshots",
         what: "Two of three nodes repeatedly lose power together, and each time a bit flips in a snapshot on both.",
         expected: Expected::Good,
