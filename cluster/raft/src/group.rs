@@ -613,3 +613,7 @@ async fn run_appends(raft: RaftHandle, jobs: mpsc::Receiver<AppendJob>) {
         }
     }
 }
+
+#[cfg(test)]
+#[path = "group_tests.rs"]
+mod tests;
