@@ -43,7 +43,6 @@ pub const PLANTED: &[(&str, &str)] = &[
         "A Raft entry is executed although it was proposed in another term than the one it was logged in.",
     ),
     ("double-apply", "The first entry after a restored snapshot is applied to the ledger twice."),
-    ("leader-restore", "A restarted leader resumes its old term instead of campaigning for a new one."),
     ("quarantine-lost-at-failover", "A new leader's first entry releases all agents and lifts all holds."),
     (
         "audit-leaf-skipped",

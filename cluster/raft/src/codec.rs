@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use bytes::Bytes;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, StreamAppendError, StreamAppendResult};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
 use rkyv::rancor::Error;
 
 use nethical_protocol::ids::NodeId;
@@ -134,8 +134,9 @@ pub struct VoteRequestV1 {
     pub vote: VoteV1,
     /// Position of the candidate's last entry.
     pub last: Option<LogIdV1>,
-    /// Whether the election was started by a leadership transfer.
-    pub transfer: bool,
+    /// The vote of the leader that started this election by transferring its leadership, if any.
+    /// Only the followers of that leader may ignore their leader lease.
+    pub transfer_from: Option<VoteV1>,
 }
 
 /// The response to a vote request.
@@ -391,38 +392,22 @@ pub fn absent(kind: u16) -> Bytes {
     }
 }
 
-/// Converts a result from openraft's append pipeline to its wire format.
-pub fn encode_stream_result(result: StreamAppendResult<Types>) -> AppendResponseV1 {
+/// Converts the result of an append to its wire format. openraft's optional conflict hint is not
+/// sent, so the leader finds the last matching entry by binary search.
+pub fn encode_append_result(result: AppendResult<Types>) -> AppendResponseV1 {
     match result {
         Ok(matched) => AppendResponseV1::Matched(matched.map(Into::into)),
-        Err(StreamAppendError::Conflict(at)) => AppendResponseV1::Conflict(at.into()),
-        Err(StreamAppendError::HigherVote(vote)) => AppendResponseV1::HigherVote(vote.into()),
+        Err(AppendError::Conflict { log_id: at, .. }) => AppendResponseV1::Conflict(at.into()),
+        Err(AppendError::HigherVote(vote)) => AppendResponseV1::HigherVote(vote.into()),
     }
 }
 
-/// Reverses [`encode_stream_result`]. Returns `None` if the replica is absent.
-pub fn decode_stream_result(answer: AppendResponseV1) -> Option<StreamAppendResult<Types>> {
+/// Reverses [`encode_append_result`]. Returns `None` if the replica is absent.
+pub fn decode_append_result(answer: AppendResponseV1) -> Option<AppendResult<Types>> {
     match answer {
         AppendResponseV1::Matched(matched) => Some(Ok(matched.map(Into::into))),
-        AppendResponseV1::Conflict(at) => Some(Err(StreamAppendError::Conflict(at.into()))),
-        AppendResponseV1::HigherVote(vote) => Some(Err(StreamAppendError::HigherVote(vote.into()))),
-        AppendResponseV1::Absent => None,
-    }
-}
-
-/// Converts the response to a single append to openraft's type. Returns `None` if the replica is
-/// absent.
-pub fn decode_append_result(
-    answer: AppendResponseV1,
-    request_last: Option<LogId>,
-) -> Option<AppendEntriesResponse<Types>> {
-    match answer {
-        AppendResponseV1::Matched(matched) if matched.map(LogId::from) == request_last => {
-            Some(AppendEntriesResponse::Success)
-        }
-        AppendResponseV1::Matched(matched) => Some(AppendEntriesResponse::PartialSuccess(matched.map(Into::into))),
-        AppendResponseV1::Conflict(_) => Some(AppendEntriesResponse::Conflict),
-        AppendResponseV1::HigherVote(vote) => Some(AppendEntriesResponse::HigherVote(vote.into())),
+        AppendResponseV1::Conflict(at) => Some(Err(AppendError::Conflict { log_id: at.into(), hint: None })),
+        AppendResponseV1::HigherVote(vote) => Some(Err(AppendError::HigherVote(vote.into()))),
         AppendResponseV1::Absent => None,
     }
 }

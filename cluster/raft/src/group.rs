@@ -12,7 +12,7 @@ use futures::{FutureExt, StreamExt};
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};
 use openraft::impls::ProgressResponder;
-use openraft::raft::{AppendEntriesResponse, ReadPolicy, TransferLeaderRequest, VoteRequest, VoteResponse};
+use openraft::raft::{ReadPolicy, TransferLeaderRequest, VoteRequest, VoteResponse};
 use openraft::{ChangeMembers, Config, Instant, Raft};
 use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
@@ -184,11 +184,11 @@ fn config(id: GroupId, timing: Timing) -> Arc<Config> {
         max_payload_entries: 64,
         api_channel_size: Some(1_024),
         notification_channel_size: Some(4_096),
-        // This option lets a restarted leader resume its term, and must stay disabled. A restart
-        // can lose entries that the leader has sent to followers but not yet flushed. The leader
-        // would then reuse their term and index for different entries. Only the simulator enables
-        // the option, as an injected bug.
-        enable_leader_restore: Some(probe::planted("leader-restore")),
+        // A restarted leader waits for an election timeout like any other replica. With this option,
+        // it would immediately start an election without a pre-vote.
+        enable_leader_restore: Some(false),
+        // `Timers` triggers the heartbeats. Elections have their own timer, which stays enabled.
+        enable_tick: false,
         enable_pre_vote: Some(true),
         ..Config::default()
     };
@@ -220,8 +220,7 @@ impl Group {
         raft.is_initialized().await.map_err(|error| Fault(format!("partition {id} failed to start: {error}")))?;
         let ended = Arc::new(AtomicBool::new(false));
         let leadership = follow_leadership(&env.scope, &raft, id, ended.clone());
-        let [interval, election_min] = [timing.heartbeat_ms, timing.election_min_ms].map(Duration::from_millis);
-        let timers = Arc::new(Timers::new(env.clock.clone(), interval, election_min));
+        let timers = Arc::new(Timers::new(env.clock.clone(), Duration::from_millis(timing.heartbeat_ms)));
         let timers_task = env.scope.spawn(timers.clone().run(raft.clone(), leadership.clone())).abort_handle();
         Ok(Self {
             inner: Arc::new(Inner {
@@ -377,8 +376,9 @@ impl Group {
         added.map(drop).map_err(|error| self.fault("add learner", &error.to_string()))
     }
 
-    /// Replaces the set of voters using joint consensus. Voters that are not in the new set are
-    /// removed from the group. This must be called on the leader.
+    /// Replaces the set of voters. Voters that are not in the new set are removed from the group.
+    /// This must be called on the leader. The change uses joint consensus, unless every old quorum
+    /// intersects every new quorum.
     ///
     /// If the change is interrupted, call this method again. Doing so also completes a change that
     /// a previous leader started.
@@ -472,20 +472,8 @@ impl Group {
     }
 
     async fn on_heartbeat(self, request: openraft::raft::AppendEntriesRequest<Types>) -> Bytes {
-        let prev = request.prev_log_id.map(Into::into);
-        let arrived = self.inner.timers.now();
         let response = self.inner.raft.append_entries(request).await;
-        if matches!(response, Ok(AppendEntriesResponse::Success)) {
-            self.inner.timers.heard(arrived);
-        }
-        let answer = match response {
-            Ok(AppendEntriesResponse::Success) => AppendResponseV1::Matched(prev),
-            Ok(AppendEntriesResponse::PartialSuccess(matched)) => AppendResponseV1::Matched(matched.map(Into::into)),
-            Ok(AppendEntriesResponse::Conflict) => prev.map_or(AppendResponseV1::Absent, AppendResponseV1::Conflict),
-            Ok(AppendEntriesResponse::HigherVote(vote)) => AppendResponseV1::HigherVote(vote.into()),
-            Err(_) => AppendResponseV1::Absent,
-        };
-        answer.to_bytes()
+        response.map_or(AppendResponseV1::Absent, codec::encode_append_result).to_bytes()
     }
 
     /// Returns the queue that passes one peer's appends to the Raft core in order. The queue is
@@ -509,7 +497,7 @@ impl Group {
         let request = VoteRequest {
             vote: message.vote.into(),
             last_log_id: message.last.map(Into::into),
-            leadership_transfer: message.transfer,
+            leadership_transfer_from: message.transfer_from.map(Into::into),
         };
         let Vote { leader_id, .. } = request.vote;
         let rival_term = leader_id.term;
@@ -607,7 +595,7 @@ async fn run_appends(raft: RaftHandle, jobs: mpsc::Receiver<AppendJob>) {
         let Some(done) = waiting.recv().await else { return };
         let Ok(result) = answer else { return };
         let failed = result.is_err();
-        let _ = done.send(codec::encode_stream_result(result));
+        let _ = done.send(codec::encode_append_result(result));
         if failed {
             return;
         }

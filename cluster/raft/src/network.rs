@@ -15,8 +15,8 @@ use futures::{FutureExt, Stream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
+    VoteResponse,
 };
 use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
@@ -46,6 +46,12 @@ const LARGE_APPENDS_IN_FLIGHT_MAX: usize = 8;
 const APPEND_UNIT_BYTES: usize = 64 * 1024;
 /// Timeout for the response to an append. When it expires, the replication stream is abandoned.
 const APPEND_TIMEOUT: Duration = Duration::from_secs(2);
+/// Minimum timeout for the response to a heartbeat. It exceeds the 330 ms round trip between the
+/// most distant regions.
+///
+/// openraft sends no heartbeat to a follower while the previous one is in flight. With a timeout as
+/// long as [`APPEND_TIMEOUT`], a single lost heartbeat could therefore cause an election.
+const HEARTBEAT_TIMEOUT_MIN: Duration = Duration::from_millis(400);
 
 /// Creates a [`Peer`] for each replica of a group.
 pub struct Network {
@@ -172,7 +178,7 @@ impl Peer {
             target: self.target,
             vote: rpc.vote.into(),
             last: rpc.last_log_id.map(Into::into),
-            transfer: rpc.leadership_transfer,
+            transfer_from: rpc.leadership_transfer_from.map(Into::into),
         };
         let answer = self.send_request(Lane::Pulse, kind, request.to_bytes(), option.soft_ttl()).await?;
         let VoteResponseV1::Vote { vote, last, granted } = VoteResponseV1::from_bytes(&answer)? else {
@@ -222,18 +228,17 @@ impl RaftNetworkV2<Types> for Peer {
         &mut self,
         rpc: AppendEntriesRequest<Types>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
-        let last = rpc.entries.last().map(|entry| entry.log_id).or(rpc.prev_log_id);
+    ) -> Result<AppendResult<Types>, RPCError<Types>> {
         let body = codec::encode_append(self.group, self.target, &rpc);
         let answer = self.send_request(self.lane, codec::KIND_APPEND, body, option.soft_ttl()).await?;
-        codec::decode_append_result(AppendResponseV1::from_bytes(&answer)?, last).ok_or_else(absent)
+        codec::decode_append_result(AppendResponseV1::from_bytes(&answer)?).ok_or_else(absent)
     }
 
     fn stream_append<'s, S>(
         &'s mut self,
         input: S,
-        _option: RPCOption,
-    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<StreamAppendResult<Types>, RPCError<Types>>>, RPCError<Types>>>
+        option: RPCOption,
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<AppendResult<Types>, RPCError<Types>>>, RPCError<Types>>>
     where
         S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static,
     {
@@ -242,6 +247,7 @@ impl RaftNetworkV2<Types> for Peer {
         let target = self.target;
         let node = self.node;
         let lane = self.lane;
+        let timeout = if lane == Lane::Pulse { option.hard_ttl().max(HEARTBEAT_TIMEOUT_MIN) } else { APPEND_TIMEOUT };
         let window = Arc::new(Semaphore::new(APPENDS_IN_FLIGHT_MAX));
         let guard = Arc::new(NoticeGuard::new(self.lease));
         let clock = self.clock.clone();
@@ -260,7 +266,7 @@ impl RaftNetworkV2<Types> for Peer {
             })
             .map(move |(body, places)| {
                 let sent = clock.now();
-                transport.call(node, lane, codec::KIND_APPEND, body, APPEND_TIMEOUT).map(move |answer| {
+                transport.call(node, lane, codec::KIND_APPEND, body, timeout).map(move |answer| {
                     drop(places);
                     (answer, sent)
                 })
@@ -274,7 +280,7 @@ impl RaftNetworkV2<Types> for Peer {
                          the leader lease)",
                     )));
                 }
-                codec::decode_stream_result(AppendResponseV1::from_bytes(&answer)?).ok_or_else(absent)
+                codec::decode_append_result(AppendResponseV1::from_bytes(&answer)?).ok_or_else(absent)
             });
         Box::pin(async move { Ok(answers.boxed()) })
     }

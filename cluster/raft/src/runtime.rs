@@ -18,15 +18,6 @@ use nethical_env::Scope;
 
 type Inner = TokioRuntime;
 
-/// Minimum time that openraft waits for a response. It exceeds the 330 ms round trip between the
-/// most distant regions.
-///
-/// openraft abandons a heartbeat after one heartbeat interval, and this is not configurable. If the
-/// round trip to a quorum took longer than that interval, every response would arrive too late. The
-/// leader's lease would expire, and the leader would reject reads and writes. With the minimum,
-/// heartbeats to a distant follower are sent once per round trip.
-const TIMEOUT_MIN: Duration = Duration::from_millis(400);
-
 /// The async runtime that all Raft groups use.
 #[derive(Debug)]
 pub struct NodeRuntime(Inner);
@@ -61,7 +52,7 @@ impl AsyncRuntime for NodeRuntime {
     }
 
     fn timeout<R, F: Future<Output = R> + OptionalSend>(duration: Duration, future: F) -> Self::Timeout<R, F> {
-        Inner::timeout(duration.max(TIMEOUT_MIN), future)
+        Inner::timeout(duration, future)
     }
 
     fn timeout_at<R, F: Future<Output = R> + OptionalSend>(deadline: Self::Instant, future: F) -> Self::Timeout<R, F> {

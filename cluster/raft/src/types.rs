@@ -52,7 +52,7 @@ pub type Vote = openraft::alias::VoteOf<Types>;
 /// A log entry.
 pub type Entry = openraft::alias::EntryOf<Types>;
 /// The content of a log entry: data, a membership change, or nothing for a blank entry.
-pub type EntryPayload = openraft::EntryPayload<Payload, u64, NodeId>;
+pub type EntryPayload = openraft::EntryPayload<Payload, Membership>;
 /// A group's membership, together with the log id of the entry that set it.
 pub type StoredMembership = openraft::alias::StoredMembershipOf<Types>;
 /// The voters and learners of a Raft group.
