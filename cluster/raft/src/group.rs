@@ -208,8 +208,7 @@ impl Group {
     async fn open(parts: GroupParts) -> Result<Self, Fault> {
         let GroupParts { id, replica, timing, env, log, snapshot_store, machine } = parts;
         let (adapter, restored) = Adapter::open(machine, snapshot_store.clone()).await?;
-        let lease = Duration::from_millis(timing.election_max_ms);
-        let network = Network { transport: env.transport.clone(), clock: env.clock.clone(), group: id, lease };
+        let network = Network { transport: env.transport.clone(), clock: env.clock.clone(), group: id };
         let raft = Raft::new(replica.0, config(id, timing), network, log.clone(), adapter)
             .await
             .map_err(|error| Fault(format!("partition {id} failed to start: {error}")))?;

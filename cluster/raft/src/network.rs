@@ -18,7 +18,6 @@ use openraft::raft::{
     AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
     VoteResponse,
 };
-use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 use tokio::sync::Semaphore;
 
@@ -61,15 +60,12 @@ pub struct Network {
     pub clock: Arc<dyn Clock>,
     /// Id of the Raft group.
     pub group: GroupId,
-    /// The leader lease: how long after an append a follower refuses to vote for another candidate.
-    pub lease: Duration,
 }
 
 /// Connection to one replica.
 pub struct Peer {
     transport: Arc<dyn Transport>,
     clock: Arc<dyn Clock>,
-    lease: Duration,
     group: u32,
     target: u64,
     node: NodeId,
@@ -78,15 +74,7 @@ pub struct Peer {
 
 impl Network {
     fn peer(&self, target: u64, node: NodeId, lane: Lane) -> Peer {
-        Peer {
-            transport: self.transport.clone(),
-            clock: self.clock.clone(),
-            lease: self.lease,
-            group: self.group.0,
-            target,
-            node,
-            lane,
-        }
+        Peer { transport: self.transport.clone(), clock: self.clock.clone(), group: self.group.0, target, node, lane }
     }
 }
 
@@ -119,37 +107,6 @@ impl From<CodecError> for RPCError<Types> {
 /// Returns how many permits an append of this size takes from the limit on in-flight appends.
 fn places_of(append_bytes: usize) -> u32 {
     (1 + append_bytes / APPEND_UNIT_BYTES).min(APPENDS_IN_FLIGHT_MAX / LARGE_APPENDS_IN_FLIGHT_MAX) as u32
-}
-
-/// Detects append responses that are too old to confirm leadership.
-///
-/// openraft matches responses to appends only by log position. An append and a later commit notice
-/// (an empty append) can end at the same position. openraft can then mistake a delayed response to
-/// the append for a response to the notice, and count it as a newer confirmation of leadership.
-///
-/// The mistake is harmless if the notice was sent within one leader lease of the append, because
-/// the follower could not vote for another candidate during that time. With a longer delay, a
-/// deposed leader could pass Raft's ReadIndex check and serve a stale read.
-struct NoticeGuard {
-    lease: Duration,
-    /// The time at which openraft created the latest commit notice.
-    noticed: Mutex<Duration>,
-}
-
-impl NoticeGuard {
-    fn new(lease: Duration) -> Self {
-        Self { lease, noticed: Mutex::new(Duration::ZERO) }
-    }
-
-    fn note_notice(&self, now: Duration) {
-        *self.noticed.lock() = now;
-    }
-
-    /// Returns `true` if the response to an append sent at time `sent` is too old to pass to
-    /// openraft.
-    fn is_stale(&self, sent: Duration) -> bool {
-        self.noticed.lock().saturating_sub(sent) >= self.lease
-    }
 }
 
 fn absent() -> RPCError<Types> {
@@ -249,37 +206,20 @@ impl RaftNetworkV2<Types> for Peer {
         let lane = self.lane;
         let timeout = if lane == Lane::Pulse { option.hard_ttl().max(HEARTBEAT_TIMEOUT_MIN) } else { APPEND_TIMEOUT };
         let window = Arc::new(Semaphore::new(APPENDS_IN_FLIGHT_MAX));
-        let guard = Arc::new(NoticeGuard::new(self.lease));
-        let clock = self.clock.clone();
-        let input_guard = guard.clone();
-        let input_clock = clock.clone();
-        let input = input.map(move |request: AppendEntriesRequest<Types>| {
-            if request.entries.is_empty() {
-                input_guard.note_notice(input_clock.now());
-            }
-            request
-        });
         let answers = piggyback_commits(input, self.clock.clone())
             .then(move |request| {
                 let body = codec::encode_append(group, target, &request);
                 window.clone().acquire_many_owned(places_of(body.len())).map(move |places| (body, places))
             })
             .map(move |(body, places)| {
-                let sent = clock.now();
                 transport.call(node, lane, codec::KIND_APPEND, body, timeout).map(move |answer| {
                     drop(places);
-                    (answer, sent)
+                    answer
                 })
             })
             .buffered(APPENDS_IN_FLIGHT_MAX)
-            .map(move |(answer, sent)| {
+            .map(|answer| {
                 let answer = answer.map_err(unreachable)?;
-                if guard.is_stale(sent) {
-                    return Err(unreachable(std::io::Error::other(
-                        "the response arrived too late to confirm this node's leadership (it took longer than \
-                         the leader lease)",
-                    )));
-                }
                 codec::decode_append_result(AppendResponseV1::from_bytes(&answer)?).ok_or_else(absent)
             });
         Box::pin(async move { Ok(answers.boxed()) })
@@ -331,17 +271,6 @@ impl RaftNetworkV2<Types> for Peer {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_response_is_stale_if_a_commit_notice_was_created_a_full_lease_later() {
-        let guard = NoticeGuard::new(Duration::from_millis(900));
-        let sent = Duration::from_secs(10);
-        assert!(!guard.is_stale(sent), "without a notice, an answer may take any time");
-        guard.note_notice(sent + Duration::from_millis(899));
-        assert!(!guard.is_stale(sent));
-        guard.note_notice(sent + Duration::from_millis(900));
-        assert!(guard.is_stale(sent));
-    }
 
     #[test]
     fn many_small_appends_are_in_flight_and_few_large_ones() {
