@@ -165,7 +165,7 @@ impl LogRepair {
                 ReplicaId(*voter)
             )));
         }
-        if probe::planted("repair-forgets-the-end") {
+        if probe::planted("repair-truncates-log") {
             repaired.entries.truncate(repaired.entries.len() / 2);
         }
         let recovered = repaired.install(group, &self.replicas.wal, &self.snapshots(group)).await?;

@@ -200,7 +200,10 @@ async fn begin(
 /// Fsyncs the directories, so that the directory entries of subdirectories, state files, keys and
 /// snapshots are durable. The write-ahead log and the audit stores do this for their own files.
 async fn sync_directories(env: &Env) -> Result<(), Fault> {
-    for dir in ["", "audit", "state", "keys", "snap"].into_iter().filter(|_| !probe::planted("names-not-settled")) {
+    for dir in ["", "audit", "state", "keys", "snap"]
+        .into_iter()
+        .filter(|_| !probe::planted("directory-not-synced-at-startup"))
+    {
         nethical_env::sync_dir_if_exists(&*env.disk, dir).await.map_err(failed("the data directory"))?;
     }
     Ok(())

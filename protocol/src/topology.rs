@@ -633,7 +633,8 @@ impl Topology {
     /// Removes nodes whose disks are destroyed from every partition's list of former nodes.
     fn prune_lost(&mut self) {
         let is_lost = |member: &&Member| {
-            member.state == MemberState::Lost || (member.presumed_dead && probe::planted("silent-node-forgotten"))
+            member.state == MemberState::Lost
+                || (member.presumed_dead && probe::planted("unreachable-node-assumed-empty"))
         };
         let lost: Vec<NodeId> = self.members.iter().filter(is_lost).map(|member| member.node).collect();
         for placement in &mut self.groups {

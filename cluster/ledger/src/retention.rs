@@ -77,7 +77,8 @@ impl Ages {
         let of = |before: fn(&Self, RetentionClass, u64) -> u64| {
             RetentionClass::ALL.map(|class| before(self, class, now_ns))
         };
-        let expired = if probe::planted("longer-retention-revives") { [0; CLASSES] } else { of(Self::expired_before) };
+        let expired =
+            if probe::planted("longer-retention-restores-bodies") { [0; CLASSES] } else { of(Self::expired_before) };
         Self { ages, since_ns: now_ns, expired, dropped: of(Self::dropped_before) }
     }
 }

@@ -112,7 +112,7 @@ async fn compare_heads(term: &Term<'_>, backup: &GroupBackup) -> BackupResult<Op
         // Only this leader can write to the group's backup in this Raft term, and it has not done
         // so yet. A backup head from this term or a later term therefore also indicates that the
         // data directory was rolled back.
-        if (is_behind || id.position.0 >= term.number) && !probe::planted("old-disks-unnoticed") {
+        if (is_behind || id.position.0 >= term.number) && !probe::planted("disk-rollback-not-detected") {
             sometimes!(true, "disks from the past were noticed");
             return Err(refuse(term, format!("the data directory is older than the backup; {WAY_OUT}")));
         }

@@ -167,7 +167,7 @@ impl Offline {
             if rewound_from_ns.is_some() {
                 machine.lock().ledger.rewind(now_ns - 1);
             }
-            let opens = head.is_some() && !probe::planted("era-not-raised");
+            let opens = head.is_some() && !probe::planted("era-not-incremented");
             let ended = if opens { machine.lock().open_era(era, now_ns)? } else { EraOpened::default() };
             let no_store = |why| {
                 refused(format!("{why}. Set an object store for this home in the old cluster's config.toml files"))

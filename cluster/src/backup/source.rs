@@ -224,7 +224,7 @@ impl Source {
                     (Some(file), label.rank, warm)
                 }
                 (None, _) if known.is_some_and(|known| known.file.is_some() || stored.is_none()) => continue,
-                (None, Some((rank, file))) if !probe::planted("only-copy-forgotten") => {
+                (None, Some((rank, file))) if !probe::planted("offloaded-segment-lookup-skipped") => {
                     sometimes!(true, "a segment that no manifest named was found in the backup");
                     (Some(file.clone()), *rank, warm.filter(|_| *rank > 0))
                 }

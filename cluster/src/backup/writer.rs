@@ -411,7 +411,7 @@ impl Writer<'_> {
         let (kept, past): (Vec<u64>, Vec<u64>) = self.backup.rings().await?.iter().partition(|ring| self.needs(**ring));
         self.term.confirm().await?;
         clearance::check_catalog(self.term).await?;
-        for ring in past.into_iter().filter(|_| !probe::planted("ring-key-stays-in-backup")) {
+        for ring in past.into_iter().filter(|_| !probe::planted("erased-kek-kept-in-backup")) {
             sometimes!(true, "a key-encryption key was removed from the backup");
             self.backup.remove_kek(ring).await?;
         }

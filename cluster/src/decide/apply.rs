@@ -210,7 +210,7 @@ impl Machine for PartitionMachine {
     fn apply(&mut self, term: u64, index: u64, payload: &Bytes, wanted: bool) -> Result<Reply, Fault> {
         let mut entry = rkyv::from_bytes::<EntryV1, Error>(payload)
             .map_err(|error| Fault(format!("cannot decode a committed Raft log entry: {error}")))?;
-        if wanted && probe::planted("apply-knows-who-waits") {
+        if wanted && probe::planted("apply-depends-on-waiting-callers") {
             entry.now_ns += 1;
         }
         let first_leaf = self.growth.size();

@@ -144,7 +144,7 @@ async fn destroy(erasure: &Erasure, replica: &PartitionReplica) -> Result<(), Pr
     };
     // The old keys are needed until the remaining subjects' keys have been rewrapped, and this node
     // may be the one that has to rewrap them.
-    if !may_settle || probe::planted("ring-key-kept") {
+    if !may_settle || probe::planted("retired-kek-kept") {
         return Ok(());
     }
     if !text_index::is_clean(&erasure.storage, replica) {
@@ -275,7 +275,7 @@ async fn settle(
     let group = replica.group.id();
     let own = erasure.options.node;
     let least = order(erasure, replica)?;
-    let holders = if probe::planted("former-holders-not-asked") {
+    let holders = if probe::planted("erasure-skips-former-replicas") {
         erasure.topology.placed(group)
     } else {
         erasure.topology.holders(group)
@@ -291,9 +291,9 @@ async fn settle(
     let own_left = erasure.keys.ring_keys.promise(group, &past, least).await.map_err(broken)?;
     let is_own =
         !own_left.is_empty() || !text_index::is_clean(&erasure.storage, replica) || !covers(erasure, group, &asked);
-    awaiting.extend((is_own && !probe::planted("ring-key-kept")).then_some(own));
+    awaiting.extend((is_own && !probe::planted("retired-kek-kept")).then_some(own));
     let is_forgotten = erasure.replicas.backup.has_deleted_keks(group, &past);
-    let is_settled = (awaiting.is_empty() && is_forgotten) || probe::planted("erased-before-all-answered");
+    let is_settled = (awaiting.is_empty() && is_forgotten) || probe::planted("erasure-completes-early");
     *replica.ring_awaiting.lock() = awaiting;
     if !is_settled {
         sometimes!(true, "an erasure waited for a replica");
@@ -312,7 +312,7 @@ fn covers(erasure: &Erasure, group: GroupId, asked: &[u64]) -> bool {
     if probe::planted("erasure-trusts-stale-topology") {
         return true;
     }
-    let is_asked = |node: &NodeId| asked.contains(&node.0) || probe::planted("former-holders-not-asked");
+    let is_asked = |node: &NodeId| asked.contains(&node.0) || probe::planted("erasure-skips-former-replicas");
     erasure.topology.is_current() && erasure.topology.holders(group).iter().all(is_asked)
 }
 
@@ -375,7 +375,7 @@ async fn answer(
             if let Some(replica) = erasure.replicas.partition(group) {
                 destroy(erasure, &replica).await.map_err(|problem| problem.detail)?;
             }
-            if probe::planted("ring-key-kept") {
+            if probe::planted("retired-kek-kept") {
                 return Ok(KekResponseV1::Held(Vec::new()));
             }
             if may_index_erased_text(erasure, group, &past) {

@@ -150,10 +150,9 @@ impl Membership {
     /// Describes what the local replica of `group` must still fetch before it can become a voter:
     /// the audit trail or the key-encryption key. Returns `None` if it has both.
     pub fn lacks(&self, group: GroupId) -> Option<String> {
-        let gap = self
-            .replicas
-            .audit(group)
-            .and_then(|store| if probe::planted("vote-before-audit-sync") { store.gap() } else { store.durable_gap() });
+        let gap = self.replicas.audit(group).and_then(|store| {
+            if probe::planted("promotion-before-audit-sync") { store.gap() } else { store.durable_gap() }
+        });
         if let Some((stored, wanted)) = gap {
             return Some(format!("has fetched {stored} of {wanted} audit records"));
         }

@@ -210,7 +210,9 @@ pub(super) async fn current(membership: &Arc<Membership>) -> Result<Arc<Topology
 pub(super) async fn check_quorum_without(membership: &Arc<Membership>, node: NodeId) -> Result<(), Problem> {
     let reports = Reports::collect(membership).await;
     let topology = membership.topology.now();
-    let is_drained = |member: &&Member| member.state == MemberState::Draining && !probe::planted("veto-judges-alone");
+    let is_drained = |member: &&Member| {
+        member.state == MemberState::Draining && !probe::planted("safety-check-ignores-other-drains")
+    };
     let drained: Vec<NodeId> = topology.active().filter(is_drained).map(|member| member.node).collect();
     topology
         .groups

@@ -81,7 +81,8 @@ async fn step(membership: &Arc<Membership>, group: &Group) -> Result<(), Fault> 
         // snapshot. A newer leader could have sent it a snapshot without this node's knowledge. To
         // rule that out, confirm with a quorum that this node is still the leader (Raft's
         // ReadIndex). Then check the learners' reports again.
-        let is_unchecked = probe::planted("vote-without-log") || probe::planted("promotion-without-read-index");
+        let is_unchecked =
+            probe::planted("promotion-without-raft-log") || probe::planted("promotion-without-read-index");
         if !voters.is_subset(&votes_now) && !is_unchecked {
             // Do not add a timeout that is shorter than `CHANGE_TIMEOUT`. The confirmation can be
             // queued behind a heartbeat, and then takes two round trips.
@@ -147,7 +148,7 @@ fn voters(placement: &Placement, progress: &Progress, ready: &BTreeSet<u64>, las
     let is_close = |replica: &u64| progress.matched.get(replica).is_some_and(|index| index + BEHIND_MAX >= last);
     let may_vote = |replica: &u64| {
         let has_all = ready.contains(replica) && is_close(replica);
-        progress.voting.contains_key(replica) || has_all || probe::planted("vote-without-log")
+        progress.voting.contains_key(replica) || has_all || probe::planted("promotion-without-raft-log")
     };
     let of = |node: &NodeId| {
         let incarnations = progress.replicas.iter().filter(|(_, of)| *of == node).map(|(replica, _)| *replica);

@@ -153,7 +153,7 @@ impl Round<'_> {
             self.progress.cursor.pending.retain(|(pending, _)| *pending != index);
             self.progress.retry_at.remove(&index);
             let pause = self.note(leaf, failures.remove(&index).map_or(Ok(()), Err));
-            if let Some(pause) = pause.filter(|_| !probe::planted("failed-delivery-forgotten")) {
+            if let Some(pause) = pause.filter(|_| !probe::planted("failed-delivery-skipped")) {
                 self.progress.cursor.pending.push((index, at_ns));
                 self.progress.retry_at.insert(index, clock.now() + pause);
             }

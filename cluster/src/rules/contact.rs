@@ -107,7 +107,7 @@ impl ControlContact {
     }
 
     fn up_to_date_at(&self, known: ControlRevision) -> Option<Duration> {
-        if probe::planted("contact-before-rules") {
+        if probe::planted("callers-admitted-before-catch-up") {
             return *self.last.lock();
         }
         let mut node = self.node.lock();
@@ -118,7 +118,7 @@ impl ControlContact {
     /// Like [`ControlContact::check`], but checks the last contact that is valid for a Raft group
     /// that this node leads. `applied` is the control revision that the group has applied.
     pub fn check_group(&self, group: GroupId, applied: ControlRevision, now: Duration) -> Result<(), Problem> {
-        if probe::planted("contact-of-the-node-counts") {
+        if probe::planted("pre-election-control-contact-used") {
             return within(revocation_bound(), *self.last.lock(), now);
         }
         let mut held = self.groups.lock();

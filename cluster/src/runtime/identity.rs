@@ -113,7 +113,7 @@ impl Identity {
     /// other nodes.
     pub fn next_replica(&self, group: GroupId, heard_of: u16) -> ReplicaId {
         let own = self.incarnations.get(&group).copied().unwrap_or(0);
-        replica_id(self.node, if probe::planted("life-used-again") { own.max(1) } else { own.max(heard_of) + 1 })
+        replica_id(self.node, if probe::planted("incarnation-reused") { own.max(1) } else { own.max(heard_of) + 1 })
     }
 
     /// Begins a new incarnation with the id that [`Identity::next_replica`] returns.

@@ -321,7 +321,7 @@ impl LogTimeStamper {
             self.step_to_majority(clock);
         }
         sometimes!(self.estimate_ns <= self.last_ns, "a stamp was clamped to rise");
-        self.last_ns = match probe::planted("log-time-from-wall") {
+        self.last_ns = match probe::planted("log-time-from-wall-clock") {
             true => clock.wall_ns(),
             false => self.estimate_ns.max(self.last_ns + 1),
         };

@@ -328,7 +328,7 @@ impl Starter {
     fn is_ready_to_vote(&self, group: &Group) -> bool {
         replaces_voter(&group.progress(), group.replica().0, self.handles.options.node)
             || self.handles.membership.lacks(group.id()).is_none()
-            || probe::planted("vote-without-audit-trail")
+            || probe::planted("promotion-without-audit-log")
     }
 }
 

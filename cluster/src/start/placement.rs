@@ -128,7 +128,7 @@ impl Starter {
     async fn leave_settled(&self, topology: &Topology) -> bool {
         let own = self.handles.options.node;
         let mut is_done = true;
-        let is_early = probe::planted("moved-away-too-early");
+        let is_early = probe::planted("moved-replica-deleted-early");
         // Also delete replicas that were started from an outdated topology, if the current topology
         // does not list this node for their group.
         let is_stray = |one: &Placement| {

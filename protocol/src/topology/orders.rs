@@ -26,7 +26,7 @@ impl Topology {
     /// Returns a message that names the first partition that would be short of replicas, or the
     /// home that would miss its survival goal, and suggests a remedy.
     pub fn check_leave(&self, node: NodeId) -> Result<(), String> {
-        let others: Vec<NodeId> = match probe::planted("veto-judges-alone") {
+        let others: Vec<NodeId> = match probe::planted("safety-check-ignores-other-drains") {
             true => self.active().map(|member| member.node).filter(|other| *other != node).collect(),
             false => self.hosts().filter(|other| *other != node).collect(),
         };
@@ -65,7 +65,9 @@ impl Topology {
     fn check_without(&self, placement: &Placement, node: NodeId, present: &BTreeSet<NodeId>) -> Result<(), String> {
         let is_absent = |other: &&NodeId| {
             let draining = self.state(**other) == Some(MemberState::Draining);
-            **other == node || (draining && !probe::planted("veto-judges-alone")) || !present.contains(other)
+            **other == node
+                || (draining && !probe::planted("safety-check-ignores-other-drains"))
+                || !present.contains(other)
         };
         let Placement { group, wanted, .. } = placement;
         if wanted.iter().filter(is_absent).count() * 2 < wanted.len() {

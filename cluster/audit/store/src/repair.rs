@@ -92,7 +92,7 @@ impl AuditStore {
                 rotated.nodes.rotate_left(turn);
                 let (rebuilt, fetched) = self.rebuild(&rotated, target, kept, rate_limit).await?;
                 let fits = rebuilt.digest == target.seal.content_digest;
-                if fits || probe::planted("repair-believes-peers") {
+                if fits || probe::planted("repair-data-not-verified") {
                     always!(fits, "repaired-is-what-was-sealed", "{} of partition {}", target.path, self.log.group);
                     self.install_rebuilt(target, rebuilt).await?;
                     return Ok(fetched);
@@ -229,7 +229,7 @@ impl AuditStore {
             return Ok((here, 0));
         }
         let fits = |records: &Records| {
-            let is_believed = probe::planted("repair-believes-peers") && records.len() as u64 == TILE_LEAVES;
+            let is_believed = probe::planted("repair-data-not-verified") && records.len() as u64 == TILE_LEAVES;
             is_believed || is_tile(records, root)
         };
         let found = self.complete(others, &here, from, fits).await;

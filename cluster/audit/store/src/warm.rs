@@ -254,7 +254,7 @@ impl AuditStore {
         let file_bytes = at + ending.len() as u64;
         file.write_at(at, Bytes::from(ending)).await?;
         nethical_env::pass(rate_limit.clock, "warm.written").await;
-        if !probe::planted("source-goes-before-its-copy-is-durable") {
+        if !probe::planted("source-deleted-before-copy-synced") {
             file.sync().await?;
             self.verify_temp(target, &*file, &footer, rate_limit).await?;
         }

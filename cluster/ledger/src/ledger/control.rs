@@ -18,7 +18,7 @@ use crate::command::ApplyControlV1;
 use crate::outcome::OutcomeV1;
 
 /// The amount by which holds expire too early when a test enables the injected bug
-/// `hold-lapses-early`.
+/// `hold-expires-early`.
 const EARLY_NS: u64 = 1_500_000_000;
 
 impl Ledger {
@@ -124,7 +124,7 @@ impl Ledger {
 
     fn place_cluster_hold(&mut self, fact: &HoldFact) {
         self.lift_cluster_hold(fact.id);
-        let early_ns = if probe::planted("hold-lapses-early") { EARLY_NS } else { 0 };
+        let early_ns = if probe::planted("hold-expires-early") { EARLY_NS } else { 0 };
         let until_ns = fact.until_ns.saturating_sub(early_ns);
         let lapsed = fact.until_ns != 0 && until_ns <= self.now_ns;
         if !lapsed {

@@ -84,7 +84,7 @@ impl Ledger {
         let ownership = &mut self.ownership;
         ownership.next_id = id.saturating_add(1);
         ownership.released = Some(Released { id, at_ns: self.now_ns, control_rev: self.control_rev, copy });
-        if !slots.is_empty() && !probe::planted("source-keeps-deciding") {
+        if !slots.is_empty() && !probe::planted("source-decides-after-handoff") {
             ownership.last_release = Some(id);
             ownership.foreign.extend(slots);
             ownership.foreign.sort_unstable();
@@ -172,7 +172,7 @@ impl Ledger {
     pub(super) fn absorb(&mut self, part: Self) {
         for (key, agent) in part.agents.iter() {
             let mut agent = *agent;
-            if probe::planted("holds-not-handed-over") {
+            if probe::planted("handoff-omits-holds") {
                 agent.release();
             }
             agent.hold.into_iter().for_each(|hold| self.arm(hold.until_ns, Timer::Agent(*key)));
@@ -185,7 +185,7 @@ impl Ledger {
             self.quota.buckets.insert(*key, bucket.clone());
         }
         self.releases.extend(part.releases);
-        if !probe::planted("requests-not-handed-over") {
+        if !probe::planted("handoff-omits-request-ids") {
             self.dedup.absorb(part.dedup);
         }
         self.orders.absorb(part.orders);

@@ -67,7 +67,7 @@ impl Ledger {
             return false;
         }
         let Ok(mut rules) = Self::from_bytes(&std::mem::take(&mut self.staged)) else { return false };
-        if probe::planted("partition-opens-without-rules") {
+        if probe::planted("partition-opens-without-control-state") {
             (rules.quota, rules.holds) = Default::default();
         }
         self.copy_rules(&rules);

@@ -242,10 +242,10 @@ async fn submit(
 }
 
 /// Returns the checkpoint to submit to a witness. If a test has injected the bug
-/// `witness-shown-another-tree`, it returns a checkpoint of a forged tree that only the witness
+/// `forked-tree-sent-to-witness`, it returns a checkpoint of a forged tree that only the witness
 /// sees.
 pub(crate) fn checkpoint_to_submit(proofs: &Proofs, store: &AuditStore, note: &PublishedCheckpoint) -> String {
-    if !probe::planted("witness-shown-another-tree") {
+    if !probe::planted("forked-tree-sent-to-witness") {
         return note.note.clone();
     }
     let other = leaf_hash(&note.size.to_be_bytes());
