@@ -27,7 +27,7 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
-        name: "events-outlive-leader-kill",
+        name: "events-survive-leader-kill",
         what: "Each leader is killed during escalations and holds, while the webhook receiver is down.",
         expected: Expected::Good,
         seen: &[USED, EXPIRED, "a delivery was tried again", "a leased budget ran out"],
@@ -46,7 +46,7 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
-        name: "approval-used-once-if-doubled",
+        name: "duplicated-approval-messages",
         what: "Messages that answer or claim approvals are dropped, duplicated and reordered, and all callers retry.",
         expected: Expected::Good,
         seen: &[USED, "a repeated request was recognised in apply"],
@@ -72,7 +72,7 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
-        name: "parts-held-during-a-split",
+        name: "scoped-holds-during-isolation",
         what: "Holds are placed on a session and a region while each node in turn is isolated.",
         expected: Expected::Good,
         seen: &[ENFORCED, "a quarantine was released"],
@@ -85,7 +85,7 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
-        name: "release-needs-two-and-loses-acks",
+        name: "two-person-release-loses-acks",
         what: "Lifting a hold needs two approvers, and lost acknowledgements make each approver repeat the request.",
         expected: Expected::Good,
         seen: &[ENFORCED, "a hold on an agent was enforced", "a quarantine was released"],

@@ -144,7 +144,7 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
-        name: "clock-of-a-leader-a-tenth-fast",
+        name: "leader-clock-ten-percent-fast",
         what: "A leader's clock runs 10% fast, which exceeds the tolerance, so the node must give up leadership.",
         expected: Expected::Good,
         seen: &[OFF],

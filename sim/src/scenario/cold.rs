@@ -28,7 +28,7 @@ pub const PLACES: [&str; 2] = ["archive.noted", "archive.removed"];
 /// The cold tier scenarios, in the order in which they are listed.
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
-        name: "cold-moves-survive-every-step",
+        name: "crash-at-each-offload-step",
         what: "Machines lose power at each step of moving a segment to the object store.",
         expected: Expected::Good,
         seen: &[MOVED, READ],
@@ -50,7 +50,7 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
-        name: "erasures-reach-cold-segments",
+        name: "erasure-of-cold-segments",
         what: "Agents whose record bodies are in the object store are erased, while machines lose power at each step \
              of moving segments to that store.",
         expected: Expected::Good,
@@ -62,7 +62,7 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
-        name: "the-object-store-is-away",
+        name: "object-store-unreachable",
         what: "The object store is unreachable, first from all nodes and then from some, while segments are moved and \
                agents are erased.",
         expected: Expected::Good,
@@ -79,7 +79,7 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
-        name: "the-object-store-is-in-doubt",
+        name: "object-store-loses-acks",
         what: "The object store takes seconds per call, and then fails to acknowledge half of the changes that it \
                applies.",
         expected: Expected::Good,
@@ -94,7 +94,7 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
-        name: "lost-objects-are-told",
+        name: "lost-objects-are-reported",
         what: "The object store loses segments after the nodes have deleted their local copies, and readers must get \
                an error instead of wrong data.",
         expected: UNREADABLE,
@@ -106,7 +106,7 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
-        name: "changed-objects-are-told",
+        name: "corrupt-objects-are-detected",
         what: "Segments are corrupted in the object store after the nodes have deleted their local copies, and no \
                reader may receive an altered body.",
         expected: UNREADABLE,
@@ -118,7 +118,7 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
-        name: "readers-outlive-the-store",
+        name: "reads-during-object-store-outage",
         what: "The object store is unreachable for 11 seconds while clients read records stored in it and agents are \
              erased.",
         expected: Expected::Good,
@@ -134,7 +134,7 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
-        name: "tenants-keep-bodies-at-home",
+        name: "tenant-bodies-stay-on-disk",
         what: "One tenant's record bodies must stay on the nodes' disks, while other bodies move to the object store \
                and leaders fail.",
         expected: Expected::Good,

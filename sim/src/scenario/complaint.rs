@@ -40,7 +40,7 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
-        name: "no-limit-times-replicas",
+        name: "rate-limit-across-replicas",
         what: "Five nodes serve requests under one shared rate limit, also during a network partition, and together \
                must allow no more than a single node would.",
         expected: Expected::Good,
@@ -55,7 +55,7 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
-        name: "closed-while-nobody-can-count",
+        name: "fail-closed-without-quorum",
         what: "Three of five machines lose power, and no request may be allowed without being counted against its \
                limits.",
         expected: Expected::Good,
@@ -95,7 +95,7 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
-        name: "shadow-limits-decide-nothing",
+        name: "shadow-limits-are-not-enforced",
         what: "An exhausted limit in shadow mode (counted but not enforced) applies alongside an enforced limit, and \
              must not change any verdict.",
         expected: Expected::Good,
@@ -117,7 +117,7 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
-        name: "a-denial-charges-nobody",
+        name: "denials-are-not-charged",
         what: "Actions that exceed the agent's rate limit or cost more than the entire budget must not be charged to \
                the tenant's budget.",
         expected: Expected::Good,
@@ -133,7 +133,7 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
-        name: "capacity-for-the-critical",
+        name: "reserve-for-critical-requests",
         what: "Part of a budget is reserved for critical requests, and other requests must not spend it, even while \
                leaders are killed.",
         expected: Expected::Good,
@@ -161,7 +161,7 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
-        name: "retry-after-is-kept",
+        name: "retry-after-is-exact",
         what: "Rate-limited agents must get a retry time that is exact to the nanosecond, even when the leader \
                changes.",
         expected: Expected::Good,
@@ -180,7 +180,7 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
-        name: "a-runaway-agent-floods-no-log",
+        name: "runaway-agent-denials-are-cached",
         what: "Two agents repeat the same action in a loop, and are denied from the cache once a denial has been \
                recorded in the log.",
         expected: Expected::Good,

@@ -39,7 +39,7 @@ fn drill(draft: PlanBuilder) -> PlanBuilder {
 /// The control state scenarios, in the order in which they are listed.
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
-        name: "quarantine-during-a-split",
+        name: "quarantine-during-isolation",
         what: "Agents are quarantined and API keys are revoked while each node in turn is isolated, and all nodes must \
                enforce each change once it is acknowledged.",
         expected: Expected::Good,
@@ -70,7 +70,7 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
-        name: "rule-holds-while-leaders-die",
+        name: "auto-quarantine-leader-crashes",
         what: "A rule quarantines misbehaving agents while leaders crash in turn, and no node may allow an action from \
                these agents afterwards.",
         expected: Expected::Good,
@@ -83,7 +83,7 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
-        name: "rule-lapses-during-a-split",
+        name: "auto-quarantine-expires-isolated",
         what: "A rule quarantines agents for three seconds at a time while each node in turn is isolated.",
         expected: Expected::Good,
         seen: &["an agent was quarantined by a rule", "a hold lapsed"],
@@ -116,7 +116,7 @@ pub const SCENARIOS: &[Scenario] = &[
         build: |seed| through_snapshots(PlanBuilder::three(seed).hijacks(9_000, 15_000)),
     },
     Scenario {
-        name: "limits-change-during-a-split",
+        name: "limit-changes-during-isolation",
         what: "A rate limit and a budget are lowered while each node in turn is isolated.",
         expected: Expected::Good,
         seen: &["the rate limit refused something", "the budget ran out"],
@@ -144,7 +144,7 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
-        name: "compaction-with-nodes-away",
+        name: "compaction-with-nodes-down",
         what: "Limits change and API keys are revoked while one node is isolated and another is down, and both nodes \
              must catch up from a compacted history without accepting a revoked key.",
         expected: Expected::Good,
@@ -161,7 +161,7 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
-        name: "policy-changes-during-a-split",
+        name: "policy-changes-during-isolation",
         what: "A stricter policy is repeatedly activated and reverted while each node in turn is isolated.",
         expected: Expected::Good,
         seen: &["something was blocked by policy", "the policy changed while an action was evaluated"],
@@ -169,7 +169,7 @@ pub const SCENARIOS: &[Scenario] = &[
         build: |seed| flips(PlanBuilder::three(seed), |strict| AdminOpKind::Policy { strict }),
     },
     Scenario {
-        name: "tenant-policy-under-partition",
+        name: "tenant-policy-during-isolation",
         what: "A tenant's policy bundle changes repeatedly while each node in turn is isolated.",
         expected: Expected::Good,
         seen: &[
@@ -183,7 +183,7 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
-        name: "canary-under-partition",
+        name: "canary-during-isolation",
         what: "A canary policy is rolled out to a third of the agents, then to two thirds, and rolled back while each \
              node in turn is isolated, and every leader must evaluate each agent under either the active or the \
              canary policy.",
@@ -222,7 +222,7 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
-        name: "a-hold-on-a-silent-partition",
+        name: "hold-on-partition-without-quorum",
         what: "A hold is placed on a tenant while a partition has no quorum, and the partition's next leader must \
                apply the hold before it makes a decision.",
         expected: Expected::Good,
@@ -246,7 +246,7 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
-        name: "control-leader-dies",
+        name: "control-leader-killed",
         what: "The control group's leader is killed repeatedly while limits and policies change.",
         expected: Expected::Good,
         seen: &["the rate limit refused something", "a request needed more than one attempt"],
@@ -259,7 +259,7 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
-        name: "memory-of-requests-is-small",
+        name: "small-dedup-table",
         what: "Each partition stores only 40 request ids for deduplication, so a late retry must be refused instead of \
                being executed again.",
         expected: Expected::Good,

@@ -82,7 +82,7 @@ pub const SCENARIOS: &[Scenario] = &[
         build: |seed| stops(seed, "wal.sync.after", 300).done(),
     },
     Scenario {
-        name: "crash-after-an-append-is-told",
+        name: "crash-after-an-append-ack",
         what: "A node loses power just after it has acknowledged new log entries to the leader.",
         expected: Expected::Good,
         seen: &["append.acknowledged"],
@@ -98,7 +98,7 @@ pub const SCENARIOS: &[Scenario] = &[
         build: |seed| stops(seed, "reply.before", 700).done(),
     },
     Scenario {
-        name: "crash-as-it-begins-to-lead",
+        name: "crash-on-becoming-leader",
         what: "A new leader loses power before it has started the first per-agent actor.",
         expected: Expected::Good,
         seen: &["lead.begin"],
@@ -109,7 +109,7 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
-        name: "crash-before-a-snapshot-is-whole",
+        name: "crash-during-a-snapshot-write",
         what: "A node loses power while it writes a snapshot, and must restart with either the old or the new \
                snapshot, never a mixture.",
         expected: Expected::Good,
@@ -118,7 +118,7 @@ pub const SCENARIOS: &[Scenario] = &[
         build: |seed| stops_at_snapshots(seed, "snapshot.write"),
     },
     Scenario {
-        name: "crash-before-a-snapshot-is-named",
+        name: "crash-before-a-snapshot-rename",
         what: "A node loses power after it has written a snapshot, but before it renames the file.",
         expected: Expected::Good,
         seen: &["snapshot.rename"],
@@ -151,7 +151,7 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
-        name: "kill-before-a-name-is-synced",
+        name: "kill-before-a-rename-is-synced",
         what: "A process is killed after it has renamed a snapshot but before the rename is synced, then restarts \
                and loses power.",
         expected: Expected::Good,

@@ -31,7 +31,7 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
-        name: "survivors-are-saved",
+        name: "surviving-disks-are-salvaged",
         what: "Some of the five disks survive a disaster and their data is added to the backup, and all restored \
              replicas must start from the same state (etcd 14009).",
         expected: Expected::Good,
@@ -49,7 +49,7 @@ pub const SCENARIOS: &[Scenario] = &[
         build: |seed| PlanBuilder::five(seed).seconds(30).disaster(Disaster::DisksLostThenMove).done(),
     },
     Scenario {
-        name: "disks-from-the-past",
+        name: "all-disks-are-rolled-back",
         what: "All disks are rolled back to an older copy, and the nodes must neither make decisions nor fork an audit \
                log.",
         expected: Expected::Good,
@@ -67,7 +67,7 @@ pub const SCENARIOS: &[Scenario] = &[
         build: |seed| PlanBuilder::mostly_idle(seed).seconds(30).disaster(Disaster::QuietRollback).done(),
     },
     Scenario {
-        name: "dead-nodes-return",
+        name: "old-nodes-return-after-a-restore",
         what: "The old nodes return after a restore, and must neither make decisions nor write anything (CockroachDB \
                74134).",
         expected: Expected::Good,
@@ -76,7 +76,7 @@ pub const SCENARIOS: &[Scenario] = &[
         build: |seed| PlanBuilder::three(seed).homes().disaster(Disaster::DeadReturn).done(),
     },
     Scenario {
-        name: "the-backup-is-away",
+        name: "backup-store-unreachable",
         what: "The backup store is unreachable while logs are purged and an agent is erased, and the backup must catch \
                up afterwards (CockroachDB 166549).",
         expected: Expected::Good,
@@ -94,7 +94,7 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
-        name: "rot-during-a-full-backup",
+        name: "bit-rot-during-a-full-backup",
         what: "A leader writes a full backup while one of its audit segments is corrupt, and must upload the \
                segment after repairing it.",
         expected: Expected::Good,
@@ -124,7 +124,7 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
-        name: "old-segments-leave-the-disks",
+        name: "old-segments-are-offloaded",
         what: "Audit segments are offloaded to the backup while machines lose power, a disk is wiped, and the backup \
              loses the head objects that point to its latest state.",
         expected: Expected::Good,

@@ -172,7 +172,7 @@ fn holds_on_empty_node(seed: u64) -> Plan {
 /// The disk scenarios.
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
-        name: "rot-in-the-log",
+        name: "bit-rot-in-the-wal",
         what: "One node is repeatedly powered off, and each time a bit flips in its write-ahead log.",
         expected: Expected::Good,
         seen: &[MANGLED, "a start found rot in the log", REPLICA_REPAIRED],
@@ -180,7 +180,7 @@ pub const SCENARIOS: &[Scenario] = &[
         build: |seed| PlanBuilder::three(seed).each(7, 8_000, 2_600, 600, |_| rot(2, "wal")).done(),
     },
     Scenario {
-        name: "rot-on-every-node",
+        name: "bit-rot-on-every-node",
         what: "All nodes repeatedly lose power together, and each time a bit flips in every write-ahead log.",
         expected: Expected::Good,
         seen: &[MANGLED, REPLICA_REPAIRED, "a damaged log got entries from another replica"],
@@ -204,7 +204,7 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
-        name: "rot-in-most-snapshots",
+        name: "bit-rot-in-most-snapshots",
         what: "Two of three nodes repeatedly lose power together, and each time a bit flips in a snapshot on both.",
         expected: Expected::Good,
         seen: &[MANGLED, REPLICA_REPAIRED, "a damaged replica got the snapshot of another"],
@@ -215,7 +215,7 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
-        name: "misdirected-write-in-the-log",
+        name: "misdirected-wal-write",
         what: "After a power loss, some sectors of one node's write-ahead log appear at the wrong offset.",
         expected: Expected::Good,
         seen: &[MANGLED, "a start found rot in the log"],
@@ -223,7 +223,7 @@ pub const SCENARIOS: &[Scenario] = &[
         build: |seed| PlanBuilder::three(seed).each(7, 8_000, 2_600, 600, |_| misdirected(1, "wal")).done(),
     },
     Scenario {
-        name: "rot-in-the-audit-log",
+        name: "bit-rot-in-the-audit-log",
         what: "Bits flip in one node's audit segments, and the corrupt replica must be distinguished from the intact \
                ones.",
         expected: Expected::Good,
@@ -232,7 +232,7 @@ pub const SCENARIOS: &[Scenario] = &[
         build: |seed| PlanBuilder::three(seed).each(6, 9_000, 2_700, 600, |_| rot(3, "audit")).done(),
     },
     Scenario {
-        name: "misdirected-write-in-the-audit",
+        name: "misdirected-audit-write",
         what: "Some sectors of one node's audit segments appear at the wrong offset.",
         expected: Expected::Good,
         seen: &[MANGLED],
@@ -240,7 +240,7 @@ pub const SCENARIOS: &[Scenario] = &[
         build: |seed| PlanBuilder::three(seed).each(11, 9_000, 1_700, 600, |_| misdirected(3, "audit")).done(),
     },
     Scenario {
-        name: "rot-in-a-closed-segment",
+        name: "bit-rot-in-a-closed-segment",
         what: "Bits repeatedly flip in one node's closed audit segments, which must be detected and repaired from \
                other replicas.",
         expected: Expected::Good,
@@ -249,7 +249,7 @@ pub const SCENARIOS: &[Scenario] = &[
         build: |seed| PlanBuilder::three(seed).each(6, 9_000, 2_700, 600, |_| rot(3, "segment")).done(),
     },
     Scenario {
-        name: "segments-vanish",
+        name: "segments-deleted",
         what: "Closed audit segments are deleted from one node, which must start without them and fetch them again.",
         expected: Expected::Good,
         seen: &[MANGLED, FOUND_AT_START, REPAIRED],
@@ -257,7 +257,7 @@ pub const SCENARIOS: &[Scenario] = &[
         build: |seed| PlanBuilder::three(seed).each(6, 9_000, 2_700, 600, |_| vanished(2, "segment")).done(),
     },
     Scenario {
-        name: "segments-end-early",
+        name: "segments-truncated",
         what: "Each node in turn loses power, and one of its closed audit segments is truncated.",
         expected: Expected::Good,
         seen: &[MANGLED, FOUND_AT_START, REPAIRED],
@@ -267,7 +267,7 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
-        name: "audit-files-vanish",
+        name: "audit-files-deleted",
         what: "Random files of one node's audit trail are deleted, including the open segment and the manifest.",
         expected: Expected::Good,
         seen: &[MANGLED],
@@ -275,7 +275,7 @@ pub const SCENARIOS: &[Scenario] = &[
         build: |seed| PlanBuilder::three(seed).each(6, 9_000, 2_700, 600, |_| vanished(1, "audit")).done(),
     },
     Scenario {
-        name: "a-peer-repairs-with-other-bytes",
+        name: "peer-sends-corrupt-repair-data",
         what: "Closed audit segments are corrupted or deleted on one node, and much of the repair data that its peers \
                send is corrupt too.",
         expected: Expected::Good,
@@ -297,7 +297,7 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
-        name: "another-clusters-disk",
+        name: "disk-from-another-cluster",
         what: "A node must refuse to start with a disk from another cluster of the same name, and then rejoins with \
                its own disk.",
         expected: Expected::Good,
@@ -322,7 +322,7 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
-        name: "rot-in-a-snapshot",
+        name: "bit-rot-in-a-snapshot",
         what: "Bits flip in one node's snapshots, so the node loses the state that they contained.",
         expected: Expected::Good,
         seen: &[MANGLED, REPLICA_REPAIRED],
@@ -330,7 +330,7 @@ pub const SCENARIOS: &[Scenario] = &[
         build: |seed| PlanBuilder::three(seed).each(3, 9_000, 5_000, 700, |_| rot(1, "snapshot")).done(),
     },
     Scenario {
-        name: "snapshots-vanish",
+        name: "snapshots-deleted",
         what: "Snapshots are deleted from one node after it has purged the log entries that they covered.",
         expected: Expected::Good,
         seen: &[MANGLED, "a damaged replica got the snapshot of another"],
@@ -338,7 +338,7 @@ pub const SCENARIOS: &[Scenario] = &[
         build: |seed| PlanBuilder::three(seed).each(3, 9_000, 5_000, 700, |_| vanished(1, "snapshot")).done(),
     },
     Scenario {
-        name: "salvage-file-vanishes",
+        name: "salvage-file-deleted",
         what: "The records that an isolated node salvaged from its corrupt log are deleted, and the replica must \
                rejoin under a new id.",
         expected: Expected::Good,

@@ -23,7 +23,7 @@ pub const PLACES: [&str; 3] = ["ring.received", "ring.fetched", "topology.poll"]
 /// The erasure scenarios.
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
-        name: "erasure-survives-every-step",
+        name: "crash-at-each-erasure-step",
         what: "Machines lose power when a key-encryption key is created, distributed, used and destroyed.",
         expected: Expected::Good,
         seen: &[ERASED, COMPLETE, DESTROYED],
@@ -39,7 +39,7 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
-        name: "erasure-waits-for-the-absent",
+        name: "erasure-waits-for-down-replicas",
         what: "Each replica in turn is down while agents are erased, and no erasure may be reported as complete during \
                that time.",
         expected: Expected::Good,
@@ -71,7 +71,7 @@ pub const SCENARIOS: &[Scenario] = &[
         build: stale_leader,
     },
     Scenario {
-        name: "erasure-of-a-lost-disk",
+        name: "disk-loss-during-erasure",
         what: "A node loses its disk while agents are erased, and must fetch its key-encryption keys from other \
                replicas.",
         expected: Expected::Good,

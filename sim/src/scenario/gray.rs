@@ -46,7 +46,7 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
-        name: "everything-twice",
+        name: "duplicated-messages",
         what: "For 15 seconds, half of all messages are duplicated, and messages are reordered.",
         expected: Expected::Good,
         seen: &["a snapshot was written"],
@@ -103,7 +103,7 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
-        name: "narrow-links-during-a-snapshot",
+        name: "low-bandwidth-during-a-snapshot",
         what: "A restarted node needs a snapshot while all links are limited to 20 kB per second.",
         expected: Expected::Good,
         seen: &["a leader's snapshot was installed"],
@@ -118,7 +118,7 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
-        name: "narrow-links-under-load",
+        name: "low-bandwidth-under-load",
         what: "All links are limited to 40 kB per second for eight seconds, which is less than the workload needs.",
         expected: Expected::Good,
         seen: &["a request needed more than one attempt"],
@@ -143,7 +143,7 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
-        name: "answers-lost",
+        name: "responses-lost",
         what: "Requests arrive but their responses are lost, so clients have to retry.",
         expected: Expected::Good,
         seen: &["a repeated request was recognised in apply", "a decision's outcome was unknown"],

@@ -122,7 +122,7 @@ fn first_voter_is_wiped(seed: u64) -> Plan {
 /// The scenarios with homes.
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
-        name: "a-zone-dies",
+        name: "zone-outage",
         what: "A home (a set of partitions) has voters in three zones of one region, and must keep serving its agents \
              when one zone fails.",
         expected: Expected::Good,
@@ -131,7 +131,7 @@ pub const SCENARIOS: &[Scenario] = &[
         build: zone_dies,
     },
     Scenario {
-        name: "a-region-dies",
+        name: "region-outage",
         what: "One of three regions with 330 ms round trips fails, and all homes must keep serving their agents.",
         expected: Expected::Good,
         seen: &[SURVIVED, "leadership was handed over"],
@@ -139,7 +139,7 @@ pub const SCENARIOS: &[Scenario] = &[
         build: region_dies,
     },
     Scenario {
-        name: "two-of-ten-nodes-die",
+        name: "two-of-ten-nodes-fail",
         what: "Two voters of the control group fail, and every home that still has a quorum must keep serving its \
                agents.",
         expected: Expected::Good,
@@ -148,7 +148,7 @@ pub const SCENARIOS: &[Scenario] = &[
         build: two_of_ten_die,
     },
     Scenario {
-        name: "a-silent-node-is-replaced",
+        name: "unreachable-node-is-replaced",
         what: "An unreachable node's replica is moved to another node, and erasures must wait until the unreachable \
                node returns.",
         expected: Expected::Good,
@@ -166,7 +166,7 @@ pub const SCENARIOS: &[Scenario] = &[
         build: home_is_added,
     },
     Scenario {
-        name: "records-stay-at-home",
+        name: "residency-is-enforced",
         what: "Clients send actions and audit queries to all nodes, and no record may reach a node outside its home's \
              permitted regions until that node's region is permitted too.",
         expected: Expected::Good,

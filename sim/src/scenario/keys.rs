@@ -25,7 +25,7 @@ pub const PLACES: [&str; 5] = ["seeds.made", "seeds.held", "seeds.destroyed", "s
 /// The key rotation scenarios.
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
-        name: "keys-turn-while-a-node-is-down",
+        name: "key-rotation-with-a-node-down",
         what: "The cluster's signing key is rotated twice while a node is down, so the node must fetch the new seeds, \
                and destruction of the old seeds must wait for it.",
         expected: Expected::Good,
@@ -56,7 +56,7 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
-        name: "keys-turn-survives-every-step",
+        name: "crash-at-each-key-rotation-step",
         what: "Machines lose power when a signing seed is created, distributed, retired and destroyed.",
         expected: Expected::Good,
         seen: &[TURNED, RETIRED, DESTROYED],
@@ -71,7 +71,7 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
-        name: "keys-turn-of-a-lost-disk",
+        name: "disk-loss-during-key-rotation",
         what: "A disk is lost between two rotations of the cluster's signing key, and the control group's leaders are \
                killed in turn.",
         expected: Expected::Good,

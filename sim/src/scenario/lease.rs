@@ -28,7 +28,7 @@ pub const TOO_SMALL: &str = "a share of a limit was too small";
 /// The lease scenarios.
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
-        name: "shared-budget-in-calm",
+        name: "shared-budget-without-faults",
         what: "Agents in all partitions share a budget that is exhausted in every window, without any faults.",
         expected: Expected::Good,
         seen: &[GRANTED, RETURNED, REFUSED, "the budget that all partitions share ran out"],
@@ -99,7 +99,7 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
-        name: "shared-rate-in-calm",
+        name: "shared-rate-without-faults",
         what: "Agents in all partitions share a rate limit that is always saturated, without any faults.",
         expected: Expected::Good,
         seen: &[FLOWED, NO_CAPACITY],
@@ -107,7 +107,7 @@ pub const SCENARIOS: &[Scenario] = &[
         build: |seed| flows(PlanBuilder::five(seed), Some((8, 16)), None).done(),
     },
     Scenario {
-        name: "shared-limits-that-refuse-nobody",
+        name: "shared-shadow-and-soft-limits",
         what: "Agents in all partitions share a rate limit in shadow mode and a budget in soft mode, neither of which \
              denies actions, while two nodes lose power in turn.",
         expected: Expected::Good,
@@ -154,7 +154,7 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
-        name: "three-limits-at-their-ends-afar",
+        name: "three-scarce-limits-over-wan",
         what: "Every action needs leases on three nearly exhausted limits across three regions with 110 ms round \
                trips, and must be decided without a client retry.",
         expected: Expected::Good,
@@ -172,7 +172,7 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
-        name: "ample-limits-afar-delay-nobody",
+        name: "ample-limits-over-wan",
         what: "Regions with 110 ms round trips share a lightly used rate limit, rolling window and budget, and only \
                the first actions may wait for a lease.",
         expected: Expected::Good,

@@ -25,7 +25,7 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
-        name: "herd-after-a-heal",
+        name: "thundering-herd-after-recovery",
         what: "A hundred clients wait through a six-second loss of quorum, and then all retry at once.",
         expected: Expected::Good,
         seen: &["a request needed more than one attempt", "an entry held several commands"],
@@ -75,7 +75,7 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
-        name: "log-segments-used-again",
+        name: "wal-segments-recycled",
         what: "WAL segments are rotated early and constantly recycled while machines lose power.",
         expected: Expected::Good,
         seen: &["a log segment was used again", "wal.switch-early", "a snapshot was written"],
@@ -90,7 +90,7 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
-        name: "leadership-handed-over",
+        name: "leadership-transfer",
         what: "The preferred leader is killed and restarts, and leadership of its partitions is transferred back to \
                it.",
         expected: Expected::Good,
@@ -116,7 +116,7 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
-        name: "one-command-an-entry",
+        name: "one-command-per-entry",
         what: "Ten clients run with batching disabled, so each Raft entry has one command and each WAL batch has one \
                entry.",
         expected: Expected::Good,

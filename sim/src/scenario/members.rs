@@ -281,7 +281,7 @@ pub const SCENARIOS: &[Scenario] = &[
         build: leaves_while_scrubbing,
     },
     Scenario {
-        name: "a-lost-node-lives-on",
+        name: "lost-node-keeps-running",
         what: "An isolated node is declared lost, and must not accept revoked API keys, even though the control \
              group's next leader has never had contact with that node.",
         expected: Expected::Good,
@@ -343,7 +343,7 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
-        name: "orders-that-would-stop-groups",
+        name: "unsafe-drain-and-removal-refused",
         what: "While one of three nodes is drained, requests to drain the second node and to remove the third must be \
                refused.",
         expected: Expected::Good,
@@ -356,7 +356,7 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
-        name: "a-group-is-moved-by-hand",
+        name: "manual-partition-move",
         what: "A partition is moved manually, and the target node loses power while it copies audit segments, some of \
                which arrive corrupted.",
         expected: Expected::Good,
@@ -373,7 +373,7 @@ pub const SCENARIOS: &[Scenario] = &[
         build: moves_by_hand,
     },
     Scenario {
-        name: "death-before-members-change",
+        name: "crash-before-a-voter-change",
         what: "Leaders lose power just before they change the voters of a partition.",
         expected: Expected::Good,
         seen: &["members.change"],
@@ -381,7 +381,7 @@ pub const SCENARIOS: &[Scenario] = &[
         build: |seed| stops_in_moves(seed, "members.change"),
     },
     Scenario {
-        name: "death-before-a-move-is-reported",
+        name: "crash-before-a-move-is-reported",
         what: "Leaders lose power after a quorum has confirmed the new voters, but before they report the change.",
         expected: Expected::Good,
         seen: &["members.confirmed"],
@@ -389,7 +389,7 @@ pub const SCENARIOS: &[Scenario] = &[
         build: |seed| stops_in_moves(seed, "members.confirmed"),
     },
     Scenario {
-        name: "death-while-a-group-is-deleted",
+        name: "crash-during-replica-deletion",
         what: "Nodes lose power while they delete a partition that has moved to other nodes.",
         expected: Expected::Good,
         seen: &["leave.lost"],
@@ -397,7 +397,7 @@ pub const SCENARIOS: &[Scenario] = &[
         build: |seed| stops_in_moves(seed, "leave.lost"),
     },
     Scenario {
-        name: "death-before-a-deletion-is-told",
+        name: "crash-before-a-deletion-report",
         what: "Nodes lose power after they have deleted a partition, but before they report the deletion.",
         expected: Expected::Good,
         seen: &["leave.deleted"],
@@ -413,7 +413,7 @@ pub const SCENARIOS: &[Scenario] = &[
         build: |seed| joins(seed, 1).at(9_500, 1_500, Fault::Wipe { node: 5 }).done(),
     },
     Scenario {
-        name: "two-leaves",
+        name: "two-concurrent-node-removals",
         what: "Two of four nodes are asked to leave at the same time, and validation of the second request must take \
                the first into account.",
         expected: Expected::Good,
@@ -425,7 +425,7 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
-        name: "a-leave-is-called-off",
+        name: "node-removal-is-cancelled",
         what: "A node's removal is cancelled after some of its partitions have started to move, and the node gets its \
                share of partitions back.",
         expected: Expected::Good,
@@ -434,7 +434,7 @@ pub const SCENARIOS: &[Scenario] = &[
         build: |seed| PlanBuilder::five(seed).order(8_000, AdminOpKind::Waver { node: 3, for_ms: 3_000 }).done(),
     },
     Scenario {
-        name: "deaths-while-voters-change",
+        name: "crashes-while-voters-change",
         what: "Each node in turn loses power while a new node's replicas are promoted to voters.",
         expected: Expected::Good,
         seen: &["the voters of a partition were changed"],
@@ -442,7 +442,7 @@ pub const SCENARIOS: &[Scenario] = &[
         build: |seed| in_joint(seed, |node| Fault::Power { nodes: vec![node] }),
     },
     Scenario {
-        name: "cuts-while-voters-change",
+        name: "link-cuts-while-voters-change",
         what: "Each node in turn cannot receive messages while a new node's replicas are promoted to voters.",
         expected: Expected::Good,
         seen: &["the voters of a partition were changed"],
@@ -495,7 +495,7 @@ pub const SCENARIOS: &[Scenario] = &[
         build: distant_quorum,
     },
     Scenario {
-        name: "a-full-receiver",
+        name: "disk-full-on-a-new-node",
         what: "A new node's disk fills up while it copies its first partitions.",
         expected: Expected::Good,
         seen: &["the voters of a partition were changed"],

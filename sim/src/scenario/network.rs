@@ -8,7 +8,7 @@ use crate::plan::fault::Fault;
 /// The network partition scenarios.
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
-        name: "calm",
+        name: "no-faults",
         what: "No faults are injected.",
         expected: Expected::Good,
         seen: &["a snapshot was written", "an audit segment was closed", "an entry held several commands"],
@@ -39,7 +39,7 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
-        name: "everybody-cut-off-in-turn",
+        name: "each-node-isolated-in-turn",
         what: "Each of three nodes in turn is isolated for three seconds, with one-second gaps.",
         expected: Expected::Good,
         seen: &["a request needed more than one attempt", "a conflicting end of a log was cut"],
@@ -51,7 +51,7 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
-        name: "mute-node",
+        name: "node-cannot-send",
         what: "Each node in turn can receive messages but cannot send any.",
         expected: Expected::Good,
         seen: &["a request needed more than one attempt"],
@@ -62,7 +62,7 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
-        name: "deaf-node",
+        name: "node-cannot-receive",
         what: "Each node in turn can send messages but cannot receive any, so a leader commits nothing while its \
                heartbeats prevent an election.",
         expected: Expected::Good,
@@ -127,7 +127,7 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
-        name: "cuts-without-a-pause",
+        name: "continuous-link-cuts",
         what: "About every two seconds, the link between a different pair of the five nodes is cut for three seconds.",
         expected: Expected::Good,
         seen: &["a request needed more than one attempt"],

@@ -139,7 +139,7 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
-        name: "crash-while-it-installs",
+        name: "crash-loop-in-snapshot-install",
         what: "A node repeatedly loses power while it installs a snapshot, before it has caught up.",
         expected: Expected::Good,
         seen: &["a leader's snapshot was installed"],

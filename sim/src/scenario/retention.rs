@@ -27,7 +27,7 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
-        name: "expiry-while-leaders-die",
+        name: "expiry-during-leader-crashes",
         what: "Record bodies expire while nodes are killed in turn, and one node loses power just as it becomes a \
                leader.",
         expected: Expected::Good,
@@ -65,7 +65,7 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
-        name: "legal-hold-against-time",
+        name: "legal-hold-prevents-expiry",
         what: "Legal holds are set before, while and after other record bodies expire, and the erasure of an agent \
                under a legal hold must be refused.",
         expected: Expected::Good,
@@ -106,7 +106,7 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
-        name: "expired-bodies-leave-segments",
+        name: "expired-bodies-are-removed",
         what: "Expired bodies are removed from warm segments while machines lose power, and bodies under a legal hold \
                must remain.",
         expected: Expected::Good,

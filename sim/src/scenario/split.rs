@@ -74,7 +74,7 @@ pub const SCENARIOS: &[Scenario] = &[
         build: crawls,
     },
     Scenario {
-        name: "death-while-rules-are-copied",
+        name: "crash-before-control-state-load",
         what: "Leaders of new partitions lose power before they load the cluster's policies, limits and holds.",
         expected: Expected::Good,
         seen: &["split.staged", OPENED, MOVED],
@@ -82,7 +82,7 @@ pub const SCENARIOS: &[Scenario] = &[
         build: |seed| stops(seed, "split.staged"),
     },
     Scenario {
-        name: "death-before-a-partition-opens",
+        name: "crash-before-a-partition-opens",
         what: "Leaders of new partitions lose power before they report that they are ready.",
         expected: Expected::Good,
         seen: &["split.loaded", OPENED, MOVED],
@@ -90,7 +90,7 @@ pub const SCENARIOS: &[Scenario] = &[
         build: |seed| stops(seed, "split.loaded"),
     },
     Scenario {
-        name: "a-new-partition-is-given-up",
+        name: "a-new-partition-is-abandoned",
         what: "A node of a new partition becomes unreachable, so the partition is abandoned and replaced by another.",
         expected: Expected::Good,
         seen: &["a node deleted a partition that was given up", OPENED, MOVED],
@@ -98,7 +98,7 @@ pub const SCENARIOS: &[Scenario] = &[
         build: is_given_up,
     },
     Scenario {
-        name: "death-after-a-release",
+        name: "crash-after-a-slot-release",
         what: "Leaders lose power after they have released hash slots to another partition, but before they report \
              the release.",
         expected: Expected::Good,
@@ -107,7 +107,7 @@ pub const SCENARIOS: &[Scenario] = &[
         build: |seed| stops(seed, "handoff.released"),
     },
     Scenario {
-        name: "death-before-an-adoption",
+        name: "crash-before-a-slot-takeover",
         what: "Leaders lose power after they have copied the state of another partition's hash slots, but before they \
              take over those slots.",
         expected: Expected::Good,
@@ -116,7 +116,7 @@ pub const SCENARIOS: &[Scenario] = &[
         build: |seed| stops(seed, "handoff.staged"),
     },
     Scenario {
-        name: "death-after-an-adoption",
+        name: "crash-after-a-slot-takeover",
         what: "Leaders lose power after they have taken over hash slots from another partition, but before they \
              report that they have done so.",
         expected: Expected::Good,
@@ -125,7 +125,7 @@ pub const SCENARIOS: &[Scenario] = &[
         build: |seed| stops(seed, "handoff.adopted"),
     },
     Scenario {
-        name: "death-after-a-handoff",
+        name: "crash-after-a-handoff",
         what: "Leaders lose power before they delete the state of agents that moved to another partition.",
         expected: Expected::Good,
         seen: &["handoff.ended", OPENED, MOVED],

@@ -20,7 +20,7 @@ pub const PLACES: [&str; 3] = ["text.written", "text.overwritten", "text.placed"
 /// The text search scenarios.
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
-        name: "words-are-found-in-every-tier",
+        name: "text-search-in-every-tier",
         what: "Clients run text searches while record bodies move to the warm tier and then to the object store.",
         expected: Expected::Good,
         seen: &[INDEXED, ASKED, FOUND, "an audit segment was offloaded"],
@@ -28,7 +28,7 @@ pub const SCENARIOS: &[Scenario] = &[
         build: |seed| cooling(with_text_index(PlanBuilder::three(seed))).done(),
     },
     Scenario {
-        name: "erased-words-leave-indexes",
+        name: "erasure-from-text-indexes",
         what: "Agents whose records are in a text index are erased, while machines lose power at each step of \
              rewriting the index.",
         expected: Expected::Good,
@@ -37,7 +37,7 @@ pub const SCENARIOS: &[Scenario] = &[
         build: |seed| stops(erasing(with_text_index(PlanBuilder::three(seed)))).done(),
     },
     Scenario {
-        name: "text-indexes-rot",
+        name: "text-indexes-corrupted",
         what: "Text indexes are corrupted or deleted on each node in turn, and searches must still find the entries.",
         expected: Expected::Good,
         seen: &[INDEXED, FOUND, "a durable file was mangled"],
@@ -55,7 +55,7 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
-        name: "lost-logs-take-no-words",
+        name: "text-indexes-survive-wal-loss",
         what: "A node's WAL is corrupted repeatedly, and its text indexes must be kept although its new replicas lack \
                the data subjects' keys for a while.",
         expected: Expected::Good,
@@ -67,7 +67,7 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
-        name: "words-are-found-in-cold-segments",
+        name: "text-search-in-cold-segments",
         what: "Text indexes are deleted after the bodies have moved to the object store, and must be rebuilt from the \
                stored segments.",
         expected: Expected::Good,

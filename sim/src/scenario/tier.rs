@@ -18,7 +18,7 @@ pub const PLACES: [&str; 5] = ["warm.written", "warm.verified", "warm.renamed", 
 /// The warm tier scenarios.
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
-        name: "moves-survive-every-step",
+        name: "crash-at-each-warm-move-step",
         what: "Machines lose power at each step of moving a segment to the warm tier.",
         expected: Expected::Good,
         seen: &[MOVED, "a start finished a move to the warm tier"],
@@ -26,7 +26,7 @@ pub const SCENARIOS: &[Scenario] = &[
         build: |seed| stops(warming(PlanBuilder::three(seed)), 7_500, 1).done(),
     },
     Scenario {
-        name: "compaction-survives-every-step",
+        name: "crash-at-each-compaction-step",
         what: "Agents are erased and their record bodies are removed from warm segments, while machines lose power at \
                each step.",
         expected: Expected::Good,
@@ -41,7 +41,7 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
-        name: "power-goes-behind-each-move",
+        name: "power-loss-after-each-warm-move",
         what: "All machines lose power just after they have moved the same segments to the warm tier and deleted the \
                source files.",
         expected: Expected::Good,
@@ -72,7 +72,7 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
-        name: "rot-in-a-warm-segment",
+        name: "bit-rot-in-a-warm-segment",
         what: "Bits repeatedly flip in one node's warm audit segments, which must be detected and repaired from other \
                replicas.",
         expected: Expected::Good,
@@ -89,7 +89,7 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
-        name: "warm-segments-vanish",
+        name: "warm-segments-deleted",
         what: "Warm audit segments are deleted from each node in turn after an agent has been erased.",
         expected: Expected::Good,
         seen: &[MOVED, "a durable file was mangled", "a damaged audit segment was repaired"],

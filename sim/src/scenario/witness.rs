@@ -17,7 +17,7 @@ const SIGNED: &str = "a witness signed the cluster log's checkpoint";
 /// The witness scenarios.
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
-        name: "witness-comes-and-goes",
+        name: "intermittent-witness",
         what: "The witness loses requests and responses and is unavailable for seconds, which must not affect \
                decisions.",
         expected: Expected::Good,
