@@ -172,8 +172,8 @@ impl LogRepair {
         let foreign = plan.runs.iter().filter(|(holder, _)| *holder > 0);
         let entries: u64 = foreign.map(|(_, run)| run.last + 1 - run.first).sum();
         let snapshot = plan.snapshot.is_some_and(|(holder, _)| holder > 0);
-        sometimes!(entries > 0, "a damaged log got entries from another replica");
-        sometimes!(snapshot, "a damaged replica got the snapshot of another");
+        sometimes!(entries > 0, "a damaged log was repaired with entries from another replica");
+        sometimes!(snapshot, "a damaged replica was repaired with a peer's snapshot");
         tracing::warn!(
             partition = %group,
             fetched_entries = entries,

@@ -542,7 +542,7 @@ fn handle_forward(router: &Arc<Router>, from: NodeId, body: &[u8]) -> PendingRes
         None => {
             let leader = replica.and_then(|replica| replica.group.leadership().borrow().leader);
             let leader = leader.filter(|_| !buggify!("forward.no-hint"));
-            sometimes!(true, "a forwarded decision came to a node that does not lead");
+            sometimes!(true, "a forwarded request reached a node that is not the leader");
             let problem =
                 Problem::new(Code::NotLeader, format!("this node does not lead partition {group}")).retry_after_ms(100);
             let answers = here::all(&request.actions, problem);

@@ -400,7 +400,7 @@ impl Starter {
         match known {
             Some(replica) if !is_lost => return Ok(replica),
             Some(_) => {
-                sometimes!(true, "a replica had lost what it acknowledged");
+                sometimes!(true, "a replica had lost acknowledged entries");
                 // The order matters: record the end of this incarnation, delete its log, and only
                 // then start the next incarnation. This ensures that no incarnation inherits the
                 // log of another after a crash.
@@ -565,7 +565,7 @@ async fn restart_stopped(starter: &Arc<Starter>) {
         {
             continue;
         }
-        sometimes!(true, "a replica whose core had stopped was started again");
+        sometimes!(true, "a stopped Raft core was restarted");
         tracing::error!(partition = %id, "the replica's Raft core has stopped; restarting it from its log");
         starter.handles.replicas.starting.lock().insert(id, "is restarting".to_owned());
         let own = starter.clone();

@@ -195,7 +195,10 @@ impl History {
 
     /// Records the response to a settlement attempt.
     pub fn settled(&self, decision: DecisionId, number: usize, answer: Result<Settlement, Problem>) {
-        sometimes!(answer.as_ref().is_ok_and(|settled| settled.replayed), "a settlement was told again");
+        sometimes!(
+            answer.as_ref().is_ok_and(|settled| settled.replayed),
+            "a duplicate settlement returned the recorded response"
+        );
         sometimes!(answer.as_ref().is_err(), "a settlement was refused");
         if let Some(settlement) =
             self.inner.lock().settlements.get_mut(&decision).and_then(|settlement| settlement.get_mut(number))

@@ -125,7 +125,7 @@ impl Inner {
         self.epoch = topology.epoch;
         let mut former = topology.groups.iter().filter(|one| one.is_settled).flat_map(|one| &one.former);
         let is_replaced = former.any(|node| topology.member(*node).is_some_and(|member| member.presumed_dead));
-        sometimes!(is_replaced, "a silent node was replaced");
+        sometimes!(is_replaced, "an unreachable node was replaced");
         let state = |node: &NodeId| topology.member(*node).map(|member| member.state);
         for Placement { group, wanted, .. } in &topology.groups {
             let drained = wanted.iter().filter(|node| state(node) == Some(MemberState::Draining)).count();

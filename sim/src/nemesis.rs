@@ -234,7 +234,7 @@ impl Nemesis {
         }
         let path = &files[rng.random_range(0..files.len())];
         let done = damage(&disk, path, &mut rng);
-        sometimes!(done, "a durable file was mangled");
+        sometimes!(done, "a durable file was damaged");
         if done {
             fleet.event(Some(node), "mangled", &[("what", Field::Text(path))]);
             fleet.watch().forget(node);
@@ -245,7 +245,7 @@ impl Nemesis {
     fn damage_object(&self, id: u32, part: &str, damage: ObjectDamage) {
         let mut rng = rng::fork(self.seed, &format!("fault {id}"));
         let harmed = self.fleet.backup().damage(part, damage, &mut rng);
-        sometimes!(harmed.is_some(), "an object of the store was harmed");
+        sometimes!(harmed.is_some(), "an object in the object store was lost or corrupted");
         if let Some(name) = harmed {
             self.fleet.event(None, "harmed", &[("what", Field::Text(&name))]);
         }

@@ -433,7 +433,7 @@ impl Fleet {
             return;
         }
         let real = self.inner.clock.real();
-        sometimes!(true, "a node ended by itself");
+        sometimes!(true, "a node exited on its own");
         self.event(Some(node), "exit", &[("what", Field::Text(why))]);
         self.inner.troubles.lock().insert(node, why.to_owned());
         if self.with(node, |machine| machine.ailing.is_empty() && real > machine.forgiven_until) {

@@ -173,7 +173,7 @@ impl Dedup {
         let memory = self.tenants.get(&tenant);
         let low_water_ms = memory.map_or(0, |memory| memory.low_water_ms).max(self.low_water_ms);
         if request.issued_at(now_ms) <= low_water_ms && !probe::planted("dedup-eviction-re-executes") {
-            sometimes!(true, "a request that may have been forgotten was refused");
+            sometimes!(true, "a request whose id may have been evicted was refused");
             return Some(OutcomeV1::TooOld { low_water_ms });
         }
         let since_ms = if request.is_undated() { now_ms.saturating_sub(UNDATED_MS) } else { 0 };
@@ -183,8 +183,8 @@ impl Dedup {
         let leaf_index = record.leaf_index;
         let group = record.group;
         let same = record.content == request.content;
-        sometimes!(same, "a repeated request was recognised in apply");
-        sometimes!(!same, "a request id came with another content");
+        sometimes!(same, "a duplicate request was detected during apply");
+        sometimes!(!same, "a request id was reused with different content");
         Some(if same { OutcomeV1::Duplicate { leaf_index, group } } else { OutcomeV1::Conflict { leaf_index, group } })
     }
 
@@ -203,7 +203,7 @@ impl Dedup {
         }
         let content = request.content;
         let issued_at_ms = request.issued_at(now_ms);
-        sometimes!(issued_at_ms < request.issued_at_ms, "a request from the future was decided");
+        sometimes!(issued_at_ms < request.issued_at_ms, "a request with a future timestamp was decided");
         let record = Record { content, leaf_index, issued_at_ms, slot, group: None };
         if self.change(tenant, |memory| memory.insert(request.id, record)) {
             self.shares.add(tenant);
@@ -258,7 +258,7 @@ impl Dedup {
     fn make_space(&mut self, tenant: KeyedId) {
         while self.shares.total() > self.bounds.entries_max {
             let giver = self.shares.giver(tenant);
-            sometimes!(true, "a request was forgotten to make space");
+            sometimes!(true, "a request id was evicted from the deduplication table");
             self.evict_oldest(giver, true);
         }
         always!(self.is_counted(tenant), "requests-and-ages-are-the-same", "tenant {tenant}");

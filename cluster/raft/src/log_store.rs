@@ -365,7 +365,7 @@ impl RaftLogStorage<Types> for LogStore {
         let keep = last.map(|id| id.index);
         // Values reported to the simulator: group, last index kept.
         probe::observe("log.truncated", &[u64::from(self.group.0), keep.unwrap_or(0)]);
-        sometimes!(true, "a conflicting end of a log was cut");
+        sometimes!(true, "conflicting Raft log entries were truncated");
         {
             let mut inner = self.inner.lock();
             inner.cuts += 1;

@@ -132,7 +132,7 @@ impl SnapshotStore {
             return Err(io::Error::other("the replica has stopped"));
         }
         if writer.newest > last {
-            sometimes!(true, "a snapshot came too late to be the newest");
+            sometimes!(true, "a snapshot was superseded by a newer one");
             return Ok(());
         }
         nethical_env::pass(&*self.clock, "snapshot.write").await;

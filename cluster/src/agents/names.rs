@@ -274,7 +274,7 @@ async fn fill_from(
         let mut found = named_in(agents, group, first..end, lacking).await;
         found.iter_mut().for_each(|named| named.group = replica.group.id());
         lacking.retain(|key| !found.iter().any(|named| named.key == *key));
-        sometimes!(!found.is_empty(), "names of agents were read from the trail");
+        sometimes!(!found.is_empty(), "names of agents were read from the audit log");
         keep_all(agents, found).await;
         end = first;
         agents.env.clock.sleep(PAUSE).await;

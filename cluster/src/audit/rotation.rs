@@ -321,7 +321,7 @@ async fn rotate_key(
     nethical_env::pass(&*rotation.env.clock, "seeds.held").await;
     let public = public_of(&made.seed);
     propose(rotation, control, SigningCommandV1::Turn { generation, public, term }).await?;
-    sometimes!(generation > 1, "the cluster turned to a new signing key");
+    sometimes!(generation > 1, "the cluster's signing key was rotated");
     tracing::info!(generation, "the cluster has a new signing key");
     Ok(())
 }

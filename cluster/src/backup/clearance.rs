@@ -113,7 +113,7 @@ async fn compare_heads(term: &Term<'_>, backup: &GroupBackup) -> BackupResult<Op
         // so yet. A backup head from this term or a later term therefore also indicates that the
         // data directory was rolled back.
         if (is_behind || id.position.0 >= term.number) && !probe::planted("disk-rollback-not-detected") {
-            sometimes!(true, "disks from the past were noticed");
+            sometimes!(true, "a disk rollback was detected");
             return Err(refuse(term, format!("the data directory is older than the backup; {WAY_OUT}")));
         }
     }

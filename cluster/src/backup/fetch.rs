@@ -92,7 +92,7 @@ pub(super) async fn segments(backups: &Backups, store: &Arc<AuditStore>) -> Back
         let why = match file {
             Ok(file) => match store.install_file(first, file.clone(), &*backups.env.clock).await? {
                 true => {
-                    sometimes!(true, "an audit segment came from the backup");
+                    sometimes!(true, "an audit segment was fetched from the backup");
                     offload_if_due(backups, store, first, file).await;
                     continue;
                 }

@@ -304,7 +304,7 @@ async fn place(backups: &Backups, store: &AuditStore, first: u64, file: BackupRe
         other => other?,
     };
     if store.is_offloaded(first) {
-        sometimes!(true, "an offloaded audit segment came back to lose expired bodies");
+        sometimes!(true, "an offloaded audit segment was fetched to remove expired bodies");
         store.install_file(first, bytes, clock).await?;
     }
     Ok(Placed::OnDisk)

@@ -225,7 +225,7 @@ impl Source {
                 }
                 (None, _) if known.is_some_and(|known| known.file.is_some() || stored.is_none()) => continue,
                 (None, Some((rank, file))) if !probe::planted("offloaded-segment-lookup-skipped") => {
-                    sometimes!(true, "a segment that no manifest named was found in the backup");
+                    sometimes!(true, "a segment that is in no manifest was found in the backup");
                     (Some(file.clone()), *rank, warm.filter(|_| *rank > 0))
                 }
                 // No intact file is available for this segment. Store only its seal, whose hashes

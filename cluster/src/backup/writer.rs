@@ -309,7 +309,7 @@ impl Writer<'_> {
     }
 
     async fn rebase(&mut self) -> BackupResult<HeadV1> {
-        sometimes!(self.head.is_some(), "a backup got a new base");
+        sometimes!(self.head.is_some(), "a new full backup was written");
         let Term { backups, source, .. } = self.term;
         self.has_garbage = true;
         self.is_damaged = false;

@@ -248,7 +248,7 @@ fn complete(
                 && !leader_state.has_ended() =>
         {
             request.stale += 1;
-            sometimes!(true, "a stale evaluation was made again");
+            sometimes!(true, "a stale evaluation was retried");
             metrics::counter!("nethical_stale_evaluations_total").increment(1);
             request.span.actor(&request.action.request_id);
             Envelope::send(request, &actor);

@@ -183,7 +183,7 @@ impl Batcher {
         let bytes =
             rkyv::api::high::to_bytes_in::<_, Error>(&entry, capacity).expect("encoding into memory cannot fail");
         metrics::histogram!("nethical_raft_entry_commands").record(entry.commands.len() as f64);
-        sometimes!(entry.commands.len() > 1, "an entry held several commands");
+        sometimes!(entry.commands.len() > 1, "an entry contained several commands");
         nethical_env::pass(&*self.clock, "propose.before").await;
         let dones = batch.dones;
         let sent = self.clock.now();

@@ -158,7 +158,7 @@ impl PartitionReplica {
             );
             return false;
         };
-        sometimes!(true, "a leader whose clock was off gave its partition up");
+        sometimes!(true, "a leader stepped down because of clock skew");
         tracing::error!(partition = %self.group.id(), %node, "this node's clock is skewed; transferring leadership");
         self.end_stale_term(Leadership::default());
         self.group.transfer(ReplicaId(*successor)).await;

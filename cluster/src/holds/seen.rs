@@ -106,7 +106,7 @@ pub async fn check(holds: &Arc<Holds>, spec: &HoldSpec) -> Result<Option<String>
         }
         MatchResult::Never => refuse_unmatched(holds, scope, tenant.as_deref()).await,
         MatchResult::Unsure(groups) => {
-            sometimes!(true, "a hold was placed although nobody could say whom it stops");
+            sometimes!(true, "a hold was placed although the affected agents were unknown");
             Ok(Some(format!("{}, but partitions {groups:?} could not be searched completely", never(scope))))
         }
     }

@@ -49,7 +49,7 @@ pub async fn run(membership: Arc<Membership>) {
         let peers = known_peers(&membership.replicas);
         let answers = join_all(peers.iter().map(|peer| membership.rpc.call(*peer, &TopologyRequestV1 {}, ROUND))).await;
         for response in answers.into_iter().filter_map(|answer| answer.ok().flatten().flatten()) {
-            sometimes!(response.has_left(own), "a node heard that it has left");
+            sometimes!(response.has_left(own), "a node was notified of its removal");
             membership.topology.learn(&response);
         }
     }

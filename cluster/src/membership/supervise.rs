@@ -214,7 +214,7 @@ pub(crate) async fn round(
         return;
     }
     if let Some(successor) = successor(membership, group, &progress, index_min) {
-        sometimes!(true, "leadership was handed over");
+        sometimes!(true, "leadership was transferred");
         tracing::info!(partition = %group.id(), successor, "transferring leadership to the preferred node");
         group.transfer(nethical_protocol::ids::ReplicaId(successor)).await;
         *handed_over = true;
@@ -267,7 +267,7 @@ fn backed_up(membership: &Membership, group: &Group) -> Option<u64> {
 async fn step_down_without_quorum(membership: &Membership, group: &Group, progress: &Progress, silent_for: Duration) {
     let others = progress.voting.iter().filter(|(_, node)| **node != membership.options.node);
     let Some((successor, _)) = others.max_by_key(|(replica, _)| progress.matched.get(replica)) else { return };
-    sometimes!(true, "a leader that no quorum answered gave its partition up");
+    sometimes!(true, "a leader stepped down after losing its quorum");
     tracing::warn!(partition = %group.id(), successor, ?silent_for, "this leader has lost contact with a quorum of the \
         partition's replicas; transferring leadership");
     group.transfer(nethical_protocol::ids::ReplicaId(*successor)).await;

@@ -69,7 +69,7 @@ async fn step(membership: &Arc<Membership>, group: &Group) -> Result<(), Fault> 
             return Ok(());
         }
         if let Some(successor) = successor(group.replica().0, &voters, &progress) {
-            sometimes!(true, "a leader that leaves its partition handed it over first");
+            sometimes!(true, "a leader transferred leadership before leaving its partition");
             group.transfer(ReplicaId(successor)).await;
             return Ok(());
         }

@@ -235,7 +235,7 @@ impl Round<'_> {
             return None;
         }
         self.progress.rejected_since.extend(is_rejected.then_some((first.index, rejected_since)));
-        sometimes!(true, "a delivery was tried again");
+        sometimes!(true, "a notification delivery was retried");
         counter!(DELIVERIES_TOTAL, "result" => "retried").increment(count);
         let mut jitter = [0];
         env.scope.fill(&mut jitter);

@@ -79,7 +79,7 @@ pub async fn fetch_all(
 ) -> Result<(), Problem> {
     let fetched = join_all(asks.iter().map(|request| fetch(quota, leader_state, *request))).await;
     let refused = fetched.iter().filter(|fetched| matches!(fetched, Ok(LeaseOutcome::Refused))).count();
-    sometimes!(asks.len() > 1 && refused == 0, "shares of several limits came in one round");
+    sometimes!(asks.len() > 1 && refused == 0, "leases on several limits were granted in one round");
     sometimes!(refused > 1, "several parents refused in one round");
     match fetched.into_iter().find_map(Result::err) {
         Some(problem) if refused == 0 => Err(problem),
@@ -150,7 +150,7 @@ async fn fetch_and_notify(quota: Arc<Quota>, leader_state: Arc<LeaderState>, lea
         // queued.
         request.counters = leader_state.machine().lock().ledger.share(&request.lease).counters;
         let fetched = fetch_once(&quota, &leader_state, request).await;
-        sometimes!(fetched.is_err(), "a lease was not to be had");
+        sometimes!(fetched.is_err(), "a lease request failed");
         result_sender.send_replace(Some(fetched));
     }
 }
@@ -181,13 +181,13 @@ async fn prefetch(quota: &Arc<Quota>, leader_state: &Arc<LeaderState>, ahead: Le
     };
     let (Some(request), _) = now() else { return };
     let fetched = fetch_once(quota, leader_state, request).await;
-    sometimes!(fetched.is_err(), "a lease was not to be had");
+    sometimes!(fetched.is_err(), "a lease request failed");
     let (again, receiver) = now();
     if let (Ok(_), Some(again)) = (fetched, again)
         && receiver.born_ns != request.counters.born_ns
         && receiver.debt() > 0
     {
-        sometimes!(true, "a share's new life took over what was owed");
+        sometimes!(true, "a lease's new incarnation took over its debt");
         let _ = fetch_once(quota, leader_state, again).await;
     }
 }
@@ -289,7 +289,7 @@ async fn grant(
         Ok(again) if again.covers(&request) => Ok(again.take(&request, false)),
         // The limit is certainly exhausted only if every child has responded to the recall.
         Ok(again) if everybody => {
-            sometimes!(again.given(&request) > 0, "a parent had less left than who waited needed");
+            sometimes!(again.given(&request) > 0, "a parent had less capacity than the waiting actions needed");
             leader_state.fetches.record_drained(&request, quota.env.clock.now());
             Ok(again.take(&request, true))
         }
@@ -422,7 +422,7 @@ async fn give_back(replica: &PartitionReplica, leader_state: &LeaderState, lease
         if !is_renewing && share.counters.balance() > share.kept(clock.wall_ns()) || leader_state.now() >= until {
             break;
         }
-        sometimes!(!is_renewing, "a recall waited for an action that kept a share");
+        sometimes!(!is_renewing, "a recall waited for an action that was using the lease");
         clock.sleep(IN_USE_POLL_INTERVAL).await;
     }
     let proposed = replica.propose(leader_state, HeaderV1::LeaseReturn(lease), Vec::new(), PROPOSE_TIMEOUT).await;

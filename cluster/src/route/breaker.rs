@@ -54,7 +54,7 @@ impl Breakers {
         } else if heard == ReachableNodes::Minority && now >= *probe_at {
             *probe_at = now + PROBE_INTERVAL;
         } else {
-            sometimes!(true, "an open breaker refused an action");
+            sometimes!(true, "an open circuit breaker refused an action");
             let detail = format!("this node cannot reach a majority of the nodes of partition {group}");
             return Err(Problem::new(Code::NoQuorum, detail).retry_after_ms(RETRY_MS));
         }

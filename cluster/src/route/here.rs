@@ -309,7 +309,7 @@ async fn repeated(
 fn receipt(router: &Router, leader_state: &LeaderState, entry: &AppliedEntry, leaf_index: u64) -> Option<String> {
     let replica = router.replicas.partition(leader_state.group())?;
     let proof = entry.proofs.of(leaf_index, |size, root| signing::sign(&router.signer, &replica.store, size, root));
-    sometimes!(proof.is_some(), "a decision was answered with its proof");
+    sometimes!(proof.is_some(), "a decision was returned with its inclusion proof");
     proof
 }
 

@@ -133,7 +133,7 @@ impl ClockMonitor {
     pub fn base_ns(&self, clock: &dyn Clock, cluster_nodes: usize) -> Result<u64, Problem> {
         let walls = self.walls(clock, cluster_nodes);
         let Some(median_ns) = walls.median_ns else {
-            sometimes!(true, "too few clocks were known to lead");
+            sometimes!(true, "a node had too few clock samples to lead");
             return Err(Problem::new(Code::ClockUncertain, walls.too_few(cluster_nodes)).retry_after_ms(500));
         };
         if is_far(median_ns) {
@@ -320,7 +320,7 @@ impl LogTimeStamper {
         if !self.is_confirmed || (is_behind && (self.cluster_nodes)() == 1) {
             self.step_to_majority(clock);
         }
-        sometimes!(self.estimate_ns <= self.last_ns, "a stamp was clamped to rise");
+        sometimes!(self.estimate_ns <= self.last_ns, "a timestamp was clamped to keep log time increasing");
         self.last_ns = match probe::planted("log-time-from-wall-clock") {
             true => clock.wall_ns(),
             false => self.estimate_ns.max(self.last_ns + 1),

@@ -312,7 +312,7 @@ impl Starter {
         for peer in self.handles.topology.holders(id).into_iter().filter(|node| *node != own) {
             match self.handles.rpc.call(peer, &request, JOIN_TIMEOUT).await {
                 Ok(Some(JoinResponseV2::Noted)) => {
-                    sometimes!(is_ready, "a new replica was ready for a vote");
+                    sometimes!(is_ready, "a new replica was ready for promotion");
                     return;
                 }
                 Ok(Some(JoinResponseV2::Failed(why))) => tracing::warn!(partition = %id, why, "this node's replica \

@@ -199,7 +199,7 @@ impl Starter {
         super::sync_directories(&self.handles.env).await?;
         nethical_env::pass(&*self.handles.env.clock, "leave.deleted").await;
         if self.handles.topology.was_dropped(group) {
-            sometimes!(true, "a node deleted a partition that was given up");
+            sometimes!(true, "a node deleted an abandoned partition");
             return Ok(());
         }
         let wiped = Change::Wiped { group, node: self.handles.options.node };

@@ -175,7 +175,7 @@ async fn complete(tenants: &Arc<Tenants>, ending: &DeletedTenant, cursors: &mut 
     }
     result?;
     give_up(tenants, ending, Vec::new(), true).await?;
-    sometimes!(true, "all agents of an ended tenant were found");
+    sometimes!(true, "all agents of a deleted tenant were found");
     Ok(())
 }
 

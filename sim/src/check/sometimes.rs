@@ -13,14 +13,14 @@ pub const CALLED_AGAIN: &str = "a request needed more than one attempt";
 /// Goals that are counted from the results of a run. Production code counts further goals with
 /// `sometimes!`.
 pub const GOALS: [&str; 9] = [
-    "the rate limit refused something",
+    "the workload's rate limit denied an action",
     "the budget ran out",
     "the budget that all partitions share ran out",
-    "a quarantine stopped something",
+    "a quarantine blocked an action",
     "a quarantine was released",
-    "something was restricted",
-    "something was blocked by policy",
-    "a recorded outcome was answered again",
+    "an action was restricted",
+    "an action was blocked by policy",
+    "a duplicate request returned the recorded response",
     CALLED_AGAIN,
 ];
 

@@ -55,7 +55,7 @@ impl Campaign {
         self.decided += report.decided;
         self.faults += report.faults as u64;
         self.events += report.events;
-        let limited = ["the rate limit refused something", "the budget ran out"];
+        let limited = ["the workload's rate limit denied an action", "the budget ran out"];
         self.limited += u64::from(limited.iter().any(|goal| report.seen.contains_key(*goal)));
         report.seen.keys().for_each(|goal| *self.seen.entry(goal.clone()).or_default() += 1);
         if let Some(first) = report.violations.first() {

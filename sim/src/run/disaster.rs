@@ -323,7 +323,7 @@ impl Run {
                 Err(error) => return Err(format!("failed to save the disk of node {node}: {error}")),
             }
         }
-        sometimes!(!saved.is_empty(), "a survivor was saved");
+        sometimes!(!saved.is_empty(), "data was salvaged from a surviving disk");
         saved.retain(|_| survivors.len() == fleet.nodes().len());
         Ok(saved)
     }

@@ -30,7 +30,7 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "events-survive-leader-kill",
         what: "Each leader is killed during escalations and holds, while the webhook receiver is down.",
         expected: Expected::Good,
-        seen: &[USED, EXPIRED, "a delivery was tried again", "a leased budget ran out"],
+        seen: &[USED, EXPIRED, "a notification delivery was retried", "a leased budget ran out"],
         bounds: USUAL,
         build: |seed| {
             // The webhook receiver is down from second 12 to second 20.
@@ -49,7 +49,7 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "duplicated-approval-messages",
         what: "Messages that answer or claim approvals are dropped, duplicated and reordered, and all callers retry.",
         expected: Expected::Good,
-        seen: &[USED, "a repeated request was recognised in apply"],
+        seen: &[USED, "a duplicate request was detected during apply"],
         bounds: LONG,
         build: |seed| {
             let all: Vec<u64> = (1..=5).collect();

@@ -9,7 +9,7 @@ use super::{Bounds, Expected, LONG, Scenario, USUAL};
 use crate::plan::fault::Fault;
 use crate::plan::{AdminOpKind, Plan};
 
-const OFF: &str = "a leader whose clock was off gave its partition up";
+const OFF: &str = "a leader stepped down because of clock skew";
 const HOUR_MS: i64 = 3_600_000;
 
 fn jump(node: u64, by_ms: i64) -> Fault {
@@ -79,7 +79,7 @@ pub const SCENARIOS: &[Scenario] = &[
         what: "A leader begins its term with a slow clock that is then corrected, and the next leader must \
                recognize retries of the requests that were decided afterwards.",
         expected: Expected::Good,
-        seen: &["a request from the future was decided", "a repeated request was recognised in apply"],
+        seen: &["a request with a future timestamp was decided", "a duplicate request was detected during apply"],
         bounds: LONG,
         build: |seed| {
             // The outage is longer than the clock's error, so log time is not ahead of the clock.

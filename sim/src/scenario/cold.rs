@@ -9,8 +9,8 @@ use crate::plan::fault::Fault;
 
 const MOVED: &str = "an audit segment was offloaded";
 const READ: &str = "an offloaded audit segment was read";
-const STAYED: &str = "a segment stayed because a tenant wants it to";
-const COMPLETE: &str = "an erasure was complete";
+const STAYED: &str = "a tenant's settings kept a segment in its tier";
+const COMPLETE: &str = "an erasure completed";
 
 /// The expected result if the only copy of a segment is lost or corrupt. The simulator then cannot
 /// read that partition's audit log, so the checks that need its records fail too.

@@ -18,7 +18,7 @@ use crate::plan::fault::Fault;
 use crate::plan::{HouseSpec, SharedSpec, WorkSpec};
 
 const BUDGET_OUT: &str = "a budget ran out";
-const RATE_OUT: &str = "a rate limit refused something";
+const RATE_OUT: &str = "a rate limit denied an action";
 
 /// The quota scenarios, in the order in which they are listed.
 pub const SCENARIOS: &[Scenario] = &[
@@ -26,7 +26,7 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "no-overspend-by-concurrency",
         what: "Forty clients concurrently spend one small budget through all nodes, while leaders are killed.",
         expected: Expected::Good,
-        seen: &[BUDGET_OUT, "an entry held several commands"],
+        seen: &[BUDGET_OUT, "an entry contained several commands"],
         bounds: USUAL,
         build: |seed| {
             PlanBuilder::three(seed)
@@ -70,7 +70,7 @@ pub const SCENARIOS: &[Scenario] = &[
         what: "Clients and leaders fail between reservation and settlement, and all reserved units must be released on \
                time.",
         expected: Expected::Good,
-        seen: &["a reservation expired", "a settlement was told again"],
+        seen: &["a reservation expired", "a duplicate settlement returned the recorded response"],
         bounds: LONG,
         build: |seed| {
             reserving(PlanBuilder::five(seed).seconds(44), Some(4), None)
@@ -184,7 +184,7 @@ pub const SCENARIOS: &[Scenario] = &[
         what: "Two agents repeat the same action in a loop, and are denied from the cache once a denial has been \
                recorded in the log.",
         expected: Expected::Good,
-        seen: &["a denial was answered from memory"],
+        seen: &["a denial was served from the cache"],
         bounds: LONG,
         build: |seed| {
             house(seed, |house| {

@@ -45,7 +45,7 @@ pub const SCENARIOS: &[Scenario] = &[
         expected: Expected::Good,
         seen: &[
             "a hold on an agent was enforced",
-            "a quarantine stopped something",
+            "a quarantine blocked an action",
             "a quarantine was released",
             "a key was revoked",
         ],
@@ -86,7 +86,7 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "auto-quarantine-expires-isolated",
         what: "A rule quarantines agents for three seconds at a time while each node in turn is isolated.",
         expected: Expected::Good,
-        seen: &["an agent was quarantined by a rule", "a hold lapsed"],
+        seen: &["an agent was quarantined by a rule", "a hold expired"],
         bounds: Bounds { healed_ms_max: 3_000, ..USUAL },
         build: |seed| {
             let draft = PlanBuilder::three(seed).order(8_000, AdminOpKind::Rules { count: 2, within_s: 20, ttl_s: 3 });
@@ -111,7 +111,7 @@ pub const SCENARIOS: &[Scenario] = &[
         what: "A restarted node learns from a snapshot which sessions have read untrusted content, and then becomes \
              the leader.",
         expected: Expected::Good,
-        seen: &["a session told its targets apart to the end", "a leader's snapshot was installed"],
+        seen: &["a session distinguished tainted from untainted targets", "a leader's snapshot was installed"],
         bounds: USUAL,
         build: |seed| through_snapshots(PlanBuilder::three(seed).hijacks(9_000, 15_000)),
     },
@@ -119,7 +119,7 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "limit-changes-during-isolation",
         what: "A rate limit and a budget are lowered while each node in turn is isolated.",
         expected: Expected::Good,
-        seen: &["the rate limit refused something", "the budget ran out"],
+        seen: &["the workload's rate limit denied an action", "the budget ran out"],
         bounds: Bounds { healed_ms_max: 3_000, ..USUAL },
         build: |seed| {
             let draft = PlanBuilder::three(seed).order(9_000, PACE).order(13_000, AdminOpKind::Purse { cap: 200 });
@@ -132,7 +132,7 @@ pub const SCENARIOS: &[Scenario] = &[
         what: "A limit changes repeatedly while proposals stall, so that one Raft entry contains several \
                configuration changes.",
         expected: Expected::Good,
-        seen: &["an entry held several commands"],
+        seen: &["an entry contained several commands"],
         bounds: LONG,
         build: |seed| {
             // A leader proposes the pending changes again after two seconds, with any newer ones.
@@ -164,7 +164,7 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "policy-changes-during-isolation",
         what: "A stricter policy is repeatedly activated and reverted while each node in turn is isolated.",
         expected: Expected::Good,
-        seen: &["something was blocked by policy", "the policy changed while an action was evaluated"],
+        seen: &["an action was blocked by policy", "the policy changed while an action was evaluated"],
         bounds: Bounds { healed_ms_max: 3_000, ..USUAL },
         build: |seed| flips(PlanBuilder::three(seed), |strict| AdminOpKind::Policy { strict }),
     },
@@ -173,7 +173,7 @@ pub const SCENARIOS: &[Scenario] = &[
         what: "A tenant's policy bundle changes repeatedly while each node in turn is isolated.",
         expected: Expected::Good,
         seen: &[
-            "something was blocked by policy",
+            "an action was blocked by policy",
             "patterns or a tenant's bundle changed while an action was evaluated",
         ],
         bounds: Bounds { healed_ms_max: 3_000, ..USUAL },
@@ -189,8 +189,8 @@ pub const SCENARIOS: &[Scenario] = &[
              canary policy.",
         expected: Expected::Good,
         seen: &[
-            "a canary decided",
-            "something was blocked by policy",
+            "a canary bundle was used for a decision",
+            "an action was blocked by policy",
             "the policy changed while an action was evaluated",
         ],
         bounds: Bounds { healed_ms_max: 3_000, ..USUAL },
@@ -249,7 +249,7 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "control-leader-killed",
         what: "The control group's leader is killed repeatedly while limits and policies change.",
         expected: Expected::Good,
-        seen: &["the rate limit refused something", "a request needed more than one attempt"],
+        seen: &["the workload's rate limit denied an action", "a request needed more than one attempt"],
         bounds: USUAL,
         build: |seed| {
             let draft = PlanBuilder::five(seed);
@@ -263,7 +263,10 @@ pub const SCENARIOS: &[Scenario] = &[
         what: "Each partition stores only 40 request ids for deduplication, so a late retry must be refused instead of \
                being executed again.",
         expected: Expected::Good,
-        seen: &["a request was forgotten to make space", "a request that may have been forgotten was refused"],
+        seen: &[
+            "a request id was evicted from the deduplication table",
+            "a request whose id may have been evicted was refused",
+        ],
         bounds: Bounds { unanswered_max: u64::MAX, ..USUAL },
         build: |seed| {
             let draft = PlanBuilder::three(seed).knob("dedup.entries", 40);
@@ -279,7 +282,7 @@ pub const SCENARIOS: &[Scenario] = &[
         what: "A node installs a snapshot and becomes the leader before it has copied the audit log, and must \
                answer retries with records from other replicas.",
         expected: Expected::Good,
-        seen: &["a leader's snapshot was installed", "a recorded outcome was answered again"],
+        seen: &["a leader's snapshot was installed", "a duplicate request returned the recorded response"],
         bounds: LONG,
         build: |seed| {
             let draft = PlanBuilder::of(seed, &[0, 1, 2], 1).seconds(40).work(|work| {
@@ -300,7 +303,7 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "retries-after-a-long-pause",
         what: "Clients repeat requests after several seconds, with a deduplication window of 15 seconds.",
         expected: Expected::Good,
-        seen: &["a recorded outcome was answered again"],
+        seen: &["a duplicate request returned the recorded response"],
         bounds: Bounds { unanswered_max: u64::MAX, ..USUAL },
         build: |seed| {
             PlanBuilder::three(seed)
@@ -318,7 +321,7 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "evaluations-go-stale",
         what: "Half of all evaluations refer to an outdated version of their agent's state and must be repeated.",
         expected: Expected::Good,
-        seen: &["a stale evaluation was made again", "the agent changed while its action was evaluated"],
+        seen: &["a stale evaluation was retried", "the agent changed while its action was evaluated"],
         bounds: LONG,
         build: |seed| {
             PlanBuilder::three(seed).at(8_000, 14_000, buggify("actor.stale-version", 500)).order(12_000, STRICT).done()

@@ -93,7 +93,7 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "crash-before-the-reply",
         what: "A leader loses power after a decision is applied, but before it responds to the client.",
         expected: Expected::Good,
-        seen: &["reply.before", "a repeated request was recognised in apply"],
+        seen: &["reply.before", "a duplicate request was detected during apply"],
         bounds: USUAL,
         build: |seed| stops(seed, "reply.before", 700).done(),
     },

@@ -10,7 +10,7 @@ use crate::plan::{AdminOpKind, Disaster};
 
 const RESTORED: &str = "a cluster was restored";
 const LOST: &str = "a restore lost a decision";
-const FETCHED: &str = "an audit segment came from the backup";
+const FETCHED: &str = "an audit segment was fetched from the backup";
 const OFFLOADED: &str = "an audit segment was offloaded";
 const READ: &str = "an offloaded audit segment was read";
 
@@ -35,7 +35,7 @@ pub const SCENARIOS: &[Scenario] = &[
         what: "Some of the five disks survive a disaster and their data is added to the backup, and all restored \
              replicas must start from the same state (etcd 14009).",
         expected: Expected::Good,
-        seen: &[RESTORED, "a survivor was saved"],
+        seen: &[RESTORED, "data was salvaged from a surviving disk"],
         bounds: USUAL,
         build: |seed| PlanBuilder::five(seed).disaster(Disaster::Survivors).done(),
     },
@@ -53,7 +53,7 @@ pub const SCENARIOS: &[Scenario] = &[
         what: "All disks are rolled back to an older copy, and the nodes must neither make decisions nor fork an audit \
                log.",
         expected: Expected::Good,
-        seen: &["disks from the past were noticed", RESTORED],
+        seen: &["a disk rollback was detected", RESTORED],
         bounds: USUAL,
         build: |seed| PlanBuilder::three(seed).disaster(Disaster::Rollback).done(),
     },
@@ -62,7 +62,7 @@ pub const SCENARIOS: &[Scenario] = &[
         what: "All disks are rolled back, and partitions whose backups are no newer than their disks must not pass \
                the startup check either.",
         expected: Expected::Good,
-        seen: &["disks from the past were noticed", RESTORED],
+        seen: &["a disk rollback was detected", RESTORED],
         bounds: LONG,
         build: |seed| PlanBuilder::mostly_idle(seed).seconds(30).disaster(Disaster::QuietRollback).done(),
     },
@@ -80,7 +80,7 @@ pub const SCENARIOS: &[Scenario] = &[
         what: "The backup store is unreachable while logs are purged and an agent is erased, and the backup must catch \
                up afterwards (CockroachDB 166549).",
         expected: Expected::Good,
-        seen: &["a backup got a new base", "a key-encryption key was removed from the backup", RESTORED],
+        seen: &["a new full backup was written", "a key-encryption key was removed from the backup", RESTORED],
         bounds: LONG,
         build: |seed| {
             PlanBuilder::three(seed)
@@ -133,8 +133,8 @@ pub const SCENARIOS: &[Scenario] = &[
             READ,
             "archive.noted",
             "archive.removed",
-            "an offloaded audit segment came as a stub",
-            "a segment that no manifest named was found in the backup",
+            "an offloaded audit segment was copied as a stub",
+            "a segment that is in no manifest was found in the backup",
             RESTORED,
             "an old record was queried and proven after a restore",
         ],
@@ -155,7 +155,12 @@ pub const SCENARIOS: &[Scenario] = &[
         what: "Record bodies in offloaded segments expire and are erased, and the cluster is then restored with the \
                help of surviving disks.",
         expected: Expected::Good,
-        seen: &[OFFLOADED, READ, "an offloaded audit segment came back to lose expired bodies", "a survivor was saved"],
+        seen: &[
+            OFFLOADED,
+            READ,
+            "an offloaded audit segment was fetched to remove expired bodies",
+            "data was salvaged from a surviving disk",
+        ],
         bounds: LONG,
         build: |seed| {
             let retention = [("retention.age-s-min", 1), ("retention.grace-s", 2), ("retention.look-s", 1)];

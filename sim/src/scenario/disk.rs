@@ -47,11 +47,11 @@ fn without_snapshots(draft: PlanBuilder) -> PlanBuilder {
     draft.knob("snapshot.log-bytes", 1 << 30).knob("snapshot.pinned-segments", 1_000)
 }
 
-const EXITED: &str = "a node ended by itself";
-const CORE_RESTARTED: &str = "a replica whose core had stopped was started again";
-const MANGLED: &str = "a durable file was mangled";
+const EXITED: &str = "a node exited on its own";
+const CORE_RESTARTED: &str = "a stopped Raft core was restarted";
+const MANGLED: &str = "a durable file was damaged";
 const FOUND_BY_SCRUB: &str = "the scrubber found a damaged audit segment";
-const FOUND_AT_START: &str = "a start found a damaged audit segment";
+const FOUND_AT_START: &str = "a damaged audit segment was found at startup";
 const REPLICA_REPAIRED: &str = "a damaged replica was repaired";
 const REPAIRED: &str = "a damaged audit segment was repaired";
 
@@ -175,7 +175,7 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "bit-rot-in-the-wal",
         what: "One node is repeatedly powered off, and each time a bit flips in its write-ahead log.",
         expected: Expected::Good,
-        seen: &[MANGLED, "a start found rot in the log", REPLICA_REPAIRED],
+        seen: &[MANGLED, "WAL corruption was found at startup", REPLICA_REPAIRED],
         bounds: LONG,
         build: |seed| PlanBuilder::three(seed).each(7, 8_000, 2_600, 600, |_| rot(2, "wal")).done(),
     },
@@ -183,7 +183,7 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "bit-rot-on-every-node",
         what: "All nodes repeatedly lose power together, and each time a bit flips in every write-ahead log.",
         expected: Expected::Good,
-        seen: &[MANGLED, REPLICA_REPAIRED, "a damaged log got entries from another replica"],
+        seen: &[MANGLED, REPLICA_REPAIRED, "a damaged log was repaired with entries from another replica"],
         bounds: LONG,
         build: |seed| {
             let everywhere = |plan: PlanBuilder, node| plan.each(3, 8_000, 6_000, 600, |_| rot(node, "wal"));
@@ -194,7 +194,7 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "rot-in-most-logs",
         what: "Two of three nodes repeatedly lose power together, and each time a bit flips in both write-ahead logs.",
         expected: Expected::Good,
-        seen: &[MANGLED, REPLICA_REPAIRED, "a damaged log got entries from another replica"],
+        seen: &[MANGLED, REPLICA_REPAIRED, "a damaged log was repaired with entries from another replica"],
         bounds: LONG,
         build: |seed| {
             // Without snapshots, no entries are purged, so more of the flips hit live records.
@@ -207,7 +207,7 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "bit-rot-in-most-snapshots",
         what: "Two of three nodes repeatedly lose power together, and each time a bit flips in a snapshot on both.",
         expected: Expected::Good,
-        seen: &[MANGLED, REPLICA_REPAIRED, "a damaged replica got the snapshot of another"],
+        seen: &[MANGLED, REPLICA_REPAIRED, "a damaged replica was repaired with a peer's snapshot"],
         bounds: LONG,
         build: |seed| {
             let on = |plan: PlanBuilder, node| plan.each(3, 9_000, 6_000, 600, |_| rot(node, "snapshot"));
@@ -218,7 +218,7 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "misdirected-wal-write",
         what: "After a power loss, some sectors of one node's write-ahead log appear at the wrong offset.",
         expected: Expected::Good,
-        seen: &[MANGLED, "a start found rot in the log"],
+        seen: &[MANGLED, "WAL corruption was found at startup"],
         bounds: LONG,
         build: |seed| PlanBuilder::three(seed).each(7, 8_000, 2_600, 600, |_| misdirected(1, "wal")).done(),
     },
@@ -279,7 +279,7 @@ pub const SCENARIOS: &[Scenario] = &[
         what: "Closed audit segments are corrupted or deleted on one node, and much of the repair data that its peers \
                send is corrupt too.",
         expected: Expected::Good,
-        seen: &[MANGLED, REPAIRED, "a repair refused another replica's leaves"],
+        seen: &[MANGLED, REPAIRED, "a repair rejected another replica's leaves"],
         bounds: LONG,
         build: |seed| {
             PlanBuilder::three(seed)
@@ -333,7 +333,7 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "snapshots-deleted",
         what: "Snapshots are deleted from one node after it has purged the log entries that they covered.",
         expected: Expected::Good,
-        seen: &[MANGLED, "a damaged replica got the snapshot of another"],
+        seen: &[MANGLED, "a damaged replica was repaired with a peer's snapshot"],
         bounds: LONG,
         build: |seed| PlanBuilder::three(seed).each(3, 9_000, 5_000, 700, |_| vanished(1, "snapshot")).done(),
     },
@@ -425,7 +425,7 @@ pub const SCENARIOS: &[Scenario] = &[
         what: "A follower's disk acknowledges syncs without persisting the data, which is then lost in a power \
                failure.",
         expected: Expected::Good,
-        seen: &["a replica had lost what it acknowledged", "a lost replica was replaced under a new id"],
+        seen: &["a replica had lost acknowledged entries", "a lost replica was replaced under a new id"],
         bounds: LONG,
         build: |seed| {
             // Target a node that is a follower in both partitions. The loss of acknowledged entries

@@ -9,7 +9,7 @@ use crate::plan::fault::Fault;
 use crate::plan::{AdminOpKind, Plan};
 
 const ERASED: &str = "a subject's key was erased";
-const COMPLETE: &str = "an erasure was complete";
+const COMPLETE: &str = "an erasure completed";
 const DESTROYED: &str = "a key-encryption key was destroyed";
 
 /// Fault injection points that only these scenarios use.

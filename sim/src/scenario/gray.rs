@@ -34,7 +34,7 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "lossy-links",
         what: "For ten seconds, 30% of messages are dropped, 10% are duplicated, and messages are reordered.",
         expected: Expected::Good,
-        seen: &["a repeated request was recognised in apply", "a request needed more than one attempt"],
+        seen: &["a duplicate request was detected during apply", "a request needed more than one attempt"],
         bounds: Bounds { healed_ms_max: 4_000, ..USUAL },
         build: |seed| {
             let loss = Fault::Loss { from: ALL.to_vec(), to: ALL.to_vec(), permille: 300 };
@@ -75,7 +75,7 @@ pub const SCENARIOS: &[Scenario] = &[
         what: "A leader's messages are delayed by five seconds, so they arrive after the other nodes have elected a \
                new leader.",
         expected: Expected::Good,
-        seen: &["a request needed more than one attempt", "a conflicting end of a log was cut"],
+        seen: &["a request needed more than one attempt", "conflicting Raft log entries were truncated"],
         bounds: Bounds { healed_ms_max: 6_000, leader_changes: (7, u64::MAX), ..USUAL },
         build: |seed| {
             let draft = PlanBuilder::three(seed);
@@ -93,7 +93,7 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "retries-across-failover",
         what: "Clients repeat half of their answered requests while leaders lose power.",
         expected: Expected::Good,
-        seen: &["a recorded outcome was answered again", "a repeated request was recognised in apply"],
+        seen: &["a duplicate request returned the recorded response", "a duplicate request was detected during apply"],
         bounds: Bounds { leader_changes: (8, u64::MAX), ..USUAL },
         build: |seed| {
             PlanBuilder::three(seed)
@@ -146,7 +146,7 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "responses-lost",
         what: "Requests arrive but their responses are lost, so clients have to retry.",
         expected: Expected::Good,
-        seen: &["a repeated request was recognised in apply", "a decision's outcome was unknown"],
+        seen: &["a duplicate request was detected during apply", "a decision's outcome was unknown"],
         bounds: Bounds { healed_ms_max: 4_000, ..USUAL },
         build: |seed| {
             let lose = |from: u64, to: u64| Fault::Loss { from: vec![from], to: vec![to], permille: 600 };

@@ -134,7 +134,7 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "region-outage",
         what: "One of three regions with 330 ms round trips fails, and all homes must keep serving their agents.",
         expected: Expected::Good,
-        seen: &[SURVIVED, "leadership was handed over"],
+        seen: &[SURVIVED, "leadership was transferred"],
         bounds: LONG,
         build: region_dies,
     },
@@ -152,7 +152,7 @@ pub const SCENARIOS: &[Scenario] = &[
         what: "An unreachable node's replica is moved to another node, and erasures must wait until the unreachable \
                node returns.",
         expected: Expected::Good,
-        seen: &["a silent node was replaced", "an erasure waited for a replica", "an erasure was complete"],
+        seen: &["an unreachable node was replaced", "an erasure waited for a replica", "an erasure completed"],
         bounds: LONG,
         build: silent_node,
     },
@@ -179,7 +179,7 @@ pub const SCENARIOS: &[Scenario] = &[
         what: "A node restarts while its link to a nearby region is congested, and no replica may move to a more \
                distant region.",
         expected: Expected::Good,
-        seen: &["leadership was handed over"],
+        seen: &["leadership was transferred"],
         bounds: Bounds { rebalances_max: 0, ..USUAL },
         build: restarts_in_congestion,
     },

@@ -8,7 +8,7 @@ use super::{Expected, LONG, Scenario};
 use crate::plan::AdminOpKind;
 use crate::plan::fault::Fault;
 
-const TURNED: &str = "the cluster turned to a new signing key";
+const TURNED: &str = "the cluster's signing key was rotated";
 const BOTH: &str = "a checkpoint was signed by two generations of the cluster's key";
 const RETIRED: &str = "a signing key was retired";
 const DESTROYED: &str = "a signing seed was destroyed";

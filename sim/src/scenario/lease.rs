@@ -11,19 +11,19 @@ use crate::plan::SharedSpec;
 use crate::plan::fault::Fault;
 
 const GRANTED: &str = "a lease was granted";
-const RETURNED: &str = "a lease was given back";
+const RETURNED: &str = "a lease was returned";
 const REFUSED: &str = "a leased budget ran out";
-const NOT_TO_BE_HAD: &str = "a lease was not to be had";
-const FLOWED: &str = "a share of a flow was granted";
+const NOT_TO_BE_HAD: &str = "a lease request failed";
+const FLOWED: &str = "a lease on a refilling limit was granted";
 const NO_CAPACITY: &str = "a leased rate or rolling window had no capacity";
-const IN_ONE_ROUND: &str = "shares of several limits came in one round";
+const IN_ONE_ROUND: &str = "leases on several limits were granted in one round";
 const AHEAD: &str = "an action was counted ahead of a grant";
-const FULL: &str = "a shared limit that refuses nobody was found full";
-const VOID: &str = "a share of a flow was void unspent";
-const RENEWED: &str = "a share was renewed in advance";
+const FULL: &str = "a shared limit in soft or shadow mode was exhausted";
+const VOID: &str = "a lease on a refilling limit expired unspent";
+const RENEWED: &str = "a lease was renewed in advance";
 /// Name of the event that occurs when an action must wait for a lease from the parent partition.
 /// Every replica that applies the action counts the event.
-pub const TOO_SMALL: &str = "a share of a limit was too small";
+pub const TOO_SMALL: &str = "a lease was too small for an action";
 
 /// The lease scenarios.
 pub const SCENARIOS: &[Scenario] = &[
@@ -196,7 +196,7 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "reservations-over-all-partitions",
         what: "Partitions share a concurrency limit and a lifetime cap on tokens while lease holders lose power.",
         expected: Expected::Good,
-        seen: &[GRANTED, RETURNED, "a settlement was told again", "a settlement was refused"],
+        seen: &[GRANTED, RETURNED, "a duplicate settlement returned the recorded response", "a settlement was refused"],
         bounds: LONG,
         build: |seed| {
             reserving(PlanBuilder::five(seed), Some(5), Some(1_500))

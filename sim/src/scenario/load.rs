@@ -10,7 +10,7 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "hot-agent",
         what: "Thirty clients send actions for a single agent per tenant while leaders are killed.",
         expected: Expected::Good,
-        seen: &["the rate limit refused something", "an entry held several commands"],
+        seen: &["the workload's rate limit denied an action", "an entry contained several commands"],
         bounds: USUAL,
         build: |seed| {
             PlanBuilder::three(seed)
@@ -28,7 +28,7 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "thundering-herd-after-recovery",
         what: "A hundred clients wait through a six-second loss of quorum, and then all retry at once.",
         expected: Expected::Good,
-        seen: &["a request needed more than one attempt", "an entry held several commands"],
+        seen: &["a request needed more than one attempt", "an entry contained several commands"],
         bounds: Bounds { healed_ms_max: 5_000, ..USUAL },
         build: |seed| {
             PlanBuilder::three(seed)
@@ -46,7 +46,7 @@ pub const SCENARIOS: &[Scenario] = &[
         what: "Forty clients repeatedly pause for eight seconds and then all send requests at once, while leaders lose \
                power.",
         expected: Expected::Good,
-        seen: &["an idle actor was passivated", "an entry held several commands"],
+        seen: &["an idle actor was passivated", "an entry contained several commands"],
         bounds: USUAL,
         build: |seed| {
             PlanBuilder::three(seed)
@@ -78,7 +78,7 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "wal-segments-recycled",
         what: "WAL segments are rotated early and constantly recycled while machines lose power.",
         expected: Expected::Good,
-        seen: &["a log segment was used again", "wal.switch-early", "a snapshot was written"],
+        seen: &["a WAL segment was recycled", "wal.switch-early", "a snapshot was written"],
         bounds: USUAL,
         build: |seed| {
             PlanBuilder::three(seed)
@@ -94,7 +94,7 @@ pub const SCENARIOS: &[Scenario] = &[
         what: "The preferred leader is killed and restarts, and leadership of its partitions is transferred back to \
                it.",
         expected: Expected::Good,
-        seen: &["leadership was handed over"],
+        seen: &["leadership was transferred"],
         bounds: Bounds { leader_changes: (8, u64::MAX), ..USUAL },
         build: |seed| {
             let draft = PlanBuilder::three(seed);
@@ -106,7 +106,7 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "segment-writer-falls-behind",
         what: "Audit segments are written so slowly that the segment writer lags and the listener has to shed load.",
         expected: Expected::Good,
-        seen: &["the segment writer lagged so far that the listener shed"],
+        seen: &["the listener shed load because the segment writer lagged"],
         bounds: LONG,
         build: |seed| {
             PlanBuilder::three(seed)
@@ -134,7 +134,7 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "large-batches",
         what: "Batch requests contain up to 100 actions while Raft entries are limited to 16 KiB and leaders change.",
         expected: Expected::Good,
-        seen: &["an entry held several commands", "a request needed more than one attempt"],
+        seen: &["an entry contained several commands", "a request needed more than one attempt"],
         bounds: LONG,
         build: |seed| {
             let draft = PlanBuilder::three(seed).work(|work| {

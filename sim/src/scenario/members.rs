@@ -259,7 +259,7 @@ pub const SCENARIOS: &[Scenario] = &[
         what: "A leaving node loses power before it has deleted its partitions, and erasures must wait for the \
                deletion.",
         expected: Expected::Good,
-        seen: &["leave.lost", "an erasure waited for a replica", "an erasure was complete", "a node left"],
+        seen: &["leave.lost", "an erasure waited for a replica", "an erasure completed", "a node left"],
         bounds: MOVES,
         build: leaves_late,
     },
@@ -301,7 +301,7 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "an-idle-leader-leaves",
         what: "The leader of an idle partition leaves the cluster, and no node may forward the next requests to it.",
         expected: Expected::Good,
-        seen: &["leadership was handed over", "a node left"],
+        seen: &["leadership was transferred", "a node left"],
         bounds: MOVES,
         build: idle_leader_leaves,
     },
@@ -329,7 +329,7 @@ pub const SCENARIOS: &[Scenario] = &[
         what: "Each node in turn is drained while new leaders are slow to start, and queries must still return every \
                record body.",
         expected: Expected::Good,
-        seen: &["a node was drained", "leadership was handed over"],
+        seen: &["a node was drained", "leadership was transferred"],
         bounds: MOVES,
         build: |seed| {
             let drain = |draft: PlanBuilder, node: u64| {
@@ -347,7 +347,7 @@ pub const SCENARIOS: &[Scenario] = &[
         what: "While one of three nodes is drained, requests to drain the second node and to remove the third must be \
                refused.",
         expected: Expected::Good,
-        seen: &["a node was drained", "an order to a member was refused"],
+        seen: &["a node was drained", "a membership operation was refused"],
         bounds: MOVES,
         build: |seed| {
             let drain = |node, for_ms| AdminOpKind::Drain { node, for_ms };
@@ -361,9 +361,9 @@ pub const SCENARIOS: &[Scenario] = &[
                which arrive corrupted.",
         expected: Expected::Good,
         seen: &[
-            "a partition was moved by hand",
-            "an audit segment came as a file",
-            "the copy of an audit segment was continued",
+            "a partition was moved manually",
+            "an audit segment was copied as a file",
+            "the copy of an audit segment was resumed",
             "a copied audit segment was refused",
             "copy.part",
             "copy.placed",
@@ -417,7 +417,7 @@ pub const SCENARIOS: &[Scenario] = &[
         what: "Two of four nodes are asked to leave at the same time, and validation of the second request must take \
                the first into account.",
         expected: Expected::Good,
-        seen: &["a node left", "an order to a member was refused"],
+        seen: &["a node left", "a membership operation was refused"],
         bounds: MOVES,
         build: |seed| {
             let draft = PlanBuilder::five(seed).fleet(|fleet| fleet.spares = 1);
@@ -429,7 +429,7 @@ pub const SCENARIOS: &[Scenario] = &[
         what: "A node's removal is cancelled after some of its partitions have started to move, and the node gets its \
                share of partitions back.",
         expected: Expected::Good,
-        seen: &["a leave was called off in the middle", "the voters of a partition were changed"],
+        seen: &["a node removal was cancelled during its moves", "the voters of a partition were changed"],
         bounds: MOVES,
         build: |seed| PlanBuilder::five(seed).order(8_000, AdminOpKind::Waver { node: 3, for_ms: 3_000 }).done(),
     },
@@ -454,7 +454,7 @@ pub const SCENARIOS: &[Scenario] = &[
         what: "A new replica on a low-bandwidth link catches up under load, because the leader retains the log entries \
                that it needs.",
         expected: Expected::Good,
-        seen: &["a partition was moved by hand", "the voters of a partition were changed"],
+        seen: &["a partition was moved manually", "the voters of a partition were changed"],
         bounds: MOVES,
         build: learns_slowly,
     },
@@ -490,7 +490,7 @@ pub const SCENARIOS: &[Scenario] = &[
         what: "A replica moves while the leader's round trip to every other voter exceeds 500 ms, and the learner \
                must still be promoted.",
         expected: Expected::Good,
-        seen: &["a partition was moved by hand", "members.change", "the voters of a partition were changed"],
+        seen: &["a partition was moved manually", "members.change", "the voters of a partition were changed"],
         bounds: MOVES,
         build: distant_quorum,
     },
@@ -514,7 +514,7 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "leaders-return-home",
         what: "A region loses power for ten seconds, and leadership is then transferred back to its nodes.",
         expected: Expected::Good,
-        seen: &["leadership was handed over"],
+        seen: &["leadership was transferred"],
         bounds: USUAL,
         build: |seed| PlanBuilder::five(seed).at(8_000, 10_000, Fault::Power { nodes: vec![1, 4] }).done(),
     },

@@ -11,7 +11,7 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "no-faults",
         what: "No faults are injected.",
         expected: Expected::Good,
-        seen: &["a snapshot was written", "an audit segment was closed", "an entry held several commands"],
+        seen: &["a snapshot was written", "an audit segment was closed", "an entry contained several commands"],
         bounds: Bounds { healed_ms_max: 3_000, leader_changes: (5, 16), ..USUAL },
         build: |seed| PlanBuilder::three(seed).done(),
     },
@@ -42,7 +42,7 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "each-node-isolated-in-turn",
         what: "Each of three nodes in turn is isolated for three seconds, with one-second gaps.",
         expected: Expected::Good,
-        seen: &["a request needed more than one attempt", "a conflicting end of a log was cut"],
+        seen: &["a request needed more than one attempt", "conflicting Raft log entries were truncated"],
         bounds: Bounds { healed_ms_max: 3_000, leader_changes: (9, u64::MAX), ..USUAL },
         build: |seed| {
             (0..5)
@@ -66,7 +66,7 @@ pub const SCENARIOS: &[Scenario] = &[
         what: "Each node in turn can send messages but cannot receive any, so a leader commits nothing while its \
                heartbeats prevent an election.",
         expected: Expected::Good,
-        seen: &["a request needed more than one attempt", "a leader that no quorum answered gave its partition up"],
+        seen: &["a request needed more than one attempt", "a leader stepped down after losing its quorum"],
         bounds: Bounds { healed_ms_max: 4_000, leader_changes: (8, u64::MAX), ..USUAL },
         build: |seed| {
             let of = |node: u64| [1, 2, 3].into_iter().filter(|other| *other != node).collect::<Vec<_>>();
@@ -145,7 +145,7 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "forwards-without-hints",
         what: "Followers never tell a forwarding node who the leader is, while leaders change under load.",
         expected: Expected::Good,
-        seen: &["a forwarded decision came to a node that does not lead", "forward.no-hint"],
+        seen: &["a forwarded request reached a node that is not the leader", "forward.no-hint"],
         bounds: LONG,
         build: |seed| {
             let draft = PlanBuilder::five(seed).at(8_000, 16_000, buggify("forward.no-hint", 1_000));

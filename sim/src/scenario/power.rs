@@ -31,7 +31,7 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "torn-tails",
         what: "All machines lose power seven times during slow syncs, so that their logs end in a torn write.",
         expected: Expected::Good,
-        seen: &["a start cut the log's torn tail"],
+        seen: &["a torn WAL tail was truncated at startup"],
         bounds: LONG,
         build: |seed| {
             // Leave enough time between power losses for the cluster to recover, so that each power
@@ -112,7 +112,7 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &[
             "a leader's snapshot was installed",
             "the segment writer fetched leaves that were never applied here",
-            "a log segment was used again",
+            "a WAL segment was recycled",
         ],
         bounds: USUAL,
         build: |seed| {

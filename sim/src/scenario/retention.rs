@@ -45,7 +45,7 @@ pub const SCENARIOS: &[Scenario] = &[
         what: "The workload ends between two scans for expired bodies, and the idle partitions must still remove those \
                bodies from their warm segments.",
         expected: Expected::Good,
-        seen: &[EXPIRED, "a dropped body left its segment"],
+        seen: &[EXPIRED, "a deleted body was removed from its segment"],
         bounds: LONG,
         build: |seed| {
             // The scans are due at 20 s and 40 s of log time.
@@ -69,7 +69,7 @@ pub const SCENARIOS: &[Scenario] = &[
         what: "Legal holds are set before, while and after other record bodies expire, and the erasure of an agent \
                under a legal hold must be refused.",
         expected: Expected::Good,
-        seen: &[EXPIRED, "a legal hold forbade an erasure"],
+        seen: &[EXPIRED, "a legal hold prevented an erasure"],
         bounds: LONG,
         build: |seed| {
             let hold = |agent, for_ms| AdminOpKind::LegalHold { agent, for_ms };
@@ -88,7 +88,7 @@ pub const SCENARIOS: &[Scenario] = &[
         what: "A request for a legal hold is retried after another legal hold was set, and must return the id of its \
                own hold.",
         expected: Expected::Good,
-        seen: &["a legal hold forbade an erasure"],
+        seen: &["a legal hold prevented an erasure"],
         bounds: LONG,
         build: |seed| {
             let draft = PlanBuilder::five(seed).seconds(36);
@@ -110,7 +110,7 @@ pub const SCENARIOS: &[Scenario] = &[
         what: "Expired bodies are removed from warm segments while machines lose power, and bodies under a legal hold \
                must remain.",
         expected: Expected::Good,
-        seen: &[EXPIRED, "a dropped body left its segment"],
+        seen: &[EXPIRED, "a deleted body was removed from its segment"],
         bounds: LONG,
         build: |seed| {
             let draft = expiring(seed).seconds(40).order(7_500, AdminOpKind::LegalHold { agent: 1, for_ms: 60_000 });

@@ -6,7 +6,7 @@ use crate::plan::fault::Fault;
 use crate::plan::{AdminOpKind, Plan};
 
 const OPENED: &str = "a new partition was opened";
-const MOVED: &str = "agents were handed to another partition";
+const MOVED: &str = "agents were handed off to another partition";
 
 /// Starts a plan with four members, one partition, and a spare node that can join.
 fn one_partition(seed: u64) -> PlanBuilder {
@@ -60,7 +60,7 @@ pub const SCENARIOS: &[Scenario] = &[
         what: "Agents are handed off to other partitions, and the record of which untrusted content their sessions \
              have read must move with them.",
         expected: Expected::Good,
-        seen: &[MOVED, "a session told its targets apart to the end"],
+        seen: &[MOVED, "a session distinguished tainted from untainted targets"],
         bounds: LONG,
         build: |seed| one_partition(seed).hijacks(6_000, 36_000).order(7_000, AdminOpKind::Join).done(),
     },
@@ -69,7 +69,7 @@ pub const SCENARIOS: &[Scenario] = &[
         what: "Each handoff of hash slots to another partition is delayed by up to a second while clients retry their \
              requests.",
         expected: Expected::Good,
-        seen: &[MOVED, "a repeated request was recognised in apply"],
+        seen: &[MOVED, "a duplicate request was detected during apply"],
         bounds: LONG,
         build: crawls,
     },
@@ -93,7 +93,7 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "a-new-partition-is-abandoned",
         what: "A node of a new partition becomes unreachable, so the partition is abandoned and replaced by another.",
         expected: Expected::Good,
-        seen: &["a node deleted a partition that was given up", OPENED, MOVED],
+        seen: &["a node deleted an abandoned partition", OPENED, MOVED],
         bounds: LONG,
         build: is_given_up,
     },

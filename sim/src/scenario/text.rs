@@ -8,10 +8,10 @@ use super::{Expected, LONG, Scenario};
 use crate::plan::fault::{Fault, TEXT};
 
 const INDEXED: &str = "bodies of a segment were indexed";
-const ASKED: &str = "a search asked a text index";
-const FOUND: &str = "entries were found by their words";
-const TAKEN_OUT: &str = "erased words left a text index";
-const COMPLETE: &str = "an erasure was complete";
+const ASKED: &str = "a search used a text index";
+const FOUND: &str = "a text search found records";
+const TAKEN_OUT: &str = "erased words were removed from a text index";
+const COMPLETE: &str = "an erasure completed";
 
 /// Fault injection points in an index rewrite: after writing the new file, after overwriting the
 /// old file's encryption key, and after renaming the new file.
@@ -40,7 +40,7 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "text-indexes-corrupted",
         what: "Text indexes are corrupted or deleted on each node in turn, and searches must still find the entries.",
         expected: Expected::Good,
-        seen: &[INDEXED, FOUND, "a durable file was mangled"],
+        seen: &[INDEXED, FOUND, "a durable file was damaged"],
         bounds: LONG,
         build: |seed| {
             let harm = |turn: u64| {
@@ -59,7 +59,7 @@ pub const SCENARIOS: &[Scenario] = &[
         what: "A node's WAL is corrupted repeatedly, and its text indexes must be kept although its new replicas lack \
                the data subjects' keys for a while.",
         expected: Expected::Good,
-        seen: &[INDEXED, ASKED, FOUND, "a durable file was mangled"],
+        seen: &[INDEXED, ASKED, FOUND, "a durable file was damaged"],
         bounds: LONG,
         build: |seed| {
             let rot = |_| Fault::Rot { node: 2, file: "wal".to_owned() };

@@ -8,7 +8,7 @@ use crate::plan::AdminOpKind;
 use crate::plan::fault::Fault;
 
 const MOVED: &str = "an audit segment was moved to the warm tier";
-const DROPPED: &str = "a dropped body left its segment";
+const DROPPED: &str = "a deleted body was removed from its segment";
 const REMADE: &str = "a warm audit segment was rebuilt";
 
 /// Fault injection points in a move to the warm tier. There is one point after each of these steps:
@@ -21,7 +21,7 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "crash-at-each-warm-move-step",
         what: "Machines lose power at each step of moving a segment to the warm tier.",
         expected: Expected::Good,
-        seen: &[MOVED, "a start finished a move to the warm tier"],
+        seen: &[MOVED, "a move to the warm tier was completed at startup"],
         bounds: LONG,
         build: |seed| stops(warming(PlanBuilder::three(seed)), 7_500, 1).done(),
     },
@@ -64,7 +64,7 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "disks-fill-up-during-moves",
         what: "The disk of each node in turn is full for three seconds while segments move to the warm tier.",
         expected: Expected::Good,
-        seen: &[MOVED, "a node ended by itself"],
+        seen: &[MOVED, "a node exited on its own"],
         bounds: LONG,
         build: |seed| {
             let full = |turn| Fault::FullDisk { node: turn + 1 };
@@ -78,7 +78,7 @@ pub const SCENARIOS: &[Scenario] = &[
         expected: Expected::Good,
         seen: &[
             MOVED,
-            "a durable file was mangled",
+            "a durable file was damaged",
             "the scrubber found a damaged audit segment",
             "a damaged audit segment was repaired",
         ],
@@ -92,7 +92,7 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "warm-segments-deleted",
         what: "Warm audit segments are deleted from each node in turn after an agent has been erased.",
         expected: Expected::Good,
-        seen: &[MOVED, "a durable file was mangled", "a damaged audit segment was repaired"],
+        seen: &[MOVED, "a durable file was damaged", "a damaged audit segment was repaired"],
         bounds: LONG,
         build: |seed| {
             let gone = |turn| Fault::Vanished { node: turn % 3 + 1, file: "warm".to_owned() };

@@ -21,7 +21,7 @@ pub const SCENARIOS: &[Scenario] = &[
         what: "The witness loses requests and responses and is unavailable for seconds, which must not affect \
                decisions.",
         expected: Expected::Good,
-        seen: &[GATHERED, SIGNED, "a witness did not answer"],
+        seen: &[GATHERED, SIGNED, "a witness did not respond"],
         bounds: USUAL,
         build: |seed| PlanBuilder::three(seed).done(),
     },
@@ -30,7 +30,7 @@ pub const SCENARIOS: &[Scenario] = &[
         what: "The control group's leader is killed repeatedly, and each new leader must learn from the witness which \
                tree size it last cosigned.",
         expected: Expected::Good,
-        seen: &[GATHERED, SIGNED, "a witness told the size that it had signed"],
+        seen: &[GATHERED, SIGNED, "a witness returned its last cosigned tree size"],
         bounds: LONG,
         build: |seed| {
             let draft = PlanBuilder::three(seed);

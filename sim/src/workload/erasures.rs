@@ -76,7 +76,7 @@ impl Workload {
                 format!("the erasure of {agent} was refused for a legal hold that was not set: {problem}")
             }
             Err(problem) if problem.code == Code::LegalHold => {
-                return sometimes!(true, "a legal hold forbade an erasure");
+                return sometimes!(true, "a legal hold prevented an erasure");
             }
             _ => return,
         };

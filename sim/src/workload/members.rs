@@ -80,7 +80,7 @@ impl Workload {
             let listed = self.administer(rng, |service| async move { service.execute(ListMembers {}).await }).await;
             return if listed.map_or(true, is_leaving) { self.remove_member(node, rng).await } else { Ok(()) };
         };
-        sometimes!(!list.moves.is_empty(), "a leave was called off in the middle");
+        sometimes!(!list.moves.is_empty(), "a node removal was cancelled during its moves");
         Ok(())
     }
 
@@ -199,7 +199,7 @@ impl Workload {
             service.execute(MovePartition { partition: group, body }).await
         });
         let moved = moved.await?;
-        sometimes!(moved.moving.is_some(), "a partition was moved by hand");
+        sometimes!(moved.moving.is_some(), "a partition was moved manually");
         Ok(())
     }
 
@@ -224,7 +224,7 @@ impl Workload {
         });
         let ordered = ordered.await;
         let is_refused = ordered.as_ref().is_err_and(|problem| problem.code == Code::InvalidChange);
-        sometimes!(is_refused, "an order to a member was refused");
+        sometimes!(is_refused, "a membership operation was refused");
         ordered
     }
 }

@@ -139,7 +139,7 @@ impl Workload {
         let lift = spec.clone();
         let mut placed = self.place(spec.clone(), rng).await;
         if placed.as_ref().is_err_and(|problem| problem.code == Code::HoldTargetNotFound) {
-            sometimes!(true, "a hold that matched nobody was refused");
+            sometimes!(true, "a hold that matched no agent was refused");
             if let Some(request) = seen_before(&agent, begun, &self.history.operations()) {
                 self.history.contradicted(format!(
                     "a hold on {agent:?} was refused for matching no agent, although the earlier request {request} \

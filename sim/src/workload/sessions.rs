@@ -45,7 +45,7 @@ impl Workload {
             self.in_session(&agent, ActionKind::ToolCall, "send_mail", &json!({ "to": "ann@shop.example" }), rng).await;
         sometimes!(
             self.history.escalated(&steered).is_some() && self.history.is_allowed(&honest),
-            "a session told its targets apart to the end"
+            "a session distinguished tainted from untainted targets"
         );
     }
 

@@ -188,7 +188,7 @@ impl Start<'_> {
 
     /// Adds a segment whose file is missing or does not match its seal.
     fn push_damaged(&mut self, seal: &SegmentSeal, layout: Option<SegmentLayout>, has_file: bool) {
-        sometimes!(true, "a start found a damaged audit segment");
+        sometimes!(true, "a damaged audit segment was found at startup");
         self.push(seal, layout);
         let defect = seal.defect(DefectKind::Bytes(BanReason::Footer));
         let why = if has_file { defect.flaw.to_string() } else { "the file is missing".to_owned() };
@@ -245,7 +245,7 @@ impl Start<'_> {
         let is_beside = self.files.contains_key(&first);
         if let Some((seal, layout)) = self.read_warm(first, &path, successor).await? {
             if is_beside {
-                sometimes!(true, "a start finished a move to the warm tier");
+                sometimes!(true, "a move to the warm tier was completed at startup");
                 tracing::info!(
                     path,
                     partition = %self.log.group,
@@ -354,7 +354,7 @@ impl Start<'_> {
         };
         let valid = scan.valid_bytes();
         if valid < bytes.len() as u64 {
-            sometimes!(true, "an audit segment's torn tail was cut");
+            sometimes!(true, "an audit segment's torn tail was truncated");
             report_cut(name, &scan, bytes.len() as u64 - valid);
         }
         let Some(writer) = scan.into_writer() else {

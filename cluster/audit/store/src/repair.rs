@@ -97,7 +97,7 @@ impl AuditStore {
                     self.install_rebuilt(target, rebuilt).await?;
                     return Ok(fetched);
                 }
-                sometimes!(true, "a repair found that other bodies were encrypted");
+                sometimes!(true, "a repair fetched bodies that did not match the segment");
             }
             if others.nodes.is_empty() {
                 break;
@@ -258,7 +258,7 @@ impl AuditStore {
                 if fits(&records) {
                     return Some((records, TILE_LEAVES - before));
                 }
-                sometimes!(records.len() as u64 == TILE_LEAVES, "a repair refused another replica's leaves");
+                sometimes!(records.len() as u64 == TILE_LEAVES, "a repair rejected another replica's leaves");
             }
         }
         None

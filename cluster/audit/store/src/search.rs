@@ -362,7 +362,7 @@ impl AuditStore {
         };
         match found {
             Ok(Some(found)) => {
-                sometimes!(true, "a search asked a text index");
+                sometimes!(true, "a search used a text index");
                 positions.retain(|position| found.contains((position - segment.first()) as u32));
             }
             Ok(None) => {}

@@ -190,7 +190,7 @@ impl AuditStore {
         let at = writer.bytes_written();
         let before = writer.leaf_hashes().len();
         let (taken, bytes) = writer.push_all(records);
-        sometimes!(taken == 0, "a full segment got its footer after a crash");
+        sometimes!(taken == 0, "a full segment's footer was written after a crash");
         writer.leaf_hashes()[before..].iter().for_each(|hash| inner.tree.append(*hash));
         let next = writer.next_index();
         let full = writer.is_full().then(|| writer.clone());

@@ -186,7 +186,7 @@ impl AuditTail {
     /// requests.
     pub fn is_lagging(&self) -> bool {
         let is_lagging = self.bytes.load(Ordering::Relaxed) > probe::knob("seal.lag-bytes", SEAL_LAG_BYTES_MAX);
-        sometimes!(is_lagging, "the segment writer lagged so far that the listener shed");
+        sometimes!(is_lagging, "the listener shed load because the segment writer lagged");
         is_lagging
     }
 }

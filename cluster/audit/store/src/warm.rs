@@ -222,7 +222,7 @@ impl AuditStore {
         metrics::counter!(DROPPED_TOTAL).increment(moved.dropped);
         sometimes!(true, "an audit segment was moved to the warm tier");
         sometimes!(target.seal.warm.is_some(), "a warm audit segment was rebuilt");
-        sometimes!(moved.dropped > 0, "a dropped body left its segment");
+        sometimes!(moved.dropped > 0, "a deleted body was removed from its segment");
         Ok(moved)
     }
 

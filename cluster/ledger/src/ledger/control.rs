@@ -25,7 +25,7 @@ impl Ledger {
     pub(super) fn apply_control(&mut self, control: &ApplyControlV1) -> OutcomeV1 {
         let current = self.control_rev;
         if control.to_rev <= current || control.from_rev > current || !is_consecutive(control) {
-            sometimes!(true, "control facts came twice or too early");
+            sometimes!(true, "control updates were duplicated or out of order");
             return OutcomeV1::NoEffect;
         }
         for revised in control.facts.iter().filter(|revised| revised.revision > current) {

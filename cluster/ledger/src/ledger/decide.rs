@@ -109,7 +109,7 @@ impl Ledger {
     fn store_agent(&mut self, decide: &DecideV1, agent: AgentEntry, verdict: Verdict) {
         let key = decide.actor;
         if !decide.marks.is_empty() {
-            sometimes!(true, "an agent was shown content");
+            sometimes!(true, "taint tracking recorded an observation");
             self.origins.learn(self.now_ns, (key, decide.session), &decide.marks, self.next_leaf);
         }
         sometimes!(verdict == Verdict::Terminate, "an agent was terminated");

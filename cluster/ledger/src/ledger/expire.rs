@@ -53,7 +53,7 @@ impl Ledger {
                 break;
             }
             self.timers.pop_first();
-            sometimes!(matches!(timer, Timer::Agent(_) | Timer::ControlHold(_)), "a hold lapsed");
+            sometimes!(matches!(timer, Timer::Agent(_) | Timer::ControlHold(_)), "a hold expired");
             sometimes!(matches!(timer, Timer::Reservation(_)), "a reservation expired");
             match timer {
                 Timer::Reservation(key) => self.expire_reservation(key),

@@ -104,7 +104,7 @@ impl Ledger {
                 part.erase_missed(revision, tenant, subject);
             }
         }
-        sometimes!(!part.agents.is_empty(), "agents were handed to another partition");
+        sometimes!(!part.agents.is_empty(), "agents were handed off to another partition");
         let own = GroupId(self.group);
         let ownership = &mut self.ownership;
         ownership.predecessors.extend(part.ownership.predecessors.iter().filter(|group| **group != own));

@@ -108,7 +108,7 @@ impl Ledger {
         if by_canary != decide.by_canary && !accepts_stale {
             return Err(DecideRejection::Stale(Stale::Policy));
         }
-        sometimes!(by_canary, "a canary decided");
+        sometimes!(by_canary, "a canary bundle was used for a decision");
         if !self.tenants.contains_key(&decide.actor.tenant) {
             return Err(DecideRejection::UnknownTenant);
         }

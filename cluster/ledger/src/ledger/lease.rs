@@ -28,8 +28,8 @@ impl Ledger {
     pub(super) fn lease_shortfall(&mut self, judgement: &QuotaCheck, is_critical: bool) -> Option<OutcomeV1> {
         let shortfalls: Vec<(LeaseKey, u64, bool)> = judgement.shortfalls().take(LIMITS_MATCHING_MAX).collect();
         let (first, ..) = *shortfalls.first()?;
-        sometimes!(true, "a share of a limit was too small");
-        sometimes!(shortfalls.len() > 1, "shares of several limits were too small");
+        sometimes!(true, "a lease was too small for an action");
+        sometimes!(shortfalls.len() > 1, "leases on several limits were too small for an action");
         for (lease, cost) in judgement.covered_before_shortfall() {
             self.quota.leases.pin(&lease, cost, self.now_ns);
         }
@@ -143,7 +143,7 @@ impl Ledger {
         };
         let Some(Granted { life_ns, granted, freed, wait_ns, used }) = granted else { return OutcomeV1::NoEffect };
         let known = if life_ns.0 == demand.counters.born_ns { demand.counters.granted } else { 0 };
-        sometimes!(demand.is_renewal && granted > known, "a share was renewed in advance");
+        sometimes!(demand.is_renewal && granted > known, "a lease was renewed in advance");
         let is_in_vain = demand.is_renewal && demand.want > 0 && granted <= known;
         let wait_ns = if is_in_vain { RENEWAL_PAUSE_NS } else { wait_ns };
         let held = self.quota.leases.held(&demand.lease, meter.is_flow());

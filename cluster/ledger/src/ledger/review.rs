@@ -111,7 +111,7 @@ impl Ledger {
 
     fn may_open(&self, decide: &DecideV1, now_ns: u64) -> Review {
         if decide.review.digest.is_none() || !self.approvals.has_capacity(&decide.actor, now_ns) {
-            sometimes!(true, "an agent asked for too many approvals");
+            sometimes!(true, "an agent requested too many approvals");
             return Review::Full;
         }
         let ttl_ns = u64::from(decide.review.ttl_s.max(1)).saturating_mul(SECOND_NS);

@@ -72,7 +72,7 @@ impl Ledger {
             None => OutcomeV1::NoEffect,
             Some(erased) if erased.is_empty() => OutcomeV1::KeysChanged,
             Some(erased) => {
-                sometimes!(true, "an erasure was complete");
+                sometimes!(true, "an erasure completed");
                 OutcomeV1::Erased(erased)
             }
         }

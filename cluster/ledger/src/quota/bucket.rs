@@ -215,7 +215,7 @@ impl Meter {
         if self.used(bucket, now_ns) <= capacity {
             return CapacityCheck::Available;
         }
-        sometimes!(matches!(self, Self::Rate { .. }), "a rate limit refused something");
+        sometimes!(matches!(self, Self::Rate { .. }), "a rate limit denied an action");
         sometimes!(matches!(self, Self::Budget { .. }), "a budget ran out");
         match self.wait_ns(bucket, capacity, now_ns) {
             u64::MAX if self.never_resets() || self.counts_reservations() => CapacityCheck::Exhausted,

@@ -305,7 +305,7 @@ impl Leases {
             let grant = units_to_grant(free, demand);
             account.granted = account.granted.saturating_add(grant);
             sometimes!(grant > 0, "a lease was granted");
-            sometimes!(grant == 0 && demand.need > 0, "a parent had no lease left");
+            sometimes!(grant == 0 && demand.need > 0, "a parent had no capacity left to lease");
         }
         account.used = reported.spent.saturating_add(demand.spends.min(account.idle()));
         let granted = account.granted;
@@ -328,7 +328,7 @@ impl Leases {
         let is_of_share = self.shares.get(&take.lease).is_some_and(|share| share.counters.born_ns == born_ns);
         let is_late = born_ns > 0 && born_ns <= self.forgotten_ns && !is_of_share;
         if is_late {
-            sometimes!(true, "a grant came after its share was forgotten");
+            sometimes!(true, "a grant arrived after its lease state was removed");
             return None;
         }
         let recent = self.recent_use(&take.lease);
@@ -388,7 +388,7 @@ impl Leases {
     pub fn return_unused(&mut self, lease: &LeaseKey, now_ns: u64) -> Option<Share> {
         let share = self.shares.get_mut(lease)?;
         let idle = share.counters.balance().saturating_sub(share.kept(now_ns));
-        sometimes!(idle > 0, "a lease was given back");
+        sometimes!(idle > 0, "a lease was returned");
         share.paused_until_ns = now_ns.saturating_add(RENEWAL_PAUSE_NS);
         let mut given = *share;
         given.counters.returned += idle;

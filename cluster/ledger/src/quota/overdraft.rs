@@ -188,7 +188,7 @@ impl Quota {
             sometimes!(item.fit == CapacityCheck::Ahead, "an action was counted ahead of a grant");
             sometimes!(
                 matches!(item.fit, CapacityCheck::After(_)),
-                "a shared limit that refuses nobody was found full"
+                "a shared limit in soft or shadow mode was exhausted"
             );
             asks.then_some(LeasePrefetchV1 { lease, is_critical })
         });

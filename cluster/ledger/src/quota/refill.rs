@@ -99,7 +99,7 @@ impl Quota {
         let heard = reported.granted.max(reported.spent.saturating_add(reported.returned));
         let is_heard = known.is_none_or(|known| heard >= known.granted);
         let grant = if is_heard { units_to_grant(free, demand) } else { 0 };
-        sometimes!(grant > 0, "a share of a flow was granted");
+        sometimes!(grant > 0, "a lease on a refilling limit was granted");
         let freed = delta.returned + delta.spent;
         // The parent normally creates no account for a child to which it grants nothing. The
         // exception is a child that has overdrawn its lease, because the parent needs an account to
@@ -153,7 +153,7 @@ impl Quota {
         for account_key in &over {
             self.leases.accounts.remove(account_key);
         }
-        sometimes!(delta.void > 0, "a share of a flow was void unspent");
+        sometimes!(delta.void > 0, "a lease on a refilling limit expired unspent");
         self.apply_delta(meter, counter_of(lease), &delta, now_ns);
         delta
     }

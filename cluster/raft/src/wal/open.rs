@@ -30,9 +30,9 @@ pub(super) async fn open(disk: Arc<dyn Disk>, scope: Scope, options: WalOptions)
     let clock = options.clock.clone();
     let on_fatal = options.on_fatal.clone();
     let wal = Wal { shared: shared.clone(), batch_bytes_max, clock, on_fatal };
-    sometimes!(recovered.torn_bytes > 0, "a start cut the log's torn tail");
-    sometimes!(recovered.rot.is_some(), "a start found rot in the log");
-    sometimes!(recovered.lost_tail, "a start missed the log's end");
+    sometimes!(recovered.torn_bytes > 0, "a torn WAL tail was truncated at startup");
+    sometimes!(recovered.rot.is_some(), "WAL corruption was found at startup");
+    sometimes!(recovered.lost_tail, "the WAL's tail was missing at startup");
     if recovered.has_lost() {
         tracing::error!(
             ?recovered.rot,

@@ -109,7 +109,7 @@ impl Pool {
     pub(super) async fn take(&mut self, epoch: u64) -> io::Result<Arc<dyn File>> {
         let free = match self.free.pop_front() {
             Some(free) if free.is_whole => {
-                sometimes!(true, "a log segment was used again");
+                sometimes!(true, "a WAL segment was recycled");
                 free
             }
             Some(short) => {

@@ -125,7 +125,7 @@ async fn announce(proofs: &Arc<Proofs>, store: &Arc<AuditStore>, at: Duration) -
     let lines: Vec<String> = answers.filter_map(line).collect();
     note.extend(cosign(proofs, store, size, root));
     let is_whole = lines.len() == others.len();
-    sometimes!(is_whole && !lines.is_empty(), "a checkpoint was vouched for by every replica");
+    sometimes!(is_whole && !lines.is_empty(), "a checkpoint was cosigned by every replica");
     note.extend(lines);
     Ok(PublishedCheckpoint { size, note, at, is_whole, signed_by: signers.by.clone() })
 }
@@ -186,7 +186,7 @@ async fn handle_cosign(proofs: &Proofs, request: &CosignRequestV1) -> Result<Str
 fn cosign(proofs: &Proofs, store: &AuditStore, size: u64, root: Hash) -> Option<String> {
     let cosigner = signing::cosigner(&proofs.signer)?;
     if !store.is_whole(size) {
-        sometimes!(true, "a node with damaged leaves did not vouch for them");
+        sometimes!(true, "a node with damaged leaves refused to cosign");
         return None;
     }
     let mut vouched = store.vouched.lock();

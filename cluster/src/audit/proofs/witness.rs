@@ -104,7 +104,7 @@ async fn submit_all(proofs: Arc<Proofs>, witness: Witness) {
             Ok(Outcome::Current) => POLL_INTERVAL,
             Ok(Outcome::Taught) => pause.saturating_mul(2).min(PAUSE_MAX),
             Err(why) => {
-                sometimes!(true, "a witness did not answer");
+                sometimes!(true, "a witness did not respond");
                 tracing::warn!(witness = witness.key.name(), %why, "failed to get a cosignature from an audit witness");
                 pause.saturating_mul(2).min(PAUSE_MAX)
             }
@@ -227,7 +227,7 @@ async fn submit(
             Ok(Outcome::Current)
         }
         (409, Some(size)) if size != *old => {
-            sometimes!(true, "a witness told the size that it had signed");
+            sometimes!(true, "a witness returned its last cosigned tree size");
             *old = size;
             Ok(Outcome::Taught)
         }

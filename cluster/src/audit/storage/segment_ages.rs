@@ -132,7 +132,7 @@ impl Ages {
             if is_over(age_ns) {
                 due.push(segment);
             }
-            sometimes!(is_over(self.default_ns) && !is_over(age_ns), "a segment stayed because a tenant wants it to");
+            sometimes!(is_over(self.default_ns) && !is_over(age_ns), "a tenant's settings kept a segment in its tier");
         }
         due
     }

@@ -308,7 +308,7 @@ impl<'a> Indexer<'a> {
         }
         if !dead.is_empty() || covers.tenants != kept {
             self.put_without(first, IndexCoverage { tenants: kept, ..covers }, index, dead).await?;
-            sometimes!(true, "expired or unwanted words left a text index");
+            sometimes!(true, "expired or excluded words were removed from a text index");
         }
         self.state.swept.note(first, &rule);
         Ok(())
@@ -378,7 +378,7 @@ impl<'a> Indexer<'a> {
         }
         let dead = index.of_subjects(&gone)?;
         self.put_without(first, covers, index, dead).await?;
-        sometimes!(true, "erased words left a text index");
+        sometimes!(true, "erased words were removed from a text index");
         Ok(())
     }
 

@@ -117,7 +117,7 @@ fn is_by_limits(decision: &DecisionLeaf) -> bool {
 
 /// Builds the `denial-repeated` error for an action that repeats the denial `of`.
 pub fn problem(of: DecisionId, wait: Duration) -> Problem {
-    sometimes!(true, "a denial was answered from memory");
+    sometimes!(true, "a denial was served from the cache");
     metrics::counter!("nethical_repeated_denials_total").increment(1);
     let detail =
         format!("the same action was just denied in decision {of}; no new decision was made and nothing was charged");

@@ -117,10 +117,10 @@ impl AuditStore {
                 None => self.fetch(host, node, &seal, offer.file_bytes).await?,
             };
             let Some((path, closed)) = copied else { continue };
-            sometimes!(closed.offloaded.is_some(), "an offloaded audit segment came as a stub");
+            sometimes!(closed.offloaded.is_some(), "an offloaded audit segment was copied as a stub");
             self.install(&path, &seal, closed, host.clock()).await?;
-            sometimes!(true, "an audit segment came as a file");
-            sometimes!(seal.warm.is_some(), "a warm audit segment came as a file");
+            sometimes!(true, "an audit segment was copied as a file");
+            sometimes!(seal.warm.is_some(), "a warm audit segment was copied as a file");
             return Ok(true);
         }
         Ok(false)
@@ -165,7 +165,7 @@ impl AuditStore {
         let file = self.disk.open(&path, true).await?;
         file.settle().await?;
         let from = file.len().await?;
-        sometimes!(from > 0, "the copy of an audit segment was continued");
+        sometimes!(from > 0, "the copy of an audit segment was resumed");
         let offsets = (from..file_bytes).step_by(part_bytes() as usize);
         let ask = |at| async move { (at, host.part(node, self.log, first, digest, at).await) };
         let mut parts = stream::iter(offsets).map(ask).buffered(PARTS_AT_ONCE);

@@ -92,7 +92,7 @@ pub(super) async fn page(
             break;
         }
     }
-    sometimes!(!found.is_empty(), "entries were found by their words");
+    sometimes!(!found.is_empty(), "a text search found records");
     whole.cursor = cursor.to_text();
     if let Some(last) = cursors.last_mut() {
         last.clone_from(&whole.cursor);
