@@ -166,7 +166,7 @@ pub const CHECKS: [(&str, Check); 25] = [
     ("retry", retry::check),
     ("hold", hold::check),
     ("approval", approval::check),
-    ("automatic", automatic::check),
+    ("auto-quarantine", automatic::check),
     ("evaluation", evaluation::check),
     ("risk", risk::check),
     ("handoff", handoff::check),

@@ -25,7 +25,7 @@ const fn regression(bug: &'static str, scenario: &'static str, failure: &'static
 
 /// All injected bugs that need a scenario.
 pub const ALL: &[Regression] = &[
-    regression("repair-data-not-verified", "peer-sends-corrupt-repair-data", "repaired-is-what-was-sealed:"),
+    regression("repair-data-not-verified", "peer-sends-corrupt-repair-data", "repair-matches-seal:"),
     regression("source-deleted-before-copy-synced", "power-loss-after-each-warm-move", "restart:"),
     regression("tier-ages-ignored", "tenant-bodies-stay-on-disk", "tiers:"),
     regression("erased-words-kept", "erasure-from-text-indexes", "erasure:"),
@@ -59,11 +59,11 @@ pub const ALL: &[Regression] = &[
     regression(
         "segment-write-error-not-fatal",
         "only-audit-syncs-fail",
-        "expected event did not occur: a node ended by itself",
+        "expected event did not occur: a node exited on its own",
     ),
     regression("installed-snapshot-counted-as-lost", "disk-replaced-after-an-install", "liveness:"),
-    regression("missing-log-ignored", "salvage-file-deleted", "lives:"),
-    regression("starting-peer-reports-no-group", "disk-replaced-while-peers-start", "lives:"),
+    regression("missing-log-ignored", "salvage-file-deleted", "incarnation:"),
+    regression("starting-peer-reports-no-group", "disk-replaced-while-peers-start", "incarnation:"),
     regression("operations-served-before-joining", "holds-reach-an-empty-node", "once:"),
     regression("brief-congestion-recorded", "a-restart-during-congestion", "the rebalancer made"),
     regression("checkpoint-after-deletion", "a-node-leaves-while-fetching", "members:"),

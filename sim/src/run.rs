@@ -182,7 +182,7 @@ impl Run {
         drop(self.outside.spawn(self.workload.callers.clone().watch(fleet.clone())));
         drop(self.outside.spawn(residency::watch_disks(fleet.clone())));
         if let Err(problem) = self.workload.set_up(&mut self.rng).await {
-            self.violated("furnish", format!("failed to create tenants and limits: {problem}"));
+            self.violated("setup", format!("failed to create tenants and limits: {problem}"));
         }
         fleet.event(None, "furnished", &[]);
         let healed_after = self.work(plan).await;

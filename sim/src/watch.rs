@@ -229,7 +229,7 @@ impl Inner {
             let what = format!(
                 "node {node} partition {group}: replica {incarnation:x} voted, lost its data and reused its id"
             );
-            return Some(("lives", what));
+            return Some(("incarnation", what));
         }
         let replica = self.replica(node, group);
         if replica.incarnation != incarnation {
@@ -403,7 +403,7 @@ mod tests {
         let new: &[u64] = &[2, 10, 0, 0];
         let votes: (_, _, &[u64]) = (ONE, "vote.saved", &[2, 5, 9]);
         let lost = (ONE, "forget", &[][..]);
-        assert_eq!(found(&[begins(old), votes, lost, begins(old)]), ["lives"]);
+        assert_eq!(found(&[begins(old), votes, lost, begins(old)]), ["incarnation"]);
         assert_eq!(found(&[begins(old), votes, lost, begins(new)]), Vec::<&str>::new());
         assert_eq!(found(&[begins(old), lost, begins(old)]), Vec::<&str>::new(), "the lost replica never voted");
     }

@@ -261,7 +261,7 @@ impl Dedup {
             sometimes!(true, "a request id was evicted from the deduplication table");
             self.evict_oldest(giver, true);
         }
-        always!(self.is_counted(tenant), "requests-and-ages-are-the-same", "tenant {tenant}");
+        always!(self.is_counted(tenant), "dedup-indexes-agree", "tenant {tenant}");
     }
 
     /// Iterates over a tenant's unexpired records, and yields the hash slot of each.

@@ -308,7 +308,7 @@ impl RaftLogStorage<Types> for LogStore {
         let rises = before.is_none_or(|before| before.leader_id.term <= term);
         always!(
             rises,
-            "vote-rises",
+            "vote-monotonic",
             "partition {}: the Raft term decreased: vote {vote} was saved after {before:?}",
             self.group
         );

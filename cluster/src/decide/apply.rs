@@ -218,7 +218,13 @@ impl Machine for PartitionMachine {
         let before = if wanted { self.growth.frontier().clone() } else { Frontier::default() };
         self.made.clear();
         let rises = entry.now_ns > before_ns || entry.term != term;
-        always!(rises, "log-time-rises", "partition {} {index}: {} after {before_ns}", self.log.group, entry.now_ns);
+        always!(
+            rises,
+            "log-time-monotonic",
+            "partition {} {index}: {} after {before_ns}",
+            self.log.group,
+            entry.now_ns
+        );
         let proposed_in = entry.term;
         let stamp_ns = entry.now_ns;
         let revision_before = self.ledger.control_revision();
@@ -242,7 +248,7 @@ impl Machine for PartitionMachine {
         self.position.send_replace((term, index));
         let leaves = self.growth.size();
         let counted = self.ledger.leaf_count();
-        always!(leaves == counted, "tree-fits-ledger", "partition {}: {leaves} and {counted}", self.log.group);
+        always!(leaves == counted, "tree-matches-ledger", "partition {}: {leaves} and {counted}", self.log.group);
         if probe::ENABLED {
             let group = u64::from(self.log.group.0);
             let made = leaves - first_leaf;

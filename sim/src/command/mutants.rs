@@ -26,7 +26,7 @@ use crate::{MutantArguments, Output};
 
 /// Checks that indicate a failure without identifying its cause. Their violations do not count as
 /// detecting a bug.
-const NOT_COUNTED: [&str; 7] = ["no-panic", "no-exit", "no-leak", "liveness", "convergence", "restart", "furnish"];
+const NOT_COUNTED: [&str; 7] = ["no-panic", "no-exit", "no-leak", "liveness", "convergence", "restart", "setup"];
 
 /// The result for one injected bug.
 #[derive(Debug, Clone, Default, Serialize)]

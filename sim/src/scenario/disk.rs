@@ -454,7 +454,7 @@ pub const SCENARIOS: &[Scenario] = &[
                 // The witness may have cosigned the lost history. Nodes that detect this stop
                 // making decisions, and the bodies of audit records become unavailable.
                 "cluster-log",
-                "no-other-history-was-witnessed",
+                "no-witnessed-fork",
                 "liveness",
                 "erasure",
             ],

@@ -93,7 +93,7 @@ impl AuditStore {
                 let (rebuilt, fetched) = self.rebuild(&rotated, target, kept, rate_limit).await?;
                 let fits = rebuilt.digest == target.seal.content_digest;
                 if fits || probe::planted("repair-data-not-verified") {
-                    always!(fits, "repaired-is-what-was-sealed", "{} of partition {}", target.path, self.log.group);
+                    always!(fits, "repair-matches-seal", "{} of partition {}", target.path, self.log.group);
                     self.install_rebuilt(target, rebuilt).await?;
                     return Ok(fetched);
                 }

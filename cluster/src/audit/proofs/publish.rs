@@ -230,7 +230,7 @@ async fn verified_size(proofs: &Proofs, store: &AuditStore, note: &str) -> Resul
     let Some(own) = store.root_at(size).await.map_err(|error| unreadable(store.log().group, &error))? else {
         return Ok(None);
     };
-    always!(own == root, "cluster-log-holds-this-tree", "{} at {size} leaves", store.log().group);
+    always!(own == root, "cluster-log-matches-tree", "{} at {size} leaves", store.log().group);
     if own != root {
         tracing::error!(partition = %store.log().group, size, "the root hash of this node's audit log differs from the \
             checkpoint recorded in the cluster log");

@@ -109,7 +109,7 @@ async fn submit_all(proofs: Arc<Proofs>, witness: Witness) {
                 pause.saturating_mul(2).min(PAUSE_MAX)
             }
             Ok(Outcome::Conflict) => {
-                always!(false, "no-other-history-was-witnessed", "{} refuses the cluster log", witness.key.name());
+                always!(false, "no-witnessed-fork", "{} refuses the cluster log", witness.key.name());
                 metrics::counter!(CONFLICTS_TOTAL).increment(1);
                 // Start the next submission from size 0, because the witness may have been reset by
                 // then.

@@ -224,7 +224,7 @@ fn opened(
     }
     let (plaintext, commitment) = body::open(&keys, stored).inspect_err(|error| {
         let group = replica.group.id();
-        always!(false, "bodies-open-under-their-keys", "partition {group} leaf {}: {error}", leaf.leaf_index);
+        always!(false, "bodies-decrypt", "partition {group} leaf {}: {error}", leaf.leaf_index);
     })?;
     if commitment != leaf.body_commitment {
         return Err("the audit record's decrypted content does not match the hash that was recorded for it".into());
