@@ -59,7 +59,7 @@ const DELIVERY_MAX: Duration = Duration::from_secs(60);
 /// Polling interval used while waiting for a condition.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Minimum number of decisions per simulated second. A run with fewer decisions tests too little
-/// and is reported as void.
+/// and is reported as inconclusive.
 const DECIDED_PER_S_MIN: u64 = 3;
 /// Fault id used for the final restart of all machines.
 const RESTART: u32 = u32::MAX;
@@ -101,7 +101,7 @@ pub struct Report {
     /// decisions, in milliseconds. `None` if the cluster did not recover in time.
     pub healed_after_ms: Option<u64>,
     /// Whether the run made too few decisions for the checks to be meaningful.
-    pub is_void: bool,
+    pub is_inconclusive: bool,
     /// How often the run reached each coverage goal, lost power at each fault injection point, and
     /// took each `buggify!` path.
     pub seen: BTreeMap<String, u64>,
@@ -522,7 +522,7 @@ impl Run {
             leader_changes: self.monitor.leader_changes(),
             leaves: self.workload.fleet.partitions().map(leaves).sum(),
             healed_after_ms: healed_after.map(|wait| wait.as_millis() as u64),
-            is_void: (decided.len() as u64) < DECIDED_PER_S_MIN * plan.length_ms / 1_000,
+            is_inconclusive: (decided.len() as u64) < DECIDED_PER_S_MIN * plan.length_ms / 1_000,
             seen,
             violations: self.workload.fleet.watch().violations(),
         }

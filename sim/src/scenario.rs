@@ -170,7 +170,7 @@ impl Expected {
 impl Bounds {
     fn judge(&self, report: &Report) -> Vec<String> {
         let mut wrong = Vec::new();
-        if report.is_void {
+        if report.is_inconclusive {
             wrong.push(format!("only {} requests were decided, too few for a meaningful run", report.decided));
         }
         if let Some(healed_ms) = report.healed_after_ms.filter(|healed_ms| *healed_ms > self.healed_ms_max) {

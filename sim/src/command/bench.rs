@@ -89,7 +89,7 @@ struct Figures {
     limits_reached: f64,
     snapshots_written: f64,
     actors_passivated: f64,
-    void: f64,
+    inconclusive: f64,
     failures: Vec<(u64, String)>,
 }
 
@@ -142,7 +142,7 @@ fn figures(campaign: Campaign, seeds: Range<u64>, repeat: u32) -> Figures {
         limits_reached: share(campaign.limited),
         snapshots_written: saw("a snapshot was written"),
         actors_passivated: saw("an idle actor was passivated"),
-        void: share(campaign.void),
+        inconclusive: share(campaign.inconclusive),
         conditions: Conditions {
             commit: campaign.commit,
             profile: profile(),
@@ -183,7 +183,7 @@ fn print(figures: &Figures) {
     row("runs that reached a limit", percent(figures.limits_reached));
     row("runs that wrote a snapshot", percent(figures.snapshots_written));
     row("runs that passivated an actor", percent(figures.actors_passivated));
-    row("runs with too few decisions", percent(figures.void));
+    row("runs with too few decisions", percent(figures.inconclusive));
     row("failed runs", figures.failures.len().to_string());
     figures.failures.iter().for_each(|(seed, what)| println!("  FAILED  seed {seed}: {what}"));
 }

@@ -25,8 +25,8 @@ pub struct Campaign {
     pub commit: String,
     /// Number of runs.
     pub runs: u64,
-    /// Number of runs that made too few decisions to be meaningful (void runs).
-    pub void: u64,
+    /// Number of runs that made too few decisions to be meaningful (inconclusive runs).
+    pub inconclusive: u64,
     /// Total simulated time, in seconds.
     pub simulated_s: f64,
     /// Total CPU time, in seconds.
@@ -49,7 +49,7 @@ impl Campaign {
     /// Adds the results of one run.
     pub fn add(&mut self, report: &Report, cpu_ns: u64) {
         self.runs += 1;
-        self.void += u64::from(report.is_void);
+        self.inconclusive += u64::from(report.is_inconclusive);
         self.simulated_s += report.seconds;
         self.cpu_s += cpu_ns as f64 / 1e9;
         self.decided += report.decided;
@@ -224,7 +224,7 @@ fn print(campaign: &Campaign) {
         campaign.decided as f64 / campaign.simulated_s.max(1.0),
         campaign.faults as f64 / campaign.simulated_s.max(1.0),
         campaign.limited,
-        campaign.void
+        campaign.inconclusive
     );
     match campaign.failures.len() {
         0 => println!("  no violations"),

@@ -137,8 +137,8 @@ fn print(plan: &Plan, report: &Report, cpu_ns: u64) {
         "  logs       {} leaves, {} leader changes; all partitions had leaders again: {healed}",
         report.leaves, report.leader_changes
     );
-    if report.is_void {
-        println!("  VOID       too few decisions were made for the checks to be meaningful");
+    if report.is_inconclusive {
+        println!("  INCONCLUSIVE: too few decisions were made for the checks to be meaningful");
     }
     for violation in report.violations.iter().take(VIOLATIONS_SHOWN) {
         println!("  VIOLATION  {:.3} s {}: {}", violation.at_ms as f64 / 1e3, violation.check, violation.what);
