@@ -4,10 +4,11 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use nethical_env::clock::RealClock;
-use nethical_env::{Disk, Scope};
+use nethical_env::{Disk, InlinePool, Scope};
 use nethical_fakes::MemoryDisk;
 
 use super::*;
+use crate::snapshot::SealBarrier;
 use crate::wal::WalOptions;
 use crate::wal::salvage::Step;
 
@@ -99,6 +100,48 @@ fn a_repaired_replica_never_votes_twice_in_a_term() {
     assert_eq!(planned(Some(vote(5, 3, false)), Some(vote(5, 2, false))), Some(vote(5, 3, false)));
     assert_eq!(planned(Some(vote(5, 3, false)), Some(vote(5, 2, true))), Some(vote(5, 2, true)));
     assert_eq!(planned(None, Some(vote(1, 2, true))), Some(vote(3, 1, false)));
+}
+
+/// Installs a repaired log on an empty disk. Returns the recovered state and the written records.
+async fn installed(repaired: Repaired) -> (RecoveredGroup, Vec<Step>) {
+    let disk = Arc::new(MemoryDisk::new());
+    let scope = Scope::new([1; 32]);
+    let clock = Arc::new(RealClock::new());
+    let options = WalOptions::new(Arc::new(|error| panic!("{error}")), clock.clone());
+    let options = WalOptions { segment_bytes: 2_048, batch_bytes_max: 1_024, ..options };
+    let (wal, _) = Wal::open(disk.clone(), scope.clone(), options).await.unwrap();
+    let barrier: SealBarrier = Arc::new(|_| Box::pin(async { Ok(()) }));
+    let snapshots = SnapshotStore::new(disk.clone(), clock, Arc::new(InlinePool), GROUP, barrier);
+    disk.create_dir("snap").await.unwrap();
+
+    let recovered = repaired.install(GROUP, &wal, &snapshots).await.unwrap();
+    scope.kill();
+    (recovered, crate::wal::salvage::steps(&*disk).await.unwrap().unwrap())
+}
+
+/// Repairs a log of four entries from term 1, of which a peer knows `committed` to be committed.
+async fn repaired_with(committed: LogIdV1) -> (RecoveredGroup, Vec<Step>) {
+    let own = inventory(1, &[entries(1, 0..4), vec![Step::Gap]]);
+    let peer = Inventory { committed: Some(committed), ..inventory(2, &[entries(1, 0..4)]) };
+    let plan = plan(&[own, peer]).unwrap();
+    let entries = (0..4).map(|index| entry(1, index)).collect();
+    installed(Repaired { vote: plan.vote, snapshot: None, entries }).await
+}
+
+#[tokio::test]
+async fn a_repaired_log_can_be_repaired_again_after_a_gap_before_the_next_term() {
+    let (recovered, steps) = repaired_with(id(1, 3)).await;
+    let next_term = vec![Step::Committed(GROUP, id(3, 4).to_bytes())];
+    let damaged = |replica| inventory(replica, &[steps.clone(), vec![Step::Gap], entries(3, 4..5), next_term.clone()]);
+    assert_eq!(runs(&[damaged(1), damaged(2), damaged(3)]), Ok(vec![(0, 1, 0, 3), (0, 3, 4, 4)]));
+    assert_eq!(recovered.committed, Some(id(1, 3).to_bytes()));
+}
+
+#[tokio::test]
+async fn an_uncommitted_entry_stays_in_doubt_after_a_repair() {
+    let (_, steps) = repaired_with(id(1, 2)).await;
+    let damaged = |replica| inventory(replica, &[steps.clone(), vec![Step::Gap], entries(3, 4..5)]);
+    assert_eq!(runs(&[damaged(1), damaged(2), damaged(3)]), Err(Unrepairable(3)));
 }
 
 /// Writes 40 entries from two terms, one per batch, across several segments.
