@@ -148,7 +148,7 @@ impl LogRepair {
     pub async fn attempt(&self, group: GroupId) -> io::Result<RecoveredGroup> {
         let (nodes, inventories) = self.inventories(group).await?;
         let plan = plan(&inventories).map_err(io::Error::other)?;
-        let mut repaired = Repaired { vote: plan.vote, snapshot: None, entries: Vec::new() };
+        let mut repaired = Repaired { vote: plan.vote, committed: plan.committed, snapshot: None, entries: Vec::new() };
         if let Some((holder, at)) = plan.snapshot {
             repaired.snapshot = Some(self.fetch_snapshot(nodes[holder], group, at).await?);
         }

@@ -111,6 +111,8 @@ pub fn payloads(run: Run, entries: impl IntoIterator<Item = WalEntry>) -> Vec<By
 pub struct Repaired {
     /// The vote that the plan selected.
     pub vote: Option<VoteV1>,
+    /// The highest position that is known to be committed.
+    pub committed: Option<LogIdV1>,
     /// The snapshot with which the log begins.
     pub snapshot: Option<Snapshot>,
     /// The entries that follow the snapshot.
@@ -134,17 +136,27 @@ impl Repaired {
 
     /// Durably replaces a group's snapshot and log. It is safe to repeat after a crash.
     ///
+    /// The committed position is saved too, because a later repair may depend on it. Suppose that
+    /// the log ends with entry 8, the next leader appends entry 9, and an unrelated record between
+    /// the two becomes corrupt. That record could have replaced entry 8, unless entry 8 was already
+    /// committed. Raft does not save that position again: its next commit is entry 9.
+    ///
     /// # Errors
     /// Returns an error if a disk operation fails.
     pub async fn install(self, group: GroupId, wal: &Wal, snapshots: &SnapshotStore) -> io::Result<RecoveredGroup> {
         let base = self.snapshot.as_ref().and_then(|found| found.meta.last_log_id).map(LogIdV1::from);
+        // A position outside the log must not be saved, or Raft would apply entries that may differ
+        // from the committed ones.
+        let is_in_log =
+            |id: &LogIdV1| self.entries.iter().any(|entry| (entry.term, entry.index) == (id.term, id.index));
+        let committed = self.committed.filter(is_in_log).or(base);
         match self.snapshot {
             Some(Snapshot { meta, snapshot }) => snapshots.installed(&meta, snapshot).await?,
             None => snapshots.remove_snapshot().await?,
         }
         let recovered = RecoveredGroup {
             vote: self.vote.map(|vote| vote.to_bytes()),
-            committed: base.map(|base| base.to_bytes()),
+            committed: committed.map(|id| id.to_bytes()),
             purged: base.map(|base| (base.index, base.to_bytes())),
             first_index: self.entries.first().map(|entry| entry.index),
             last_index: self.entries.last().map(|entry| entry.index),
@@ -152,8 +164,7 @@ impl Repaired {
         };
         wal.forget_group(group);
         if let Some((index, position)) = recovered.purged.clone() {
-            wal.purge(group, index, position.clone());
-            wal.save_committed(group, position);
+            wal.purge(group, index, position);
         }
         if let Some(vote) = recovered.vote.clone() {
             wal.save_vote(group, vote).await?;
@@ -162,6 +173,9 @@ impl Repaired {
             let (done, durable) = oneshot::channel();
             wal.append(group, self.entries, Box::new(move |result| drop(done.send(result)))).await;
             durable.await.map_err(io::Error::other)??;
+        }
+        if let Some(position) = recovered.committed.clone() {
+            wal.save_committed(group, position);
         }
         wal.flush().await.map(|()| recovered)
     }

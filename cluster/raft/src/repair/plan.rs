@@ -11,6 +11,8 @@ pub struct Plan {
     /// The vote to store on the repaired replica. It is at least as recent as any vote that the
     /// replica may have lost.
     pub vote: Option<VoteV1>,
+    /// The highest position that any replica knows to be committed.
+    pub committed: Option<LogIdV1>,
     /// The replica that supplies the snapshot, and the last position that the snapshot covers.
     pub snapshot: Option<(usize, LogIdV1)>,
     /// The runs of entries that follow the snapshot, in order, each with the replica that supplies
@@ -36,7 +38,7 @@ pub fn plan(all: &[Inventory]) -> Result<Plan, Unrepairable> {
     let own = all.first().and_then(|own| own.snapshot).map(|id| (0, id));
     let from = |snapshot: Option<(usize, LogIdV1)>| {
         let runs = chain(all, snapshot.map_or(0, |(_, id)| id.index + 1), last)?;
-        Ok(Plan { vote: vote(all, last), snapshot, runs })
+        Ok(Plan { vote: vote(all, last), committed: committed(all).max(), snapshot, runs })
     };
     let newest = all.iter().enumerate().filter_map(|(holder, one)| Some((holder, one.snapshot?)));
     from(own).or_else(|_: Unrepairable| from(newest.max_by_key(|(_, id)| *id)))

@@ -125,7 +125,7 @@ async fn repaired_with(committed: LogIdV1) -> (RecoveredGroup, Vec<Step>) {
     let peer = Inventory { committed: Some(committed), ..inventory(2, &[entries(1, 0..4)]) };
     let plan = plan(&[own, peer]).unwrap();
     let entries = (0..4).map(|index| entry(1, index)).collect();
-    installed(Repaired { vote: plan.vote, snapshot: None, entries }).await
+    installed(Repaired { vote: plan.vote, committed: plan.committed, snapshot: None, entries }).await
 }
 
 #[tokio::test]
@@ -142,6 +142,16 @@ async fn an_uncommitted_entry_stays_in_doubt_after_a_repair() {
     let (_, steps) = repaired_with(id(1, 2)).await;
     let damaged = |replica| inventory(replica, &[steps.clone(), vec![Step::Gap], entries(3, 4..5)]);
     assert_eq!(runs(&[damaged(1), damaged(2), damaged(3)]), Err(Unrepairable(3)));
+}
+
+#[tokio::test]
+async fn a_committed_position_that_is_not_in_the_repaired_log_is_not_saved() {
+    for committed in [id(1, 1), id(2, 0)] {
+        let repaired = Repaired { vote: None, committed: Some(committed), snapshot: None, entries: vec![entry(1, 0)] };
+        let (recovered, steps) = installed(repaired).await;
+        assert_eq!(recovered.committed, None);
+        assert!(!steps.iter().any(|step| matches!(step, Step::Committed(..))));
+    }
 }
 
 /// Writes 40 entries from two terms, one per batch, across several segments.
