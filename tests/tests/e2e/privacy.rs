@@ -69,6 +69,19 @@ fn noisy_counts_are_close_to_the_bounded_counts_and_no_other_statistics_are_retu
     assert_counts(&view, &[("shell", 20), ("unused", 0), ("(other)", 0)]);
 }
 
+#[test]
+fn a_tenant_that_requires_differential_privacy_gets_a_compliance_report() {
+    let cluster = shared::cluster();
+    ran(cluster, &["tenant", "put", "dp-report", "--privacy-mode", "differential"]);
+    decide(cluster, "dp-report", 3);
+
+    let directory = tempfile::tempdir().expect("a directory");
+    let file = directory.path().join("report.html");
+    let out = file.to_str().expect("UTF-8");
+    ran(cluster, &["audit", "report", "--tenant", "dp-report", "--since", "1h", "--out", out]);
+    assert!(std::fs::read_to_string(&file).expect("a report").contains("dp-report"));
+}
+
 fn assert_counts(view: &Value, expected: &[(&str, i64)]) {
     let rows = view["rows"].as_array().expect("rows");
     assert_eq!(rows.len(), expected.len(), "{view}");
