@@ -131,8 +131,11 @@ async fn counts_of(stats: &Arc<Stats>, all: StatsQuery) -> Result<Counts, Proble
     })
 }
 
+/// Returns exact counts even if the tenant requires differential privacy. A caller that may create
+/// a report may also read the audit records that the counts are computed from.
 async fn count(stats: &Arc<Stats>, query: StatsQuery) -> Result<StatsView, Problem> {
-    let view = Box::pin(sums::answer(stats.clone(), query)).await?;
+    let tenants = [stats.rules.tenant(query.tenant.as_deref().unwrap_or_default())?];
+    let view = Box::pin(sums::count(stats, &query, &tenants)).await?;
     lists::require_all(&view.missing_partitions)?;
     Ok(view)
 }

@@ -185,9 +185,22 @@ pub(super) async fn read_local(
 /// Returns `malformed-request` for an invalid query, `unknown-tenant` if the tenant does not exist,
 /// and `forbidden` if the tenant requires differential privacy.
 pub async fn answer(stats: Arc<Stats>, asked: StatsQuery) -> Result<StatsView, Problem> {
+    let (tenants, withheld) = tenants_of(&stats, &stats.rules.view(), asked.tenant.as_deref())?;
+    let counts = count(&stats, &asked, &tenants).await?;
+    Ok(StatsView { withheld, ..counts })
+}
+
+/// Returns exact decision counts for `tenants`, regardless of their privacy mode.
+///
+/// # Errors
+/// Returns `malformed-request` for an invalid query.
+pub(crate) async fn count(
+    stats: &Arc<Stats>,
+    asked: &StatsQuery,
+    tenants: &[Arc<Tenant>],
+) -> Result<StatsView, Problem> {
     let view = stats.rules.view();
-    let (tenants, withheld) = tenants_of(&stats, &view, asked.tenant.as_deref())?;
-    let query = query_of(&view, &asked, &tenants, stats.env.clock.wall_ns())?;
+    let query = query_of(&view, asked, tenants, stats.env.clock.wall_ns())?;
     let limit = asked.limit.unwrap_or(if asked.step.is_some() { ROWS_MAX } else { ROWS_DEFAULT });
     if !(1..=ROWS_MAX).contains(&limit) {
         return Err(malformed(format!("limit must be 1 to {ROWS_MAX}")));
@@ -211,7 +224,7 @@ pub async fn answer(stats: Arc<Stats>, asked: StatsQuery) -> Result<StatsView, P
             add(totals.entry(GroupKey { tenant, ..GroupKey::default() }).or_default(), more)
         });
     }
-    let (total, rows, has_more) = names::rows(&stats, &view, &query, totals, groups, limit).await;
+    let (total, rows, has_more) = names::rows(stats, &view, &query, totals, groups, limit).await;
     let [from, to] = [query.hours.0, query.hours.1].map(|hour| rfc3339(hour.saturating_mul(HOUR_NS)));
     Ok(StatsView {
         from,
@@ -221,7 +234,7 @@ pub async fn answer(stats: Arc<Stats>, asked: StatsQuery) -> Result<StatsView, P
         more: more || has_more,
         missing_partitions: reach.missing(silent),
         remote_homes: reach.elsewhere,
-        withheld,
+        withheld: Vec::new(),
     })
 }
 
