@@ -143,3 +143,12 @@ fn noise_is_the_same_for_the_same_charge_and_unrelated_for_another() {
     assert_ne!(noisy("aa", "x"), noisy("aa", "y"));
     assert_ne!(noisy("aa", "x"), counts.map(|count| count as i64));
 }
+
+#[test]
+fn errors_name_the_command_or_flag_that_fixes_them() {
+    assert!(no_budget("t").detail.contains("`nethical limit set t "));
+    for (by, names) in [(StatsBy::Tool, vec![]), (StatsBy::Verdict, vec!["allow".to_owned()])] {
+        let problem = Groups::new(&tenant(), &[by], &names).expect_err("invalid groups");
+        assert!(problem.detail.contains("`--group`"), "{}", problem.detail);
+    }
+}
