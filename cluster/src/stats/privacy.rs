@@ -161,7 +161,9 @@ impl Groups {
         let total = GroupKey { tenant: tenant.id.0, ..GroupKey::default() };
         let keys: Vec<GroupKey> = match by {
             [] | [StatsBy::Verdict] if !names.is_empty() => {
-                return Err(malformed("`groups` can be specified only when counting by tool, model, rule or region"));
+                return Err(malformed(
+                    "`--group` or `groups` is valid only when counting by tool, model, rule or region",
+                ));
             }
             [] => return Ok(Self { keys: vec![total], labels: vec!["total".to_owned()] }),
             [StatsBy::Verdict] => {
@@ -183,8 +185,8 @@ impl Groups {
         };
         if keys.is_empty() {
             return Err(malformed(
-                "name the groups to count in `groups`, such as the tool names; with differential privacy, the response \
-             must not reveal which groups occur in the data",
+                "name the groups to count, such as the tool names, with `--group` or `groups`; with differential \
+                 privacy, the response must not reveal which groups occur in the data",
             ));
         }
         if keys.iter().sorted().dedup().count() < keys.len() {
@@ -214,8 +216,8 @@ fn is_budget(limit: &LimitSpec) -> bool {
 
 fn no_budget(tenant: &str) -> Problem {
     let detail = format!(
-        "cannot export differentially private statistics: tenant {tenant} has no privacy budget. Create an enforced \
-        limit in {EPSILON_UNIT} that covers all of its exports; see docs/concepts/differential-privacy.md"
+        "tenant {tenant} has no privacy budget; for example, `nethical limit set {tenant} privacy --budget 3000000 \
+         --window 1d --unit {EPSILON_UNIT} --agent {EXPORT_SUBJECT} --key agent` allows ε = 3 per day"
     );
     Problem::new(Code::NoPrivacyBudget, detail)
 }

@@ -255,7 +255,8 @@ fn tenants_of(
         all.into_iter().partition(|tenant| tenant.privacy_mode() == PrivacyMode::Standard);
     if named.is_some() && !noisy.is_empty() {
         return Err(forbidden(
-            "this tenant requires differential privacy; use `nethical stats --epsilon` or POST /v1/stats",
+            "this tenant requires differential privacy, so this query is refused for every role; use `nethical stats \
+             --epsilon` or POST /v1/stats for counts with noise, or `nethical audit report` for a compliance report",
         ));
     }
     Ok((exact, noisy.iter().map(|tenant| tenant.spec.tenant.clone()).collect()))
