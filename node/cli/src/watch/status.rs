@@ -233,4 +233,13 @@ mod tests {
         let first = "no response at n1:8000 or at n2:8000: the state of the cluster is unknown";
         assert_eq!(text.lines().take(3).collect::<Vec<_>>(), [first, "n1:8000: refused", "n2:8000: refused"]);
     }
+
+    #[tokio::test]
+    async fn wait_retries_an_unreachable_node_until_the_timeout() {
+        let endpoint = EndpointArgs { endpoint: "http://127.0.0.1:1".to_owned(), token: Some("token".to_owned()) };
+        let started = std::time::Instant::now();
+        let error = run(StatusArgs { wait: Some(1), watch: false, endpoint }, Format::Json).await.expect_err("no node");
+        assert_eq!(output::exit_code(&error), Exit::Unhealthy as u8, "{error}");
+        assert!(started.elapsed().as_secs() >= 1);
+    }
 }
