@@ -35,7 +35,7 @@ pub mod watch;
 use servers::ServerPool;
 
 /// The interval between polls while waiting for a change.
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long to keep retrying an operation while the cluster elects a leader.
 const ELECTION_WAIT: Duration = Duration::from_secs(10);
 

@@ -10,9 +10,8 @@ use super::*;
 /// healthy.
 ///
 /// # Errors
-/// After `timeout`, fails with exit code 10 and reports what it was still waiting for.
-pub async fn until_settled(admin: &Admin, timeout: Duration) -> anyhow::Result<()> {
-    let deadline = Instant::now() + timeout;
+/// After `deadline`, fails with exit code 10 and reports what it was still waiting for.
+pub async fn until_settled(admin: &Admin, deadline: Instant) -> anyhow::Result<()> {
     let members = admin.call(ListMembers {}).await?;
 
     let servers = ServerPool::new(admin.clone(), &members);

@@ -1,21 +1,21 @@
 //! `nethical status`: reports whether the cluster is making decisions for agents, and shows the
 //! current state of its nodes and partitions.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use clap::Args;
 use futures::future::join_all;
 use itertools::Itertools;
 use serde::Serialize;
 
-use nethical_protocol::api::GetStatus;
+use nethical_protocol::api::{GetStatus, ListMembers};
 use nethical_protocol::status::{ClusterStatus, Condition, HomeStatus, Level};
 use nethical_protocol::topology::presets::residency_text;
 
 use crate::connect::endpoint::EndpointArgs;
 use crate::connect::http::{self, Admin};
 use crate::connect::local::LAPTOP_ENDPOINT;
-use crate::member::{rebalance, watch};
+use crate::member::{POLL_INTERVAL, rebalance, watch};
 use crate::output::{self, Exit, Format, numbers, or_dash, stop, text_or_dash};
 use crate::when;
 
@@ -29,7 +29,7 @@ const HELP: &str = "The first line of output shows whether the cluster is making
     command.\n\n\
     If --endpoint is a comma-separated list, the first endpoint that responds is used.\n\n\
     Exits with 10 if a node is unreachable or not ready, or if a partition (a shard of the cluster) cannot make \
-    decisions. Exits with 1 if no node responds.\n\n\
+    decisions. Without --wait, exits with 1 if no node responds.\n\n\
     Examples:\n  nethical status\n  nethical status --endpoint http://127.0.0.1:8002 -o json\n  \
     nethical status --wait=10m\n  nethical status --watch";
 
@@ -61,13 +61,14 @@ struct StatusOutput<'a> {
 
 /// Runs the command.
 pub async fn run(args: StatusArgs, format: Format) -> anyhow::Result<()> {
-    let (client, mut first) = fetch_status(&args.endpoint).await?;
+    if let Some(wait_s) = args.wait {
+        let deadline = Instant::now() + Duration::from_secs(wait_s);
+        let client = until_started(&args.endpoint, deadline).await?;
+        rebalance::until_settled(&client, deadline).await?;
+    }
+    let (client, first) = fetch_status(&args.endpoint).await?;
     if args.watch {
         return watch::run(client, format).await;
-    }
-    if let Some(wait_s) = args.wait {
-        rebalance::until_settled(&client, Duration::from_secs(wait_s)).await?;
-        first = fetch_status(&args.endpoint).await?.1;
     }
 
     let mut status = widest(first, &client).await;
@@ -80,6 +81,36 @@ pub async fn run(args: StatusArgs, format: Format) -> anyhow::Result<()> {
     let exit = if is_healthy { 0 } else { Exit::Unhealthy as u8 };
     format.print(&StatusOutput { exit, status: &status }, || print(&status))?;
     if is_healthy { Ok(()) } else { Err(stop(Exit::Unhealthy, status.diagnosis.summary)) }
+}
+
+/// Waits until one of the endpoints can list the cluster's members, and returns its client. A node
+/// that is starting refuses connections at first, and then responds with status 503. Any other
+/// error response, such as one for an invalid credential, ends the wait.
+async fn until_started(endpoint: &EndpointArgs, deadline: Instant) -> anyhow::Result<Admin> {
+    let servers = endpoint.servers()?;
+    let mut printed = String::new();
+    loop {
+        let mut reasons = Vec::new();
+        for server in &servers {
+            let why = match server.prepare(&ListMembers {}).within(TIMEOUT).answer().await {
+                Ok((200, _)) => return Ok(server.clone()),
+                Ok((503, _)) => "not ready".to_owned(),
+                Ok((status, text)) => return Err(http::refusal(status, &text)),
+                Err(error) => http::cause(&error),
+            };
+            reasons.push(format!("{}: {why}", server.address()));
+        }
+
+        let why = reasons.join("; ");
+        if Instant::now() > deadline {
+            return Err(stop(Exit::Unhealthy, format!("timed out waiting for a node to start: {why}")));
+        }
+        if printed != why {
+            output::remark(&format!("waiting: {why}"));
+            printed = why;
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
 }
 
 /// Tries the endpoints in order until one responds. Returns a client for that endpoint and the
@@ -237,7 +268,7 @@ mod tests {
     #[tokio::test]
     async fn wait_retries_an_unreachable_node_until_the_timeout() {
         let endpoint = EndpointArgs { endpoint: "http://127.0.0.1:1".to_owned(), token: Some("token".to_owned()) };
-        let started = std::time::Instant::now();
+        let started = Instant::now();
         let error = run(StatusArgs { wait: Some(1), watch: false, endpoint }, Format::Json).await.expect_err("no node");
         assert_eq!(output::exit_code(&error), Exit::Unhealthy as u8, "{error}");
         assert!(started.elapsed().as_secs() >= 1);
