@@ -128,13 +128,14 @@ pub async fn run(command: AgentCommand, format: Format) -> anyhow::Result<()> {
             let approver = String::new();
             let body =
                 AgentHoldRequest { reason, ttl_s, effect, approvers, approver_names, approver, by, allow_unmatched };
-            report(&endpoint.call(QuarantineAgent { tenant, agent, body }).await?, &what, format)
+            let view = endpoint.call(QuarantineAgent { tenant, agent, body }).await?;
+            report(&view, &what, state_of(&view.ack), format)
         }
         AgentCommand::Release { agent: AgentArgs { tenant, agent, endpoint }, approver } => {
             let what = format!("release of {tenant}/{agent}");
             let body = AgentHoldRequest { approver, ..Default::default() };
             let view = endpoint.call(ReleaseAgent { tenant, agent, body }).await?;
-            report(&view, &what, format)?;
+            report(&view, &what, release_state_of(&view), format)?;
             require_lifted(&view)
         }
     }
@@ -179,9 +180,9 @@ async fn show(args: AgentArgs, format: Format) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn report(view: &HoldView, what: &str, format: Format) -> anyhow::Result<()> {
+fn report(view: &HoldView, what: &str, state: &str, format: Format) -> anyhow::Result<()> {
     let record = view.decision_id.map_or(String::new(), |id| format!(", recorded as {id} in the audit trail"));
-    format.line(view, &format!("{what}: {}{record}", state_of(&view.ack)))?;
+    format.line(view, &format!("{what}: {state}{record}"))?;
     print_warning(view);
     require_acknowledged(&view.ack)
 }
@@ -190,6 +191,11 @@ fn report(view: &HoldView, what: &str, format: Format) -> anyhow::Result<()> {
 /// the change is in effect everywhere, otherwise `PENDING`.
 pub fn state_of(ack: &ControlAck) -> &'static str {
     if ack.state == AckState::Acknowledged { "acknowledged" } else { "PENDING" }
+}
+
+/// Returns the status label for a request to lift a hold.
+pub fn release_state_of(view: &HoldView) -> &'static str {
+    state_of(&view.ack)
 }
 
 /// Prints the warning, if any, that the node returned when it placed a hold.

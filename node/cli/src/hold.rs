@@ -7,7 +7,7 @@ use clap::{Args, Subcommand};
 use nethical_protocol::api::{ActiveHoldView, HoldQuery, HoldView, LiftHold, ListHolds, PlaceHold};
 use nethical_protocol::control::{HoldScope, HoldSpec};
 
-use super::agent::{HoldArgs, print_warning, require_lifted, state_of};
+use super::agent::{HoldArgs, print_warning, release_state_of, require_lifted, state_of};
 use crate::connect::endpoint::{EndpointArgs, PageArgs};
 use crate::connect::homes::page_of_all;
 use crate::output::{self, Exit, Format, require_acknowledged, stop};
@@ -96,14 +96,14 @@ pub async fn run(command: HoldCommand, format: Format) -> anyhow::Result<()> {
                 ..HoldSpec::new(scope_of(scope)?)
             };
             let view = endpoint.call(PlaceHold { body }).await?;
-            print(&view, "placed", format)?;
+            print(&view, "placed", state_of(&view.ack), format)?;
             print_warning(&view);
             require_acknowledged(&view.ack)
         }
         HoldCommand::Lift { scope, approver, endpoint } => {
             let body = HoldSpec { approver, ..HoldSpec::new(scope_of(scope)?) };
             let view = endpoint.call(LiftHold { body }).await?;
-            print(&view, "release", format)?;
+            print(&view, "release", release_state_of(&view), format)?;
             require_acknowledged(&view.ack)?;
             require_lifted(&view)
         }
@@ -161,8 +161,7 @@ fn scope_of(args: ScopeArgs) -> anyhow::Result<HoldScope> {
     })
 }
 
-fn print(view: &HoldView, what: &str, format: Format) -> anyhow::Result<()> {
-    let state = state_of(&view.ack);
+fn print(view: &HoldView, what: &str, state: &str, format: Format) -> anyhow::Result<()> {
     let revision = view.ack.revision;
     format.line(view, &format!("{what}: {state} (control revision {revision})"))
 }
