@@ -226,3 +226,20 @@ pub fn require_lifted(view: &HoldView) -> anyhow::Result<()> {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use nethical_protocol::control::{HoldScope, HoldSpec};
+
+    use super::*;
+
+    #[test]
+    fn a_release_that_needs_more_approvals_is_not_reported_as_acknowledged() {
+        let ack = serde_json::json!({ "revision": 1, "state": "acknowledged", "awaiting": [] });
+        let ack = serde_json::from_value(ack).expect("an acknowledgement");
+        let hold = HoldSpec::new(HoldScope::All);
+        let view = HoldView { hold, ack, approvals_needed: 0, decision_id: None, warning: None };
+        assert_eq!(release_state_of(&view), "acknowledged");
+        assert_eq!(release_state_of(&HoldView { approvals_needed: 1, ..view }), "NOT RELEASED");
+    }
+}
