@@ -193,9 +193,10 @@ pub fn state_of(ack: &ControlAck) -> &'static str {
     if ack.state == AckState::Acknowledged { "acknowledged" } else { "PENDING" }
 }
 
-/// Returns the status label for a request to lift a hold.
+/// Returns the status label for a request to lift a hold. The label is `acknowledged` only if no
+/// more approvals are needed.
 pub fn release_state_of(view: &HoldView) -> &'static str {
-    state_of(&view.ack)
+    if view.approvals_needed > 0 { "NOT RELEASED" } else { state_of(&view.ack) }
 }
 
 /// Prints the warning, if any, that the node returned when it placed a hold.
