@@ -165,3 +165,15 @@ fn print(view: &HoldView, what: &str, state: &str, format: Format) -> anyhow::Re
     let revision = view.ack.revision;
     format.line(view, &format!("{what}: {state} (control revision {revision})"))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_hold_without_a_ttl_is_listed_as_never_expiring() {
+        let held = serde_json::json!({ "scope": "all", "effect": "block" });
+        let held: ActiveHoldView = serde_json::from_value(held).expect("a hold");
+        assert_eq!(row(&held)[3], "never");
+    }
+}
