@@ -115,7 +115,7 @@ async fn list(args: PageArgs, format: Format) -> anyhow::Result<()> {
     let query = HoldQuery { tenant: args.tenant, limit: Some(args.limit as usize), ..HoldQuery::default() };
     let ask = |home, cursor| args.endpoint.call(ListHolds { query: HoldQuery { home, cursor, ..query.clone() } });
     let found = page_of_all(args.cursor, ask).await?;
-    let header = ["HELD", "EFFECT", "SINCE", "UNTIL", "BY", "REASON", "ENFORCED"];
+    let header = ["HELD", "EFFECT", "SINCE", "EXPIRES", "BY", "REASON", "ENFORCED"];
     format.list(&found, &header, found.holds.iter().map(row), "no active holds")?;
     output::print_next_page_hint(found.cursor.as_deref(), format);
     output::require_answers(
@@ -136,7 +136,7 @@ fn row(held: &ActiveHoldView) -> [String; 7] {
         held.scope,
         held.effect.as_str(),
         held.since_ns.map_or_else(unknown, time),
-        held.until_ns.map_or_else(|| "released".to_owned(), time),
+        held.until_ns.map_or_else(|| "never".to_owned(), time),
         if held.automatic { "a rule".to_owned() } else { held.by.clone() },
         held.body_state.as_ref().map_or_else(|| held.reason.clone(), |state| format!("({state}) {}", held.reason)),
         enforced
