@@ -213,3 +213,17 @@ fn slow_the_ten_region_files_start_as_one_cluster() {
         (&json!(["ca-central-1"]), &json!("does not survive node 5"))
     );
 }
+
+#[test]
+fn tenant_list_shows_the_redaction_that_the_home_enforces() {
+    let cluster = Cluster::start().expect("a cluster");
+    succeed(&cluster, "tenant put shop");
+    let homes = succeed(&cluster, "cluster home list");
+    let home = homes["homes"][0]["name"].as_str().expect("a home");
+    succeed(&cluster, &format!("cluster home set {home} --storage-redaction aggressive"));
+
+    until("the home's redaction in the tenant list", || {
+        let output = nethical().args(["tenant", "list", "--endpoint", &cluster.http(1)]).output().expect("it runs");
+        String::from_utf8_lossy(&output.stdout).contains("aggressive")
+    });
+}
