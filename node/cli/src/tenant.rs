@@ -4,13 +4,14 @@
 use clap::{Args, Subcommand};
 use itertools::Itertools;
 
-use nethical_protocol::api::{DeleteTenant, DeleteTenantRequest, ListTenants, PutTenant};
+use nethical_protocol::api::{DeleteTenant, DeleteTenantRequest, ListHomes, ListTenants, PutTenant};
 use nethical_protocol::control::{AgentHome, Placement, Redaction, TenantSpec};
 use nethical_protocol::settings::model::ModelBlending;
 use nethical_protocol::settings::privacy::PrivacyMode;
 use nethical_protocol::settings::retention::{Age, RetentionSpec};
 use nethical_protocol::settings::sla::SlaTargets;
 use nethical_protocol::settings::tiers::TierAges;
+use nethical_protocol::status::HomeStatus;
 
 use super::rules;
 use crate::audit::erase;
@@ -217,6 +218,8 @@ fn confirm(tenant: &str) -> anyhow::Result<()> {
 
 async fn list(endpoint: EndpointArgs, format: Format) -> anyhow::Result<()> {
     let tenants = endpoint.call(ListTenants {}).await?;
+    // A credential that is limited to one tenant may not list the homes.
+    let homes = endpoint.call(ListHomes {}).await.map(|list| list.homes).unwrap_or_default();
     let header = ["TENANT", "HOMES", "PLACEMENT", "STORAGE REDACTION", "BLENDING", "PRIVACY", "DETECTORS OFF"];
     let rows = tenants.iter().map(|tenant| {
         let rules = tenant.agent_homes.iter().flatten().map(|rule| format!("{}={}", rule.agents, rule.home));
@@ -224,13 +227,25 @@ async fn list(endpoint: EndpointArgs, format: Format) -> anyhow::Result<()> {
             tenant.tenant,
             [tenant.default_home_name().to_owned()].into_iter().chain(rules).join(", "),
             tenant.placement.unwrap_or_default().as_str(),
-            tenant.storage_redaction.unwrap_or_default().as_str(),
+            effective_redaction(tenant, &homes),
             tenant.model_blending.unwrap_or_default().as_str(),
             tenant.privacy_mode.unwrap_or_default().as_str(),
             tenant.detectors_off.iter().flatten().join(", ")
         ]
     });
     format.list(&tenants, &header, rows, "no tenants yet; create one with `nethical tenant put NAME`")
+}
+
+/// Formats the redaction levels in the tenant's homes. In each home, the stricter of the tenant's
+/// and the home's setting applies. For a home that is not in `homes`, only a lower bound is known.
+fn effective_redaction(tenant: &TenantSpec, homes: &[HomeStatus]) -> String {
+    let own = tenant.storage_redaction.unwrap_or_default();
+    let level_in = |name: &str| match homes.iter().find(|home| home.name == name) {
+        Some(home) => own.max(home.storage_redaction).as_str().to_owned(),
+        None => format!("at least {}", own.as_str()),
+    };
+    let others = tenant.agent_homes.iter().flatten().map(|rule| rule.home.as_str());
+    [tenant.default_home_name()].into_iter().chain(others).map(level_in).unique().join(", ")
 }
 
 /// Parses retention times such as `routine=30d,notable=7y`.
