@@ -375,6 +375,16 @@ mod tests {
     }
 
     #[test]
+    fn a_token_file_that_could_hold_the_admin_token_is_rejected() {
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        let hook = Hook { token_file: Some(file.path().to_owned()), ..hook(Vec::new()) };
+        for (token, is_accepted) in [("0123456789abcdef\n", false), ("nth_0123\n", true)] {
+            std::fs::write(file.path(), token).expect("writable");
+            assert_eq!(hook.connect("http://127.0.0.1:1").is_ok(), is_accepted, "{token}");
+        }
+    }
+
+    #[test]
     fn a_shell_reads_each_value_of_the_command_as_one_word() {
         let options = HookOptions { agent: Some("ann's $x".into()), observe: true, ..HookOptions::default() };
         let command =
