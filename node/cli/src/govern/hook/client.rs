@@ -151,7 +151,7 @@ impl Hook {
     pub fn connect(&self, endpoint: &str) -> anyhow::Result<Admin> {
         let key = match (&self.options.token_variable, &self.token_file) {
             (Some(name), _) => key_from_variable(name)?,
-            (None, Some(file)) => read_text(file)?,
+            (None, Some(file)) => require_key(read_text(file)?, &file.display().to_string())?,
             (None, None) => return Ok(Admin::new(endpoint, None)?.anonymous()),
         };
         Admin::new(endpoint, Some(key))
@@ -275,14 +275,18 @@ impl Hook {
     }
 }
 
-/// Reads an API key or a JWT from an environment variable. Any other value is rejected, because it
-/// could be the admin token. An agent can inherit that token when it is started from an
-/// administrator's shell.
+/// Reads an API key or a JWT from an environment variable.
 fn key_from_variable(name: &str) -> anyhow::Result<String> {
     let value = std::env::var(name).map_err(|_| anyhow::anyhow!("${name} is not set to an API key"))?;
+    require_key(value, &format!("${name}"))
+}
+
+/// Returns `value` if it is an API key or a JWT. Any other value is rejected, because it could be
+/// the admin token. `source` names the variable or file in the error.
+fn require_key(value: String, source: &str) -> anyhow::Result<String> {
     anyhow::ensure!(
         is_key_or_jwt(&value),
-        "${name} is not an API key or a JWT. Do not use the admin token, which would let the agent approve its own \
+        "{source} is not an API key or a JWT. Do not use the admin token, which would let the agent approve its own \
          actions. Use a key from `nethical key create NAME --role agent --agent AGENT --tenant TENANT`"
     );
     Ok(value)
