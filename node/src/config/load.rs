@@ -145,6 +145,16 @@ mod tests {
         path
     }
 
+    #[test]
+    fn an_unknown_residency_preset_in_an_env_file_is_reported() {
+        let dir = tempfile::tempdir().expect("temporary directory");
+        for (residency, count) in [("US_CCPA", 1), ("GLOBAL_DEFAULT", 1), ("EU_GDPR,eu-central-2", 0), ("ANYWHERE", 0)]
+        {
+            let file = write(dir.path(), "a.env", &format!("NETHICAL_HOME_RESIDENCY={residency}\n"));
+            assert_eq!(Layers::check_env_file(&file).len(), count, "{residency}");
+        }
+    }
+
     const GOOD: &str = r#"
 [cluster]
 name = "test"
