@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use nethical_cluster::rules::contact::admission_bound;
 use nethical_os::objects::StoreLocation;
 use nethical_protocol::ring::RingNode;
-use nethical_protocol::topology::presets::{ANYWHERE, Residency};
+use nethical_protocol::topology::presets::{ANYWHERE, PRESETS, Residency};
 
 use super::file::{PEER_FIELDS, RawPeer, Setting};
 use super::keys::{self, KEYS, Kind};
@@ -40,15 +40,30 @@ pub fn build(effective: &[Setting], raw: &[RawPeer], problems: &mut Vec<ConfigPr
 
 /// Checks that the data residency setting allows this node's region. The regions of other members
 /// are not checked, because the setting applies to only one home (set of partitions), not to the
-/// whole cluster. Missing and invalid settings are reported elsewhere.
+/// whole cluster. Missing and invalid settings are reported elsewhere. If there is no region to
+/// check, as in a partial env file, only the names of presets are checked.
 pub fn region_fits_residency(effective: &[Setting], problems: &mut Vec<ConfigProblem>) {
-    let [Some(region), Some(residency)] = ["node.region", "home.residency"].map(|path| find_valid(effective, path))
-    else {
+    let Some(residency) = find_valid(effective, "home.residency") else { return };
+    let Some(region) = find_valid(effective, "node.region") else {
+        problems.extend(unknown_preset(residency));
         return;
     };
     if let Err(why) = residency.value.parse::<Residency>().and_then(|allowed| allowed.check_region(&region.value)) {
         problems.push(ConfigProblem::at(Severity::Refusal, &residency.origin, format!("this node's region {why}")));
     }
+}
+
+/// Returns a warning if the residency contains an upper-case name that is not a preset. Such a name
+/// is a valid region name, but was probably meant as a preset.
+fn unknown_preset(residency: &Setting) -> Option<ConfigProblem> {
+    let presets = PRESETS.map(|(name, _)| name);
+    let is_upper_case = |word: &str| word.contains(char::is_uppercase) && !word.contains(char::is_lowercase);
+    let word = residency.value.split(',').map(str::trim).find(|word| is_upper_case(word) && !presets.contains(word))?;
+    let message = format!(
+        "{word} is not a data residency preset, so only a region with that name matches it; the presets are {}",
+        presets.join(", ")
+    );
+    Some(ConfigProblem::at(Severity::Warning, &residency.origin, message))
 }
 
 fn members(raw: &[RawPeer], problems: &mut Vec<ConfigProblem>) -> Vec<PeerConfig> {
