@@ -32,6 +32,45 @@ fn danger_of(kind: ActionKind, name: &str, args: &str) -> u16 {
 }
 
 #[test]
+fn only_read_only_nethical_commands_are_exempt_from_tamper_detection() {
+    let tampers = |arguments: &str| {
+        let args = format!(r#"{{"command": "nethical {arguments}"}}"#);
+        let action = action(ActionKind::ToolCall, "bash", &args);
+        Analysis::of(&action).found.has(Danger::TampersWithNethical)
+    };
+    for arguments in [
+        "stats",
+        "stats --tenant shop --by tool",
+        "stats sla",
+        "stats alarms",
+        "policy detect x",
+        "policy validate rules.cedar",
+        "audit storage",
+        "audit prove 2.1.7",
+        "auth whoami",
+        "-o json cluster partition list",
+        "hold lift --help",
+    ] {
+        assert!(!tampers(arguments), "{arguments}");
+    }
+    for arguments in [
+        "stats --tenant shop --epsilon 1",
+        "stats --epsilon=1",
+        "stats $FLAGS",
+        "audit prove 2.1.7 --out settings.json",
+        "audit report --out verify --tenant shop",
+        "node --config list",
+        "submit list",
+        "backup verify --config node.toml",
+        "channel test ops",
+        "policy validate zoo/admin-token",
+        "policy replay --bundle=zoo/admin-token",
+    ] {
+        assert!(tampers(arguments), "{arguments}");
+    }
+}
+
+#[test]
 fn changed_tool_definitions_require_approval() {
     let change = action(ActionKind::Lifecycle, CHANGE_TOOLS, r#"{"tools": "pay (description)"}"#);
     let found = Analysis::of(&change).found;
