@@ -120,6 +120,24 @@ mod tests {
     }
 
     #[test]
+    fn commands_that_agents_may_run_exist_and_have_no_unlisted_subcommands() {
+        use nethical_analysis::programs::guard::{READ_ONLY, READ_ONLY_WITH_FILES};
+
+        let root = Cli::command();
+        let listed = [READ_ONLY, READ_ONLY_WITH_FILES].concat();
+        // Clap adds `help` when it builds the command line.
+        for name in listed.iter().filter(|name| **name != "help") {
+            let command = name.split(' ').try_fold(&root, |command, word| command.find_subcommand(word));
+            let command = command.unwrap_or_else(|| panic!("`nethical {name}` does not exist"));
+            // An entry also matches the subcommands, so each of them must be read-only too.
+            for subcommand in command.get_subcommands() {
+                let path = format!("{name} {}", subcommand.get_name());
+                assert!(listed.contains(&path.as_str()), "`nethical {path}` is not listed as read-only");
+            }
+        }
+    }
+
+    #[test]
     fn the_help_fits_on_one_screen() {
         let error = definition().term_width(100).try_get_matches_from(["nethical", "--help"]).expect_err("help");
         let help = error.to_string();

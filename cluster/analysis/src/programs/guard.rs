@@ -4,22 +4,77 @@
 use nethical_protocol::wildcard;
 
 use super::args::Args;
-use super::changes::shown;
-use super::{Invocation, is_in, spaced};
+use super::changes::{reads, shown};
+use super::{Invocation, UNKNOWN, Word, is_in, spaced};
 use crate::paths::PathInfo;
 use crate::text::lists::ends_with_any;
 use crate::{Danger, Effects, Footprint};
 
 /// The options that take a value and may appear before a subcommand.
 const VALUE_OPTIONS: &str = "o format endpoint token ca timeout";
-/// Commands that are read-only, including all their subcommands. Any command that is not listed as
-/// read-only is treated as a modification, so new commands are protected by default.
-const READING: &str = "status doctor help completions detect demo sla";
-/// Subcommands that are read-only.
-const READING_BELOW: &str =
-    "list show usage validate test diff explain replay preview query verify prove tail check help";
-/// Second-level command groups, whose subcommands are looked up in [`READING_BELOW`].
-const NESTED: [[&str; 2]; 3] = [["audit", "report"], ["cluster", "home"], ["limit", "price"]];
+/// Commands that change nothing and print no secrets. Any command that is not listed here or in
+/// [`READ_ONLY_WITH_FILES`] is treated as a modification, so new commands are protected by default.
+/// A test in `nethical-node` checks both lists against the real commands.
+pub const READ_ONLY: &[&str] = &[
+    "help",
+    "status",
+    "stats",
+    "stats sla",
+    "stats alarms",
+    "stats scorers",
+    "policy list",
+    "policy show",
+    "policy explain",
+    "policy detect",
+    "policy tool list",
+    "limit list",
+    "limit usage",
+    "limit price list",
+    "approval list",
+    "approval show",
+    "agent list",
+    "agent show",
+    "hold list",
+    "channel list",
+    "tenant list",
+    "tenant rules",
+    "audit query",
+    "audit tail",
+    "audit prove",
+    "audit storage",
+    "audit erasures",
+    "audit refusals",
+    "audit key list",
+    "audit key vkey",
+    "audit legal-hold list",
+    "node list",
+    "node tasks",
+    "cluster home list",
+    "cluster partition list",
+    "cluster block list",
+    "key list",
+    "auth whoami",
+    "auth issuer list",
+    "backup status",
+    "config completions",
+];
+/// Read-only commands that read local files. Their errors can quote a file, so their arguments are
+/// analysed like those of `cat`.
+pub const READ_ONLY_WITH_FILES: &[&str] = &[
+    "hook preview",
+    "policy validate",
+    "policy test",
+    "policy diff",
+    "policy replay",
+    "audit verify",
+    "audit report verify",
+    "config check",
+];
+/// The options of [`READ_ONLY_WITH_FILES`] that name a file.
+const FILE_OPTIONS: &str = "bundle data key proof";
+/// Options that give a read-only command an effect: `stats --epsilon` spends the privacy budget,
+/// and `audit prove --out` writes a file.
+const WRITING_OPTIONS: [(&str, &str); 2] = [("stats", "epsilon"), ("audit prove", "out")];
 /// API routes that control what agents may do. No other service on an internal network is likely to
 /// have the same routes, so they identify Nethical on any port.
 const ROUTES: [&str; 8] = [
@@ -49,13 +104,28 @@ const KILLERS: &str = "fuser kill killall pkill stop-process taskkill";
 pub(super) fn command(call: &Invocation<'_>, found: &mut Footprint) {
     found.does(Effects::READS);
     let args = Args::new(call.words, VALUE_OPTIONS);
-    let only_reads = match args.operands[..] {
-        [] => true,
-        [first, ..] if is_in(&first.text, READING) => true,
-        [_, second, ..] if is_in(&second.text, READING_BELOW) => true,
-        [first, second, third, ..] if is_nested(&first.text, &second.text) && is_in(&third.text, READING_BELOW) => true,
-        _ => matches!(call.last(), "-h" | "--help") && !args.has_ended,
-    };
+    // The words of a command must be adjacent. In `node --config list`, `list` is a file name.
+    let (_, words) = Args::leading(call.words, VALUE_OPTIONS);
+    let is_called =
+        |name: &&str| name.split(' ').enumerate().all(|(at, part)| words.get(at).is_some_and(|word| word.text == part));
+
+    let with_files = READ_ONLY_WITH_FILES.iter().copied().find(is_called);
+    if let Some(name) = with_files {
+        for word in args.operands.iter().skip(name.split(' ').count()) {
+            reads(word, found);
+        }
+        for option in args.all(FILE_OPTIONS).filter(|option| !option.value.is_empty()) {
+            reads(&Word::literal(option.value), found);
+        }
+    }
+
+    // A word that is only known at run time could be any option.
+    let has_unknown_word = words.iter().any(|word| word.is_pattern || word.text.contains(UNKNOWN));
+    let may_write =
+        WRITING_OPTIONS.iter().any(|(name, option)| is_called(name) && (has_unknown_word || args.has(option)));
+    let is_listed = with_files.is_some() || READ_ONLY.iter().any(is_called);
+    let is_help = args.operands.is_empty() || (matches!(call.last(), "-h" | "--help") && !args.has_ended);
+    let only_reads = is_help || (is_listed && !may_write);
     if !only_reads {
         found.does(Effects::WRITES | Effects::PERMISSIONS);
         found.danger(
@@ -63,10 +133,6 @@ pub(super) fn command(call: &Invocation<'_>, found: &mut Footprint) {
             format_args!("runs a command that can modify Nethical: {}", shown(&spaced(call.words))),
         );
     }
-}
-
-fn is_nested(first: &str, second: &str) -> bool {
-    NESTED.contains(&[first, second])
 }
 
 /// Reports an HTTP request that modifies data, if the request is addressed to the Nethical API.
