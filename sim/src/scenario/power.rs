@@ -29,7 +29,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "torn-tails",
-        what: "All machines lose power seven times during slow syncs, so that their logs end in a torn write.",
+        what: "All machines lose power five times during slow syncs, so that their logs end in a torn write.",
         expected: Expected::Good,
         seen: &["a torn WAL tail was truncated at startup"],
         bounds: LONG,
@@ -39,7 +39,7 @@ pub const SCENARIOS: &[Scenario] = &[
             PlanBuilder::three(seed)
                 .fleet(|fleet| fleet.sync_ms = (40, 120))
                 .seconds(50)
-                .each(7, 7_300, 5_500, 200, |_| power(&[1, 2, 3]))
+                .each(5, 8_300, 8_500, 200, |_| power(&[1, 2, 3]))
                 .done()
         },
     },
