@@ -127,6 +127,40 @@ async fn an_unavailable_or_corrupt_backup_fails_only_reads_that_need_it_and_reco
     assert_eq!((store.read(0, 1).await.expect("it reads").len(), store.damages()), (1, Vec::new()));
 }
 
+/// Returns the reasons that the storage status reports for the segments of `store`.
+fn reported(store: &Arc<AuditStore>) -> Vec<String> {
+    Tiers::of(std::slice::from_ref(store)).failed.into_iter().map(|(_, _, why)| why).collect()
+}
+
+#[tokio::test]
+async fn a_corrupt_offloaded_segment_is_reported_until_it_is_read_again() {
+    let (_, store, backup) = offloaded().await;
+    let file = backup.file.lock().take().expect("a file");
+    store.read(0, 1).await.expect_err("the object store is unavailable");
+    assert!(reported(&store).is_empty(), "an outage is not a fault of the segment");
+
+    let mut changed = file.to_vec();
+    changed[file.len() / 2] ^= 1;
+    *backup.file.lock() = Some(changed.into());
+    let error = store.read(0, 1).await.expect_err("the file is corrupt").to_string();
+    assert_eq!(reported(&store), std::slice::from_ref(&error));
+    assert!(error.contains("is corrupt") && error.contains("back into the object store"), "{error}");
+
+    *backup.file.lock() = Some(file);
+    store.read(0, 1).await.expect("it reads");
+    assert!(reported(&store).is_empty());
+}
+
+#[tokio::test]
+async fn an_offloaded_segment_is_reported_while_no_object_store_is_configured() {
+    let (disk, _, backup) = offloaded().await;
+    let store = open(&disk).await;
+    assert!(matches!(reported(&store).as_slice(), [why] if why.contains("backup.url is not set")));
+
+    store.read_from(backup);
+    assert!(reported(&store).is_empty());
+}
+
 #[tokio::test]
 async fn a_search_returns_its_hits_before_it_downloads_a_segment() {
     let (_, store, backup) = offloaded().await;
@@ -233,6 +267,8 @@ async fn age_decides_whether_a_segment_in_the_object_store_is_cold_or_in_the_arc
 #[tokio::test]
 async fn a_failed_move_is_reported_until_the_segment_is_in_the_object_store() {
     let (_, store, file) = warm().await;
+    let (_, _, backup) = offloaded().await;
+    store.read_from(backup);
     let failures = || Tiers::of(std::slice::from_ref(&store)).failed.len();
 
     store.record_failed_move(0, "the store is unreachable".to_owned());
