@@ -140,6 +140,15 @@ groups:
           action: "Run `nethical audit fsck --status` to see the affected records and why the repair failed."
           runbook: docs/operations/runbook.md#nethicalauditcorruption
 
+      - alert: NethicalAuditSegmentsUnreadable
+        expr: max by (instance) (nethical_audit_offload_unreadable_segments) > 0
+        for: 5m
+        labels: { severity: page }
+        annotations:
+          summary: "{{ $labels.instance }} cannot read audit records that exist only in the backup"
+          action: "Run `nethical audit storage` to see the affected records and the cause."
+          runbook: docs/operations/runbook.md#nethicalauditsegmentsunreadable
+
       - alert: NethicalAuditMovesFail
         expr: sum by (instance) (increase(nethical_audit_warm_moves_failed_total[1h]) + increase(nethical_audit_offload_failed_total[1h])) > 3
         labels: { severity: warn }

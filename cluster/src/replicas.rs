@@ -32,6 +32,9 @@ use crate::runtime::topology::TopologyWatch;
 pub mod leaders;
 pub mod meta;
 
+/// Maximum number of audit logs with unreadable segments that a node names in a status response.
+const UNREADABLE_LOGS_MAX: usize = 16;
+
 /// The Raft replicas on this node.
 pub struct LocalReplicas {
     pub env: Env,
@@ -114,6 +117,16 @@ impl LocalReplicas {
     /// Returns all audit logs that this node stores, ordered by group id.
     pub fn audits(&self) -> Vec<Arc<AuditStore>> {
         self.audits.read().values().cloned().collect()
+    }
+
+    /// Describes the first unreadable offloaded segment of each audit log that has one. Lists at
+    /// most [`UNREADABLE_LOGS_MAX`] logs.
+    pub(crate) fn unreadable_offloaded(&self) -> Vec<(GroupId, String)> {
+        let first_of = |store: Arc<AuditStore>| {
+            let (_, why) = store.unreadable_offloaded().into_iter().next()?;
+            Some((store.log().group, why))
+        };
+        self.audits().into_iter().filter_map(first_of).take(UNREADABLE_LOGS_MAX).collect()
     }
 
     /// Adds or replaces this node's copy of an audit log.

@@ -45,5 +45,8 @@ message! {
         /// When the backup was last verified, in nanoseconds since the Unix epoch, if the node has
         /// read that time from the store.
         pub verified_ns: Option<u64>,
+        /// The groups that have an unreadable offloaded segment, each with the reason. This includes
+        /// groups that the node does not lead, because any replica may detect the fault.
+        pub unreadable: Vec<(GroupId, String)>,
     }
 }

@@ -152,6 +152,7 @@ pub(super) async fn run(backups: &Backups) {
         for replica in backups.replicas.partitions() {
             let group = replica.group.id();
             replica.store.release_fetched();
+            replica.store.recheck_unreadable().await;
             if let Err(error) = reconcile(backups, &replica, memories.entry(group).or_default()).await {
                 metrics::counter!(FAILED_TOTAL).increment(1);
                 tracing::warn!(partition = %group, %error, "failed to offload audit segments to the object store; \
@@ -239,8 +240,12 @@ async fn reconcile(backups: &Backups, replica: &PartitionReplica, memory: &mut M
         }
         memory.refused.remove(&first);
         let placed = place(backups, store, first, file_in(&backup, &manifest, first).await).await;
-        if let Err(error) = &placed {
-            store.record_failed_move(first, error.to_string());
+        match &placed {
+            Err(error @ (BackupError::Missing(_) | BackupError::Unreadable(_))) if was_offloaded => {
+                store.record_lost(first, &error.to_string());
+            }
+            Err(error) => store.record_failed_move(first, error.to_string()),
+            Ok(_) => {}
         }
         // Upload the segment again only if the backup's copy is unreadable. An upload would not fix
         // a local error such as a full disk.

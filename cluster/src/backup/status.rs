@@ -1,10 +1,11 @@
-//! Reports the backup progress of all Raft groups and updates the backup age metrics.
+//! Reports the backup progress of all Raft groups and updates the backup metrics.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use metrics::gauge;
 
+use nethical_audit_store::offload::UNREADABLE_SEGMENTS;
 use nethical_env::timeout;
 use nethical_protocol::api::{BackupStatus, PartitionBackup};
 use nethical_protocol::ids::{ControlRevision, GroupId, NodeId};
@@ -44,7 +45,8 @@ impl ProgressRequestV1 {
     pub(crate) async fn handle(self, backups: Arc<Backups>, _: NodeId) -> ProgressResponseV1 {
         let groups =
             futures::future::join_all(led(&backups).into_iter().map(|group| self.progress(&backups, group))).await;
-        ProgressResponseV1 { groups, verified_ns: backups.verified.lock().at_ns }
+        let unreadable = backups.replicas.unreadable_offloaded();
+        ProgressResponseV1 { groups, verified_ns: backups.verified.lock().at_ns, unreadable }
     }
 
     async fn progress(&self, backups: &Backups, group: Group) -> (u64, PartitionBackup) {
@@ -68,7 +70,7 @@ impl ProgressRequestV1 {
             until_ns: Some(progress.at_ns).filter(|at_ns| *at_ns > 0),
             current: is_confirmed && progress.index >= asked.applied,
             excluded: progress.is_excluded,
-            problem: progress.reported_problem().or(unset),
+            problem: progress.problem.or(unset),
         };
         (asked.term, backup)
     }
@@ -86,7 +88,11 @@ pub async fn status(backups: &Backups, waits: bool) -> BackupStatus {
             problem: Some("the partition has no reachable leader".to_owned()),
             ..PartitionBackup::default()
         };
-        reports.max_by_key(|(term, _)| *term).map_or_else(silent, |(_, backup)| backup.clone())
+        let mut backup = reports.max_by_key(|(term, _)| *term).map_or_else(silent, |(_, backup)| backup.clone());
+        if let Some((_, why)) = answers.values().flat_map(|answer| &answer.unreadable).find(|(of, _)| *of == group) {
+            backup.problem = Some(backup.problem.map_or_else(|| why.clone(), |problem| format!("{problem}; {why}")));
+        }
+        backup
     };
     let partitions: Vec<_> = backups.topology.groups().filter(|group| *group != GroupId::META).map(of_group).collect();
     let is_ok =
@@ -100,9 +106,12 @@ pub async fn status(backups: &Backups, waits: bool) -> BackupStatus {
     }
 }
 
-/// Updates the backup age metrics. For a group that has no backup yet, the reported age is the
-/// node's uptime.
+/// Updates the backup metrics. For a group that has no backup yet, the reported age is the node's
+/// uptime.
 pub(super) fn publish(backups: &Backups) {
+    let unreadable: usize = backups.replicas.audits().iter().map(|store| store.unreadable_offloaded().len()).sum();
+    gauge!(UNREADABLE_SEGMENTS).set(unreadable as f64);
+
     let led = led(backups);
     let clock = &backups.env.clock;
     let age = |at_ns: u64| match at_ns {

@@ -267,8 +267,9 @@ impl Writer<'_> {
     }
 
     fn publish_loss(&self) {
-        let loss = describe_loss(&self.manifest, |first| self.term.source.store.is_offloaded(first));
-        self.term.backups.replicas.backup.update(self.backup.group, |progress| progress.loss = loss);
+        for (first, _) in self.manifest.segments.iter().filter(|(_, segment)| segment.file.is_none()) {
+            self.term.source.store.record_lost(*first, "the segment's file is missing");
+        }
     }
 
     fn needs(&self, ring: u64) -> bool {
@@ -445,19 +446,6 @@ fn begin_base(progress: &mut Progress, manifest: &mut ManifestV1) {
     }
 }
 
-/// Describes the offloaded segments that have no file in `manifest`, or returns `None` if there are
-/// none.
-fn describe_loss(manifest: &ManifestV1, is_offloaded: impl Fn(u64) -> bool) -> Option<String> {
-    let mut lost = manifest.segments.iter().filter(|(first, segment)| segment.file.is_none() && is_offloaded(**first));
-    let (first, segment) = lost.next()?;
-    let last = segment.next - 1;
-    let total = 1 + lost.count();
-    Some(format!(
-        "the backup is missing the segment with audit records {first} to {last}, which was offloaded from the local \
-         disk ({total} missing in total); put the missing files back into the object store"
-    ))
-}
-
 /// Filters `garbage` so that the only copy of a segment is never deleted. A segment file may be
 /// deleted only if the manifest references a replacement, and all objects of the replacement are in
 /// `found`.
@@ -493,16 +481,6 @@ mod tests {
 
         assert_eq!(manifest.segments.into_keys().collect::<Vec<_>>(), [0]);
         assert_eq!(state.progress(group), Some(Progress::default()), "the segment is uploaded only once");
-    }
-
-    #[test]
-    fn an_offloaded_segment_without_a_file_is_reported_as_lost() {
-        let blob = || BlobV1 { name: "segments/1-aa".to_owned(), bytes: 9 };
-        let segment = |next, file| SegmentV1 { next, rank: 1, seal: blob(), file };
-        let manifest = ManifestV1 { segments: [(0, segment(256, Some(blob()))), (256, segment(512, None))].into() };
-
-        assert!(describe_loss(&manifest, |_| true).is_some_and(|why| why.contains("audit records 256 to 511")));
-        assert_eq!(describe_loss(&manifest, |first| first == 0), None, "a local segment is repaired and uploaded");
     }
 
     #[test]

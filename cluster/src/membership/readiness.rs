@@ -171,7 +171,10 @@ impl Membership {
     /// Describes the external services that are currently failing for this node.
     pub fn outages(&self) -> Vec<String> {
         let backup = self.replicas.backup.problem().map(|why| format!("the backup is not being updated: {why}"));
-        backup.into_iter().chain(self.machine.outages(self.env.clock.now())).collect()
+        let unreadable = self.replicas.unreadable_offloaded().into_iter();
+        let unreadable =
+            unreadable.map(|(group, why)| format!("partition {group} has unreadable audit records: {why}"));
+        backup.into_iter().chain(unreadable).chain(self.machine.outages(self.env.clock.now())).collect()
     }
 
     /// Returns `true` if all readiness checks pass.

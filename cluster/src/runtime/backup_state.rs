@@ -79,9 +79,6 @@ pub struct Progress {
     pub rings: Option<Vec<u64>>,
     /// Why the last backup attempt failed, if it did.
     pub problem: Option<String>,
-    /// Describes the offloaded segments that the object store has lost, if any. Unlike `problem`,
-    /// this does not prevent the backup from being updated.
-    pub loss: Option<String>,
     /// Whether the Raft group is excluded from backups, because no backup store is in a region
     /// where the group's data may be stored.
     pub is_excluded: bool,
@@ -90,13 +87,6 @@ pub struct Progress {
     /// The audit segments that are corrupt in the backup, each identified by the index of its first
     /// leaf. The next full backup uploads them again.
     pub corrupt_segments: BTreeSet<u64>,
-}
-
-impl Progress {
-    /// Returns the problem that the backup status reports for the group, if any.
-    pub fn reported_problem(&self) -> Option<String> {
-        self.problem.clone().or_else(|| self.loss.clone())
-    }
 }
 
 impl BackupState {
@@ -273,11 +263,5 @@ mod tests {
             state.update(GROUP, |progress| progress.rings = rings);
             assert_eq!(state.has_deleted_keks(GROUP, &[7]), is_forgotten);
         }
-    }
-
-    #[test]
-    fn a_lost_segment_is_reported_although_the_last_backup_succeeded() {
-        let progress = Progress { loss: Some("a segment is missing".to_owned()), ..Progress::default() };
-        assert_eq!(progress.reported_problem().as_deref(), Some("a segment is missing"));
     }
 }

@@ -11,7 +11,7 @@ use Kind::{Counter, Gauge, Histogram};
 use metrics::{Label, counter, describe_counter, describe_gauge, describe_histogram, gauge, histogram};
 
 use nethical_audit_store::damage::{DAMAGED_LEAVES, REPAIRED_LEAVES_TOTAL, SCRUBBED_BYTES_TOTAL};
-use nethical_audit_store::offload::{FAILED_TOTAL, FETCHED_TOTAL, OFFLOADED_TOTAL};
+use nethical_audit_store::offload::{FAILED_TOTAL, FETCHED_TOTAL, OFFLOADED_TOTAL, UNREADABLE_SEGMENTS};
 use nethical_audit_store::search::INDEXES_REBUILT;
 use nethical_audit_store::text::file::DAMAGED_TOTAL as TEXT_DAMAGED_TOTAL;
 use nethical_audit_store::warm::{DROPPED_TOTAL, MOVES_FAILED_TOTAL, MOVES_TOTAL};
@@ -177,6 +177,7 @@ declare_metrics! {
     Gauge TIER_SEGMENTS, "Closed audit segments, by tier", zero("tier" => ["hot", "warm", "cold", "archive"]);
     Counter OFFLOADED_TOTAL, "Audit segments removed from the local disk after being stored in the backup", zero();
     Counter FETCHED_TOTAL, "Offloaded audit segments fetched from the backup to serve reads", zero();
+    Gauge UNREADABLE_SEGMENTS, "Offloaded audit segments that this node cannot read from the backup", zero();
     Counter MOVES_TOTAL, "Audit segments moved to the warm tier or rewritten within it", zero();
     Counter MOVES_FAILED_TOTAL, "Failed attempts to move audit segments to the warm tier; failures are retried", zero();
     Counter DROPPED_TOTAL, "Audit record bodies deleted from this node's segments", zero();

@@ -7,6 +7,9 @@
 //! segment's *seal* (its recorded hashes). The stub is made durable before the file is removed. If
 //! startup recovery finds both the stub and the file, it keeps the file. The backup is not trusted,
 //! so every fetched file is verified against the seal again.
+//!
+//! [`AuditStore::unreadable_offloaded`] lists the segments that are known to be unreadable. All
+//! status reports and metrics about such segments are derived from that list.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -34,6 +37,8 @@ pub const OFFLOADED_TOTAL: &str = "nethical_audit_offloaded_total";
 pub const FETCHED_TOTAL: &str = "nethical_audit_offload_fetched_total";
 /// Metric: number of failed attempts to move segments to the object store since the node started.
 pub const FAILED_TOTAL: &str = "nethical_audit_offload_failed_total";
+/// Metric: number of this node's offloaded segments that are known to be unreadable.
+pub const UNREADABLE_SEGMENTS: &str = "nethical_audit_offload_unreadable_segments";
 /// The error kind returned when a read needs a file from the backup, but the object store is
 /// unavailable.
 pub const AWAY: io::ErrorKind = io::ErrorKind::NotConnected;
@@ -43,6 +48,12 @@ const FETCHED_MAX: usize = 2;
 /// Maximum time that a reader waits for a file. After the timeout, the fetch continues in the
 /// background.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(20);
+/// The cause and the next step if a log has offloaded segments but no [`SegmentSource`].
+const NO_SOURCE: &str = "backup.url is not set; set it to the object store that contains these records, restart the \
+    node, and run `nethical backup status`";
+/// The next step if a segment's file is missing or corrupt.
+const RECOVER: &str = "put intact copies of the segment's files back into the object store, and run `nethical backup \
+    verify --config CONFIG`";
 
 /// Provides the files of one log's offloaded segments.
 pub trait SegmentSource: Send + Sync {
@@ -85,6 +96,11 @@ pub(super) struct Fetches {
     /// flags.
     recent: Mutex<VecDeque<(Fetched, bool)>>,
     count: AtomicU64,
+    /// The cause and the next step for each segment whose file is missing or corrupt, by first leaf
+    /// index. A successful download removes the entry.
+    unreadable: Mutex<BTreeMap<u64, String>>,
+    /// First leaf index of the segment that [`AuditStore::recheck_unreadable`] tried last.
+    rechecked: AtomicU64,
 }
 
 impl Fetches {
@@ -108,6 +124,13 @@ impl Fetches {
 }
 
 impl Closed {
+    /// Describes a failure to read this offloaded segment.
+    fn describe_unreadable(&self, cause: &str) -> String {
+        let first = self.first();
+        let last = self.next - 1;
+        format!("audit records {first} to {last} are only in the backup, which cannot be read: {cause}")
+    }
+
     /// Builds an offloaded segment from the bytes of its stub. Returns `None` if the stub is
     /// corrupt or does not match the `expected` seal.
     pub(super) fn of_stub(bytes: &[u8], expected: Option<&SegmentSeal>) -> Option<(SegmentSeal, Self)> {
@@ -178,6 +201,44 @@ impl AuditStore {
         self.inner.lock().closed.iter().find(may_match).map(|segment| segment.first()..segment.next)
     }
 
+    /// Lists the offloaded segments that are known to be unreadable, because their file is missing
+    /// or corrupt, or because no object store is configured. Returns the first leaf index of each
+    /// segment, with the cause and the next step.
+    pub fn unreadable_offloaded(&self) -> Vec<(u64, String)> {
+        let has_source = self.fetches.source.get().is_some();
+        let causes = self.fetches.unreadable.lock().clone();
+        let describe = |segment: &Arc<Closed>| {
+            let cause = if has_source { causes.get(&segment.first())?.as_str() } else { NO_SOURCE };
+            Some((segment.first(), segment.describe_unreadable(cause)))
+        };
+        self.inner.lock().closed.iter().filter(|segment| segment.offloaded.is_some()).filter_map(describe).collect()
+    }
+
+    /// Records that the backup's file of a segment is missing or corrupt. Does nothing unless the
+    /// segment is offloaded, because a local segment can be uploaded again.
+    pub fn record_lost(&self, first: u64, cause: &str) {
+        if self.is_offloaded(first) {
+            self.fetches.unreadable.lock().insert(first, format!("{cause}; {RECOVER}"));
+        }
+    }
+
+    /// Downloads the unreadable segments again, so that recovered segments are no longer reported.
+    /// Stops at the first failure to limit the traffic. The next call starts after that segment.
+    pub async fn recheck_unreadable(&self) {
+        let previous = self.fetches.rechecked.load(Ordering::SeqCst);
+        let mut unreadable: Vec<u64> = self.fetches.unreadable.lock().keys().copied().collect();
+        unreadable.sort_by_key(|first| *first <= previous);
+        for first in unreadable {
+            let offloaded = self.inner.lock().offloaded_with(first);
+            let Some(segment) = offloaded else { continue };
+            self.fetches.rechecked.store(first, Ordering::SeqCst);
+            self.fetches.forget(first);
+            if self.fetch_offloaded(&segment).await.is_err() {
+                return;
+            }
+        }
+    }
+
     /// Records why a segment could not be offloaded. The failure is reported in the storage status
     /// until the segment has been offloaded.
     pub fn record_failed_move(&self, first: u64, why: String) {
@@ -246,6 +307,7 @@ impl AuditStore {
         self.clear_damage(first);
         self.moves.lock().failed.remove(&first);
         self.moves.lock().failed_offloads.remove(&first);
+        self.fetches.unreadable.lock().remove(&first);
         self.fetches.forget(first);
         nethical_env::pass(clock, "archive.removed").await;
         sometimes!(true, "an audit segment was offloaded");
@@ -258,15 +320,10 @@ impl AuditStore {
         if let Some(fetched) = self.fetches.get(first) {
             return Ok(fetched);
         }
-        let explained = |error: io::Error| {
-            let last = segment.next - 1;
-            io::Error::new(
-                error.kind(),
-                format!("audit records {first} to {last} are only in the backup, which cannot be read: {error}"),
-            )
-        };
+        let explained =
+            |error: io::Error| io::Error::new(error.kind(), segment.describe_unreadable(&error.to_string()));
         let source = self.fetches.source.get().and_then(|(store, source)| Some((store.upgrade()?, source)));
-        let (store, source) = source.ok_or_else(|| explained(io::Error::other("backup.url is not set")))?;
+        let (store, source) = source.ok_or_else(|| explained(io::Error::other(NO_SOURCE)))?;
         let fetch = async {
             let turn = self.fetches.turn.clone().lock_owned().await;
             if let Some(fetched) = self.fetches.get(first) {
@@ -277,17 +334,33 @@ impl AuditStore {
             let task_source = source.clone();
             let task = source.scope().spawn(async move {
                 let _turn = turn;
-                let bytes = task_source.file(first).await?;
-                let fetched = store.check_fetched(first, bytes, &Rule::default(), task_source.clock()).await?;
-                metrics::counter!(FETCHED_TOTAL).increment(1);
-                sometimes!(true, "an offloaded audit segment was read");
-                store.fetches.put(fetched.clone());
-                Ok(fetched)
+                store.download(&*task_source, first).await
             });
             task.await.map_err(io::Error::other)?
         };
         let late = || Err(io::Error::new(AWAY, "timed out fetching the audit records from the object store"));
         timeout(source.clock(), FETCH_TIMEOUT, fetch).await.unwrap_or_else(late).map_err(explained)
+    }
+
+    /// Downloads, verifies and caches the file of an offloaded segment, and records whether the
+    /// file is readable. An unavailable object store or a local disk error is not recorded, because
+    /// it does not show that the file is lost.
+    async fn download(&self, source: &dyn SegmentSource, first: u64) -> io::Result<Fetched> {
+        let lost = |error: io::Error| {
+            self.record_lost(first, &error.to_string());
+            io::Error::new(error.kind(), format!("{error}; {RECOVER}"))
+        };
+        let bytes = source.file(first).await.map_err(|error| if error.kind() == AWAY { error } else { lost(error) })?;
+        let fetched = match self.check_fetched(first, bytes, &Rule::default(), source.clock()).await {
+            Err(error) if error.kind() == io::ErrorKind::InvalidData => return Err(lost(error)),
+            checked => checked?,
+        };
+
+        metrics::counter!(FETCHED_TOTAL).increment(1);
+        sometimes!(true, "an offloaded audit segment was read");
+        self.fetches.unreadable.lock().remove(&first);
+        self.fetches.put(fetched.clone());
+        Ok(fetched)
     }
 
     /// Verifies a file from the backup against the segment's seal.

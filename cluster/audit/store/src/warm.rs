@@ -96,7 +96,8 @@ pub struct Tiers {
     pub archive: TierView,
     /// Number of segments being moved.
     pub under_way: u64,
-    /// The Raft group, first leaf index and failure reason of each segment whose last move failed.
+    /// The Raft group, first leaf index and failure reason of each segment whose last move failed,
+    /// or that is offloaded and unreadable.
     pub failed: Vec<(GroupId, u64, String)>,
 }
 
@@ -376,6 +377,7 @@ impl AuditStore {
     /// Adds this log's statistics to `tiers`. A segment in the object store belongs to the archive
     /// tier if its newest leaf is older than `archive_before_ns`, and to the cold tier otherwise.
     pub fn add_to(&self, tiers: &mut Tiers, archive_before_ns: u64) {
+        tiers.failed.extend(self.unreadable_offloaded().into_iter().map(|(first, why)| (self.log.group, first, why)));
         let inner = self.inner.lock();
         let moves = self.moves.lock();
         tiers.under_way += u64::from(moves.under_way.is_some());

@@ -19,7 +19,8 @@ pub const EXAMPLES: &str = "Audit records are stored in files called segments, w
     audit.archive_after_s move to the archive tier, which has no index for text search.\n\n\
     The RATIO column is the overall compression ratio: the records' uncompressed size divided by their file size. The \
     PACKED column is the compression ratio of the leaves alone.\n\n\
-    Exits with 10 if a segment could not be moved between tiers or a node does not respond.\n\n\
+    Exits with 10 if a segment could not be moved between tiers, if a segment in the object store is known to be \
+    unreadable, or if a node does not respond.\n\n\
     To set how long a tenant's records are kept, run `nethical tenant put NAME --retention routine=30d,notable=7y`.\n\n\
     Examples:\n  nethical audit storage\n  \
     nethical audit storage --tenant bank";
@@ -62,7 +63,8 @@ async fn show_tiers(endpoint: EndpointArgs, format: Format) -> anyhow::Result<()
     output::require_answers("nodes", &found.missing_nodes, "")?;
     if !found.failed.is_empty() {
         let message = format!(
-            "{} audit segment files could not be moved to another storage tier; the nodes retry automatically",
+            "{} audit segment files could not be moved to another storage tier or read from the object store; \
+             the nodes retry automatically",
             found.failed.len()
         );
         return Err(stop(Exit::Unhealthy, message));
@@ -89,7 +91,7 @@ fn print(found: &TierList) -> anyhow::Result<()> {
             found.kept_on_nodes
         ))?;
     }
-    let header = ["NODE", "PARTITION", "FROM ENTRY", "MOVE ERROR"];
+    let header = ["NODE", "PARTITION", "FROM ENTRY", "ERROR"];
     let rows = found.failed.iter().map(|failed| row![failed.node, failed.group, failed.first, failed.reason]);
     if found.failed.is_empty() { Ok(()) } else { output::print_rows(&header, rows, "") }
 }

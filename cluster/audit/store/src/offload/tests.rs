@@ -152,6 +152,21 @@ async fn a_corrupt_offloaded_segment_is_reported_until_it_is_read_again() {
 }
 
 #[tokio::test]
+async fn a_lost_segment_is_reported_until_a_recheck_downloads_it() {
+    let (_, store, backup) = offloaded().await;
+    store.read(0, 1).await.expect("it reads and is cached");
+    let file = backup.file.lock().take();
+    store.record_lost(0, "the file is missing");
+    store.record_lost(256, "this segment is still on the local disk");
+    store.recheck_unreadable().await;
+    assert!(matches!(reported(&store).as_slice(), [why] if why.starts_with("audit records 0 to 255")));
+
+    *backup.file.lock() = file;
+    store.recheck_unreadable().await;
+    assert!(reported(&store).is_empty());
+}
+
+#[tokio::test]
 async fn an_offloaded_segment_is_reported_while_no_object_store_is_configured() {
     let (disk, _, backup) = offloaded().await;
     let store = open(&disk).await;
