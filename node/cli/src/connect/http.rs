@@ -490,6 +490,17 @@ mod tests {
     }
 
     #[test]
+    fn generic_advice_is_omitted_if_the_error_names_a_command() {
+        for code in [Code::Internal, Code::NotReady] {
+            let message = |detail: &str| {
+                refusal(code.status(), &format!(r#"{{"code":"{code}","detail":"{detail}"}}"#)).to_string()
+            };
+            assert!(message("it failed").contains(code.advice()));
+            assert!(!message("it failed; run `nethical backup status`").contains(code.advice()));
+        }
+    }
+
+    #[test]
     fn names_are_escaped_into_the_path() {
         let admin = Admin::new("127.0.0.1:1", None).expect("an address");
         let request = admin.request(Method::GET, &["v1", "agents", "a/b", "c d?"], &[("x", "1&2".to_owned())]);
