@@ -147,7 +147,10 @@ async fn first_at(reader: &AuditReader, group: GroupId, leaves: Range<u64>, from
 pub(crate) fn unreadable(group: GroupId, error: &std::io::Error) -> Problem {
     let detail = format!("cannot read the audit log of partition {group}: {error}");
     match error.kind() {
-        offload::AWAY => Problem::new(Code::NotReady, detail).retry_after_ms(1_000),
+        offload::AWAY => {
+            let detail = format!("{detail}; check the object store, and run `nethical backup status`");
+            Problem::new(Code::NotReady, detail).retry_after_ms(1_000)
+        }
         _ => Problem::new(Code::Internal, detail),
     }
 }

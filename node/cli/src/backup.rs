@@ -6,6 +6,7 @@ use nethical_protocol::api::{BackupQuery, BackupStatus, GetBackup, PartitionBack
 use nethical_protocol::time::rfc3339;
 
 use crate::connect::endpoint::EndpointArgs;
+use crate::connect::outages;
 use crate::output::{self, Exit, Format, or_dash, stop};
 
 /// See `nethical backup status --help`.
@@ -26,6 +27,10 @@ pub async fn status(StatusArgs { wait, endpoint }: StatusArgs, format: Format) -
     let status = endpoint.call(GetBackup { query: BackupQuery { wait } }).await?;
     let Some(url) = &status.url else {
         format.print(&status, || Ok(()))?;
+        // The outages include audit records that were offloaded before backup.url was removed.
+        for outage in outages::list(&endpoint.connect()?).await {
+            output::remark(&outage);
+        }
         return Err(stop(
             Exit::Unhealthy,
             "no backup is configured: set backup.url on every node (see docs/operations/backups.md)",

@@ -6,6 +6,7 @@ pub mod endpoint;
 pub mod homes;
 pub mod http;
 pub mod local;
+pub mod outages;
 pub mod person;
 pub mod provider;
 pub mod sender;

@@ -11,6 +11,7 @@ use nethical_protocol::api::{GetStats, StatsBy, StatsCounts, StatsQuery, StatsRo
 use nethical_protocol::decision::Verdict;
 
 use crate::connect::endpoint::{EndpointArgs, TenantArgs};
+use crate::connect::outages;
 use crate::one_of;
 use crate::output::{self, Format, remark};
 use crate::when::TimeArg;
@@ -129,7 +130,7 @@ async fn count(args: StatsArgs, format: Format) -> anyhow::Result<()> {
             home.endpoints.join(",")
         ));
     }
-    output::require_answers("partitions", &view.missing_partitions, "their records are missing from these statistics")
+    outages::require_complete(&endpoint.connect()?, &view.missing_partitions).await
 }
 
 /// Returns the column heading and value of each dimension that the row is grouped by.

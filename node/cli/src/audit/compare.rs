@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use nethical_protocol::api::EntryQuery;
 
-use super::query::{Pages, complete};
+use super::query::Pages;
 use crate::audit::recorded;
 use crate::connect::endpoint::EndpointArgs;
 use crate::connect::http::Admin;
@@ -79,7 +79,7 @@ pub async fn recorded(admin: &Admin) -> anyhow::Result<Vec<DecisionRecord>> {
     let mut pages = Pages::of(admin.clone(), query);
     for _ in 0..PAGES_MAX {
         let page = pages.next().await?;
-        complete(&page)?;
+        pages.require_complete(&page).await?;
         records.extend(page.entries.into_iter().filter_map(|entry| {
             let decision = entry.decision?;
             Some(DecisionRecord {

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use nethical_protocol::api::{EntryPage, GetVerifierKeys};
 
 use super::EndpointArgs;
-use super::query::{FilterArgs, Pages, complete};
+use super::query::{FilterArgs, Pages};
 use crate::output::{self, Format};
 
 pub mod columns;
@@ -125,7 +125,7 @@ async fn write_all(pages: &mut Pages, sink: &mut Sink, spinner: &ProgressBar) ->
         spinner.set_message(format!("exporting: {} entries", sink.entries()));
         // Fail if a partition did not respond, so that the export does not appear complete. A later
         // run fetches the missing entries.
-        complete(&page)?;
+        pages.require_complete(&page).await?;
         if !page.more {
             return Ok(true);
         }

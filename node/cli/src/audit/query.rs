@@ -17,6 +17,7 @@ use nethical_protocol::time::rfc3339;
 use super::{EndpointArgs, time};
 use crate::connect::homes::answer_of;
 use crate::connect::http::Admin;
+use crate::connect::outages;
 use crate::output::{self, Exit, Format, or_dash, stop};
 use crate::when::TimeArg;
 
@@ -214,6 +215,11 @@ impl Pages {
         self.query.cursor = Some(page.cursor.clone());
         Ok(page)
     }
+
+    /// Fails if the entries of some partitions are missing from `page`.
+    pub async fn require_complete(&self, page: &EntryPage) -> anyhow::Result<()> {
+        outages::require_complete(&self.admin, &page.missing_partitions).await
+    }
 }
 
 /// Collects `wanted` entries, or all matching entries if there are fewer. This may take several
@@ -245,22 +251,7 @@ pub async fn run(args: QueryArgs, format: Format) -> anyhow::Result<()> {
         return Err(stop(Exit::Refused, format!("more than {ALL_MAX} entries match; {hint}")));
     }
     format.print(&page, || print(&page, args.filter))?;
-    complete(&page)
-}
-
-/// Fails if the page is incomplete because some partitions did not respond.
-pub fn complete(page: &EntryPage) -> anyhow::Result<()> {
-    if page.missing_partitions.is_empty() {
-        return Ok(());
-    }
-    Err(stop(
-        Exit::Unhealthy,
-        format!(
-            "the results are incomplete: no replica of partitions {:?} responded, so their entries are \
-            missing",
-            page.missing_partitions
-        ),
-    ))
+    pages.require_complete(&page).await
 }
 
 fn print(page: &EntryPage, filter: FilterArgs) -> anyhow::Result<()> {

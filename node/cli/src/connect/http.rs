@@ -444,6 +444,8 @@ pub fn refusal(status: u16, text: &str) -> anyhow::Error {
         Some(Code::UnknownTenant) => {
             " Run `nethical tenant list` to see all tenants, or `nethical tenant put` to create one.".to_owned()
         }
+        // These codes have many causes, so their generic advice may contradict a specific next step.
+        Some(Code::Internal | Code::NotReady) if what.contains("run `nethical ") => String::new(),
         Some(code) => format!(" {}", code.advice()),
         // When a TLS port receives plain HTTP, the node's response already tells the user to use
         // `https://`, so no advice is added in that case.

@@ -1,0 +1,40 @@
+//! Explains incomplete results. A response lists the partitions that are missing from it, but not
+//! the cause, so the cause is taken from the outages in the cluster's status.
+
+use nethical_protocol::api::GetStatus;
+
+use super::http::Admin;
+use crate::output::{Exit, stop};
+
+/// Returns the outages that the cluster reports. The list is empty if the request fails.
+pub async fn list(admin: &Admin) -> Vec<String> {
+    admin.call(GetStatus {}).await.map(|status| status.outages).unwrap_or_default()
+}
+
+/// Fails with exit code 10 if the audit records of the `missing` partitions could not be read.
+pub async fn require_complete(admin: &Admin, missing: &[u32]) -> anyhow::Result<()> {
+    if missing.is_empty() {
+        return Ok(());
+    }
+    Err(stop(Exit::Unhealthy, describe(missing, &list(admin).await)))
+}
+
+fn describe(missing: &[u32], outages: &[String]) -> String {
+    let next = if outages.is_empty() {
+        "Run `nethical status` to check their replicas and the object store, then try again".to_owned()
+    } else {
+        format!("`nethical status` reports: {}", outages.join("; "))
+    };
+    format!("the results are incomplete: the records of partitions {missing:?} could not be read. {next}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn incomplete_results_name_the_reported_outage_or_a_next_step() {
+        assert!(describe(&[2], &["the file is missing".to_owned()]).ends_with("reports: the file is missing"));
+        assert!(describe(&[2], &[]).contains("partitions [2] could not be read. Run `nethical status`"));
+    }
+}
