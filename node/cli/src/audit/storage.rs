@@ -17,6 +17,8 @@ pub const EXAMPLES: &str = "Audit records are stored in files called segments, w
     erased or expired bodies are removed. If a backup is configured (backup.url), segments older than \
     audit.cold_after_s are removed from the nodes' disks and read from the object store instead. Segments older than \
     audit.archive_after_s move to the archive tier, which has no index for text search.\n\n\
+    The table counts only closed segments, so it omits the newest records. For the cold and archive tiers, LOCAL DISK \
+    is the size of the summary files on the node, not of the segments in the object store.\n\n\
     The RATIO column is the overall compression ratio: the records' uncompressed size divided by their file size. The \
     PACKED column is the compression ratio of the leaves alone.\n\n\
     Exits with 10 if a segment could not be moved between tiers, if a segment in the object store is known to be \
@@ -73,9 +75,10 @@ async fn show_tiers(endpoint: EndpointArgs, format: Format) -> anyhow::Result<()
 }
 
 fn print(found: &TierList) -> anyhow::Result<()> {
-    let header = ["NODE", "TIER", "SEGMENTS", "ENTRIES", "ON DISK", "RATIO", "PACKED", "DROPPED", "FREED"];
+    let header = ["NODE", "TIER", "CLOSED SEGMENTS", "ENTRIES", "LOCAL DISK", "RATIO", "PACKED", "DROPPED", "FREED"];
     let rows = found.tiers.iter().map(row_of);
     output::print_rows(&header, rows, "no nodes")?;
+    output::remark("not counted: the open segment of each audit log, and the size of the files in the object store");
     if found.moves_in_progress > 0 {
         output::print_line(&format!(
             "{} audit segment files are being moved to another storage \
