@@ -117,6 +117,39 @@ impl Rig {
     }
 }
 
+/// Opens the log of [`rig`] as after a restore without the segment of leaves 256 to 511.
+async fn rig_with_lost_segment() -> Rig {
+    let rig = rig().await;
+    rig.disk.remove(&format!("{}/{:020}.seg", dir_of(LOG), 256)).await.expect("removed");
+    let store = AuditStore::open(rig.disk.clone(), "test", LOG).await.expect("it opens");
+    store.stop_awaiting(256);
+    Rig { store, ..rig }
+}
+
+#[tokio::test]
+async fn searches_and_statistics_skip_a_segment_whose_loss_was_accepted() {
+    let rig = rig_with_lost_segment().await;
+    let mut surviving: Vec<u64> = (0..256).chain(512..rig.store.stored().0).collect();
+
+    assert_eq!(rig.pages(Filter::default(), Order::Ascending, 100).await, surviving);
+    surviving.reverse();
+    assert_eq!(rig.pages(Filter::default(), Order::Descending, 100).await, surviving);
+    while !rig.store.advance_sums(&nethical_env::InlinePool).await.expect("the sums pass the gap") {}
+
+    let error = rig.store.read(300, 1).await.expect_err("the record is lost");
+    assert!(error.to_string().contains("256 to 511"), "{error}");
+}
+
+#[tokio::test]
+async fn a_segment_whose_loss_was_accepted_is_not_repaired() {
+    let rig = rig_with_lost_segment().await;
+    let clock = nethical_env::clock::RealClock::new();
+    let rate_limit = crate::scrub::RateLimit { clock: &clock, bytes_per_s: u64::MAX };
+
+    assert_eq!(rig.store.scrub(256, &crate::drop_rule::Rule::default(), &rate_limit).await, None);
+    assert_eq!((rig.store.damages(), rig.store.missing_files()), (Vec::new(), Vec::new()));
+}
+
 fn filters() -> impl Strategy<Value = Filter> {
     let ids =
         (prop::option::of(0u64..3), prop::option::of(0u64..25), prop::option::of(0u64..320), prop::option::of(0u64..6));
