@@ -137,5 +137,10 @@ async fn count(stats: &Arc<Stats>, query: StatsQuery) -> Result<StatsView, Probl
     let tenants = [stats.rules.tenant(query.tenant.as_deref().unwrap_or_default())?];
     let view = Box::pin(sums::count(stats, &query, &tenants)).await?;
     lists::require_all(&view.missing_partitions)?;
+    // A signed report must not present incomplete counts as complete.
+    if let Some(lost) = view.lost_records.first() {
+        let detail = format!("cannot create the report: {lost}; choose a period that starts after the restore");
+        return Err(Problem::new(Code::MalformedRequest, detail));
+    }
     Ok(view)
 }

@@ -516,6 +516,9 @@ impl Starter {
             None => AuditStore::open(env.disk.clone(), cluster, log).await,
         };
         let store = store.map_err(|error| Fault(format!("audit segments of partition {group}: {error}")))?;
+        for lost in self.handles.topology.now().lost_records(&[group], 0) {
+            store.accept_loss(lost.first..lost.last + 1);
+        }
         backup::offload::attach(&self.handles.backups, &store);
         self.handles.replicas.put_audit(store.clone());
         let sealing = store.clone();

@@ -12,6 +12,7 @@ use nethical_audit::keys::Keyring;
 use nethical_audit_store::AuditStore;
 use nethical_env::{BlockingPool, Clock, Disk, Scope};
 use nethical_ledger::command::{CommandV1, EntryV1, HeaderV1};
+use nethical_protocol::api::LostRecords;
 use nethical_protocol::ids::{ControlRevision, GroupId, LogId, NodeId};
 use nethical_protocol::topology::Topology;
 use nethical_raft::log_store::{LogStore, is_blank};
@@ -83,7 +84,7 @@ pub struct GroupReport {
     pub entries: u64,
     /// A human-readable description of the result.
     pub result: String,
-    /// `false` if the group cannot be fully restored from the backup.
+    /// `false` if the group cannot be fully restored from the backup, apart from accepted losses.
     pub ok: bool,
 }
 
@@ -112,6 +113,7 @@ impl Offline {
         reads_files: bool,
     ) -> BackupResult<Option<Replayed>> {
         let era = Era::of(&catalog.record);
+        let lost = catalog.record.topology.lost_records(&[backup.group], 0);
         let mut attempts = 0;
         loop {
             let Some((_, head)) = backup.newest(era).await? else { return Ok(None) };
@@ -123,7 +125,7 @@ impl Offline {
             }
             let base = head.base.clone();
             attempts += 1;
-            match self.replay_head(backup, era.number, head, reads_files).await {
+            match self.replay_head(backup, era.number, head, reads_files, &lost).await {
                 Err(BackupError::Missing(_))
                     if attempts < ATTEMPTS && backup.newest(era).await?.is_some_and(|(_, now)| now.base != base) => {}
                 replayed => return replayed.map(Some),
@@ -137,6 +139,7 @@ impl Offline {
         era: u32,
         head: HeadV1,
         reads_files: bool,
+        lost: &[LostRecords],
     ) -> BackupResult<Replayed> {
         let cluster = &self.repository.cluster;
         let group = backup.group;
@@ -163,8 +166,10 @@ impl Offline {
         for number in &head.summary.rings {
             backup.ring(*number).await?;
         }
-        for segment in manifest.segments.values().filter(|_| reads_files) {
-            read_file(backup, segment).await?;
+        for (first, segment) in &manifest.segments {
+            if reads_files && lost.iter().all(|lost| lost.first != *first) {
+                read_file(backup, segment).await?;
+            }
         }
         Ok(Replayed { source, head, manifest })
     }
@@ -195,7 +200,8 @@ impl Offline {
     }
 
     /// Verifies the backup without modifying it. This replays every group as a restore would, and
-    /// also downloads every segment.
+    /// also downloads every segment. Segments whose loss was accepted in a restore are named in the
+    /// report, but do not fail it.
     ///
     /// # Errors
     /// Fails if the control group's backup cannot be read. Failures of individual partitions are
@@ -204,7 +210,11 @@ impl Offline {
         let ReplayedControl { catalog, replayed, machine, topology } = self.replay_control(true).await?;
         let view = self.view_of(&machine.lock())?;
         let report = |partition, verified: BackupResult<u64>| match verified {
-            Ok(entries) => GroupReport { partition, entries, result: "verified".to_owned(), ok: true },
+            Ok(entries) => {
+                let lost = catalog.record.topology.lost_records(&[partition], 0);
+                let result = lost.iter().fold("verified".to_owned(), |result, lost| format!("{result}; {lost}"));
+                GroupReport { partition, entries, result, ok: true }
+            }
             Err(error) => GroupReport { partition, entries: 0, result: error.to_string(), ok: false },
         };
         let mut reports = vec![report(GroupId::CONTROL, Ok(replayed.head.summary.tree.0))];

@@ -20,6 +20,7 @@ use nethical_audit_store::backup::Seed;
 use nethical_ledger::command::{APPLY_VERSION, EntryV1};
 use nethical_ledger::ledger::{EraOpened, Ledger, reconcile_leases, reconcile_slots};
 use nethical_protocol::action::money;
+use nethical_protocol::api::LostRecords;
 use nethical_protocol::control::{HoldScope, LimitKind, LimitSpec};
 use nethical_protocol::ids::{GroupId, LogId};
 use nethical_protocol::limits::CLOCK_ERROR_MS_MAX;
@@ -32,7 +33,7 @@ use nethical_raft::machine::Machine;
 
 use crate::backup::offline::{Offline, Partitions, ReplayedControl, refused, rules_mismatch_error};
 use crate::backup::repository::{BackupResult, Era, GroupBackup, HeadV1, ManifestV1};
-use crate::backup::source::{SEGMENTS, Source, StateMachine};
+use crate::backup::source::{Source, StateMachine};
 use crate::backup::writer;
 use crate::control::sync::facts_after;
 use crate::decide::apply::PartitionMachine;
@@ -173,7 +174,11 @@ impl Offline {
                 refused(format!("{why}. Set an object store for this home in the old cluster's config.toml files"))
             };
             let backup = self.repository.group(&before, group).map_err(no_store)?;
-            let records_missing = count_missing(&backup, &manifest).await?;
+            let missing = source.missing_segments(&backup, &manifest).await?;
+            let records_missing = missing.iter().map(|leaves| leaves.end - leaves.start).sum();
+            for leaves in missing {
+                restore.lost.push(LostRecords { partition: group.0, first: leaves.start, last: leaves.end - 1 });
+            }
             gaps.push(Gap { records_missing, ..gap_of(control, group, head.as_ref(), ended) });
             machines.insert(group, machine);
             groups.push((backup, source, manifest));
@@ -277,13 +282,6 @@ impl Offline {
         }
         self.repository.put_catalog(&restored.record, self.clock.wall_ns()).await.map(drop)
     }
-}
-
-/// Counts the records whose segments are listed in the manifest but missing from the object store.
-async fn count_missing(backup: &GroupBackup, manifest: &ManifestV1) -> BackupResult<u64> {
-    let listed = backup.data.list(SEGMENTS).await?.into_iter().collect();
-    let missing = manifest.segments.iter().filter(|(_, segment)| !segment.is_among(&listed));
-    Ok(missing.map(|(first, segment)| segment.next - first).sum())
 }
 
 /// Returns the reason that was given for each active cluster-wide hold.

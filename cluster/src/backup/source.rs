@@ -9,6 +9,7 @@
 //! restore use it to read a base, and then replay the Raft entries that follow the base.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -242,6 +243,32 @@ impl Source {
             manifest.segments.insert(first, SegmentV1 { next, rank, seal, file });
         }
         Ok(manifest.segments.len().saturating_sub(before))
+    }
+
+    /// Returns the leaf range of each segment in `manifest` for which the object store has no
+    /// complete file. Like [`Source::write_base`], this also considers files that the manifest does
+    /// not reference.
+    pub(super) async fn missing_segments(
+        &self,
+        backup: &GroupBackup,
+        manifest: &ManifestV1,
+    ) -> BackupResult<Vec<Range<u64>>> {
+        let listed = backup.data.list(SEGMENTS).await?.into_iter().collect();
+        let files = complete_files(&listed);
+        let mut missing = Vec::new();
+        for (first, segment) in manifest.segments.iter().filter(|(_, segment)| !segment.is_among(&listed)) {
+            let seal = self.store.seal_at(*first);
+            let stored =
+                seal.as_ref().and_then(|seal| Some((seal, files.get(&(*first, FileLabel::of(seal, 0).digest))?)));
+            let has_other_file = match stored {
+                Some((seal, (0, file))) => is_hot_file_of(backup, file, seal).await,
+                stored => stored.is_some(),
+            };
+            if !has_other_file {
+                missing.push(*first..segment.next);
+            }
+        }
+        Ok(missing)
     }
 
     async fn tail(&self, from: u64, until: u64) -> BackupResult<TailV1> {

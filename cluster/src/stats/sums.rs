@@ -233,6 +233,7 @@ pub(crate) async fn count(
         rows,
         more: more || has_more,
         missing_partitions: reach.missing(silent),
+        lost_records: stats.topology.now().lost_records(&reach.partitions, query.hours.0.saturating_mul(HOUR_NS)),
         remote_homes: reach.elsewhere,
         withheld: Vec::new(),
     })

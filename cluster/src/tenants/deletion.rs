@@ -10,7 +10,8 @@
 //!
 //! The search continues after an offloaded segment that is lost or corrupt, but the deletion does
 //! not complete until that segment has been read. An agent may have records only in that segment,
-//! and its key would still decrypt any other copy of the segment's file.
+//! and its key would still decrypt any other copy of the segment's file. This also applies to a
+//! segment whose loss was accepted in a restore, because parts or old versions of its file may exist.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -225,11 +226,19 @@ fn retry_later_error() -> LeaderError {
 }
 
 async fn left(tenants: &Tenants, replica: &PartitionReplica, request: &AgentsLeftRequestV1) -> AgentsLeftResponseV1 {
+    let lost = tenants.topology.now().lost_records(&[request.group], 0);
+    let next_lost = lost.into_iter().find(|lost| request.from <= lost.last);
+    if let Some(lost) = next_lost.filter(|lost| lost.first <= request.from) {
+        let why = lost.to_string();
+        replica.unreadable_segments.lock().insert((request.ended, lost.last + 1), why.clone());
+        return Ok(AgentsPageV1 { reached: lost.last + 1, unreadable: Some(why), ..AgentsPageV1::default() });
+    }
+
     let filter = Filter { tenant: Some(request.tenant), ..Filter::default() };
     let from = Some(request.from);
     let order = Order::Ascending;
     let search = Search { filter, order, from, limit: RECORDS_MAX, bytes_max: BYTES_MAX };
-    let found = match replica.store.search(&tenants.reader.index_cache, &search).await {
+    let mut found = match replica.store.search(&tenants.reader.index_cache, &search).await {
         Ok(found) => found,
         Err(error) if error.kind() == AWAY => return Err(Problem::new(Code::NotReady, error.to_string()).into()),
         Err(error) => {
@@ -239,6 +248,11 @@ async fn left(tenants: &Tenants, replica: &PartitionReplica, request: &AgentsLef
             return Ok(AgentsPageV1 { reached: segment.end, unreadable: Some(why), ..AgentsPageV1::default() });
         }
     };
+    // The search skips lost segments. End the page before one, so that the next page reports it.
+    if let Some(lost) = next_lost.filter(|lost| lost.first < found.reached) {
+        found.reached = lost.first;
+        found.is_end = false;
+    }
     let was_read = |end: u64| request.from < end && end <= found.reached;
     replica.unreadable_segments.lock().retain(|(ended, end), _| *ended != request.ended || !was_read(*end));
 

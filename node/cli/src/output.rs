@@ -15,6 +15,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 use itertools::Itertools;
 use textwrap::WordSplitter;
 
+use nethical_protocol::api::LostRecords;
 use nethical_protocol::control::{AckState, ControlAck};
 use nethical_protocol::error::Class;
 
@@ -185,6 +186,13 @@ pub fn width() -> Option<usize> {
 pub fn remark(text: &str) {
     // Ignore write errors, which occur if standard error has been closed.
     let _ = writeln!(std::io::stderr().lock(), "{}", sanitize_lines(text));
+}
+
+/// Warns on standard error about each range of permanently lost audit records.
+pub fn warn_of_lost(records: &[LostRecords]) {
+    for lost in records {
+        remark(&format!("warning: {lost}"));
+    }
 }
 
 /// Prints a warning if this is a debug build. Performance-sensitive commands call this function.

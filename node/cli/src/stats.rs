@@ -116,6 +116,7 @@ async fn count(args: StatsArgs, format: Format) -> anyhow::Result<()> {
 
     let view = endpoint.call(GetStats { query }).await?;
     format.print(&view, || print(&view))?;
+    output::warn_of_lost(&view.lost_records);
     if !view.withheld.is_empty() {
         remark(&format!(
             "these tenants are omitted because they require differential privacy (use --epsilon): {}",

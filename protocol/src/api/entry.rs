@@ -1,6 +1,7 @@
 //! Administration API for querying the audit trail and fetching receipts.
 
 use std::collections::BTreeMap;
+use std::fmt;
 
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
@@ -153,6 +154,9 @@ pub struct EntryPage {
     /// Partitions for which no replica responded. Their entries are returned on a later page.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub missing_partitions: Vec<u32>,
+    /// Permanently lost records that may have matched the query. Every page lists them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lost_records: Vec<LostRecords>,
     /// Homes (sets of partitions) that are omitted because data residency does not allow this node
     /// to read them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -161,6 +165,40 @@ pub struct EntryPage {
     /// cursors continues after the corresponding entry.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub cursors: Vec<String>,
+}
+
+/// A range of audit records that are permanently lost. They were missing from the backup, and an
+/// operator accepted the loss when restoring the cluster.
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    Serialize,
+    Deserialize,
+    ToSchema,
+    rkyv::Archive,
+    rkyv::Serialize,
+    rkyv::Deserialize,
+)]
+pub struct LostRecords {
+    /// The partition that the records belonged to.
+    pub partition: u32,
+    /// Index of the first lost record.
+    pub first: u64,
+    /// Index of the last lost record.
+    pub last: u64,
+}
+
+impl fmt::Display for LostRecords {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { partition, first, last } = self;
+        write!(
+            formatter,
+            "audit records {first} to {last} of partition {partition} are permanently lost (accepted in a restore)"
+        )
+    }
 }
 
 /// A home (a named set of partitions) that is omitted from a response because its data must stay in

@@ -8,6 +8,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use super::LostRecords;
 use crate::schema;
 
 operations! {
@@ -32,6 +33,9 @@ pub struct FsckList {
     pub ok: bool,
     /// The results from the nodes that responded.
     pub nodes: Vec<FsckNode>,
+    /// Permanently lost records. They cannot be repaired, and do not affect `ok`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lost_records: Vec<LostRecords>,
     /// Nodes that did not respond.
     pub missing_nodes: Vec<u64>,
 }

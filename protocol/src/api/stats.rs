@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 use utoipa::ToSchema;
 
-use super::{RemoteHome, check_name};
+use super::{LostRecords, RemoteHome, check_name};
 use crate::decision::{Decision, Verdict};
 use crate::error::{Code, Problem};
 use crate::ids::DecisionId;
@@ -144,6 +144,9 @@ pub struct StatsView {
     /// their aggregates.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub missing_partitions: Vec<u32>,
+    /// Permanently lost records that may belong to the period. They are not counted.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lost_records: Vec<LostRecords>,
     /// Homes that are omitted because data residency does not allow this node to read them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub remote_homes: Vec<RemoteHome>,

@@ -15,7 +15,9 @@
 
 use super::Topology;
 use super::home::Home;
+use crate::api::LostRecords;
 use crate::ids::{DecisionId, GroupId, LogId};
+use crate::limits::CLOCK_ERROR_MS_MAX;
 use crate::ring::RingNode;
 
 /// The record of one restore from backup. A restore starts a new era for all of the cluster's audit
@@ -32,6 +34,9 @@ pub struct Restore {
     /// The latest timestamp in the backup's logs, in nanoseconds since 1970. It is set only if that
     /// timestamp was so far in the future that the restore set the logs' clock back.
     pub rewound_from_ns: Option<u64>,
+    /// The audit segments that were missing from the backup and whose loss the operator accepted,
+    /// including those of earlier restores. There is one range per segment.
+    pub lost: Vec<LostRecords>,
 }
 
 impl Restore {
@@ -63,6 +68,16 @@ impl Topology {
     /// in a restore.
     pub fn was_lost(&self, id: DecisionId) -> bool {
         (1..self.era()).contains(&id.log.era) && self.id_of(id.log.group, id.leaf_index).log.era > id.log.era
+    }
+
+    /// Returns the permanently lost audit segments of `groups` that may have contained records from
+    /// `from_ns` or later. The times of lost records are unknown, except that they precede the
+    /// latest restore.
+    pub fn lost_records(&self, groups: &[GroupId], from_ns: u64) -> Vec<LostRecords> {
+        let Some(restore) = self.restores.last() else { return Vec::new() };
+        let until_ns = restore.rewound_from_ns.unwrap_or(restore.at_ns).saturating_add(CLOCK_ERROR_MS_MAX * 1_000_000);
+        let lost = restore.lost.iter().filter(|lost| from_ns <= until_ns && groups.contains(&GroupId(lost.partition)));
+        lost.copied().collect()
     }
 
     /// Returns the topology of the restored cluster, which places this topology's homes and open
@@ -136,6 +151,17 @@ mod tests {
         assert_eq!((after.era(), &after.homes, after.next_group), (2, &before.homes, before.next_group));
         assert!(after.partitions().eq(before.partitions()));
         assert!(after.groups.iter().all(|one| one.wanted.len() == 3 && one.wanted.iter().all(|node| node.0 <= 3)));
+    }
+
+    #[test]
+    fn lost_records_affect_only_their_partition_and_periods_that_start_before_the_restore() {
+        let lost = LostRecords { partition: 2, first: 0, last: 255 };
+        let restore = Restore { at_ns: 1_000, lost: vec![lost], ..keeping(300) };
+        let topology = cluster(&[]).restored(&nodes(3, "a"), restore).expect("placed");
+
+        assert_eq!(topology.lost_records(&[GroupId(2)], 999), [lost]);
+        assert!(topology.lost_records(&[GroupId(3)], 999).is_empty());
+        assert!(topology.lost_records(&[GroupId(2)], u64::MAX).is_empty());
     }
 
     #[test]

@@ -3,9 +3,13 @@
 //!
 //! Each segment has at most one entry. An entry describes only this node's copy of the segment and
 //! does not affect the replicated log.
+//!
+//! A segment that an operator has given up in a restore is *lost*, not damaged. Only its seal
+//! remains, and it is never repaired.
 
 use std::collections::BTreeMap;
-use std::ops::RangeInclusive;
+use std::io;
+use std::ops::{Range, RangeInclusive};
 use std::sync::atomic::Ordering;
 
 use nethical_audit::segment::{DefectKind, SegmentDefect};
@@ -41,7 +45,33 @@ pub struct Damage {
     pub tried: String,
 }
 
+/// Returns the error for a read of a record in the lost segment with these `leaves`.
+pub(super) fn lost_error(leaves: &Range<u64>) -> io::Error {
+    let why = format!(
+        "audit records {} to {} are permanently lost; the loss was accepted in a restore with \
+         --without-missing-records",
+        leaves.start,
+        leaves.end - 1
+    );
+    io::Error::new(io::ErrorKind::InvalidData, why)
+}
+
 impl AuditStore {
+    /// Marks the segment with these `leaves` as permanently lost. Searches, statistics and repairs
+    /// skip it, so callers must report the range together with their results.
+    ///
+    /// The mark is not stored on disk. Call this right after the store is opened, even if this
+    /// replica does not have the segment's seal yet.
+    pub fn accept_loss(&self, leaves: Range<u64>) {
+        self.clear_damage(leaves.start);
+        self.inner.lock().lost.push(leaves);
+    }
+
+    /// Returns the leaf range of the lost segment that contains leaf `index`, if there is one.
+    pub(super) fn lost_with(&self, index: u64) -> Option<Range<u64>> {
+        self.inner.lock().lost.iter().find(|leaves| leaves.contains(&index)).cloned()
+    }
+
     /// Lists the damage that has not been repaired yet, sorted by leaf index.
     pub fn damages(&self) -> Vec<Damage> {
         self.inner.lock().damages.values().cloned().collect()

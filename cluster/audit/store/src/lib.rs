@@ -14,6 +14,7 @@
 //! missing ([`open`]).
 
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -129,6 +130,8 @@ struct Inner {
     /// Segments whose files have yet to be restored from a backup, identified by their first leaf
     /// index.
     awaited: std::collections::BTreeSet<u64>,
+    /// The leaf ranges of the segments that are permanently lost ([`AuditStore::accept_loss`]).
+    lost: Vec<Range<u64>>,
 }
 
 /// A segment that is full and accepts no more records.
@@ -423,13 +426,17 @@ impl AuditStore {
     }
 
     /// Works like [`AuditStore::read`], but limits the result to `bytes_max` bytes. The first
-    /// record is returned even if it exceeds the limit.
+    /// record is returned even if it exceeds the limit. The read ends before a lost segment, and
+    /// fails if it starts in one.
     pub async fn read_within(&self, from: u64, count: u64, bytes_max: usize) -> io::Result<Vec<Pair>> {
         let mut found = Vec::new();
         let mut bytes = 0usize;
         let end = from.saturating_add(count);
         while from + (found.len() as u64) < end && bytes < bytes_max {
             let index = from + found.len() as u64;
+            if let Some(lost) = self.lost_with(index) {
+                return if found.is_empty() { Err(damage::lost_error(&lost)) } else { Ok(found) };
+            }
             let frame = match self.trail.get(index) {
                 Some(record) => vec![(record.bytes.to_vec(), record.body.to_vec())],
                 None => self.read_frame(index, end).await?,

@@ -116,9 +116,12 @@ impl AuditStore {
     /// legitimately be missing.
     ///
     /// Returns the number of bytes read and whether the segment is intact. Returns `None` if the
-    /// segment does not exist, has yet to be restored from a backup, or was moved or deleted during
-    /// the check.
+    /// segment does not exist, is permanently lost, has yet to be restored from a backup, or was
+    /// moved or deleted during the check.
     pub async fn scrub(&self, first: u64, rule: &Rule, rate_limit: &RateLimit<'_>) -> Option<(u64, bool)> {
+        if self.lost_with(first).is_some() {
+            return None;
+        }
         let target = self.target(first).filter(|_| !self.inner.lock().awaited.contains(&first))?;
         if target.segment.offloaded.is_some() {
             return self.scrub_stub(&target).await;

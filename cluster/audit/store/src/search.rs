@@ -175,7 +175,7 @@ struct Walk<'a> {
 }
 
 impl AuditStore {
-    /// Searches this replica's log.
+    /// Searches this replica's log, except for lost segments ([`AuditStore::accept_loss`]).
     ///
     /// # Errors
     /// Fails if a segment is corrupt or unreadable, or if leaves are still being fetched. The same
@@ -202,6 +202,11 @@ impl AuditStore {
         }
         let mut walk = Walk { text_filter: text_search, ..Walk::begin(search, size) };
         while !walk.is_over() && !walk.has_asked {
+            if let Some(lost) = self.lost_with(walk.next_index()) {
+                let end = if walk.is_ascending() { lost.end } else { lost.start };
+                walk.pass(end, None);
+                continue;
+            }
             match self.stretch(&walk) {
                 LeafSource::Tail(first, hits) => walk.take_tail(first, hits),
                 LeafSource::Open(name, index, positions, first) => {

@@ -115,6 +115,11 @@ impl AuditStore {
     pub async fn advance_sums(&self, pool: &dyn BlockingPool) -> io::Result<bool> {
         let sums = &mut *self.lock_sums().await?;
         let end = self.trail.end();
+        if let Some(lost) = self.lost_with(sums.open.leaves.end) {
+            // The open hour absorbs the lost leaves, so that the hours remain contiguous.
+            sums.open.leaves.end = lost.end;
+            return Ok(lost.end >= end);
+        }
         for leaf in self.leaves_in(sums.open.leaves.end..end).await? {
             let hour = leaf.now_ns / HOUR_NS;
             // A restore from a backup can set log time back, so the same hour can occur in several
@@ -223,6 +228,10 @@ impl AuditStore {
         let mut table = Table::default();
         let mut next = block.leaves.start;
         while next < block.leaves.end {
+            if let Some(lost) = self.lost_with(next) {
+                next = lost.end;
+                continue;
+            }
             for leaf in self.leaves_in(next..block.leaves.end).await? {
                 self.add_to_sums(&mut table, &leaf).await?;
                 next = leaf.leaf_index + 1;
@@ -245,6 +254,7 @@ impl AuditStore {
         };
         let key = match Key::of(leaf).or_else(|| table.key_of(decision)) {
             Some(key) => Some(key),
+            None if self.lost_with(decision).is_some() => None,
             None => self.leaves_in(decision..decision + 1).await?.first().and_then(Key::of),
         };
         key.into_iter().for_each(|key| table.add(key, decision, &leaf.event));

@@ -66,7 +66,8 @@ const NOW_SLACK: Duration = Duration::from_secs(60);
 /// data residency does not allow this node to read that home's records.
 pub async fn entries(reader: Arc<AuditReader>, query: EntryQuery) -> Result<EntryPage, Problem> {
     let reach = reach_of(&reader, &query)?;
-    let page = page_of(reader, query, reach.partitions.clone()).await?;
+    let lost_records = reader.topology.now().lost_records(&reach.partitions, query.from_ns.unwrap_or(0));
+    let page = EntryPage { lost_records, ..page_of(reader, query, reach.partitions.clone()).await? };
     Ok(EntryPage { missing_partitions: reach.missing(page.missing_partitions), remote_homes: reach.elsewhere, ..page })
 }
 
@@ -126,7 +127,7 @@ async fn page_of(reader: Arc<AuditReader>, query: EntryQuery, groups: Vec<GroupI
     }
     let found = merged.hits.into_iter().map(|(group, hit)| record_of_hit(group, hit)).collect::<Result<_, _>>()?;
     let entries = entry::entry_views(&reader, &view, found).await;
-    Ok(EntryPage { entries, cursor, more: merged.more, missing_partitions, remote_homes: Vec::new(), cursors })
+    Ok(EntryPage { entries, cursor, more: merged.more, missing_partitions, cursors, ..EntryPage::default() })
 }
 
 /// The parameters for building one page.

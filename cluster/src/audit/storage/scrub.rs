@@ -182,7 +182,8 @@ pub async fn list(storage: Arc<AuditStorage>, begin: bool) -> FsckList {
     let (answers, missing_nodes) = storage.rpc.gather(&FsckRequestV1 { begin }, TIMEOUT).await;
     let nodes: Vec<FsckNode> = answers.into_values().collect();
     let ok = missing_nodes.is_empty() && nodes.iter().all(FsckNode::is_whole);
-    FsckList { ok, nodes, missing_nodes }
+    let lost_records = storage.topology.now().restores.last().map(|restore| restore.lost.clone()).unwrap_or_default();
+    FsckList { ok, nodes, lost_records, missing_nodes }
 }
 
 impl RecordsRequestV1 {

@@ -12,7 +12,7 @@ use clap::{Args, ValueEnum};
 use indicatif::ProgressBar;
 use serde::{Deserialize, Serialize};
 
-use nethical_protocol::api::{EntryPage, GetVerifierKeys};
+use nethical_protocol::api::{EntryPage, GetVerifierKeys, LostRecords};
 
 use super::EndpointArgs;
 use super::query::{FilterArgs, Pages};
@@ -106,19 +106,28 @@ pub async fn run(mut args: ExportArgs, format: Format) -> anyhow::Result<()> {
     let cursor = sink.progress().cursor.clone();
     let mut pages = Pages::new(admin, &args.filter, "asc", PAGE, cursor);
     let spinner = output::spinner("exporting");
-    let all = write_all(&mut pages, &mut sink, &spinner).await;
+    let mut lost = Vec::new();
+    let all = write_all(&mut pages, &mut sink, &mut lost, &spinner).await;
     // Write out the pages already fetched, even if a node or partition has since failed.
     let kept = sink.finish();
     spinner.finish_and_clear();
+    output::warn_of_lost(&lost);
     let is_read = all?;
     kept?;
     if is_read { print_summary(sink.progress(), before, format) } else { Ok(()) }
 }
 
-/// Fetches and writes all pages. Returns `false` if the output was closed.
-async fn write_all(pages: &mut Pages, sink: &mut Sink, spinner: &ProgressBar) -> anyhow::Result<bool> {
+/// Fetches and writes all pages, and sets `lost` to the records that no export can contain. Returns
+/// `false` if the output was closed.
+async fn write_all(
+    pages: &mut Pages,
+    sink: &mut Sink,
+    lost: &mut Vec<LostRecords>,
+    spinner: &ProgressBar,
+) -> anyhow::Result<bool> {
     loop {
         let page = pages.next().await?;
+        lost.clone_from(&page.lost_records);
         if !sink.take(&page)? {
             return Ok(false);
         }

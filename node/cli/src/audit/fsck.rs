@@ -60,6 +60,7 @@ pub async fn run(args: FsckArgs, format: Format) -> anyhow::Result<()> {
         false => passed(&admin, Duration::from_secs(args.wait)).await?,
     };
     format.print(&found, || print(&found))?;
+    output::warn_of_lost(&found.lost_records);
     if found.ok {
         return Ok(());
     }

@@ -204,6 +204,7 @@ impl Pages {
             let Some(part) = answer_of(&remote.home, asked.await) else { continue };
             page.missing_partitions.retain(|group| !remote.partitions.contains(group));
             page.missing_partitions.extend(part.missing_partitions);
+            page.lost_records.extend(part.lost_records);
             page.entries.extend(part.entries);
             page.cursor = part.cursor;
             page.more = page.more || part.more;
@@ -251,6 +252,7 @@ pub async fn run(args: QueryArgs, format: Format) -> anyhow::Result<()> {
         return Err(stop(Exit::Refused, format!("more than {ALL_MAX} entries match; {hint}")));
     }
     format.print(&page, || print(&page, args.filter))?;
+    output::warn_of_lost(&page.lost_records);
     pages.require_complete(&page).await
 }
 

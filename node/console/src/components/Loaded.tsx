@@ -64,6 +64,7 @@ export interface Gaps {
   missing_nodes?: number[];
   remote_homes?: Schemas["RemoteHome"][];
   withheld?: string[];
+  lost_records?: { partition: number; first: number; last: number }[];
 }
 
 export function isComplete(...responses: Gaps[]): boolean {
@@ -75,7 +76,9 @@ export function isComplete(...responses: Gaps[]): boolean {
 
 /** Warns about data that is missing from the responses. `unit` specifies whether the ids are partitions or nodes. */
 export function Incomplete({ of, unit = "partition" }: { of: Gaps[]; unit?: "partition" | "node" }) {
-  if (isComplete(...of)) return null;
+  const ranges = of.flatMap((gaps) => gaps.lost_records ?? []);
+  const lost = [...new Set(ranges.map((range) => `${range.first} to ${range.last} of partition ${range.partition}`))];
+  if (isComplete(...of) && lost.length === 0) return null;
   const homes = [...new Map(of.flatMap((gaps) => gaps.remote_homes ?? []).map((home) => [home.home, home])).values()];
   const missing = new Set(of.flatMap((gaps) => [...(gaps.missing_partitions ?? []), ...(gaps.missing_nodes ?? [])]));
   const unresponsive = [...missing].filter((id) => !homes.some((home) => home.partitions.includes(id)));
@@ -85,6 +88,7 @@ export function Incomplete({ of, unit = "partition" }: { of: Gaps[]; unit?: "par
       These results are incomplete.
       {unresponsive.length > 0 &&
         ` No response from ${unit}${unresponsive.length > 1 ? "s" : ""} ${unresponsive.join(", ")}.`}
+      {lost.length > 0 && ` Audit records ${lost.join(", ")} are permanently lost (accepted in a restore).`}
       {withheld.length > 0 && <Text>{` Exact counts of ${withheld.join(", ")} are withheld for privacy.`}</Text>}
       {homes.map((home) => (
         <span key={home.home}>

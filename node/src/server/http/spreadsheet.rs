@@ -15,11 +15,12 @@ endpoints! {
     ///
     /// The parameters are the same as for `GET /v1/audit/entries`. Every page starts with a header
     /// row. If there is another page, the `Nethical-Next-Cursor` header contains its cursor. The
-    /// request fails if this node cannot read one of the partitions.
+    /// request fails if this node cannot read one of the partitions. The `Nethical-Lost-Records`
+    /// header counts the permanently lost records that may have matched, if there are any.
     ListEntriesCsv: GET "/v1/audit/entries.csv" None, Read => entries,
         |description| {
             description.query::<EntryQuery>().response::<String>("200", "text/csv", "One row per entry.");
-            description.response_headers(200, &["Nethical-Next-Cursor"]);
+            description.response_headers(200, &["Nethical-Next-Cursor", "Nethical-Lost-Records"]);
         };
 }
 
@@ -40,6 +41,10 @@ pub async fn entries(call: Call) -> Handled {
     }
 
     let text = sheet::write(&page.entries, true).map_err(|error| Problem::new(Code::Internal, error.to_string()))?;
-    let reply = Reply::text("text/csv; charset=utf-8", text);
+    let mut reply = Reply::text("text/csv; charset=utf-8", text);
+    let lost: u64 = page.lost_records.iter().map(|lost| lost.last - lost.first + 1).sum();
+    if lost > 0 {
+        reply = reply.header("nethical-lost-records", &lost.to_string());
+    }
     Ok(if page.more { reply.header("nethical-next-cursor", &page.cursor) } else { reply })
 }

@@ -57,6 +57,7 @@ impl Trail {
             cursor: format!("c{end}"),
             more: end < self.size,
             missing_partitions: self.silent.clone(),
+            lost_records: Vec::new(),
             remote_homes: Vec::new(),
             cursors,
         })

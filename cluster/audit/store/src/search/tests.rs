@@ -122,7 +122,7 @@ async fn rig_with_lost_segment() -> Rig {
     let rig = rig().await;
     rig.disk.remove(&format!("{}/{:020}.seg", dir_of(LOG), 256)).await.expect("removed");
     let store = AuditStore::open(rig.disk.clone(), "test", LOG).await.expect("it opens");
-    store.stop_awaiting(256);
+    store.accept_loss(256..512);
     Rig { store, ..rig }
 }
 

@@ -58,7 +58,7 @@ impl AuditStore {
     /// Describes the closed segment that starts at leaf `first`, so that another replica can copy
     /// it. That replica trusts the Merkle tree of the first `size` leaves, so the result includes a
     /// proof that the segment is part of this tree. Returns `None` if the segment does not exist or
-    /// is damaged.
+    /// is damaged. The offer of a lost segment has neither a file nor a stub.
     ///
     /// # Errors
     /// Fails if a segment cannot be read.
@@ -67,6 +67,7 @@ impl AuditStore {
         let Some(target) = self.target(first).filter(|_| !is_damaged) else { return Ok(None) };
         let (file_bytes, stub) = match &target.segment.layout {
             Some(layout) => (layout.file_bytes, None),
+            None if self.lost_with(first).is_some() => (0, None),
             None => match self.read_stub(&target).await {
                 Some(stub) => (0, Some(stub.to_vec())),
                 None => return Ok(None),
@@ -112,6 +113,12 @@ impl AuditStore {
                 );
                 continue;
             };
+            if self.lost_with(first) == Some(first..seal.next_index()) {
+                // Only the seal of a lost segment exists. It replaces the empty open segment.
+                self.disk.remove(&self.path(&seal.meta.file_name())).await?;
+                self.append_closed(&seal, Closed::new(&seal, None), host.clock()).await?;
+                return Ok(true);
+            }
             let copied = match offer.stub {
                 Some(stub) => self.copy_stub(&seal, stub).await?,
                 None => self.fetch(host, node, &seal, offer.file_bytes).await?,
@@ -244,8 +251,6 @@ impl AuditStore {
     /// Replaces the empty open segment with a verified file, and opens the next segment. After a
     /// crash, recovery finds either the empty segment or the complete copy.
     async fn install(&self, path: &str, seal: &SegmentSeal, closed: Closed, clock: &dyn Clock) -> io::Result<()> {
-        let dir = dir_of(self.log);
-        let next = closed.next;
         {
             let _alone = self.files.write().await;
             self.disk.rename(path, &self.path(&closed.file_name())).await?;
@@ -253,7 +258,13 @@ impl AuditStore {
                 self.disk.remove(&self.path(&closed.meta.file_name())).await?;
             }
         }
-        self.disk.sync_dir(&dir).await?;
+        self.append_closed(seal, closed, clock).await
+    }
+
+    /// Adds a copied segment to the manifest and the Merkle tree, and opens the next segment.
+    async fn append_closed(&self, seal: &SegmentSeal, closed: Closed, clock: &dyn Clock) -> io::Result<()> {
+        let next = closed.next;
+        self.disk.sync_dir(&dir_of(self.log)).await?;
         nethical_env::pass(clock, "copy.placed").await;
         self.append_to_manifest(seal.encode()).await?;
         let open = create(&*self.disk, &self.cluster, self.log, next).await?;

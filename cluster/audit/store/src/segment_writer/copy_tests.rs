@@ -138,6 +138,23 @@ async fn hot_and_warm_segments_are_copied_as_files_and_the_open_segment_as_recor
 }
 
 #[tokio::test]
+async fn a_lost_segment_is_copied_as_a_seal() {
+    let (there, original, _) = offloaded().await;
+    let stub = nethical_audit::segment::stub::SegmentStub::file_name(0);
+    there.remove(&original.path(&stub)).await.expect("removed");
+    let source = open(&there).await;
+    source.accept_loss(0..256);
+
+    let (size, root) = source.stored();
+    let store = newcomer(&Arc::new(MemoryDisk::new()), size, root).await;
+    store.accept_loss(0..256);
+    store.fill_gap(&Peer::new(source.clone())).await.expect("filled");
+
+    assert_eq!((store.stored(), store.damages()), (source.stored(), Vec::new()));
+    assert_eq!(store.read(256, 256).await.expect("it reads"), source.read(256, 256).await.expect("it reads"));
+}
+
+#[tokio::test]
 async fn an_offloaded_segment_is_copied_as_a_stub_without_reading_the_backup() {
     let (_, source, backup) = offloaded().await;
     let here = Arc::new(MemoryDisk::new());
