@@ -14,8 +14,15 @@ const COMPLETE: &str = "an erasure completed";
 
 /// The expected result if the only copy of a segment is lost or corrupt. The simulator then cannot
 /// read that partition's audit log, so the checks that need its records fail too.
-const UNREADABLE: Expected =
-    Expected::Violation { check: "audit-reads", tolerated: &["segments-equal", "acknowledged", "proofs"] };
+///
+/// Two more checks can fail, depending on which objects are hit. `archive` fails if a replica still
+/// has a segment that the backup has lost, because it must keep that copy. `erasure` fails if a
+/// record is listed but its body is unavailable. These scenarios erase nothing, so tolerating it
+/// cannot hide a failed erasure.
+const UNREADABLE: Expected = Expected::Violation {
+    check: "audit-reads",
+    tolerated: &["segments-equal", "acknowledged", "proofs", "archive", "erasure"],
+};
 
 /// Substring that occurs in the object store names of segment files and of their seals (the records
 /// of their hashes).
