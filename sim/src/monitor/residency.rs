@@ -1,7 +1,8 @@
 //! Checks data residency (guarantee G8 in ARCHITECTURE.md). A home is a set of partitions, and its
 //! residency lists the regions in which its data must stay. No message, client response or file
 //! that belongs to a home may ever be on a node outside the regions that the residency allows at
-//! that time. A home's backup may be written only to the home's own object store.
+//! that time. A home's backup may be written only to the home's own object store. A home that has
+//! none may use the main store, if its residency allows that store's region.
 //!
 //! The residencies are taken from the plan. The check relies on the cluster only to map partitions
 //! to homes.
@@ -29,7 +30,7 @@ pub async fn watch_disks(fleet: Fleet) {
 }
 
 /// Returns one message for each home or partition whose data was observed on a node outside its
-/// residency, or was uploaded to an object store other than the home's own.
+/// residency, or was uploaded to an object store that the home must not use.
 pub fn breaches(fleet: &Fleet) -> Vec<String> {
     let topology = fleet.newest_topology().unwrap_or_default();
     let breaches =
@@ -49,14 +50,14 @@ pub fn breaches(fleet: &Fleet) -> Vec<String> {
     breaches.chain(misplaced_uploads(fleet, &topology)).collect()
 }
 
-/// Describes the uploads of partition data that bypassed the home's store. In the simulator, every
-/// home has its own store.
+/// Describes the uploads of partition data to a store that the partition's home must not use.
 fn misplaced_uploads(fleet: &Fleet, topology: &Topology) -> Vec<String> {
     let of_partitions = fleet.uploads().into_iter().filter(|((group, _), _)| group.is_partition());
     let misplaced = of_partitions.filter_map(|((group, store), object)| {
         let home = &topology.placement(group)?.home;
         let store = match store {
             Some(owner) if owner == *home => return None,
+            None if fleet.may_use_main_store(home) => return None,
             Some(owner) => format!("the store of home {owner}"),
             None => "the main store".to_owned(),
         };

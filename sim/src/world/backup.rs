@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -83,7 +84,9 @@ fn group_of_object(name: &str) -> Option<GroupId> {
 
 impl SimBackup {
     /// Creates an empty object store. If the plan has a backup, this store is also configured as
-    /// every home's own backup store, even for homes whose data must stay in other regions.
+    /// the own backup store of the initial homes and of those that operations create, even for homes
+    /// whose data must stay in other regions. A home that the cluster creates automatically, when a
+    /// node joins in a new region, has no store of its own.
     pub fn new(plan: &Plan, clock: SimClock, trace: Trace) -> Self {
         let homes = plan.fleet.initial_homes().into_iter().map(|home| home.name);
         let homes = homes.chain(plan.work.created_homes().map(|home| home.name.clone()));
@@ -132,6 +135,15 @@ impl Fleet {
     /// Returns the stores to which each Raft group's objects have been uploaded so far.
     pub fn uploads(&self) -> Uploads {
         self.inner.backup.uploads.lock().clone()
+    }
+
+    /// Returns `true` if `home` has no store of its own, and its residency allows the region of the
+    /// main store. Uploads have no timestamps, so a region that is added to the residency counts as
+    /// allowed for the whole run.
+    pub fn may_use_main_store(&self, home: &str) -> bool {
+        let location = self.inner.backup.location.as_ref();
+        let has_own_store = location.is_some_and(|location| location.home_urls.iter().any(|(name, _)| name == home));
+        !has_own_store && self.homes().is_inside(home, STORE_REGION_NODE, Duration::MAX)
     }
 
     /// Returns the environment for an offline command that works on the backup and on `disk`, using
