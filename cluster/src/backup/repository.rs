@@ -675,6 +675,11 @@ mod tests {
         assert!(store_of("us").is_ok_and(|store| Arc::ptr_eq(&store, &main)));
         assert!(store_of("de").is_ok_and(|store| Arc::ptr_eq(&store, &store_in_de)));
         assert!(store_of("jp").is_err_and(|why| why.contains("not a region where its data may be stored")));
+
+        // An outdated topology lacks newer partitions, whose homes may have any residency.
+        let newer = GroupId(topology.partitions().map(|group| group.0).max().expect("a partition") + 1);
+        assert!(repository.group(&topology, newer).is_err_and(|why| why.contains("is not in the known topology")));
+        assert!(repository.group(&topology, GroupId::CONTROL).is_ok());
     }
 
     #[test]
