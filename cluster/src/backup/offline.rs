@@ -331,7 +331,15 @@ impl StoppedNode<'_> {
     async fn save(&self, group: GroupId) -> BackupResult<GroupReport> {
         let Offline { repository, clock, pool, .. } = self.offline;
         let era = self.era;
-        let backup = repository.group(&self.topology, group).map_err(refused)?;
+        let backup = if group.is_partition() && self.topology.placement(group).is_none() {
+            // The node's topology file is outdated or corrupt. Look up the partition's home in the
+            // control group's backup instead.
+            let control = Box::pin(self.offline.replay_control(false)).await?;
+            repository.group(&control.topology, group)
+        } else {
+            repository.group(&self.topology, group)
+        };
+        let backup = backup.map_err(refused)?;
         let control = repository.control().newest(era).await?;
         let revision_max = control.map(|(_, head)| head.summary.revision).unwrap_or_default();
         let (source, left_out) = self.replay(group, revision_max).await?;

@@ -497,8 +497,16 @@ impl Repository {
     ///
     /// # Errors
     /// Fails if no store is in a region that the home's data residency allows. The message names
-    /// the settings to change.
+    /// the settings to change. Also fails for a partition that is not in `topology`, because its
+    /// residency is unknown.
     pub fn group(&self, topology: &Topology, group: GroupId) -> Result<GroupBackup, String> {
+        if group.is_partition() && topology.placement(group).is_none() {
+            return Err(format!(
+                "cannot choose an object store for partition {group}: it is not in the known topology, so its data \
+                 residency is unknown"
+            ));
+        }
+
         let home = topology.home_of(group).filter(|_| !probe::planted("home-store-ignored"));
         let Some(home) = home.map(|home| &home.spec) else {
             return Ok(self.group_in(&self.stores.main, group));
