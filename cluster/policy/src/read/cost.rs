@@ -202,7 +202,7 @@ mod tests {
             (any_of(1, |_| format!("context.args.a like \"*{}b\"", "a".repeat(300))), "steps"),
             (any_of(100, |n| format!("context.args.a like \"*x{n}*\"")), "steps"),
             (any_of(100, |_| "context.paths.containsAll(context.hosts)".to_owned()), "steps"),
-            (any_of(5, |n| format!("context.args.a{} == \"x\"", "_".repeat(n))), "at most 4 ways"),
+            (any_of(5, |n| format!("context.args.a{} == \"x\"", "_".repeat(n))), "may have at most 4"),
             (any_of(1, |_| "context.args._____a == \"x\"".to_owned()), "in a row"),
             (tool + &rule(0, "resource", "context.automated"), "at most 256 arguments"),
         ] {

@@ -197,7 +197,7 @@ fn changes_that_cannot_be_reverted_are_reported_and_kept() {
         "bank retention.routine refused: shorter retention would destroy the content of audit records",
         "bank retention.notable: the content of audit records that has already expired is not restored",
         "bank tier_ages refused: the age at which audit records move",
-        "new all rules refused: the tenant was created later",
+        "new all rules refused: the tenant was created after the requested time",
         "shop all rules refused: the tenant was deleted",
     ];
     let remarks = control.revert(at_ns, None);
