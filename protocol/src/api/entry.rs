@@ -1,7 +1,6 @@
 //! Administration API for querying the audit trail and fetching receipts.
 
 use std::collections::BTreeMap;
-use std::fmt;
 
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
@@ -14,6 +13,7 @@ use crate::ids::DecisionId;
 use crate::ids::GroupId;
 use crate::json::Json;
 use crate::schema;
+pub use crate::topology::restore::LostRecords;
 
 operations! {
     "audit";
@@ -165,40 +165,6 @@ pub struct EntryPage {
     /// cursors continues after the corresponding entry.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub cursors: Vec<String>,
-}
-
-/// A range of audit records that are permanently lost. They were missing from the backup, and an
-/// operator accepted the loss when restoring the cluster.
-#[derive(
-    Debug,
-    Clone,
-    Copy,
-    PartialEq,
-    Eq,
-    Serialize,
-    Deserialize,
-    ToSchema,
-    rkyv::Archive,
-    rkyv::Serialize,
-    rkyv::Deserialize,
-)]
-pub struct LostRecords {
-    /// The partition that the records belonged to.
-    pub partition: u32,
-    /// Index of the first lost record.
-    pub first: u64,
-    /// Index of the last lost record.
-    pub last: u64,
-}
-
-impl fmt::Display for LostRecords {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { partition, first, last } = self;
-        write!(
-            formatter,
-            "audit records {first} to {last} of partition {partition} are permanently lost (accepted in a restore)"
-        )
-    }
 }
 
 /// A home (a named set of partitions) that is omitted from a response because its data must stay in

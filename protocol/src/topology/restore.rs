@@ -13,9 +13,13 @@
 //! era 2  the same 41 leaves | 2.2.41 (era opened), 2.2.42, ...
 //! ```
 
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
 use super::Topology;
 use super::home::Home;
-use crate::api::LostRecords;
 use crate::ids::{DecisionId, GroupId, LogId};
 use crate::limits::CLOCK_ERROR_MS_MAX;
 use crate::ring::RingNode;
@@ -37,6 +41,40 @@ pub struct Restore {
     /// The audit segments that were missing from the backup and whose loss the operator accepted,
     /// including those of earlier restores. There is one range per segment.
     pub lost: Vec<LostRecords>,
+}
+
+/// A range of audit records that are permanently lost. They were missing from the backup, and an
+/// operator accepted the loss when restoring the cluster.
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    Serialize,
+    Deserialize,
+    ToSchema,
+    rkyv::Archive,
+    rkyv::Serialize,
+    rkyv::Deserialize,
+)]
+pub struct LostRecords {
+    /// The partition that the records belonged to.
+    pub partition: u32,
+    /// Index of the first lost record.
+    pub first: u64,
+    /// Index of the last lost record.
+    pub last: u64,
+}
+
+impl fmt::Display for LostRecords {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { partition, first, last } = self;
+        write!(
+            formatter,
+            "audit records {first} to {last} of partition {partition} are permanently lost (accepted in a restore)"
+        )
+    }
 }
 
 impl Restore {
