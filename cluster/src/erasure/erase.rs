@@ -507,7 +507,7 @@ fn view_of_end(ending: &DeletedTenant, reports: &Reports) -> ErasureView {
 /// Describes the first unreadable segment in a partition that stalls the deletion at `revision`.
 fn unreadable_segment(revision: ControlRevision, report: &GroupErasureV1) -> Option<PendingErasureStep> {
     let (_, why) = report.unreadable.iter().find(|(ended, _)| *ended == revision.0)?;
-    let step = format!("an audit segment to be put back into the object store ({why})");
+    let step = format!("an unreadable audit segment ({why})");
     Some(PendingErasureStep { group: report.group, step, nodes: Vec::new() })
 }
 
