@@ -139,7 +139,8 @@ async fn count(stats: &Arc<Stats>, query: StatsQuery) -> Result<StatsView, Probl
     lists::require_all(&view.missing_partitions)?;
     // A signed report must not present incomplete counts as complete.
     if let Some(lost) = view.lost_records.first() {
-        let detail = format!("cannot create the report: {lost}; choose a period that starts after the restore");
+        let detail =
+            format!("cannot create the report: {lost}; choose a period that starts at a full hour after the restore");
         return Err(Problem::new(Code::MalformedRequest, detail));
     }
     Ok(view)
