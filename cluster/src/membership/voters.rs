@@ -2,9 +2,10 @@
 //! lists the *desired nodes* of each group, which are the nodes that should host its replicas.
 //!
 //! The leader waits until every desired node has a replica that is a voter or is ready to become
-//! one. It then changes all voters in a single joint consensus step, so a group never gets stuck
-//! halfway with an even number of voters. If leadership changes in the meantime, the next leader
-//! completes the change.
+//! one. It then changes all voters in a single membership change, so a group never gets stuck
+//! halfway with an even number of voters. The change uses joint consensus, unless every old quorum
+//! intersects every new quorum. If leadership changes in the meantime, the next leader completes
+//! the change.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
