@@ -1,8 +1,10 @@
 //! Pairs injected bugs with the scenarios that detect them.
 //!
-//! Random plans rarely trigger these bugs. Many of them once existed in the production code, and
-//! the injected bug disables the fix. The `mutants` command runs each scenario with and without its
-//! bug, which proves that the scenario still reaches the faulty code after the cluster has changed.
+//! A scenario detects its bug within a few runs, whereas random plans can need hundreds. Many of
+//! these bugs once existed in the production code, and the injected bug disables the fix.
+//!
+//! The `mutants` command runs each scenario with and without its bug, which proves that the
+//! scenario still reaches the faulty code after the cluster has changed.
 
 /// Number of seeds of a scenario that `mutants` tries. Some bugs depend on a race that does not
 /// occur with every seed.
@@ -23,7 +25,7 @@ const fn regression(bug: &'static str, scenario: &'static str, failure: &'static
     Regression { bug, scenario, failure }
 }
 
-/// All injected bugs that need a scenario.
+/// All injected bugs that have a scenario.
 pub const ALL: &[Regression] = &[
     regression("repair-data-not-verified", "peer-sends-corrupt-repair-data", "repair-matches-seal:"),
     regression("source-deleted-before-copy-synced", "power-loss-after-each-warm-move", "restart:"),
@@ -95,6 +97,24 @@ pub const ALL: &[Regression] = &[
     regression("repaired-segment-not-backed-up", "bit-rot-during-a-full-backup", "restore:"),
     regression("first-leaf-in-current-era", "a-replica-moves-after-a-restore", "no-exit:"),
     regression("rollback-checked-per-group", "idle-partitions-are-rolled-back", "restore:"),
+    regression("snapshot-without-checksum", "bit-rot-in-a-snapshot", "liveness:"),
+    regression("apply-depends-on-waiting-callers", "no-faults", "state-machine:"),
+    regression("stale-evaluation-accepted", "evaluations-go-stale", "evaluation:"),
+    regression("log-time-from-wall-clock", "clock-an-hour-ahead", "log-time:"),
+    regression("dedup-eviction-re-executes", "small-dedup-table", "once:"),
+    regression("vote-lost-on-recycling", "wal-segments-recycled", "acknowledged:"),
+    regression("replay-charges-twice", "responses-lost", "quota:"),
+    regression("requests-not-in-snapshot", "snapshot-after-a-long-outage", "replicas:"),
+    regression("approval-used-twice", "duplicated-approval-messages", "approval:"),
+    regression("approval-digest-ignored", "duplicated-approval-messages", "approval:"),
+    regression("retired-kek-kept", "erasure-waits-for-down-replicas", "erasure:"),
+    regression("erasure-completes-early", "erasure-waits-for-down-replicas", "erasure:"),
+    regression("forked-tree-sent-to-witness", "intermittent-witness", "no-witnessed-fork:"),
+    regression("longer-retention-restores-bodies", "expiry-during-leader-crashes", "retention:"),
+    regression("signing-seed-kept", "key-rotation-with-a-node-down", "signing:"),
+    regression("incarnation-reused", "disk-replaced", "incarnation:"),
+    regression("purge-during-transfer", "a-slow-learner", "purge:"),
+    regression("stale-topology-wins", "link-cuts-while-voters-change", "topology:"),
 ];
 
 /// Returns the entry for an injected bug, or `None` if random plans are expected to detect it.
