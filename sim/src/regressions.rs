@@ -115,6 +115,10 @@ pub const ALL: &[Regression] = &[
     regression("incarnation-reused", "disk-replaced", "incarnation:"),
     regression("purge-during-transfer", "a-slow-learner", "purge:"),
     regression("stale-topology-wins", "link-cuts-while-voters-change", "topology:"),
+    regression("older-term-accepted", "proposal-outlives-its-term", "fencing:"),
+    regression("torn-tail-accepted", "torn-large-entries", "log-matching:"),
+    regression("moved-replica-deleted-early", "disk-replaced-during-a-move", "liveness:"),
+    regression("callers-admitted-before-catch-up", "revocations-arrive-in-pages", "callers:"),
 ];
 
 /// Returns the entry for an injected bug, or `None` if random plans are expected to detect it.

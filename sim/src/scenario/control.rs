@@ -161,6 +161,22 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
+        name: "revocations-arrive-in-pages",
+        what: "API keys are revoked while a node is isolated, and the node must not accept callers until it has \
+               fetched the last page of changes.",
+        expected: Expected::Good,
+        seen: &["a key was revoked"],
+        bounds: USUAL,
+        build: |seed| {
+            // Each page contains one event, so catching up takes several round trips. The isolation
+            // lasts long enough for the revocations to be acknowledged without the node.
+            let draft = PlanBuilder::three(seed).knob("control.fetch-bytes", 1);
+            let lend =
+                |draft: PlanBuilder, turn: u64| draft.order(7_000 + turn * 200, AdminOpKind::Key { for_ms: 3_000 });
+            (0..6).fold(draft, lend).alone(9_500, 12_000, &[3]).done()
+        },
+    },
+    Scenario {
         name: "policy-changes-during-isolation",
         what: "A stricter policy is repeatedly activated and reverted while each node in turn is isolated.",
         expected: Expected::Good,

@@ -118,6 +118,19 @@ fn learns_slowly(seed: u64) -> Plan {
     draft.order(12_000, AdminOpKind::Move { group: group.0, to }).at(11_000, 16_000, narrow).done()
 }
 
+/// Builds a plan in which the leader loses its disk before it has promoted a learner. The partition
+/// then has a quorum only with the replica that is being moved away.
+fn loses_disk_during_move(seed: u64) -> Plan {
+    let draft = one_partition(seed);
+    let leader = draft.leader(0);
+    let to = follower_target(&draft);
+    draft
+        .order(12_000, AdminOpKind::Move { group: PARTITION.0, to })
+        .at(11_000, 6_000, buggify("members.stall", 1_000))
+        .at(14_000, 500, Fault::Wipe { node: leader })
+        .done()
+}
+
 /// Builds a plan in which a new replica fetches the audit log quickly, but syncs it slowly.
 fn syncs_slowly(seed: u64) -> Plan {
     let draft = one_partition(seed);
@@ -448,6 +461,14 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &["the voters of a partition were changed"],
         bounds: MOVES,
         build: |seed| in_joint(seed, |node| cut(&PlanBuilder::five(seed).others(&[node]), &[node])),
+    },
+    Scenario {
+        name: "disk-replaced-during-a-move",
+        what: "The leader loses its disk during a replica move, and the outgoing replica must still provide a quorum.",
+        expected: Expected::Good,
+        seen: &["a partition was moved manually", "a node deleted a partition that had moved away"],
+        bounds: MOVES,
+        build: loses_disk_during_move,
     },
     Scenario {
         name: "a-slow-learner",

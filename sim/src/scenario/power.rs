@@ -44,6 +44,33 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
+        name: "torn-large-entries",
+        what: "All machines repeatedly lose power while they write large entries, and recovery must discard an entry \
+               whose header is intact but whose payload is torn.",
+        expected: Expected::Good,
+        seen: &["a torn WAL tail was truncated at startup"],
+        bounds: LONG,
+        build: |seed| {
+            // Few power losses tear a payload and leave all record headers intact, so the run needs
+            // many of them. Single replicas and short election timeouts make each recovery fast.
+            PlanBuilder::three(seed)
+                .seconds(48)
+                .fleet(|fleet| {
+                    fleet.replicas = 1;
+                    fleet.heartbeat_ms = 50;
+                    fleet.election_ms = (150, 225);
+                    fleet.sync_ms = (10, 20);
+                })
+                .work(|work| {
+                    work.clients = 12;
+                    work.large_permille = 1_000;
+                })
+                .at(5_000, 38_000, buggify("wal.batch-of-one", 1_000))
+                .each(26, 5_000, 1_500, 20, |_| power(&[1, 2, 3]))
+                .done()
+        },
+    },
+    Scenario {
         name: "all-power-lost",
         what: "All machines lose power simultaneously, three times, while they have unsynced writes.",
         expected: Expected::Good,
@@ -135,6 +162,28 @@ pub const SCENARIOS: &[Scenario] = &[
                 .each(2, 9_000, 7_000, 300, |_| power(&[1, 2, 3]))
                 .alone(12_000, 3_000, &[1])
                 .alone(19_000, 3_000, &[2])
+                .done()
+        },
+    },
+    Scenario {
+        name: "proposal-outlives-its-term",
+        what: "A leader delays proposals until it has lost and regained leadership, and these entries must have no \
+               effect.",
+        expected: Expected::Good,
+        seen: &["leadership was transferred"],
+        bounds: LONG,
+        build: |seed| {
+            // Later proposals are blocked until the power loss. Otherwise, retries would be decided
+            // first, and deduplication would discard the delayed entries regardless of their term.
+            let place = "propose.before".to_owned();
+            PlanBuilder::three(seed)
+                .seconds(36)
+                .fleet(|fleet| fleet.partitions = 8)
+                .work(|work| work.clients = 12)
+                .at(8_000, 1_000, Fault::WaitAt { node: 1, place, permille: 1_000, wait_ms: 18_000 })
+                .at(9_000, 17_000, wait("propose.before", 600_000))
+                .alone(9_000, 2_700, &[1])
+                .at(26_000, 200, power(&[1, 2, 3]))
                 .done()
         },
     },
