@@ -559,18 +559,14 @@ impl Group {
 
     async fn install(&self, chunk: &ChunkV1, data: Vec<u8>) -> ChunkResponseV1 {
         let Ok(meta) = SnapshotMeta::try_from(&chunk.meta) else { return ChunkResponseV1::Absent };
-        let last = meta.last_log_id;
         let snapshot = Snapshot { meta, snapshot: Arc::new(data) };
-        let Ok(response) = self.inner.raft.install_full_snapshot(Vote::from(chunk.vote), snapshot).await else {
-            return ChunkResponseV1::Absent;
-        };
-
-        // openraft skips a snapshot whose entries are already committed here, even if they are not
-        // yet durable. The leader treats the response as an acknowledgement of those entries.
-        if !self.inner.snapshot_store.has_written(last).await && self.inner.log.flush().await.is_err() {
-            return ChunkResponseV1::Absent;
+        // The leader treats the response as an acknowledgement of the snapshot's entries. openraft
+        // responds only after they are durable, even if it skips the snapshot because they are
+        // already committed here.
+        match self.inner.raft.install_full_snapshot(Vote::from(chunk.vote), snapshot).await {
+            Ok(response) => ChunkResponseV1::Done(response.vote.into()),
+            Err(_) => ChunkResponseV1::Absent,
         }
-        ChunkResponseV1::Done(response.vote.into())
     }
 }
 

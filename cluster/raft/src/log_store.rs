@@ -123,11 +123,6 @@ impl LogStore {
         (inner.vote.map(Into::into), inner.committed.map(Into::into))
     }
 
-    /// Waits until all earlier changes to the log are durable.
-    pub(crate) async fn flush(&self) -> io::Result<()> {
-        self.wal.flush().await
-    }
-
     /// Returns the index of the last durable entry.
     pub fn durable_index(&self) -> u64 {
         self.durable.load(Ordering::Acquire)

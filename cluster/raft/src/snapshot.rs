@@ -115,12 +115,6 @@ impl SnapshotStore {
         self.write(meta.last_log_id, encode(meta, &body)).await
     }
 
-    /// Returns `true` if this store has written a snapshot that covers the position `last`. Waits
-    /// for any write in progress.
-    pub(crate) async fn has_written(&self, last: Option<LogId>) -> bool {
-        self.writer.lock().await.newest >= last
-    }
-
     /// Writes a snapshot unless a newer one has already been written.
     ///
     /// A newer snapshot can arrive from the leader while a local snapshot is waiting for its audit

@@ -403,7 +403,8 @@ pub const SCENARIOS: &[Scenario] = &[
         expected: Expected::Good,
         seen: &["a leader's snapshot was installed", "a lost replica was replaced under a new id"],
         bounds: LONG,
-        // The leader sends a second snapshot after its appends have timed out.
+        // The leader sends a second snapshot after its appends have timed out. This checks that
+        // openraft waits for the log to be durable before it acknowledges a skipped snapshot.
         build: |seed| wipes_after_snapshot_install(seed, 19_000),
     },
     Scenario {
