@@ -73,13 +73,46 @@ async fn slow_clients_time_out() {
     let rig = rig_at(Scripted::deciding(vec![]), options, listening).await;
     let body = b"POST /v1/decisions HTTP/1.1\r\nhost: localhost\r\ncontent-length: 10\r\n\r\n{";
     assert_eq!(rig.raw(body).await.problem().0, "malformed-request");
-    for beginning in [&b""[..], b"PRI * HT", b"GET /livez HTTP/1.1\r\nhost:"] {
+    for beginning in [&b""[..], b"PRI * HT"] {
         let mut stream = TcpStream::connect(rig.address).await.expect("the listener listens");
         stream.write_all(beginning).await.expect("written");
         let mut rest = Vec::new();
         let _ = stream.read_to_end(&mut rest).await;
         assert!(!rest.starts_with(b"HTTP/1.1 200"), "{:?}", String::from_utf8_lossy(&rest));
     }
+}
+
+#[tokio::test]
+async fn an_idle_http1_connection_outlasts_the_setup_timeout() {
+    let wait = Duration::from_millis(200);
+    let listening = listen::Options { header_wait: wait, ..listen::Options::default() };
+    let rig = rig_at(Scripted::deciding(vec![]), Options::default(), listening).await;
+    let request = b"GET /livez HTTP/1.1\r\nhost: x\r\n\r\n";
+    let mut stream = TcpStream::connect(rig.address).await.expect("the listener listens");
+    stream.write_all(request).await.expect("written");
+    assert_eq!(read_response(&mut stream).await.status, 200);
+
+    let read = tokio::time::timeout(wait * 3, stream.read(&mut [0; 1])).await;
+    assert!(read.is_err(), "the listener closed the connection: {read:?}");
+    stream.write_all(request).await.expect("written");
+    assert_eq!(read_response(&mut stream).await.status, 200);
+}
+
+#[tokio::test]
+async fn sending_headers_slowly_does_not_keep_a_connection_open() {
+    let wait = Duration::from_millis(100);
+    let listening = listen::Options { header_wait: wait, idle_wait: wait, ..listen::Options::default() };
+    let rig = rig_at(Scripted::deciding(vec![]), Options::default(), listening).await;
+    let mut stream = TcpStream::connect(rig.address).await.expect("the listener listens");
+    stream.write_all(b"GET /livez HTTP/1.1\r\nx-padding: ").await.expect("written");
+
+    // At this rate, the headers stay far below their size limit.
+    let trickle = async {
+        while tokio::time::timeout(wait / 10, stream.read(&mut [0; 1])).await.is_err() {
+            let _ = stream.write_all(b"a").await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(30), trickle).await.expect("the listener closes the connection");
 }
 
 #[tokio::test]
