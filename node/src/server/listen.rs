@@ -68,13 +68,14 @@ pub struct Options {
     pub name: &'static str,
     /// Maximum number of open connections. Each uses about 40 KB of memory.
     pub connections_max: usize,
-    /// Timeout for setting up a connection, and for reading each request's headers from the first
-    /// byte to the last.
+    /// Timeout for setting up a connection, which includes the TLS handshake. Closing an idle
+    /// connection gracefully has the same timeout.
     pub header_wait: Duration,
     /// How long a write may stall because the client is not reading the response.
     pub write_wait: Duration,
     /// How long a connection may be idle before it is closed. The check is periodic, so closing can
-    /// take up to twice this long.
+    /// take up to twice this long. A connection counts as idle until a request's headers are
+    /// complete, so this also stops clients that send headers slowly (Slowloris).
     pub idle_wait: Duration,
     /// How long in-flight requests have to finish when the node shuts down.
     pub drain_wait: Duration,
@@ -173,7 +174,7 @@ impl Host {
             () = permit.taken() => return,
             () = stopped(&mut stop) => return,
         };
-        let builder = bounded(&self.scope, self.options.header_wait);
+        let builder = bounded(&self.scope);
         let served = match begun {
             Ok(Ok(Accepted::Clear(stream))) => self.serve_requests(stream, builder, peer, &permit, Vec::new()).await,
             Ok(Ok(Accepted::Tls(stream))) => {
@@ -271,12 +272,13 @@ enum Accepted {
 }
 
 /// Returns a connection builder that is configured with the limits for both HTTP/1.1 and HTTP/2.
-fn bounded(scope: &Scope, header_wait: Duration) -> auto::Builder<InScope> {
+fn bounded(scope: &Scope) -> auto::Builder<InScope> {
     let mut builder = auto::Builder::new(InScope(scope.clone()));
     builder
         .http1()
-        .timer(TokioTimer::new())
-        .header_read_timeout(header_wait)
+        // This timeout would also cover the wait for the next request, and close keep-alive
+        // connections early. `wait_until_idle` limits the time to send headers instead.
+        .header_read_timeout(None)
         .max_buf_size(HEADER_BYTES_MAX)
         .http2()
         .timer(TokioTimer::new())
