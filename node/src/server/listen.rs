@@ -70,7 +70,7 @@ pub struct Options {
     pub connections_max: usize,
     /// Timeout for setting up a connection, which includes the TLS handshake. Closing an idle
     /// connection gracefully has the same timeout.
-    pub header_wait: Duration,
+    pub setup_wait: Duration,
     /// How long a write may stall because the client is not reading the response.
     pub write_wait: Duration,
     /// How long a connection may be idle before it is closed. The check is periodic, so closing can
@@ -90,7 +90,7 @@ impl Default for Options {
         Self {
             name: "http",
             connections_max: CONNECTIONS_MAX,
-            header_wait: Duration::from_secs(10),
+            setup_wait: Duration::from_secs(10),
             write_wait: Duration::from_secs(15),
             idle_wait: Duration::from_secs(60),
             drain_wait: Duration::from_secs(10),
@@ -170,7 +170,7 @@ impl Host {
         let bans = self.options.bans.clone();
         let mut stop = self.stop.clone();
         let begun = tokio::select! {
-            begun = tokio::time::timeout(self.options.header_wait, self.begin(stream)) => begun,
+            begun = tokio::time::timeout(self.options.setup_wait, self.begin(stream)) => begun,
             () = permit.taken() => return,
             () = stopped(&mut stop) => return,
         };
@@ -240,7 +240,7 @@ impl Host {
         let over = async {
             tokio::select! {
                 () = stopped(&mut stop) => options.drain_wait,
-                () = wait_until_idle(permit, options.idle_wait) => options.header_wait,
+                () = wait_until_idle(permit, options.idle_wait) => options.setup_wait,
             }
         };
         let wait = tokio::select! {

@@ -69,7 +69,7 @@ async fn oversized_bodies_are_refused_with_or_without_content_length() {
 async fn slow_clients_time_out() {
     let wait = Duration::from_millis(100);
     let options = Options { body_wait: wait, ..Options::default() };
-    let listening = listen::Options { header_wait: wait, ..listen::Options::default() };
+    let listening = listen::Options { setup_wait: wait, ..listen::Options::default() };
     let rig = rig_at(Scripted::deciding(vec![]), options, listening).await;
     let body = b"POST /v1/decisions HTTP/1.1\r\nhost: localhost\r\ncontent-length: 10\r\n\r\n{";
     assert_eq!(rig.raw(body).await.problem().0, "malformed-request");
@@ -85,7 +85,7 @@ async fn slow_clients_time_out() {
 #[tokio::test]
 async fn an_idle_http1_connection_outlasts_the_setup_timeout() {
     let wait = Duration::from_millis(200);
-    let listening = listen::Options { header_wait: wait, ..listen::Options::default() };
+    let listening = listen::Options { setup_wait: wait, ..listen::Options::default() };
     let rig = rig_at(Scripted::deciding(vec![]), Options::default(), listening).await;
     let request = b"GET /livez HTTP/1.1\r\nhost: x\r\n\r\n";
     let mut stream = TcpStream::connect(rig.address).await.expect("the listener listens");
@@ -101,7 +101,7 @@ async fn an_idle_http1_connection_outlasts_the_setup_timeout() {
 #[tokio::test]
 async fn sending_headers_slowly_does_not_keep_a_connection_open() {
     let wait = Duration::from_millis(100);
-    let listening = listen::Options { header_wait: wait, idle_wait: wait, ..listen::Options::default() };
+    let listening = listen::Options { setup_wait: wait, idle_wait: wait, ..listen::Options::default() };
     let rig = rig_at(Scripted::deciding(vec![]), Options::default(), listening).await;
     let mut stream = TcpStream::connect(rig.address).await.expect("the listener listens");
     stream.write_all(b"GET /livez HTTP/1.1\r\nx-padding: ").await.expect("written");
