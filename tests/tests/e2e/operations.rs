@@ -3,6 +3,7 @@
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
+use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
@@ -176,18 +177,32 @@ fn five_thousand_open_connections_are_all_served() {
     let enough = limit.current.map(|current| current.max(8_192));
     setrlimit(Resource::Nofile, Rlimit { current: enough, ..limit }).expect("the hard limit allows 8,192 open files");
     let cluster = Cluster::start().expect("a cluster");
-    let probe = |mut stream: &TcpStream| {
-        stream.write_all(b"GET /livez HTTP/1.1\r\nhost: localhost\r\n\r\n").expect("the connection is open");
+    let is_served = |mut stream: &TcpStream| {
+        if stream.write_all(b"GET /livez HTTP/1.1\r\nhost: localhost\r\n\r\n").is_err() {
+            return false;
+        }
         let mut response = Vec::new();
         let mut chunk = [0; 1_024];
         while !response.ends_with(b"\"alive\"}") {
-            let count = stream.read(&mut chunk).expect("a response");
-            assert!(count > 0, "the node closed the connection");
+            let Ok(count @ 1..) = stream.read(&mut chunk) else { return false };
             response.extend_from_slice(&chunk[..count]);
         }
+        true
     };
-    let open: Vec<TcpStream> = (0..5_000).map(|_| connect(&cluster)).inspect(probe).collect();
-    for stream in &open {
-        probe(stream);
+
+    let mut open = Vec::new();
+    for number in 0..5_000 {
+        let opened_at = Instant::now();
+        let stream = connect(&cluster);
+        assert!(is_served(&stream), "connection {number} was not served");
+        open.push((stream, opened_at));
+    }
+
+    // On a slow machine, a connection may reach the node's idle timeout before it is used again.
+    let idle_timeout = Duration::from_secs(60);
+    for (stream, opened_at) in &open {
+        let is_open = is_served(stream);
+        let age = opened_at.elapsed();
+        assert!(is_open || age >= idle_timeout, "the node closed a connection within {age:?}");
     }
 }
