@@ -94,9 +94,6 @@ codes! {
     InvalidPolicy = "invalid-policy", Refused, 422, "Correct the policy at the line and column given in the error.";
     /// A change to a hold, a tenant or another part of the cluster's configuration is invalid.
     InvalidChange = "invalid-change", Refused, 422, "Correct the field named in the error.";
-    /// The action costs more than the limit's cap, so it can never be allowed.
-    CostAboveCap = "cost-above-cap", Refused, 422,
-        "Split the action into cheaper ones, or raise the limit; waiting will not help.";
     /// The decision has no reservation to settle.
     NoReservation = "no-reservation", Refused, 404,
         "Check the decision id; usage can be reported only for an allowed action that reserved costs.";
@@ -153,13 +150,6 @@ codes! {
     Forbidden = "forbidden", Refused, 403,
         "Use a credential with the required role and tenant; \
          `nethical key list` shows the role and tenant of each key.";
-    /// The record's content was erased, or its encryption key was destroyed.
-    Erased = "erased", Refused, 410,
-        "The audit record's content cannot be recovered, but you can still verify the proof that the record \
-         exists.";
-    /// This node's replica of the partition detected a fault and stopped.
-    PartitionStopped = "partition-stopped", Internal, 500,
-        "Ask an operator to check this node's log; other nodes with a copy of the data continue to serve requests.";
     /// An unexpected error occurred because of a bug in this release.
     Internal = "internal", Internal, 500, "Report this bug and include the request id.";
     /// The partition has used up its share of a limit, and could not request more from the

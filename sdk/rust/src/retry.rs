@@ -306,8 +306,8 @@ impl Failures {
     fn allow_retry(&mut self, problem: &Problem) -> bool {
         match problem.code {
             Code::OutcomeUnknown => self.maybe_done = true,
-            // This node or its replica has failed, but other nodes may still work.
-            Code::PartitionStopped | Code::Internal => {}
+            // This node has failed, but other nodes may still work.
+            Code::Internal => {}
             code if code.class() == Class::Retry => {}
             code if self.maybe_done && is_transient_node_error(code) => {}
             // All other errors are final. This includes `request-too-old`: the node has already
