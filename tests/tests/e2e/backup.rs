@@ -1,10 +1,14 @@
 //! End-to-end tests for backup and restore. The tests read the recovery commands from
 //! `docs/operations/disaster-recovery.md` and run them, so they also check that page.
 
+use std::io::{Read, Write};
+use std::net::TcpListener;
 use std::path::Path;
+use std::time::Duration;
 
 use serde_json::{Value, json};
 
+use nethical_tests::cluster::pause;
 use nethical_tests::machines::Machines;
 use nethical_tests::required_path;
 
@@ -31,13 +35,18 @@ impl Zoo {
     /// Starts a cluster and sets `$BACKUP` to `store`, or to a local directory if `store` is
     /// `None`.
     fn start(options: &str, store: Option<String>) -> Self {
+        Self::with_partitions(2, options, store)
+    }
+
+    /// Works like [`Zoo::start`], but with the given number of partitions.
+    fn with_partitions(partitions: u32, options: &str, store: Option<String>) -> Self {
         let mut machines = Machines::take();
         let host = Machines::new_host();
         let successor = Machines::new_host();
         machines.set("BACKUP", store.unwrap_or_else(|| machines.path("backup").display().to_string()));
         machines.set("HOSTS", [successor.as_str(); 3].join(","));
         machines.ok(&format!(
-            "mkdir backup && nethical init zoo --name zoo --region eu-west-1 --host {host} --nodes 3 --partitions 2 {options}"
+            "mkdir backup && nethical init zoo --name zoo --region eu-west-1 --host {host} --nodes 3 --partitions {partitions} {options}"
         ));
         machines.set("NETHICAL_TOKEN", machines.ok("cat zoo/admin-token").trim());
         machines.set("NETHICAL_ENDPOINT", format!("http://{host}:8000"));
@@ -368,4 +377,81 @@ fn slow_a_corrupt_backup_or_another_clusters_backup_is_refused_with_an_explanati
     zoo.follow("Recover from lost objects in the store");
     zoo.ok("nethical audit verify");
     assert_eq!(["a", "b", "c", "d"].map(|agent| zoo.verdict(agent, "read")), ["allow"; 4]);
+}
+
+/// Answers webhook requests until one contains `fragment`. Panics after about 90 seconds.
+fn receive_webhook(listener: &TcpListener, fragment: &str) {
+    listener.set_nonblocking(true).expect("a socket option");
+    for _ in 0..450 {
+        let Ok((mut stream, _)) = listener.accept() else {
+            pause(Duration::from_millis(200));
+            continue;
+        };
+        stream.set_nonblocking(false).expect("a socket option");
+        stream.set_read_timeout(Some(Duration::from_secs(1))).expect("a socket option");
+        // The sender keeps the connection open, so the read ends with a timeout.
+        let mut request = Vec::new();
+        let _ = stream.read_to_end(&mut request);
+        let _ = stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\nconnection: close\r\n\r\n");
+        if String::from_utf8_lossy(&request).contains(fragment) {
+            return;
+        }
+    }
+    panic!("no webhook contained {fragment}");
+}
+
+#[test]
+#[ignore = "slow: fills an audit segment and restores a cluster"]
+fn slow_a_cluster_that_was_restored_without_a_segment_works_and_reports_the_loss() {
+    /// Matches the objects of segment files. The names of seals have fewer parts.
+    const SEGMENT_FILES: &str = "backup/zoo/backup/00002/segments/*-*-*-*-*-*-*";
+    const POLICY: &str = r#"@id("all") permit(principal, action, resource);
+        @id("ask") @verdict("escalate") forbid(principal, action, resource == Tool::"wire");"#;
+    const LOST: &str = "of partition 2 are permanently lost";
+
+    let mut zoo = Zoo::with_partitions(1, "--backup $BACKUP", None);
+    let receiver = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let address = receiver.local_addr().expect("an address");
+    zoo.ok(&format!("echo '{POLICY}' >ask.cedar && nethical policy put ask.cedar --activate --force"));
+    zoo.ok(&format!("nethical channel put ops --tenant bank --webhook http://{address}/"));
+    // The nodes may not reach the receiver yet, so this notification is lost with its record.
+    assert_eq!(zoo.verdict("early", "wire"), "deny");
+    let has_segment = (0..90).any(|_| {
+        zoo.run("nethical load --agents 1000 --rps 0 --in-flight 4 --batch 256 --duration 10");
+        zoo.run(&format!("ls {SEGMENT_FILES}")).0 == 0
+    });
+    assert!(has_segment, "no closed segment reached the backup");
+    assert_eq!(zoo.verdict("survivor", "read"), "allow");
+    zoo.until("nethical backup status --wait", "contains all decisions and changes");
+    zoo.machines.kill("zoo");
+    zoo.ok(&format!("rm {SEGMENT_FILES}"));
+
+    zoo.refuses("--restore $BACKUP --cluster zoo", "--without-missing-records");
+    zoo.ok("nethical init zoo2 --restore $BACKUP --cluster zoo --region eu-west-1 --host $HOSTS \
+         --without-missing-records");
+    zoo.machines.set("NETHICAL_ENDPOINT", format!("http://{}:8000", zoo.successor));
+    zoo.machines.set("NETHICAL_NOTIFICATIONS_PRIVATE_NETWORKS", "127.0.0.0/8");
+    zoo.machines.start("zoo2", ALL);
+    zoo.until("nethical status -o json", HEALTHY);
+    zoo.ok("nethical hold lift --all");
+
+    assert_eq!(zoo.verdict("latecomer", "wire"), "deny");
+    receive_webhook(&receiver, "latecomer");
+
+    zoo.ok(r#"echo '@id("all") permit(principal, action, resource);' >open.cedar"#);
+    for period in ["", "--since 1h"] {
+        let replayed = zoo.ok(&format!("nethical policy replay --bundle open.cedar {period}"));
+        assert!(replayed.contains("bank/latecomer") && replayed.contains(LOST), "{replayed}");
+    }
+
+    let verified = zoo.ok("nethical audit verify");
+    assert!(verified.contains("all verify except") && verified.contains(LOST), "{verified}");
+
+    zoo.ok("nethical tenant put newcomer");
+    for tenant in ["bank", "newcomer"] {
+        let deleted = zoo.ok(&format!("nethical tenant delete {tenant} --yes --wait 3m"));
+        assert!(deleted.contains("erased") && deleted.contains(LOST), "{deleted}");
+    }
+    let report = zoo.json("nethical audit verify");
+    assert!(report["ok"] == true && report["erased"].as_u64() >= Some(2), "{report}");
 }

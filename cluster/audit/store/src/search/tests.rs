@@ -141,6 +141,15 @@ async fn searches_and_statistics_skip_a_segment_whose_loss_was_accepted() {
 }
 
 #[tokio::test]
+async fn a_proof_reports_a_lost_tile_as_lost_and_does_not_need_it_for_other_records() {
+    let rig = rig_with_lost_segment().await;
+
+    let error = rig.store.prove_at(300, 512).await.expect_err("the tile is lost");
+    assert!(error.to_string().contains("256 to 511 are permanently lost"), "{error}");
+    assert!(rig.store.prove_at(7, 512).await.expect("the first tile is intact").is_some());
+}
+
+#[tokio::test]
 async fn a_segment_whose_loss_was_accepted_is_not_repaired() {
     let rig = rig_with_lost_segment().await;
     let clock = nethical_env::clock::RealClock::new();
