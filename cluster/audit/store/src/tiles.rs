@@ -13,6 +13,7 @@ use nethical_audit::tree::tiles::TileSource;
 use nethical_audit::tree::{Hash, TILE_LEAVES, TileTree, TreeError, leaf_hash, root_of};
 use nethical_env::File;
 
+use super::damage::lost_error;
 use super::{AuditStore, Closed, SegmentLayout, damaged};
 
 impl AuditStore {
@@ -111,6 +112,10 @@ impl AuditStore {
     /// leaves.
     async fn leaf_hashes(&self, tile: u64, width: usize) -> io::Result<Option<Vec<Hash>>> {
         let Some(first) = tile.checked_mul(TILE_LEAVES) else { return Ok(None) };
+        if let Some(lost) = self.lost_with(first) {
+            return Err(lost_error(&lost));
+        }
+
         let held = self.files.read().await;
         let (segment, root) = {
             let inner = self.inner.lock();
