@@ -219,9 +219,9 @@ pub(super) async fn fill(agents: &Arc<Agents>, replica: &Arc<PartitionReplica>) 
     }
     for group in predecessors {
         if !lacking.is_empty()
-            && let Ok(found) = agents.reader.leaves(group, u64::MAX - 1, 1).await
+            && let Ok(size) = agents.reader.size(group).await
         {
-            fill_from(agents, replica, group, found.size, &mut lacking).await;
+            fill_from(agents, replica, group, size, &mut lacking).await;
         }
     }
 }
@@ -293,9 +293,9 @@ async fn named_in(
     let mut next = range.start;
     while next < range.end
         && let Ok(page) = agents.reader.leaves(group, next, range.end - next).await
-        && !page.records.is_empty()
+        && page.next > next
     {
-        next += page.records.len() as u64;
+        next = page.next;
         found.extend(page.records);
     }
     let mut newest = BTreeMap::new();

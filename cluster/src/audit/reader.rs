@@ -1,4 +1,8 @@
 //! Reads audit records from the local replica or from another node.
+//!
+//! A restore can leave gaps in a log ([`LostRecords`]). [`AuditReader::leaves`] skips them, so a
+//! caller that continues at [`LeafBatch::next`] sees every surviving record. Searches and statistics
+//! do not read through this module. The audit store skips the same ranges for them.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -80,6 +84,17 @@ pub struct StoredRecord {
     pub stored: Vec<u8>,
 }
 
+/// Consecutive records of an audit log, or a gap in the log.
+pub struct LeafBatch {
+    /// Pairs of canonical leaf and encrypted body, starting at the requested index.
+    pub records: Vec<(Vec<u8>, Vec<u8>)>,
+    /// The lost range that contains the requested index. If it is set, `records` is empty.
+    pub lost: Option<LostRecords>,
+    /// The index at which to continue. After a gap, it can be past the requested range. It equals
+    /// the requested index if no record is available there.
+    pub next: u64,
+}
+
 /// Returns the action that a decision was made for. Returns `None` if the record is not a decision
 /// or its body can no longer be read.
 pub async fn action_of(reader: &Arc<AuditReader>, id: DecisionId) -> Result<Option<Action>, Problem> {
@@ -102,18 +117,20 @@ pub async fn tenant_of(reader: &AuditReader, id: DecisionId) -> Result<String, P
 /// nanoseconds since the Unix epoch.
 ///
 /// Log time increases within an era (the period between two restores), but a restore may set it
-/// back. The result can therefore contain several ranges, at most one per era.
+/// back. The result can therefore contain several ranges, at most one per era. A range may
+/// include lost records.
 pub(crate) async fn leaves_within(
     reader: &AuditReader,
     group: GroupId,
     times: Range<u64>,
 ) -> Result<Vec<Range<u64>>, Problem> {
-    let size = reader.leaves(group, u64::MAX - 1, 1).await?.size;
+    let size = reader.size(group).await?;
+    let read = |index: u64| reader.leaves(group, index, 1);
     let restores = reader.topology.now().restores.iter().map(|restore| restore.kept(group).min(size)).collect_vec();
     let mut stretches = Vec::new();
     for (start, end) in restores.into_iter().chain([0, size]).sorted().tuple_windows() {
-        let first = if times.start == 0 { start } else { first_at(reader, group, start..end, times.start).await? };
-        let next = if times.end == u64::MAX { end } else { first_at(reader, group, first..end, times.end).await? };
+        let first = if times.start == 0 { start } else { first_at(group, start..end, times.start, read).await? };
+        let next = if times.end == u64::MAX { end } else { first_at(group, first..end, times.end, read).await? };
         stretches.extend((first < next).then_some(first..next));
     }
     Ok(stretches)
@@ -121,22 +138,32 @@ pub(crate) async fn leaves_within(
 
 /// Finds the first leaf whose log time is at or after `from_ns`, by binary search. All `leaves`
 /// must belong to the same era, because a restore may set log time back.
-async fn first_at(reader: &AuditReader, group: GroupId, leaves: Range<u64>, from_ns: u64) -> Result<u64, Problem> {
+///
+/// `read` returns the batch that starts at an index. A lost record is treated as having the time of
+/// the next surviving record.
+async fn first_at<F>(group: GroupId, leaves: Range<u64>, from_ns: u64, read: impl Fn(u64) -> F) -> Result<u64, Problem>
+where
+    F: Future<Output = Result<LeafBatch, Problem>>,
+{
     let Range { start: mut low, end: mut high } = leaves;
     while low < high {
         let middle = low + (high - low) / 2;
-        let found = reader.leaves(group, middle, 1).await?;
+        let mut index = middle;
+        let mut found = read(index).await?;
+        while found.lost.is_some() && found.next < high {
+            index = found.next;
+            found = read(index).await?;
+        }
+
         let leaf = found.records.first().and_then(|(bytes, _)| LeafV1::decode(bytes).ok());
         match leaf {
-            Some(leaf) if leaf.now_ns < from_ns => low = middle + 1,
-            Some(_) => high = middle,
-            None => {
-                let detail = format!(
-                    "cannot read audit record {middle} of partition {group}; run `nethical audit \
-                    verify`"
-                );
+            Some(leaf) if leaf.now_ns < from_ns => low = index + 1,
+            None if found.lost.is_none() => {
+                let detail =
+                    format!("cannot read audit record {index} of partition {group}; run `nethical audit verify`");
                 return Err(Problem::new(Code::Internal, detail));
             }
+            _ => high = middle,
         }
     }
     Ok(low)
@@ -203,21 +230,53 @@ impl AuditReader {
         Ok((leaf, nethical_audit::tree::leaf_hash(bytes)))
     }
 
+    /// Like [`Self::leaf`], but returns `None` if the record is permanently lost.
+    pub async fn surviving_leaf(&self, group: GroupId, index: u64) -> Result<Option<LeafV1>, Problem> {
+        if self.lost_at(group, index).is_some() {
+            return Ok(None);
+        }
+        Ok(Some(self.leaf(group, index).await?.0))
+    }
+
+    /// Returns the number of leaves in a group's log, including lost ones.
+    pub async fn size(&self, group: GroupId) -> Result<u64, Problem> {
+        Ok(self.read(group, u64::MAX - 1, 1, |_| true).await?.size)
+    }
+
     /// Reads up to `count` leaves with their bodies, preferring the local replica. Other nodes are
     /// queried if this node has no replica, or if the leaves are missing or corrupt locally.
+    ///
+    /// A batch ends before a lost range. If `from` is in a lost range, the batch skips that range.
     ///
     /// # Errors
     /// Returns `residency-redirect` if data residency does not allow this node to read the group's
     /// records.
-    pub async fn leaves(&self, group: GroupId, from: u64, count: u64) -> Result<LeavesV1, Problem> {
-        self.read(group, from, count, |found| !found.records.is_empty() || from >= found.size).await
+    pub async fn leaves(&self, group: GroupId, from: u64, count: u64) -> Result<LeafBatch, Problem> {
+        if let Some(lost) = self.lost_at(group, from) {
+            return Ok(LeafBatch { records: Vec::new(), lost: Some(lost), next: lost.last + 1 });
+        }
+        let found = self.read(group, from, count, |found| !found.records.is_empty() || from >= found.size).await?;
+        let next = from + found.records.len() as u64;
+        Ok(LeafBatch { records: found.records, lost: None, next })
     }
 
     /// Like [`Self::leaves`], but reads a single record whose id the caller already has. The local
     /// replica may be a follower that has not applied that record yet. The other replicas are
     /// therefore queried even if the index is past the end of the local log.
+    ///
+    /// # Errors
+    /// Returns `not-found` if the record is permanently lost.
     pub async fn record(&self, group: GroupId, index: u64) -> Result<LeavesV1, Problem> {
+        if let Some(lost) = self.lost_at(group, index) {
+            return Err(Problem::new(Code::NotFound, lost.to_string()));
+        }
         self.read(group, index, 1, |found| !found.records.is_empty()).await
+    }
+
+    /// Returns the lost range that contains record `index`, if there is one.
+    fn lost_at(&self, group: GroupId, index: u64) -> Option<LostRecords> {
+        let ranges = self.topology.now().lost_records(&[group], 0);
+        ranges.into_iter().find(|lost| (lost.first..=lost.last).contains(&index))
     }
 
     /// Queries the local replica and then the other replicas, and returns the first response that
@@ -283,4 +342,39 @@ rpcs! {
     82 on Bulk: OpenBodiesRequestV1 => OpenBodiesResponseV1, carries |request| Partition(GroupId(request.group));
     85 on Bulk: SearchRequestV1 => Option<SearchResult>, carries |request| Partition(GroupId(request.group));
     171: RevealRequestV1 => RevealResponseV1, carries |request| Partition(request.id.log.group);
+}
+
+#[cfg(test)]
+mod tests {
+    use nethical_audit::leaf::LeafEvent;
+
+    use super::*;
+
+    /// Reads from a log in which each leaf's time equals its index. The leaves in `lost` are missing.
+    fn batch_at(index: u64, lost: &[LostRecords]) -> LeafBatch {
+        if let Some(lost) = lost.iter().find(|lost| (lost.first..=lost.last).contains(&index)) {
+            return LeafBatch { records: Vec::new(), lost: Some(*lost), next: lost.last + 1 };
+        }
+        let event = LeafEvent::Control { from_rev: 0, to_rev: 1 };
+        let leaf =
+            LeafV1 { group: 2, era: 1, leaf_index: index, now_ns: index, term: 1, body_commitment: [0; 32], event };
+        LeafBatch { records: vec![(leaf.encode(), Vec::new())], lost: None, next: index + 1 }
+    }
+
+    #[tokio::test]
+    async fn a_search_by_time_splits_the_surviving_records_correctly_whichever_segments_are_lost() {
+        for mask in 0..16u64 {
+            let is_lost = |segment: u64| (mask >> segment) & 1 == 1;
+            let range = |segment: u64| LostRecords { partition: 2, first: segment * 5, last: segment * 5 + 4 };
+            let lost: Vec<LostRecords> = (0..4).filter(|segment| is_lost(*segment)).map(range).collect();
+            let read = |index: u64| std::future::ready(Ok(batch_at(index, &lost)));
+
+            for from_ns in 0..=20 {
+                let first = first_at(GroupId(2), 0..20, from_ns, read).await.expect("gaps are skipped");
+                for index in (0..20u64).filter(|index| !is_lost(index / 5)) {
+                    assert_eq!(index >= first, index >= from_ns, "leaf {index} from {from_ns} without {lost:?}");
+                }
+            }
+        }
+    }
 }

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use nethical_audit::leaf::{DecisionLeaf, LeafEvent, LeafV1, QuotaLeaf, reason};
 use nethical_ledger::delivery::NoticeKind;
 use nethical_ledger::outcome::ApprovalState;
-use nethical_protocol::api::{EventType, LostRecords};
+use nethical_protocol::api::EventType;
 use nethical_protocol::control::LimitKind;
 use nethical_protocol::decision::{AgentStatus, Obligation, Verdict};
 use nethical_protocol::error::Problem;
@@ -127,20 +127,17 @@ impl Feed {
 /// The scan stops early at a leaf that refers to a configuration revision that this node has not
 /// applied yet. It skips records that were lost in a restore, so the returned index can exceed `to`.
 pub async fn scan(reader: &AuditReader, group: GroupId, from: u64, to: u64) -> Result<(Vec<Found>, u64), Problem> {
-    let lost = next_lost(reader, group, from);
-    if let Some(lost) = lost.filter(|lost| lost.first <= from) {
+    let batch = reader.leaves(group, from, to.saturating_sub(from).min(SCANNED_AT_ONCE)).await?;
+    if let Some(lost) = batch.lost {
         tracing::warn!(%lost, "skipping notifications for lost audit records");
-        return Ok((Vec::new(), lost.last + 1));
+        return Ok((Vec::new(), batch.next));
     }
 
-    // End the batch before a lost range, because a read that includes a lost record can fail.
-    let to = lost.map_or(to, |lost| to.min(lost.first));
-    let records = reader.leaves(group, from, to.saturating_sub(from).min(SCANNED_AT_ONCE)).await?.records;
     let view = reader.rules.view();
     let mut found = Vec::new();
     let mut next = from;
     let mut last_tenant: Option<(KeyedId, Option<Arc<str>>)> = None;
-    for (bytes, _) in records {
+    for (bytes, _) in batch.records {
         let leaf = LeafV1::decode(&bytes).map_err(internal)?;
         let mut add = |tenant: Arc<str>, topic| found.push(Found { index: next, at_ns: leaf.now_ns, tenant, topic });
         let topics = match &leaf.event {
@@ -166,12 +163,6 @@ pub async fn scan(reader: &AuditReader, group: GroupId, from: u64, to: u64) -> R
         next += 1;
     }
     Ok((found, next))
-}
-
-/// Returns the first range of lost records that ends at or after leaf `from`.
-fn next_lost(reader: &AuditReader, group: GroupId, from: u64) -> Option<LostRecords> {
-    let ranges = reader.topology.now().lost_records(&[group], 0);
-    ranges.into_iter().filter(|lost| from <= lost.last).min_by_key(|lost| lost.first)
 }
 
 async fn topics_of(reader: &AuditReader, view: &ControlView, leaf: &LeafV1) -> Result<Vec<Topic>, Problem> {
@@ -200,8 +191,8 @@ async fn topics_of(reader: &AuditReader, view: &ControlView, leaf: &LeafV1) -> R
         matches!(kind, EventType::ApprovalExpiring | EventType::ApprovalDecided | EventType::ApprovalExpired);
     let mut groups = Vec::new();
     if let Some(id) = details::about(view, leaf).filter(|_| is_approval)
-        && next_lost(reader, id.log.group, id.leaf_index).is_none_or(|lost| id.leaf_index < lost.first)
-        && let LeafEvent::Decision(escalated) = reader.leaf(id.log.group, id.leaf_index).await?.0.event
+        && let Some(leaf) = reader.surviving_leaf(id.log.group, id.leaf_index).await?
+        && let LeafEvent::Decision(escalated) = leaf.event
     {
         groups = approvers_of(view, &escalated);
     }

@@ -116,7 +116,10 @@ async fn look(
     let id = details::about(view, &leaf).unwrap_or(id);
     let record = match fact.key.contains(&KeyPart::User) {
         true => details::read_all(reader, vec![id]).await.remove(&id),
-        false => Some(OpenRecord { leaf: reader.leaf(id.log.group, id.leaf_index).await?.0, body: Opened::None }),
+        false => reader
+            .surviving_leaf(id.log.group, id.leaf_index)
+            .await?
+            .map(|leaf| OpenRecord { leaf, body: Opened::None }),
     };
     let (Some(decided), Ok(tenant)) = (record.as_ref().and_then(OpenRecord::decided), view.tenant_of(fact.tenant))
     else {

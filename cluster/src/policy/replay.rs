@@ -57,6 +57,7 @@ pub async fn replay(policy: Arc<Policies>, query: ReplayQuery, text: String) -> 
     let candidate = policy.control.validator().validate(Owner::of(tenant), &text).await?;
     let (mut page, groups) = Page::of(&policy, tenant, candidate).await?;
     drop(turn);
+    page.out.lost_records = policy.topology.now().lost_records(&groups, query.from_ns);
 
     let start = place_of(query.cursor.as_deref(), &groups)?;
     let mut looked_at = 0;
@@ -76,6 +77,10 @@ pub async fn replay(policy: Arc<Policies>, query: ReplayQuery, text: String) -> 
             while at < leaves.end {
                 let count = READ_LEAVES.min(PAGE_LEAVES - looked_at).min(leaves.end - at);
                 let found = policy.reader.leaves(*group, at, count).await?;
+                if found.lost.is_some() {
+                    at = found.next;
+                    continue;
+                }
                 let stored = (at..).zip(&found.records).map(|(index, (_, stored))| (index, stored.as_slice()));
                 let opened = open_body::open(&policy.reader, *group, &stored.collect::<Vec<_>>()).await;
                 let records: Vec<Record> = found.records.iter().map(|(leaf, _)| leaf.to_vec()).zip(opened).collect();

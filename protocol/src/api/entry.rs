@@ -297,4 +297,8 @@ pub struct RawLeaves {
     pub leaves: Vec<String>,
     /// The encrypted body of each leaf, in base64.
     pub bodies: Vec<String>,
+    /// The permanently lost range that contains record `from`, if there is one. The response then has
+    /// no leaves, and the log continues after that range.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lost_records: Vec<LostRecords>,
 }

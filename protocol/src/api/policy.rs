@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 use utoipa::ToSchema;
 
-use super::TenantScope;
+use super::{LostRecords, TenantScope};
 use crate::action::ActionKind;
 use crate::control::ControlAck;
 use crate::control::caller::{Caller, Permission};
@@ -390,6 +390,10 @@ pub struct ReplayPage {
     pub changed: Vec<VerdictChange>,
     /// The decisions that could not be replayed.
     pub skipped: Vec<SkippedDecision>,
+    /// Permanently lost records that may have contained decisions from the period. Every page lists
+    /// the same ranges.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lost_records: Vec<LostRecords>,
     /// The cursor for the next page. Absent on the last page. A page ends early if data residency
     /// forbids this node to read the next partition. The request for the next page is then
     /// redirected to nodes that may read that partition.

@@ -187,5 +187,5 @@ pub async fn raw_leaves(reader: Arc<AuditReader>, group: GroupId, from: u64, cou
     let found = reader.leaves(group, from, count).await?;
     let (leaves, bodies) =
         found.records.iter().map(|(leaf, body)| (STANDARD.encode(leaf), STANDARD.encode(body))).unzip();
-    Ok(RawLeaves { from, leaves, bodies })
+    Ok(RawLeaves { from, leaves, bodies, lost_records: found.lost.into_iter().collect() })
 }

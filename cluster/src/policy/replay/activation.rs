@@ -105,11 +105,16 @@ impl Sampler {
         mut wanted: usize,
         until: Duration,
     ) -> Result<(), Problem> {
-        let mut end = reader.leaves(group, u64::MAX - 1, 1).await?.size;
+        let mut end = reader.size(group).await?;
         let mut first = end.saturating_sub(SCAN_LEAVES_MAX);
         while end > first && wanted > 0 && reader.env.clock.now() < until {
             let start = end.saturating_sub(STEP_LEAVES).max(first);
             let found = reader.leaves(group, start, end - start).await?;
+            if found.lost.is_some() {
+                // Sample only the records after the gap.
+                first = found.next;
+                continue;
+            }
             let mut leaves = Vec::new();
             let mut bodies = Vec::new();
             for (bytes, body) in found.records.iter().rev() {

@@ -79,15 +79,16 @@ pub async fn run(args: ReplayArgs, format: Format) -> anyhow::Result<()> {
     let bar = output::bar(leaves.values().sum(), "replaying");
     let mut summary = Summary::default();
     let mut cursor = None;
-    loop {
+    let lost = loop {
         let query = ReplayQuery { from_ns: from, to_ns: to, cursor, tenant: args.tenant.clone() };
         let page = admin.call(ReplayPolicy { query, body: text.clone() }).await?;
         take(&page, &mut summary, &bar, format)?;
-        let Some(next) = page.cursor else { break };
+        let Some(next) = page.cursor else { break page.lost_records };
         bar.set_position(position(&leaves, &next));
         cursor = Some(next);
-    }
+    };
     bar.finish_and_clear();
+    output::warn_of_lost(&lost);
     print(&Line::Summary(&summary), format)
 }
 

@@ -146,7 +146,7 @@ fn empty_lists() -> Vec<Box<dyn Any>> {
         Box::new(AlarmList { alarms: vec![], missing_nodes: vec![] }),
         Box::new(ApprovalList::default()),
         Box::new(PartitionList { epoch: 0, groups: vec![] }),
-        Box::new(RawLeaves { from: 0, leaves: vec![], bodies: vec![] }),
+        Box::new(RawLeaves { from: 0, leaves: vec![], bodies: vec![], lost_records: vec![] }),
         Box::<AgentList>::default(),
         Box::<ChannelList>::default(),
         Box::<ChannelTest>::default(),

@@ -4,7 +4,7 @@ import { Link } from "wouter";
 import { api, ok, type Schemas } from "../../api/client";
 import { Badge } from "../../components/Badge";
 import { Card, Notice } from "../../components/Layout";
-import { Failure } from "../../components/Loaded";
+import { Failure, type Gaps, Incomplete } from "../../components/Loaded";
 import { Table } from "../../components/Table";
 import { Text } from "../../components/Text";
 import { address } from "../../lib/address";
@@ -23,7 +23,7 @@ interface Group {
   examples: Schemas["VerdictChange"][];
 }
 
-interface Run {
+interface Run extends Pick<Gaps, "lost_records"> {
   /** The text of the draft being replayed. */
   text: string;
   state: "running" | "done" | "stopped";
@@ -46,6 +46,7 @@ function addPage(run: Run, page: Schemas["ReplayPage"]): Run {
   }
   return {
     ...run,
+    lost_records: page.lost_records,
     same: run.same + page.unchanged,
     changed: run.changed + page.changed.length,
     groups: [...groups.values()].sort((one, other) => other.count - one.count),
@@ -125,6 +126,7 @@ function Result({ run, isStale }: { run: Run; isStale: boolean }) {
         <Notice tone="warn">The replay was stopped early. Some agents may be missing from the results.</Notice>
       )}
       <Failure error={run.error} />
+      <Incomplete of={[{ lost_records: run.lost_records }]} />
       {run.skipped > 0 && (
         <Notice tone="warn">
           {count(run.skipped, "more decision")} could not be replayed and might also change:{" "}
