@@ -19,7 +19,7 @@ use nethical_audit::note::VerifierKey;
 use nethical_audit::signing_keys::{Generations, generations_of};
 use nethical_audit::tree::Frontier;
 use nethical_audit::verify::BadEntry;
-use nethical_protocol::api::VerifierKeys;
+use nethical_protocol::api::{LostRecords, VerifierKeys};
 use nethical_protocol::ids::LogId;
 
 use crate::audit::verify::files;
@@ -186,6 +186,10 @@ pub struct VerifyReport {
     /// Number of checkpoints in the cluster log that cover entries which were lost when the cluster
     /// was restored from a backup.
     pub checkpoints_lost: u64,
+    /// Permanently lost records, which could not be verified. They count as `entries`, and do not
+    /// affect `ok`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub lost_records: Vec<LostRecords>,
     /// The verification result of each log.
     pub logs: Vec<LogReport>,
     /// The first entry that failed verification, if any.
@@ -296,6 +300,7 @@ async fn verify(args: VerifyArgs, format: Format) -> anyhow::Result<()> {
         }
     };
     format.print(&report, || print(&report))?;
+    output::warn_of_lost(&report.lost_records);
     match &report.first_bad {
         None if report.ok => Ok(()),
         None => bail!("the audit trail does not verify"),
@@ -341,11 +346,13 @@ fn print(report: &VerifyReport) -> anyhow::Result<()> {
         ))?;
     }
     let verdict = if report.ok { "all verify" } else { "NOT ALL VERIFY" };
+    let lost: u64 = report.lost_records.iter().map(|lost| lost.last - lost.first + 1).sum();
+    let lost = unless_zero(if report.ok { lost } else { 0 }, format!(" except {lost} that are permanently lost"));
     let replicas = unless_zero(replicas, format!(" ({replicas} replicas)"));
     let dropped = unless_zero(dropped, format!(" ({dropped} of them dropped from storage)"));
     let erased = unless_zero(erased, format!(", {erased} bodies are erased{dropped}"));
     let expired = unless_zero(expired, format!(", {expired} have expired"));
-    output::print_line(&format!("{entries} entries in {groups} logs{replicas}: {verdict}{erased}{expired}"))
+    output::print_line(&format!("{entries} entries in {groups} logs{replicas}: {verdict}{lost}{erased}{expired}"))
 }
 
 /// Parses the verifier keys returned by a node.

@@ -3,20 +3,26 @@
 //! The Merkle root of every log is recomputed from its leaves and compared with the signed
 //! checkpoint. Verification relies on the logs' public keys, and does not trust the data that the
 //! node returns.
+//!
+//! A restore can leave a gap of lost records. The roots of the gap's tiles (blocks of 256 leaves)
+//! survive and take the place of its leaves, so the other records are still checked against the
+//! signed root. A gap is always reported, and is accepted only if the log records a later restore.
 
 use std::collections::{BTreeSet, VecDeque};
+use std::ops::Range;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
 use nethical_audit::body;
-use nethical_audit::leaf::LeafV1;
+use nethical_audit::leaf::{LeafEvent, LeafV1};
 use nethical_audit::note::VerifierKey;
-use nethical_audit::tree::{self, Frontier};
+use nethical_audit::publish::Resource;
+use nethical_audit::tree::{self, Frontier, Hash, TILE_LEAVES};
 use nethical_audit::verify::cluster::Claim;
 use nethical_audit::verify::eras::Eras;
 use nethical_audit::verify::erased::Erased;
-use nethical_protocol::api::{GetRawLeaves, GetStatus, GetVerifierKeys, RawLeavesQuery};
+use nethical_protocol::api::{GetRawLeaves, GetStatus, GetVerifierKeys, LostRecords, RawLeavesQuery};
 use nethical_protocol::ids::{GroupId, LogId};
 
 use super::{BodyCounts, LogKeys, VerifyReport, cluster_log};
@@ -47,6 +53,7 @@ pub async fn verify(admin: &Admin, only: &[u32]) -> anyhow::Result<VerifyReport>
         let fault = verify_log(admin, &mut log, &log_keys).await?;
         report.checkpoints_matched += log.covered;
         report.checkpoints_lost += log.lost;
+        report.lost_records.append(&mut log.gaps);
         let id = LogId { group: GroupId(group), era: log.eras.current() };
         report.add_fetched(id, &log.tree, BodyCounts { erased: log.erased.count(), ..log.bodies }, fault);
         bar.inc(1);
@@ -115,6 +122,16 @@ async fn verify_log(admin: &Admin, log: &mut Log, keys: &LogKeys) -> anyhow::Res
             },
             Err(error) => return Err(error),
         };
+        if let Some(lost) = page.lost_records.first() {
+            let skipped = match log.tiles_of(lost, checkpoint.size) {
+                Ok(tiles) => log.skip(*lost, &tile_roots(admin, &name, tiles).await?),
+                Err(reason) => Err(reason),
+            };
+            if let Err(reason) = skipped {
+                return Ok(Some(reason));
+            }
+            continue;
+        }
         if page.from != log.entries || page.leaves.is_empty() || page.leaves.len() as u64 > count {
             let leaves = page.leaves.len();
             let from = page.from;
@@ -128,6 +145,9 @@ async fn verify_log(admin: &Admin, log: &mut Log, keys: &LogKeys) -> anyhow::Res
                 return Ok(Some(reason));
             }
         }
+    }
+    if let Err(reason) = log.check_gaps() {
+        return Ok(Some(reason));
     }
     if log.eras.current() != era {
         return Ok(Some(format!(
@@ -152,6 +172,22 @@ async fn verify_log(admin: &Admin, log: &mut Log, keys: &LogKeys) -> anyhow::Res
     }))
 }
 
+/// Fetches the root hashes of a range of tiles. They are the hashes at level 1 of the published
+/// tree. The result is shorter than the range if the node returns too few hashes.
+async fn tile_roots(admin: &Admin, partition: &str, tiles: Range<u64>) -> anyhow::Result<Vec<Hash>> {
+    let mut roots = Vec::new();
+    for index in tiles.start / TILE_LEAVES..tiles.end.div_ceil(TILE_LEAVES) {
+        let first = index * TILE_LEAVES;
+        let width = (tiles.end - first).min(TILE_LEAVES);
+        let path = Resource::Tile { level: 1, index, width: width as u16 }.path();
+        let segments: Vec<&str> = ["log", partition].into_iter().chain(path.split('/')).collect();
+        let bytes = admin.request(reqwest::Method::GET, &segments, &[]).bytes().await?;
+        let hashes = bytes.chunks_exact(size_of::<Hash>()).filter_map(|hash| Hash::try_from(hash).ok());
+        roots.extend(hashes.take(width as usize).skip(tiles.start.saturating_sub(first) as usize));
+    }
+    Ok(roots)
+}
+
 /// The state of a log during verification.
 #[derive(Default)]
 struct Log {
@@ -167,6 +203,10 @@ struct Log {
     /// Number of checkpoints from the cluster log that cover leaves which were lost in a restore
     /// from backup.
     lost: u64,
+    /// The ranges that the node reported as permanently lost, in order.
+    gaps: Vec<LostRecords>,
+    /// Index of the leaf that started the most recent era.
+    era_opened_at: u64,
     erased: Erased,
     bodies: BodyCounts,
 }
@@ -176,6 +216,45 @@ impl Log {
     /// there are no checkpoints from the cluster log to check.
     fn new(group: u32) -> Self {
         Self { group, ..Self::default() }
+    }
+
+    /// Returns the tiles of a lost range. Fails unless the range consists of whole tiles, starts at
+    /// the next leaf, and is within the `size` leaves that the checkpoint covers.
+    fn tiles_of(&self, lost: &LostRecords, size: u64) -> Result<Range<u64>, String> {
+        let is_next = (lost.partition, lost.first) == (self.group, self.entries);
+        let is_within = (lost.first..size).contains(&lost.last);
+        let is_aligned = lost.first.is_multiple_of(TILE_LEAVES) && lost.last % TILE_LEAVES == TILE_LEAVES - 1;
+        if !(is_next && is_within && is_aligned) {
+            return Err(format!("the node reported an invalid range of lost records: {} to {}", lost.first, lost.last));
+        }
+        Ok(lost.first / TILE_LEAVES..(lost.last + 1) / TILE_LEAVES)
+    }
+
+    /// Skips a range that [`Log::tiles_of`] has accepted, given the roots of its tiles.
+    fn skip(&mut self, lost: LostRecords, roots: &[Hash]) -> Result<(), String> {
+        let end = lost.last + 1;
+        if roots.len() as u64 != (end - lost.first) / TILE_LEAVES {
+            return Err(format!("the node did not return the hashes of lost records {} to {}", lost.first, lost.last));
+        }
+        roots.iter().for_each(|root| self.tree.append_subtree(*root, TILE_LEAVES.ilog2()));
+        self.entries = end;
+        self.gaps.push(lost);
+
+        let claims = self.claims.len();
+        self.claims.retain(|(_, claim)| claim.size > end);
+        self.lost += (claims - self.claims.len()) as u64;
+        Ok(())
+    }
+
+    /// Fails unless a restore follows every gap. Only a restore can accept a loss, so a node cannot
+    /// hide newer records by reporting them as lost.
+    fn check_gaps(&self) -> Result<(), String> {
+        match self.gaps.last() {
+            Some(LostRecords { first, last, .. }) if *last >= self.era_opened_at => Err(format!(
+                "the node reported records {first} to {last} as lost in a restore, but the log has no later restore"
+            )),
+            _ => Ok(()),
+        }
     }
 
     fn append(&mut self, leaf: &str, stored: Option<&String>) -> Result<(), String> {
@@ -188,7 +267,13 @@ impl Log {
                 decoded.leaf_index, decoded.group
             ));
         }
+        if self.gaps.last().is_some_and(|gap| gap.last + 1 == self.entries) {
+            self.eras.resume(&decoded);
+        }
         self.eras.admit(&decoded, &self.tree)?;
+        if matches!(decoded.event, LeafEvent::EraOpened { .. }) {
+            self.era_opened_at = self.entries;
+        }
         while self.claims.front().is_some_and(|(era, _)| *era < decoded.era) {
             self.claims.pop_front();
             self.lost += 1;
@@ -216,7 +301,6 @@ impl Log {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use nethical_audit::leaf::LeafEvent;
 
     fn leaf(group: u32, leaf_index: u64) -> String {
         let event = LeafEvent::Control { from_rev: 0, to_rev: 1 };
@@ -232,6 +316,59 @@ mod tests {
         assert!(log.append(&leaf(4, 1), None).expect_err("a stranger").contains("partition 4"));
         assert!(log.append("AAAA", None).is_err() && log.append("?", None).is_err());
         assert_eq!(log.entries, 1);
+    }
+
+    const GAP: LostRecords = LostRecords { partition: 3, first: 0, last: 255 };
+
+    fn leaf_in(era: u32, leaf_index: u64, event: LeafEvent) -> String {
+        let leaf = LeafV1 { group: 3, era, leaf_index, now_ns: 1, term: 1, body_commitment: [0; 32], event };
+        STANDARD.encode(leaf.encode())
+    }
+
+    #[test]
+    fn verification_continues_after_a_gap_only_with_the_right_hashes() {
+        let mut whole = Log::new(3);
+        (0..256).for_each(|index| whole.append(&leaf(3, index), None).expect("a leaf"));
+        let root = whole.tree.root();
+        let restore = leaf_in(2, 256, LeafEvent::EraOpened { old_size: 256, old_root: root });
+        whole.append(&restore, None).expect("a restore");
+
+        let mut log = Log::new(3);
+        log.claims.push_back((1, Claim { index: 0, size: 100, root: [1; 32] }));
+        log.claims.push_back((2, Claim { index: 1, size: 257, root: whole.tree.root() }));
+        log.skip(GAP, &[root]).expect("one tile");
+        log.append(&restore, None).expect("the restore matches the tree");
+        assert_eq!((log.check_gaps(), log.lost, log.covered), (Ok(()), 1, 1));
+
+        let mut forged = Log::new(3);
+        assert!(forged.skip(GAP, &[]).is_err());
+        forged.skip(GAP, &[[9; 32]]).expect("one tile");
+        assert!(forged.append(&restore, None).is_err());
+    }
+
+    #[test]
+    fn a_gap_may_hide_the_start_of_an_era_but_needs_a_later_restore() {
+        let control = || LeafEvent::Control { from_rev: 0, to_rev: 1 };
+        let mut log = Log::new(3);
+        log.skip(GAP, &[[9; 32]]).expect("one tile");
+        log.append(&leaf_in(2, 256, control()), None).expect("era 2 started in the gap");
+        assert!(log.append(&leaf_in(3, 257, control()), None).is_err(), "era 3 did not start in the gap");
+        assert!(log.check_gaps().expect_err("records are hidden").contains("no later restore"));
+
+        let opened = LeafEvent::EraOpened { old_size: 257, old_root: log.tree.root() };
+        log.append(&leaf_in(3, 257, opened), None).expect("a restore");
+        assert_eq!(log.check_gaps(), Ok(()));
+    }
+
+    #[test]
+    fn a_gap_must_consist_of_the_next_whole_tiles_within_the_checkpoint() {
+        let mut log = Log::new(3);
+        assert_eq!(log.tiles_of(&GAP, 600), Ok(0..1));
+        for (partition, first, last) in [(4, 0, 255), (3, 256, 511), (3, 0, 99), (3, 0, 767), (3, 0, u64::MAX)] {
+            assert!(log.tiles_of(&LostRecords { partition, first, last }, 600).is_err(), "{first} to {last}");
+        }
+        log.append(&leaf(3, 0), None).expect("a leaf");
+        assert!(log.tiles_of(&LostRecords { first: 1, ..GAP }, 600).is_err());
     }
 
     #[test]

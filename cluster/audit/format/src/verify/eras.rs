@@ -25,6 +25,14 @@ impl Eras {
         self.0.iter().find(|(later, _)| *later > era).map(|(_, first)| *first)
     }
 
+    /// Continues after lost records, which may have included the start of `leaf`'s era. Call this
+    /// before [`Eras::admit`] for the first leaf after a gap.
+    pub fn resume(&mut self, leaf: &LeafV1) {
+        if leaf.era > self.current() && !matches!(leaf.event, LeafEvent::EraOpened { .. }) {
+            self.0.push((leaf.era, leaf.leaf_index));
+        }
+    }
+
     /// Checks the era of the next leaf. `tree` must contain all preceding leaves.
     ///
     /// # Errors
