@@ -475,7 +475,7 @@ pub async fn views(erasure: Arc<Erasure>, only: Option<u64>) -> Vec<ErasureView>
 /// Returns the progress of a tenant's deletion. The tenant's records are unreadable once every
 /// partition has applied the deletion.
 fn view_of_end(ending: &DeletedTenant, reports: &Reports) -> ErasureView {
-    let DeletedTenant { revision, event, last, .. } = ending;
+    let DeletedTenant { revision, event, last, lost_records } = ending;
     let mut awaiting = awaited(*revision, reports);
     awaiting.retain(is_pending);
     let state = match (awaiting.is_empty(), last) {
@@ -501,6 +501,7 @@ fn view_of_end(ending: &DeletedTenant, reports: &Reports) -> ErasureView {
         at_ns: event.at_ns,
         state: state.to_owned(),
         awaiting,
+        lost_records: lost_records.clone(),
     }
 }
 
@@ -529,6 +530,7 @@ fn view_of(revision: ControlRevision, erasure: &ErasureV1, reports: &Reports) ->
         at_ns: erasure.at_ns,
         state: state.to_owned(),
         awaiting,
+        lost_records: Vec::new(),
     }
 }
 
@@ -576,7 +578,8 @@ mod tests {
         let unreadable = vec![(5, "another deletion".to_owned()), (7, "audit records 0 to 255".to_owned())];
         let report = GroupErasureV1 { group: 2, state, awaiting: Vec::new(), in_backup: false, unreadable };
 
-        let view = view_of_end(&DeletedTenant { revision, event, last: None }, &Reports::from([(2, Some(report))]));
+        let ending = DeletedTenant { revision, event, last: None, lost_records: Vec::new() };
+        let view = view_of_end(&ending, &Reports::from([(2, Some(report))]));
 
         assert_eq!(view.state, "erasing");
         let pending = view.awaiting.iter().find(|pending| pending.group == 2).expect("the partition is listed");

@@ -8,6 +8,7 @@
 
 use std::collections::BTreeMap;
 
+use nethical_protocol::api::LostRecords;
 use nethical_protocol::ids::{ControlRevision, KeyedId};
 
 use super::{ControlState, EventV1, RevisedEventV1};
@@ -41,6 +42,9 @@ pub struct TenantErasedV1 {
     pub agents: Vec<KeyedId>,
     /// Whether this is the last batch, which means that all agents with records have been found.
     pub is_last: bool,
+    /// The permanently lost records that could not be searched for agents. Only the last batch lists
+    /// them. They are stored because a later restore may recover them after the search has ended.
+    pub lost_records: Vec<LostRecords>,
 }
 
 /// The state of a deleted tenant.
@@ -53,6 +57,8 @@ pub struct DeletedTenant {
     /// Revision that recorded the last batch of the tenant's agents, or `None` while more agents
     /// may still be found.
     pub last: Option<ControlRevision>,
+    /// The permanently lost records that could not be searched for agents.
+    pub lost_records: Vec<LostRecords>,
 }
 
 /// The deleted tenants, keyed by name.
@@ -71,12 +77,13 @@ impl DeletedTenants {
         let revision = event.revision;
         match &event.event {
             EventV1::TenantEnded(event) => {
-                let ending = DeletedTenant { revision, event: event.clone(), last: None };
+                let ending = DeletedTenant { revision, event: event.clone(), last: None, lost_records: Vec::new() };
                 self.0.insert(event.tenant.clone(), ending);
             }
             EventV1::TenantErased(part) => {
                 if let Some(ending) = self.0.get_mut(&part.tenant) {
                     ending.last = part.is_last.then_some(revision);
+                    ending.lost_records.clone_from(&part.lost_records);
                 }
             }
             _ => {}

@@ -10,19 +10,24 @@
 //!
 //! The search continues after an offloaded segment that is lost or corrupt, but the deletion does
 //! not complete until that segment has been read. An agent may have records only in that segment,
-//! and its key would still decrypt any other copy of the segment's file. This also applies to a
-//! segment whose loss was accepted in a restore, because parts or old versions of its file may exist.
+//! and its key would still decrypt any other copy of the segment's file.
+//!
+//! A segment whose loss was accepted in a restore can never be read, so the deletion does not wait
+//! for it. The last batch records the lost ranges instead, and the deletion's status reports them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use itertools::Itertools;
+
 use nethical_audit::filter::Filter;
 use nethical_audit::leaf::LeafV1;
 use nethical_audit_store::offload::AWAY;
 use nethical_audit_store::search::{Order, Search};
 use nethical_ledger::subject::SubjectId;
+use nethical_protocol::api::LostRecords;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{ControlRevision, GroupId, KeyedId, NodeId};
 use nethical_protocol::sometimes;
@@ -167,6 +172,7 @@ pub async fn run(tenants: Arc<Tenants>) {
 
 async fn complete(tenants: &Arc<Tenants>, ending: &DeletedTenant, cursors: &mut Cursors) -> Result<(), Problem> {
     let partitions = tenants.rules.view().partitions_with_records(&tenants.topology.now(), &ending.event.tenant);
+    let lost = tenants.topology.now().lost_records(&partitions, 0);
     // Continue after an error, so that one unavailable partition does not delay key destruction in
     // the others.
     let mut result = Ok(());
@@ -175,7 +181,9 @@ async fn complete(tenants: &Arc<Tenants>, ending: &DeletedTenant, cursors: &mut 
         result = result.and(cursor.finish(|from| erase_page(tenants, ending, group, from)).await);
     }
     result?;
-    give_up(tenants, ending, Vec::new(), true).await?;
+
+    let part = TenantErasedV1 { is_last: true, lost_records: merged(lost), ..batch_of(ending, &[]) };
+    change(&tenants.control, ControlCommandV1::EraseTenant(part)).await?;
     sometimes!(true, "all agents of a deleted tenant were found");
     Ok(())
 }
@@ -190,21 +198,24 @@ async fn erase_page(
     let request = AgentsLeftRequestV1 { group, tenant: ending.event.id, ended: ending.revision, from };
     let page: AgentsPageV1 = call_leader(&tenants.replicas, group, &request, TIMEOUT).await?;
     for part in page.agents.chunks(AGENTS_MAX) {
-        give_up(tenants, ending, part.to_vec(), false).await?;
+        change(&tenants.control, ControlCommandV1::EraseTenant(batch_of(ending, part))).await?;
     }
     Ok(page)
 }
 
-async fn give_up(
-    tenants: &Arc<Tenants>,
-    ending: &DeletedTenant,
-    agents: Vec<KeyedId>,
-    is_last: bool,
-) -> Result<(), Problem> {
+/// Returns a batch of a deleted tenant's agents that is not the last batch.
+fn batch_of(ending: &DeletedTenant, agents: &[KeyedId]) -> TenantErasedV1 {
     let tenant = ending.event.tenant.clone();
-    let id = ending.event.id;
-    let part = TenantErasedV1 { tenant, id, agents, is_last };
-    change(&tenants.control, ControlCommandV1::EraseTenant(part)).await.map(drop)
+    TenantErasedV1 { tenant, id: ending.event.id, agents: agents.to_vec(), is_last: false, lost_records: Vec::new() }
+}
+
+/// Merges adjacent ranges, because the control state stores them for as long as the cluster exists.
+fn merged(lost: Vec<LostRecords>) -> Vec<LostRecords> {
+    let merge = |left: LostRecords, right: LostRecords| {
+        let is_adjacent = left.partition == right.partition && left.last + 1 == right.first;
+        if is_adjacent { Ok(LostRecords { last: right.last, ..left }) } else { Err((left, right)) }
+    };
+    lost.into_iter().coalesce(merge).collect()
 }
 
 impl AgentsLeftRequestV1 {
@@ -226,19 +237,11 @@ fn retry_later_error() -> LeaderError {
 }
 
 async fn left(tenants: &Tenants, replica: &PartitionReplica, request: &AgentsLeftRequestV1) -> AgentsLeftResponseV1 {
-    let lost = tenants.topology.now().lost_records(&[request.group], 0);
-    let next_lost = lost.into_iter().find(|lost| request.from <= lost.last);
-    if let Some(lost) = next_lost.filter(|lost| lost.first <= request.from) {
-        let why = lost.to_string();
-        replica.unreadable_segments.lock().insert((request.ended, lost.last + 1), why.clone());
-        return Ok(AgentsPageV1 { reached: lost.last + 1, unreadable: Some(why), ..AgentsPageV1::default() });
-    }
-
     let filter = Filter { tenant: Some(request.tenant), ..Filter::default() };
     let from = Some(request.from);
     let order = Order::Ascending;
     let search = Search { filter, order, from, limit: RECORDS_MAX, bytes_max: BYTES_MAX };
-    let mut found = match replica.store.search(&tenants.reader.index_cache, &search).await {
+    let found = match replica.store.search(&tenants.reader.index_cache, &search).await {
         Ok(found) => found,
         Err(error) if error.kind() == AWAY => return Err(Problem::new(Code::NotReady, error.to_string()).into()),
         Err(error) => {
@@ -248,11 +251,6 @@ async fn left(tenants: &Tenants, replica: &PartitionReplica, request: &AgentsLef
             return Ok(AgentsPageV1 { reached: segment.end, unreadable: Some(why), ..AgentsPageV1::default() });
         }
     };
-    // The search skips lost segments. End the page before one, so that the next page reports it.
-    if let Some(lost) = next_lost.filter(|lost| lost.first < found.reached) {
-        found.reached = lost.first;
-        found.is_end = false;
-    }
     let was_read = |end: u64| request.from < end && end <= found.reached;
     replica.unreadable_segments.lock().retain(|(ended, end), _| *ended != request.ended || !was_read(*end));
 
@@ -288,6 +286,13 @@ mod tests {
         };
         let result = cursor.finish(erase_page).await;
         (result.map_err(|problem| problem.detail), requested.into_inner())
+    }
+
+    #[test]
+    fn only_adjacent_lost_ranges_of_one_partition_are_merged() {
+        let range = |(partition, first, last): (u32, u64, u64)| LostRecords { partition, first, last };
+        let lost = [(2, 0, 9), (2, 10, 19), (2, 30, 39), (3, 40, 49)].map(range);
+        assert_eq!(merged(lost.to_vec()), [(2, 0, 19), (2, 30, 39), (3, 40, 49)].map(range));
     }
 
     #[tokio::test]

@@ -4,6 +4,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use super::LostRecords;
 use crate::control::EraseSpec;
 use crate::schema;
 
@@ -43,12 +44,17 @@ pub struct ErasureView {
     ///
     /// - `pending`: some partitions may still return the data.
     /// - `erasing`: the data can no longer be read, but an encryption key may remain on a disk.
-    /// - `erased`: all encryption keys have been destroyed.
+    /// - `erased`: all encryption keys have been destroyed, except as described for `lost_records`.
     #[schema(value_type = schema::ErasureState)]
     pub state: String,
     /// Partitions that have not completed the erasure.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub awaiting: Vec<PendingErasureStep>,
+    /// Permanently lost records that a tenant's deletion could not search. If one of the tenant's
+    /// agents appears only in these records, its key was not destroyed, and would decrypt a copy of
+    /// them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lost_records: Vec<LostRecords>,
 }
 
 /// A partition that has not completed an erasure.

@@ -73,6 +73,7 @@ pub async fn follow(client: &Admin, mut view: ErasureView, wait_s: u64, format: 
     }
     spinner.finish_and_clear();
     format.print(&view, || print(std::slice::from_ref(&view)))?;
+    warn_of_unsearched(&view);
     match view.state.as_str() {
         "pending" => {
             let detail = format!("{}; check progress: nethical audit erasures {}", progress(&view), view.id);
@@ -98,7 +99,22 @@ pub async fn list(args: ErasuresArgs, format: Format) -> anyhow::Result<()> {
         Some(id) => vec![client.call(GetErasure { id }).await?],
         None => client.call(ListErasures {}).await?,
     };
-    format.print(&found, || print(&found))
+    format.print(&found, || print(&found))?;
+    found.iter().for_each(warn_of_unsearched);
+    Ok(())
+}
+
+/// Warns on standard error if a tenant's deletion could not search all audit records for agents.
+fn warn_of_unsearched(view: &ErasureView) {
+    if view.lost_records.is_empty() {
+        return;
+    }
+    output::warn_of_lost(&view.lost_records);
+    output::remark(&format!(
+        "warning: if tenant {} existed before that restore, the keys of agents that appear only in the lost records \
+         were not destroyed; delete any remaining copies of those records, such as old object versions in the backup",
+        view.tenant
+    ));
 }
 
 fn print(found: &[ErasureView]) -> anyhow::Result<()> {

@@ -101,7 +101,10 @@ fn the_tenant_key_is_cleared_when_the_last_agents_are_erased() {
     let erase = |state: &mut ControlState, is_last: bool| {
         let tenant = "bank".to_owned();
         let agents = vec![KeyedId([1; 16])];
-        submit(state, ControlCommandV1::EraseTenant(TenantErasedV1 { tenant, id: ID, agents, is_last }))
+        submit(
+            state,
+            ControlCommandV1::EraseTenant(TenantErasedV1 { tenant, id: ID, agents, is_last, lost_records: Vec::new() }),
+        )
     };
     assert!(matches!(erase(&mut state, false), ChangeResult::Refused(_)), "it has not ended");
     end(&mut state, "bank");
