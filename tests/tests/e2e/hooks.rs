@@ -120,7 +120,14 @@ fn slow_one_command_sets_up_a_node_that_the_agent_can_query_but_not_administer()
         serde_json::from_str::<Value>(&list).expect("JSON")["approvals"].take()
     };
     user.succeed(readme_line());
+    let rule = r#"@id("no-helm") forbid (principal, action, resource) when { context.programs.contains("helm") };"#;
+    let own = user.home().join("own.cedar");
+    std::fs::write(&own, rule).expect("written");
+    let token = std::fs::read_to_string(user.home().join(".local/share/nethical/laptop/admin-token")).expect("a token");
+    user.succeed(&format!("policy put {} --activate --token {}", own.display(), token.trim()));
     assert!(user.succeed(readme_line()).contains("nothing to change"));
+    let rules = user.succeed("policy show --effective");
+    assert!(rules.contains("no-helm") && rules.contains("never-destroy"), "{rules}");
     user.succeed("doctor");
 
     assert_eq!(push("PreToolUse"), "ask");

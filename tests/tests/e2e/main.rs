@@ -19,6 +19,7 @@ mod export;
 mod holds;
 mod homes;
 mod hooks;
+mod layers;
 mod login;
 mod members;
 mod notifications;
