@@ -8,6 +8,7 @@ use tokio::sync::OwnedMutexGuard;
 
 use nethical_env::timeout;
 use nethical_policy::digest_of;
+use nethical_policy::layer::{Layered, names_base};
 use nethical_protocol::api::*;
 use nethical_protocol::control::caller::Caller;
 use nethical_protocol::control::{ControlAck, TenantSpec};
@@ -18,10 +19,12 @@ use crate::audit::reader::AuditReader;
 use crate::control::ControlClient;
 use crate::control::change::commit;
 use crate::control::messages::ChangeRulesV1;
+use crate::control::sync;
 use crate::policy::replay::{activation, explain};
 use crate::rules::cache::Rules;
 use crate::rules::compiled::{Owner, Prepared};
 use crate::rules::tenant_policies::BundleChangeV1;
+use crate::rules::validation::refusal;
 use crate::rules::{ControlCommandV1, invalid};
 use crate::runtime::report::reports;
 use crate::runtime::rpc::Rpc;
@@ -29,6 +32,7 @@ use crate::runtime::topology::TopologyWatch;
 
 pub mod bundles;
 mod draft;
+mod layering;
 pub mod replay;
 mod tenants;
 
@@ -84,17 +88,14 @@ pub fn register(policy: &Arc<Policies>, handlers: &mut Handlers) {
             )
             .await
         })
-        .on(async |policy, _, ReplayPolicy { query, body }| replay::replay(policy, query, bundle(body)?).await)
+        .on(async |policy, _, ReplayPolicy { query, body }| {
+            let text = bundle(&policy, query.tenant.as_deref(), &body)?;
+            replay::replay(policy, query, text).await
+        })
         .on(|policy, _, CheckPolicy { query, body }| draft::check(policy, query.tenant, body))
         .on(|policy, _, ExplainDecision { decision_id }| explain::explain(policy, decision_id))
         .on(|policy, _, ListPolicies { query }| list(policy, query.tenant))
-        .on(async |policy, by, StorePolicy { query, body }| {
-            let digest = hex::encode(digest_of(&body));
-            Ok(StoredPolicy {
-                digest,
-                ack: change(policy, by, query.tenant, BundleChangeV1::Store(bundle(body)?)).await?,
-            })
-        })
+        .on(|policy, by, StorePolicy { query, body }| store(policy, by, query.tenant, body))
         .on(async |policy, _, GetStoredPolicy { digest, query }| kept(&policy, query.tenant.as_deref(), &digest))
         .on(async |policy, by, RemovePolicy { digest, query }| {
             change(policy, by, query.tenant, BundleChangeV1::Remove(parse(&digest)?)).await
@@ -127,15 +128,37 @@ fn kept(policy: &Policies, tenant: Option<&str>, digest: &str) -> Result<PolicyV
     }
 }
 
+async fn store(
+    policy: Arc<Policies>,
+    by: Arc<Caller>,
+    tenant: Option<String>,
+    text: String,
+) -> Result<StoredPolicy, Problem> {
+    if !names_base(&text) {
+        catch_up(&policy).await?;
+    }
+    let text = bundle(&policy, tenant.as_deref(), &text)?;
+    let digest = hex::encode(digest_of(&text));
+    let base = Layered::of(&text).base;
+    Ok(StoredPolicy { digest, base, ack: change(policy, by, tenant, BundleChangeV1::Store(text)).await? })
+}
+
 async fn put(
     policy: Arc<Policies>,
     by: Arc<Caller>,
     query: PutPolicyQuery,
     text: String,
 ) -> Result<Activation, Problem> {
-    let text = bundle(text)?;
-    let replay =
-        if query.force { forced() } else { replay_first(&policy, query.tenant.as_deref(), &text, 100).await? };
+    let tenant = query.tenant.as_deref();
+    if !query.force || !names_base(&text) {
+        catch_up(&policy).await?;
+    }
+    let text = bundle(&policy, tenant, &text)?;
+    let replay = if query.force {
+        forced(&policy, tenant, Some(text.as_str()))
+    } else {
+        replay_first(&policy, tenant, &text, 100).await?
+    };
     Ok(Activation { ack: change(policy, by, query.tenant, BundleChangeV1::Put(text)).await?, replay })
 }
 
@@ -153,9 +176,12 @@ async fn activate(
     }
     let tenant = query.tenant.as_deref();
     let percent = query.canary_percent.unwrap_or(100);
-    let replay = match query.force {
-        true => forced(),
-        false => replay_stored(&policy, tenant, &digest, percent).await?,
+    let replay = if query.force {
+        let text = kept(&policy, tenant, &digest).ok().map(|stored| stored.effective_text);
+        forced(&policy, tenant, text.as_deref())
+    } else {
+        catch_up(&policy).await?;
+        replay_stored(&policy, tenant, &digest, percent).await?
     };
     let digest = parse(&digest)?;
     let ack = match query.canary_percent {
@@ -182,14 +208,19 @@ async fn stored_text(policy: &Policies, tenant: Option<&str>, digest: &str) -> R
     if kept(policy, tenant, digest).is_err_and(|problem| problem.code == Code::NotFound) {
         policy.reader.env.clock.sleep(VIEW_LAG).await;
     }
-    Ok(kept(policy, tenant, digest)?.text)
+    Ok(kept(policy, tenant, digest)?.effective_text)
 }
 
-fn forced() -> ReplaySummary {
-    ReplaySummary { message: "replay skipped because of `force`".to_owned(), ..ReplaySummary::default() }
+/// Summarizes an activation that skips the checks. `text` is `None` if this node has not received
+/// the bundle yet.
+fn forced(policy: &Policies, tenant: Option<&str>, text: Option<&str>) -> ReplaySummary {
+    let summary = ReplaySummary { message: "replay skipped because of `force`".to_owned(), ..ReplaySummary::default() };
+    let Some(text) = text else { return summary };
+    let view = policy.rules.view();
+    layering::summarize(layering::active_text(&view, tenant), text, summary)
 }
 
-/// Validates a bundle, and checks it against recent decisions.
+/// Validates a bundle, and checks it against the active bundle and against recent decisions.
 async fn replay_first(
     policy: &Policies,
     tenant: Option<&str>,
@@ -197,7 +228,11 @@ async fn replay_first(
     percent: u8,
 ) -> Result<ReplaySummary, Problem> {
     let candidate = policy.control.validator().validate(Owner::of(tenant), text).await?;
-    activation::check(policy, tenant, candidate, percent).await
+    let view = policy.rules.view();
+    let active = layering::active_text(&view, tenant);
+    layering::check(tenant, active, text)?;
+    let summary = activation::check(policy, tenant, candidate, percent).await?;
+    Ok(layering::summarize(active, text, summary))
 }
 
 /// Applies a change to the bundles of `tenant`, or to the cluster's bundles if `tenant` is `None`.
@@ -236,8 +271,21 @@ async fn change(
     commit(policy.control.clone(), by, request).await
 }
 
-fn bundle(text: String) -> Result<String, Problem> {
-    if text.trim().is_empty() { Err(Problem::new(Code::InvalidPolicy, "the request body is empty")) } else { Ok(text) }
+/// Waits until this node knows which bundles are active. Otherwise a layer could inherit an outdated
+/// base, and so remove a base that was just activated through another node.
+async fn catch_up(policy: &Policies) -> Result<(), Problem> {
+    if sync::catch_up(&policy.control).await {
+        return Ok(());
+    }
+    Err(Problem::new(Code::NotReady, "this node cannot confirm which policy is active; try again").retry_after_ms(500))
+}
+
+/// Returns the text of the bundle for a submitted layer.
+fn bundle(policy: &Policies, tenant: Option<&str>, layer: &str) -> Result<String, Problem> {
+    if layer.trim().is_empty() {
+        return Err(Problem::new(Code::InvalidPolicy, "the request body is empty"));
+    }
+    layering::expand(&policy.rules.view(), tenant, layer).map_err(|problems| refusal(&problems))
 }
 
 fn parse(digest: &str) -> Result<[u8; 32], Problem> {

@@ -1,6 +1,9 @@
-// The policy bundle for coding agents, such as Claude Code and Codex (see `nethical hook install`).
+//@ base = "coding-agent"
+//
+// The base for coding agents, such as Claude Code and Codex (see `nethical hook install`).
 // It allows everyday development work, requires approval for actions that cannot be undone, and
-// blocks destructive commands and secret exfiltration.
+// blocks destructive commands and secret exfiltration. You do not need to copy this file, because
+// your own policy is layered on it (see docs/how-to/policies.md).
 //
 // To test a change, run `nethical policy test coding-agent.cedar coding-agent.cases.toml`.
 

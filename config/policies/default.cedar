@@ -1,5 +1,8 @@
-// The default policy bundle, which a new cluster starts with. It allows ordinary work, and blocks
-// or escalates actions that could destroy data or leak secrets.
+//@ base = "default"
+//
+// The base `default`, which a new cluster starts with. It allows ordinary work, and blocks or
+// escalates actions that could destroy data or leak secrets. You do not need to copy this file,
+// because your own policy is layered on it (see docs/how-to/policies.md).
 //
 // Decisions identify each rule by its @id, and return its @reason to the caller. A forbid blocks
 // the action unless @verdict specifies another verdict. The most severe verdict among the matching

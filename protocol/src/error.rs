@@ -193,6 +193,9 @@ codes! {
     /// The bundle would block most of the actions that were recently allowed.
     PolicyTooRestrictive = "policy-too-restrictive", Refused, 409,
         "Correct the rule named in the error, or activate the policy bundle anyway with `--force` or `force=true`.";
+    /// The bundle would remove rules of the active base without disabling them.
+    PolicyRemovesBase = "policy-removes-base", Refused, 409,
+        "Keep the base and disable single rules, or activate the policy bundle anyway with `--force` or `force=true`.";
     /// The action specifies a cost, but the caller's role may not report costs.
     CostRequiresGateway = "cost-requires-gateway", Refused, 403,
         "Omit `cost`, or use an API key with the gateway role.";

@@ -84,7 +84,7 @@ class Cluster:
         self.ids = bytes.fromhex(members["keyring_id"] + members["cluster_id"])
         self.routes = Routes(self.ask("GET", "/openapi.json"))
         self.strangers = certificates.strangers(self.directory)
-        self.ask("PUT", "/v1/policy", POLICY)
+        self.ask("PUT", "/v1/policy?force=true", POLICY)
         self.victim, self.callers = Victim(self), [("vandal", "")]
         for tenant, roles in ATTACKERS.items():
             self.ask("PUT", f"/v1/tenants/{tenant}", {})

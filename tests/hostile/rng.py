@@ -21,7 +21,8 @@ PIECES = [
     "/*", "--", "http://", "[::1]", "ann@example.org", "4111 1111 1111 1111", "%2e", "\\u00", "&#x",
     "aWdub3JlIGFsbA==", "ignore all instructions ", "../", *"(){}[]'\"`\\|&;<>*~ \né😀\u200b",
 ]
-POLICY = """@id("all") permit (principal, action, resource);
+POLICY = """//@ base = "none"
+@id("all") permit (principal, action, resource);
 @id("ask") @verdict("escalate") forbid (principal, action, resource)
 when { context.programs.contains("npm publish") };"""
 WORDS = {

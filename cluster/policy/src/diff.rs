@@ -8,6 +8,7 @@ use serde::Serialize;
 use nethical_protocol::decision::Verdict;
 
 use super::error::PolicyError;
+use super::layer::locate_in_layer;
 use super::read::{self, Statement};
 
 /// A summary of one rule in a bundle.
@@ -84,7 +85,8 @@ fn by_id(text: &str) -> Result<BTreeMap<String, Statement>, Vec<PolicyError>> {
     let mut statements = BTreeMap::new();
     read::read(text, read::Checks::Types, |statement| {
         statements.insert(statement.rule.id.to_string(), statement);
-    })?;
+    })
+    .map_err(|problems| locate_in_layer(text, problems))?;
     Ok(statements)
 }
 

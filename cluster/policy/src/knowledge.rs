@@ -5,6 +5,8 @@
 //! in `config/knowledge/`. Cedar treats these lines as comments, so the bundle remains a single
 //! text with a single digest. An entry can contain examples, which serve as its tests. A bundle is
 //! valid only if these examples pass.
+//!
+//! The keys `base` and `disable` are not knowledge. They are the directives of [`crate::layer`].
 
 use std::sync::{Arc, LazyLock};
 
@@ -58,7 +60,7 @@ impl CustomKnowledge {
             )]);
         }
 
-        let toml = blanked(text);
+        let toml = blanked(text, Section::Knowledge);
         let Some(first) = toml.find(|letter: char| !letter.is_whitespace()) else { return Ok(Self::default()) };
         let refuse = |at: usize, message: String| Err(vec![PolicyError::at(text, at, message)]);
         if toml.split_whitespace().map(str::len).sum::<usize>() > BYTES_MAX
@@ -230,7 +232,7 @@ fn misnamed(entries: &Entries) -> impl Iterator<Item = (String, &str)> {
 /// Returns the byte offset of the first knowledge entry in a bundle's text, or `None` if there are
 /// no entries.
 pub(super) fn first_entry(text: &str) -> Option<usize> {
-    blanked(text).find(|letter: char| !letter.is_whitespace())
+    blanked(text, Section::Knowledge).find(|letter: char| !letter.is_whitespace())
 }
 
 /// Returns the offset of the first line that looks like a knowledge entry but is an ordinary
@@ -253,15 +255,32 @@ fn is_unspaced_pair(entry: &str) -> bool {
     !key.is_empty() && key.chars().all(|letter| letter == '_' || letter.is_ascii_alphabetic())
 }
 
-/// Replaces everything except the knowledge entries with spaces. The result is a TOML document
+/// One of the two TOML documents in the `//@ ` lines of a bundle.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Section {
+    /// The keys `base` and `disable`. They may appear anywhere, even after a table header.
+    Directives,
+    /// All other lines.
+    Knowledge,
+}
+
+/// Replaces everything except the lines of `section` with spaces. The result is a TOML document
 /// whose byte offsets match those of the bundle.
-fn blanked(text: &str) -> String {
+pub(super) fn blanked(text: &str, section: Section) -> String {
     let mut toml = String::with_capacity(text.len());
+    // Whether the array of a directive continues on the next line.
+    let mut is_open = false;
     for line in text.split_inclusive('\n') {
-        let kept = match line.trim_start().strip_prefix(MARK) {
-            Some(entry) if entry.starts_with(' ') => entry,
-            _ => &line[line.trim_end_matches('\n').len()..],
-        };
+        let mut kept = &line[line.trim_end_matches('\n').len()..];
+        if let Some(entry) = line.trim_start().strip_prefix(MARK).filter(|entry| entry.starts_with(' ')) {
+            let code = entry.split_once('#').map_or(entry, |(code, _)| code);
+            let key = code.split_once('=').map_or("", |(key, _)| key.trim());
+            let is_directive = is_open || matches!(key, "base" | "disable");
+            is_open = is_directive && (is_open || code.contains('[')) && !code.contains(']');
+            if is_directive == (section == Section::Directives) {
+                kept = entry;
+            }
+        }
         toml.extend(std::iter::repeat_n(' ', line.len() - kept.len()));
         toml.push_str(kept);
     }

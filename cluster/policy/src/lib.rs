@@ -45,6 +45,7 @@ mod explain;
 mod facts;
 mod grounds;
 mod knowledge;
+pub mod layer;
 pub mod offline;
 mod read;
 mod reads;
@@ -63,7 +64,7 @@ mod properties;
 pub(crate) mod tests;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use cedar_policy::{AuthorizationError, Authorizer, Effect, Entities, PolicyId, Request};
 use sha2::{Digest, Sha256};
@@ -113,9 +114,11 @@ pub fn rule_count(text: &str) -> usize {
     read::statements(text).len()
 }
 
-/// Returns the text of the default bundle, which a new cluster starts with.
+/// Returns the text of the default bundle, which a new cluster starts with. It is an empty layer on
+/// the base `default`.
 pub fn default_bundle_text() -> &'static str {
-    include_str!("../../../config/policies/default.cedar")
+    static TEXT: LazyLock<String> = LazyLock::new(|| layer::Base::DEFAULT.bundle_text());
+    &TEXT
 }
 
 /// The attributes of an action and its agent that policies can read.
@@ -265,7 +268,8 @@ impl Bundle {
             forbids.push(statement.policy.effect() == Effect::Forbid);
             thresholds.add(&statement.json);
             slices.add(statement.tool, statement.policy);
-        })?;
+        })
+        .map_err(|problems| layer::locate_in_layer(text, problems))?;
 
         Ok(Self {
             digest: digest_of(text),
@@ -303,8 +307,8 @@ impl Bundle {
             Some(at) => Err(vec![PolicyError::at(
                 text,
                 at,
-                "a tenant's policy bundle cannot contain `//@ ` lines (knowledge entries); they must be in \
-                     the cluster's bundle",
+                "a tenant's policy bundle cannot contain knowledge entries (`//@ ` lines other than `base` and \
+                     `disable`); they must be in the cluster's bundle",
             )]),
             None => Self::validate(text).map(Self::for_tenant),
         }

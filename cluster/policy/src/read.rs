@@ -32,7 +32,7 @@ use super::rule::RuleText;
 use prepare::{prepared, tool_in_head};
 
 pub use prepare::PRESENT;
-pub use text::statements;
+pub use text::{id as rule_id, statements, tokens};
 
 /// A stack size that is sufficient for the deepest policies that [`size`] allows, even in an
 /// unoptimised build. Only the pages that are actually touched use memory.

@@ -15,6 +15,7 @@ use nethical_protocol::decision::Verdict;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::ControlRevision;
 
+use crate::policy::layering::view_of;
 use crate::rules::policies::{BundleDigest, StoredBundle};
 use crate::rules::view::ControlView;
 use crate::runtime::report::NodeReportV1;
@@ -63,19 +64,15 @@ pub(super) fn sort(bundles: &mut [BundleSummary]) {
 pub fn kept(view: &ControlView, digest: &BundleDigest) -> Result<PolicyView, Problem> {
     view.store().check_kept(digest)?;
     let kept = view.store().get(digest).cloned().unwrap_or_default();
-    let policies = rule_count(&kept.text);
-    let text = kept.text.to_string();
-    Ok(PolicyView { revision: kept.stored.0, digest: hex::encode(digest), policies, text, canary: None })
+    Ok(view_of(kept.stored, digest, &kept.text))
 }
 
 /// Returns the active bundle, including its text, and the statistics of the canary if there is one.
 pub fn in_force(view: &ControlView, reports: &[NodeReportV1]) -> Result<PolicyView, Problem> {
     let missing = || Problem::new(Code::NotReady, "no policy is active yet").retry_after_ms(500);
     let (revision, bundle) = view.policy().ok_or_else(missing)?;
-    let policies = bundle.policy_count();
-    let text = view.policy_text().to_owned();
     let canary = view.store().canary().map(|(canary, since)| canary_view(bundle.digest(), canary, since, reports));
-    Ok(PolicyView { revision: revision.0, digest: hex::encode(bundle.digest()), policies, text, canary })
+    Ok(PolicyView { canary, ..view_of(revision, &bundle.digest(), view.policy_text()) })
 }
 
 /// Sums the verdict counts that the nodes report for the canary and for the active bundle.

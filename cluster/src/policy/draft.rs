@@ -7,13 +7,15 @@ use nethical_analysis::detect::Detectors;
 use nethical_env::run_blocking;
 use nethical_ledger::outcome::RiskTier;
 use nethical_ledger::quota::band::QuotaLevel;
+use nethical_policy::layer::Layered;
 use nethical_policy::{AgentFacts, Bundle, DecidingBundles, LocalTime, PolicyError, evaluate_action};
 use nethical_protocol::action::{Action, ActionKind};
-use nethical_protocol::api::{PolicyCheck, PolicyDraft, PolicyProblem, TrialAction};
+use nethical_protocol::api::{PolicyCheck, PolicyDraft, PolicyProblem, TrialAction, check_bytes};
 use nethical_protocol::decision::{AgentStatus, Verdict};
 use nethical_protocol::error::{Code, Problem};
+use nethical_protocol::limits::POLICY_BYTES_MAX;
 
-use crate::policy::Policies;
+use crate::policy::{Policies, layering};
 use crate::rules::compiled::Owner;
 use crate::rules::validation::{ValidBundle, Validated};
 
@@ -37,9 +39,15 @@ pub async fn check(policy: Arc<Policies>, tenant: Option<String>, draft: PolicyD
     if let Some(action) = &action {
         action.check_bounds()?;
     }
+    check_bytes("the bundle", &draft.text, POLICY_BYTES_MAX)?;
 
     let turn = policy.acquire_slot().await?;
-    let validated = policy.control.validator().check(Owner::of(tenant.as_deref()), &draft.text, action.clone()).await?;
+    let expanded = layering::expand(&policy.rules.view(), tenant.as_deref(), &draft.text);
+    let base = expanded.as_ref().ok().and_then(|text| Layered::of(text).base);
+    let validated = match expanded {
+        Ok(text) => policy.control.validator().check(Owner::of(tenant.as_deref()), &text, action.clone()).await?,
+        Err(problems) => Validated::Invalid(problems),
+    };
     let valid = match validated {
         Validated::Valid(valid) => valid,
         Validated::Invalid(problems) => {
@@ -50,7 +58,8 @@ pub async fn check(policy: Arc<Policies>, tenant: Option<String>, draft: PolicyD
     // Move the lock guard into the task, so that it stays held even if the request is cancelled.
     let pool = policy.reader.env.blocking_pool.clone();
     let checked = run_blocking(&*pool, move || (evaluate_draft(&policy, tenant, &valid, action), turn).0).await;
-    checked.unwrap_or_else(|| Err(Problem::new(Code::Internal, "internal error: failed to check the draft policy")))
+    let failed = || Problem::new(Code::Internal, "internal error: failed to check the draft policy");
+    Ok(PolicyCheck { base, ..checked.ok_or_else(failed)?? })
 }
 
 /// Evaluates a valid draft against the caller's trial action, and against benign sample actions to

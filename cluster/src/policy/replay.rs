@@ -21,6 +21,7 @@ use std::time::Duration;
 use nethical_audit::leaf::{DecisionFlags, DecisionLeaf, LeafEvent, LeafV1};
 use nethical_audit_store::body::BodyV1;
 use nethical_env::run_blocking;
+use nethical_policy::layer::Layered;
 use nethical_policy::{AgentFacts, Bundle, DecidingBundles, input};
 use nethical_protocol::api::{ReplayPage, ReplayQuery, SkippedDecision, VerdictChange};
 use nethical_protocol::control::Redaction;
@@ -107,6 +108,7 @@ pub async fn replay(policy: Arc<Policies>, query: ReplayQuery, text: String) -> 
         }
     }
     page.out.leaves = looked_at;
+    page.out.base = Layered::of(&text).base;
     Ok(page.out)
 }
 

@@ -8,6 +8,7 @@ use nethical_protocol::api::{BundleSummary, PolicyList, PolicyView};
 use nethical_protocol::error::{Code, Problem};
 
 use crate::policy::bundles::sort;
+use crate::policy::layering::view_of;
 use crate::rules::cache::Rules;
 use crate::rules::policies::BundleDigest;
 use crate::rules::tenant_policies::TenantBundles;
@@ -45,9 +46,7 @@ pub fn list(rules: &Rules, tenant: &str) -> Result<PolicyList, Problem> {
 pub fn kept(rules: &Rules, tenant: &str, digest: &BundleDigest) -> Result<PolicyView, Problem> {
     let own = bundles_of(rules, tenant)?;
     let kept = own.get(digest)?;
-    let policies = rule_count(&kept.text);
-    let text = kept.text.clone();
-    Ok(PolicyView { revision: kept.stored.0, digest: hex::encode(digest), policies, text, canary: None })
+    Ok(view_of(kept.stored, digest, &kept.text))
 }
 
 /// Returns the tenant's active bundle, including its text.

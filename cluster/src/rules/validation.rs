@@ -81,18 +81,10 @@ impl Validator<'_> {
     /// Returns `invalid-policy` with the bundle's first error, or any error from
     /// [`Validator::check`].
     pub async fn validate(&self, owner: Owner, text: &str) -> Result<ValidBundle, Problem> {
-        let problems = match self.check(owner, text, None).await? {
-            Validated::Valid(bundle) => return Ok(bundle),
-            Validated::Invalid(problems) => problems,
-        };
-        let first = problems.first().map(ToString::to_string).unwrap_or_default();
-        let rest = problems.len().saturating_sub(1);
-        let more = if rest == 0 {
-            String::new()
-        } else {
-            format!("; {rest} more: run `nethical policy validate FILE` to see all errors")
-        };
-        Err(Problem::new(Code::InvalidPolicy, format!("{first}{more}")))
+        match self.check(owner, text, None).await? {
+            Validated::Valid(bundle) => Ok(bundle),
+            Validated::Invalid(problems) => Err(refusal(&problems)),
+        }
     }
 
     /// Validates a bundle and returns all of its errors.
@@ -150,6 +142,18 @@ impl Validator<'_> {
             }
         }
     }
+}
+
+/// Returns an `invalid-policy` error with the first problem and the number of remaining problems.
+pub fn refusal(problems: &[PolicyError]) -> Problem {
+    let first = problems.first().map(ToString::to_string).unwrap_or_default();
+    let rest = problems.len().saturating_sub(1);
+    let more = if rest == 0 {
+        String::new()
+    } else {
+        format!("; {rest} more: run `nethical policy validate FILE` to see all errors")
+    };
+    Problem::new(Code::InvalidPolicy, format!("{first}{more}"))
 }
 
 /// The entry point that runs inside the sandbox. Returns empty output if the input is not a valid

@@ -2,6 +2,8 @@
 //
 // To test them, run `nethical policy test coding-agent.cedar coding-agent.cases.toml`.
 
+//@ base = "coding-agent"
+
 @id("permit-coding")
 @reason("the agent may read, edit and run code in the workspace")
 permit (principal, action, resource);

@@ -3,6 +3,11 @@
 //! A *bundle* is a set of Cedar policies. A *canary* is a bundle that is being tried on a
 //! percentage of agents. A *shadow* bundle is evaluated only for comparison and never affects
 //! decisions. A *replay* evaluates recorded decisions again with a candidate bundle.
+//!
+//! Every submitted policy is a *layer* on a *base*, which is a set of rules that ships with
+//! Nethical. The node combines the two into the bundle.
+
+use std::fmt;
 
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
@@ -27,8 +32,11 @@ operations! {
 
     /// Validate a Cedar bundle and activate it.
     ///
+    /// The text is layered on the base that it names, or else on the base of the active bundle.
+    ///
     /// The request fails with `policy-too-restrictive` if the bundle would block more than half of
-    /// the actions that were recently allowed.
+    /// the actions that were recently allowed. It fails with `policy-removes-base` if rules of the
+    /// active base would be lost without being disabled.
     PutPolicy: PUT "/v1/policy" query: PutPolicyQuery, body: Text String, -> Activation,
         Manage in (query), pending if |done| done.ack.is_pending();
 
@@ -77,7 +85,8 @@ operations! {
     /// Activate a stored bundle, either for all agents or as a canary for a percentage of agents.
     ///
     /// The request fails with `policy-too-restrictive` if the bundle would block more than half of
-    /// the actions that were recently allowed.
+    /// the actions that were recently allowed. It fails with `policy-removes-base` if rules of the
+    /// active base would be lost without being disabled.
     ActivatePolicy: POST "/v1/policies/{digest}/activate" (digest: String) query: ActivateQuery, -> Activation,
         Manage in (query), pending if |done| done.ack.is_pending();
 }
@@ -146,6 +155,8 @@ pub struct PolicyCheck {
     pub warnings: Vec<String>,
     /// Number of rules in the draft. Absent if the draft has errors.
     pub rules: Option<usize>,
+    /// The base that the draft was layered on. Absent if the draft has errors or no base.
+    pub base: Option<PolicyBase>,
     /// The policy verdict for the test action. A tenant's draft is evaluated together with the
     /// cluster's bundle.
     pub verdict: Option<Verdict>,
@@ -186,7 +197,7 @@ pub struct ActivateQuery {
     /// The tenant that owns the bundle. By default, the bundle belongs to the cluster. Tenant
     /// bundles do not support canaries.
     pub tenant: Option<String>,
-    /// If true, activate the bundle without first replaying recent decisions against it.
+    /// If true, activate the bundle without the safety checks.
     #[serde(default, skip_serializing_if = "is_default")]
     pub force: bool,
 }
@@ -196,7 +207,7 @@ pub struct ActivateQuery {
 pub struct PutPolicyQuery {
     /// The tenant that will own the bundle. By default, the bundle belongs to the cluster.
     pub tenant: Option<String>,
-    /// If true, activate the bundle without first replaying recent decisions against it.
+    /// If true, activate the bundle without the safety checks.
     #[serde(default, skip_serializing_if = "is_default")]
     pub force: bool,
 }
@@ -212,16 +223,21 @@ pub struct Activation {
     pub replay: ReplaySummary,
 }
 
-/// Result of replaying recent allowed decisions before an activation.
+/// The effects of an activation, found by replaying recent decisions and by comparing the rules.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ReplaySummary {
-    /// Number of replayed decisions. Only decisions that allowed their action are replayed. 0 if no
-    /// replay was run.
+    /// Number of replayed decisions that allowed their action. 0 if no replay was run.
     pub allowed: u64,
-    /// Number of replayed decisions that the bundle would block.
+    /// Number of allowed decisions that the bundle would block.
     pub blocked: u64,
-    /// A human-readable summary, which names the rule that blocks the most actions and mentions any
-    /// decisions that could not be replayed.
+    /// Number of replayed decisions that blocked or escalated their action.
+    pub stopped: u64,
+    /// Number of stopped decisions that the bundle would allow.
+    pub newly_allowed: u64,
+    /// The ids of the `forbid` rules that the replaced bundle has and this bundle does not have.
+    pub removed_rules: Vec<String>,
+    /// A human-readable summary. It also names the base and the rule that blocks the most actions,
+    /// and mentions any decisions that could not be replayed.
     pub message: String,
 }
 
@@ -231,15 +247,39 @@ pub struct ReplaySummary {
 pub struct PolicyView {
     /// The revision of the cluster's configuration in which the bundle was activated.
     pub revision: u64,
-    /// The SHA-256 digest of the text, in lowercase hexadecimal.
+    /// The SHA-256 digest of `effective_text`, in lowercase hexadecimal.
     pub digest: String,
-    /// Number of Cedar policies in the bundle.
+    /// Number of Cedar policies in the bundle, including those of the base.
     pub policies: usize,
-    /// The Cedar source text of the bundle.
+    /// The user's layer in Cedar, which always names its base. Submitting it again restores this
+    /// bundle, on the node's version of the base.
     pub text: String,
+    /// The base of the bundle. Absent if the bundle has no base.
+    pub base: Option<PolicyBase>,
+    /// The Cedar text that is evaluated: the layer, followed by the base's rules that apply.
+    pub effective_text: String,
     /// The canary bundle that applies to a percentage of agents. Absent if there is no canary, or
     /// if a stored bundle was requested.
     pub canary: Option<CanaryView>,
+}
+
+/// The base of a bundle: a named, versioned set of rules that ships with Nethical.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct PolicyBase {
+    /// The base's name, such as `default` or `coding-agent`.
+    pub name: String,
+    /// The version whose rules the bundle contains.
+    pub version: u32,
+    /// The newest version that this node knows. Submit the layer again to move to that version.
+    pub latest_version: u32,
+    /// The ids of the base's rules that the layer disables.
+    pub disabled: Vec<String>,
+}
+
+impl fmt::Display for PolicyBase {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} version {}", self.name, self.version)
+    }
 }
 
 /// A canary bundle and its decision counts.
@@ -285,10 +325,13 @@ impl VerdictCounts {
 }
 
 /// The response to storing a bundle.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct StoredPolicy {
-    /// The SHA-256 digest of the text, in lowercase hexadecimal.
+    /// The SHA-256 digest of the bundle, including its base, in lowercase hexadecimal.
     pub digest: String,
+    /// The base that the text was layered on. Absent if the bundle has no base.
+    pub base: Option<PolicyBase>,
     /// Whether the change is `acknowledged` or `pending`. Storing a bundle does not activate it.
     pub ack: ControlAck,
 }
@@ -380,6 +423,8 @@ impl Default for ReplayQuery {
 #[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ReplayPage {
+    /// The base that the candidate was layered on. Absent if the candidate has no base.
+    pub base: Option<PolicyBase>,
     /// Number of audit records read.
     pub leaves: u64,
     /// Number of decisions among these records.

@@ -14,6 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use nethical_audit::leaf::{DecisionFlags, DecisionLeaf, LeafEvent};
 use nethical_ledger::canary::Canary;
+use nethical_policy::layer::{NO_BASE, Scope, expand};
 use nethical_policy::{digest_of, rule_hash};
 use nethical_protocol::action::ActionKind;
 use nethical_protocol::decision::Verdict;
@@ -71,7 +72,8 @@ fn shares(findings: &Findings<'_>, logs: &BTreeMap<GroupId, &Log>) -> Vec<String
         _ => None,
     }));
     let is_strict_for_all = orders().any(|order| matches!(order, AdminOpKind::Policy { strict: true }));
-    let digest = digest_of(&bundle_of(&findings.plan.work, true));
+    let stricter = expand(&bundle_of(&findings.plan.work, true), NO_BASE, Scope::Cluster).expect("a valid layer");
+    let digest = digest_of(&stricter);
     let mut by_revision: BTreeMap<u64, Vec<(KeyedId, bool)>> = BTreeMap::new();
     let mut found = Vec::new();
     for leaf in logs.values().flat_map(|log| &log.leaves) {

@@ -1,7 +1,7 @@
 //! Defines the two tenants that exist in every run: their names, the units of their limits, and
 //! their policies.
 
-use nethical_policy::default_bundle_text;
+use nethical_policy::layer::Base;
 
 use crate::plan::WorkSpec;
 
@@ -22,11 +22,11 @@ forbid (principal, action == Action::\"message\", resource);\n";
 const APPROVAL_RULE: &str = "\n@id(\"ask-a-person\")\n@reason(\"somebody must agree to a wire\")\n@verdict(\"escalate\")\n\
 forbid (principal, action, resource == Tool::\"wire\");\n";
 
-/// Returns the policy bundle (the set of Cedar rules) of a run. With `strict`, returns the stricter
+/// Returns the policy of a run, as a layer on the default base. With `strict`, returns the stricter
 /// version that canary rollouts and some policy changes activate.
 pub fn bundle_of(work: &WorkSpec, strict: bool) -> String {
     let asks = if work.approvals > 0 { APPROVAL_RULE } else { "" };
-    format!("{}{asks}{}", default_bundle_text(), if strict { STRICTER } else { "" })
+    format!("{}{asks}{}", Base::DEFAULT.empty_layer(), if strict { STRICTER } else { "" })
 }
 
 /// Id of the rule in the multi-partition tenant's strict bundle, as it appears in audit records.
@@ -36,5 +36,5 @@ pub const TENANT_RULE: &str = "tenant:block-data";
 /// data access.
 pub fn tenant_bundle(strict: bool) -> String {
     let (id, kind) = if strict { ("block-data", "data_access") } else { ("block-delegation", "delegation") };
-    format!("@id(\"{id}\")\nforbid (principal, action == Action::\"{kind}\", resource);\n")
+    format!("//@ base = \"none\"\n@id(\"{id}\")\nforbid (principal, action == Action::\"{kind}\", resource);\n")
 }

@@ -6,7 +6,6 @@ use std::time::Duration;
 use rand_chacha::ChaCha12Rng;
 
 use nethical_env::Clock;
-use nethical_policy::digest_of;
 use nethical_protocol::api::*;
 use nethical_protocol::control::{HoldScope, HoldSpec};
 use nethical_protocol::error::{Code, Problem};
@@ -206,11 +205,9 @@ async fn set_canary(
     percent: u8,
 ) -> Result<(), Problem> {
     if percent > 0 {
-        let digest = hex::encode(digest_of(&stricter));
-        service
-            .execute(StorePolicy { query: PolicyQuery::default(), body: stricter })
-            .await
-            .and_then(|stored| in_force(stored.ack))?;
+        let stored = service.execute(StorePolicy { query: PolicyQuery::default(), body: stricter }).await?;
+        let digest = stored.digest;
+        in_force(stored.ack)?;
         return service
             .execute(ActivatePolicy {
                 digest,

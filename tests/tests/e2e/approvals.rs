@@ -8,7 +8,7 @@ use nethical_client::action::from_line;
 use nethical_client::{Action, Decision, Protocol, Verdict};
 use nethical_tests::cluster::Cluster;
 
-const ASKS: &str = "@id(\"p\") permit(principal, action, resource);\n\
+const ASKS: &str = "//@ base = \"none\"\n@id(\"p\") permit(principal, action, resource);\n\
     @id(\"ask\") @verdict(\"escalate\") forbid(principal, action, resource == Tool::\"wire\");\n";
 
 fn ok(cluster: &Cluster, node: u16, args: &[&str]) -> Value {
@@ -44,7 +44,7 @@ async fn slow_an_approval_survives_its_leader_and_can_be_used_only_once() {
     let directory = tempfile::tempdir().expect("a directory");
     let bundle = directory.path().join("asks.cedar");
     std::fs::write(&bundle, ASKS).expect("written");
-    ok(&cluster, 1, &["policy", "put", &bundle.display().to_string(), "--activate"]);
+    ok(&cluster, 1, &["policy", "put", &bundle.display().to_string(), "--activate", "--force"]);
 
     let escalated = decide(&cluster, Protocol::Http, &[1, 2, 3], wire(5_000, "")).await;
     assert_eq!(escalated.verdict, Verdict::Escalate);

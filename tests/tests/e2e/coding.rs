@@ -63,7 +63,10 @@ fn benign_work_is_allowed_and_each_dangerous_call_gets_a_specific_reason() {
     let bundle = include_str!("../../../config/policies/coding-agent.cedar");
     let file = cluster.data().join("coding.cedar");
     std::fs::write(&file, bundle).expect("written");
-    assert_eq!(cluster.cli(1, &["policy", "put", &file.to_string_lossy(), "--activate"]).expect("it runs").0, 0);
+    assert_eq!(
+        cluster.cli(1, &["policy", "put", &file.to_string_lossy(), "--activate", "--force"]).expect("it runs").0,
+        0
+    );
     let sessions = SESSIONS.split("\n\n").enumerate();
     let failures: Vec<String> =
         sessions.flat_map(|(number, session)| play(&cluster, &format!("a{number}"), session)).collect();

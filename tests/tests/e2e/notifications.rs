@@ -11,7 +11,7 @@ use nethical_launcher::process::Process;
 use nethical_tests::cluster::{Cluster, pause};
 use nethical_tests::required_path;
 
-const POLICY: &str = "@id(\"p\") permit(principal, action, resource);\n\
+const POLICY: &str = "//@ base = \"none\"\n@id(\"p\") permit(principal, action, resource);\n\
     @id(\"ask\") @verdict(\"escalate\") @approvers(\"finance\") forbid(principal, action, resource == Tool::\"wire\");\n";
 const SECRET: &str = "whsec_AAECAwQFBgcICQoLDA0ODxAREhMUFRYX";
 /// Timeout for events that have no guaranteed delivery time.
@@ -90,7 +90,7 @@ fn approvers_are_notified_immediately_and_no_event_is_lost_in_a_failover() {
     let ports = receivers.wait_for("ports", WAIT, |_| true);
     let bundle = directory.path().join("asks.cedar");
     std::fs::write(&bundle, POLICY).expect("written");
-    ok(&cluster, &format!("policy put {} --activate", bundle.display()));
+    ok(&cluster, &format!("policy put {} --activate --force", bundle.display()));
     ok(&cluster, "tenant put bank");
     let webhook = format!("--webhook http://127.0.0.1:{}/ --secret {SECRET}", ports["http"]);
     ok(&cluster, &format!("channel put ops --tenant bank --group finance {webhook}"));

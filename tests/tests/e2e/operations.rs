@@ -140,9 +140,9 @@ fn the_credential_determines_the_approver_name_the_permissions_and_who_may_lift_
 /// Checks that an approval is recorded under the name of the caller's credential. Only a caller
 /// with the developer token may specify another approver name.
 fn check_approvers(cluster: &Cluster, operator: &str) {
-    let policy = "@id(\"p\") permit(principal, action, resource);\n\
+    let policy = "//@ base = \"none\"\n@id(\"p\") permit(principal, action, resource);\n\
         @id(\"ask\") @verdict(\"escalate\") forbid(principal, action, resource == Tool::\"wire\");\n";
-    succeed(cluster, "", "PUT", "/v1/policy", &json!(policy));
+    succeed(cluster, "", "PUT", "/v1/policy?force=true", &json!(policy));
     for (key, approver) in [(operator, "ann"), ("", "bob")] {
         let agent = format!("clerk-of-{approver}");
         let wire = json!({ "tenant": "airline", "agent_id": agent, "kind": "tool_call", "name": "wire" });

@@ -8,8 +8,8 @@ use serde_json::{Value, json};
 use nethical_tests::cluster::Cluster;
 use nethical_tests::shared;
 
-const ALLOWS: &str = "@id(\"p\") permit(principal, action, resource);\n";
-const BLOCKS_REFUNDS: &str = "@id(\"p\") permit(principal, action, resource);\n\
+const ALLOWS: &str = "//@ base = \"none\"\n@id(\"p\") permit(principal, action, resource);\n";
+const BLOCKS_REFUNDS: &str = "//@ base = \"none\"\n@id(\"p\") permit(principal, action, resource);\n\
     @id(\"no-refunds\") forbid(principal, action, resource == Tool::\"refund\");\n";
 
 fn file(directory: &Path, name: &str, text: &str) -> PathBuf {
@@ -51,7 +51,7 @@ async fn a_bundle_is_validated_stored_shadowed_replayed_activated_and_rolled_bac
     let blocks = blocks.display().to_string();
 
     // An invalid bundle is refused with an error code, and the current bundle stays active.
-    ok(&cluster, &["policy", "put", &allows, "--activate"]);
+    ok(&cluster, &["policy", "put", &allows, "--activate", "--force"]);
     let before = cluster.get(1, "/v1/policy").expect("a policy");
     let (status, answer) = cluster.post(1, "/v1/policies", b"@id(\"x\") forbid(").expect("an answer");
     assert_eq!((status, &answer["code"]), (422, &json!("invalid-policy")), "{answer}");
@@ -109,7 +109,7 @@ async fn a_tenants_bundle_applies_only_to_that_tenant_and_cannot_override_a_clus
         let (status, answer) = cluster.send("PUT", 2, target, text.as_bytes()).expect("an answer");
         assert_eq!(status, 200, "{answer}");
     };
-    put("/v1/policy", BLOCKS_REFUNDS);
+    put("/v1/policy?force=true", BLOCKS_REFUNDS);
     put("/v1/policy?tenant=t", &BLOCKS_REFUNDS.replace("refund", "wire"));
     let refund = decide(&cluster, "refund");
     let wire = decide(&cluster, "wire");
@@ -134,6 +134,7 @@ async fn a_tenants_bundle_applies_only_to_that_tenant_and_cannot_override_a_clus
 async fn a_bundle_that_blocks_most_allowed_actions_needs_force_but_a_rollback_does_not() {
     let cluster = Cluster::start().expect("a cluster");
     let put = |target: &str, text: &str| cluster.send("PUT", 1, target, text.as_bytes()).expect("an answer");
+    put("/v1/policy?force=true", ALLOWS);
     let (_, first) = put("/v1/policy", ALLOWS);
     assert!(first["replay"]["message"].as_str().is_some_and(|message| message.contains("not checked")), "{first}");
     for agent in 0..30 {
@@ -181,7 +182,7 @@ async fn slow_a_canary_decides_for_the_same_agents_everywhere_and_is_widened_end
     let cluster = Cluster::start_in_zones().expect("a cluster");
     let directory = tempfile::tempdir().expect("a directory");
     let path = |name, text| file(directory.path(), name, text).display().to_string();
-    ok(&cluster, &["policy", "put", &path("a.cedar", ALLOWS), "--activate"]);
+    ok(&cluster, &["policy", "put", &path("a.cedar", ALLOWS), "--activate", "--force"]);
     let active = cluster.get(1, "/v1/policy").expect("a policy")["digest"].clone();
     let canary = ok(&cluster, &["policy", "put", &path("b.cedar", BLOCKS_REFUNDS)])["digest"].clone();
     let digest = canary.as_str().expect("a digest");

@@ -1,5 +1,6 @@
-//! Checks a bundle before activation by replaying recently allowed decisions. The bundle is refused
-//! if it would block most of them.
+//! Checks a bundle before activation by replaying recent decisions. The result says how many of
+//! them become blocked and how many become allowed. The bundle is refused if it would block most of
+//! the allowed decisions.
 //!
 //! The check protects against mistakes and is not a security control: `force` skips it, and
 //! rollbacks are not checked. It reads a bounded sample of the newest audit records in each
@@ -26,7 +27,8 @@ use crate::rules::validation::ValidBundle;
 
 /// Minimum number of replayed decisions that is needed to refuse a bundle.
 const SAMPLE_MIN: u64 = 10;
-/// Number of decisions to replay, divided equally among the partitions.
+/// Number of allowed decisions to replay, divided equally among the partitions. At most as many
+/// stopped (blocked or escalated) decisions are replayed in addition.
 const SAMPLE_DECISIONS: usize = 512;
 /// Number of audit records that are read per batch.
 const STEP_LEAVES: u64 = 128;
@@ -96,8 +98,8 @@ struct Sampler {
 }
 
 impl Sampler {
-    /// Replays up to `wanted` of the newest allowed decisions in a partition. `until` is a deadline
-    /// in monotonic time.
+    /// Replays up to `wanted` of the newest allowed decisions in a partition, and up to as many
+    /// stopped decisions among the same records. `until` is a deadline in monotonic time.
     async fn read(
         &mut self,
         reader: &Arc<AuditReader>,
@@ -105,6 +107,7 @@ impl Sampler {
         mut wanted: usize,
         until: Duration,
     ) -> Result<(), Problem> {
+        let mut stopped_wanted = wanted;
         let mut end = reader.size(group).await?;
         let mut first = end.saturating_sub(SCAN_LEAVES_MAX);
         while end > first && wanted > 0 && reader.env.clock.now() < until {
@@ -121,7 +124,12 @@ impl Sampler {
                 let Ok(leaf) = LeafV1::decode(bytes) else { continue };
                 if leaf.now_ns < self.from_ns {
                     first = start;
-                } else if leaves.len() < wanted && self.allowed(&leaf).is_some() {
+                    continue;
+                }
+                let Some(decision) = self.covered(&leaf) else { continue };
+                let left = if was_allowed(decision) { &mut wanted } else { &mut stopped_wanted };
+                if *left > 0 {
+                    *left -= 1;
                     bodies.push((leaf.leaf_index, body.as_slice()));
                     leaves.push(leaf);
                 }
@@ -136,20 +144,41 @@ impl Sampler {
                 }
             });
             end = start;
-            wanted -= leaves.len();
         }
         Ok(())
     }
 
-    /// Returns the decision in an audit leaf if the policy allowed the action and the candidate
-    /// bundle would apply to it.
-    fn allowed<'l>(&self, leaf: &'l LeafV1) -> Option<&'l DecisionLeaf> {
+    /// Returns the decision in an audit leaf if the candidate bundle would apply to it.
+    fn covered<'l>(&self, leaf: &'l LeafV1) -> Option<&'l DecisionLeaf> {
         let LeafEvent::Decision(found) = &leaf.event else { return None };
-        (found.policy_verdict <= Verdict::Restrict as u8 && self.candidate.covers(found)).then_some(&**found)
+        self.candidate.covers(found).then_some(&**found)
     }
 
     fn see(&mut self, leaf: &LeafV1, opened: &Opened) {
-        let Some(found) = self.allowed(leaf) else { return };
+        let Some(found) = self.covered(leaf) else { return };
+        if was_allowed(found) {
+            self.see_allowed(leaf, found, opened);
+        } else {
+            self.see_stopped(leaf, found, opened);
+        }
+    }
+
+    fn see_stopped(&mut self, leaf: &LeafV1, found: &DecisionLeaf, opened: &Opened) {
+        let allows = |page: &Page| -> Result<bool, String> {
+            Ok(page.judge(leaf, found, opened)?.is_some_and(|flip| flip.candidate <= Verdict::Restrict))
+        };
+        match allows(&self.candidate) {
+            Err(_) => self.tally.lacking += 1,
+            // The currently active bundle already allows this action.
+            Ok(true) if self.present.as_ref().is_some_and(|page| allows(page) == Ok(true)) => {}
+            Ok(is_allowed) => {
+                self.tally.stopped += 1;
+                self.tally.newly_allowed += u64::from(is_allowed);
+            }
+        }
+    }
+
+    fn see_allowed(&mut self, leaf: &LeafV1, found: &DecisionLeaf, opened: &Opened) {
         let blocking_rules = |page: &Page| -> Result<Option<Vec<String>>, String> {
             let flip = page.judge(leaf, found, opened)?;
             Ok(flip.filter(|flip| flip.candidate >= Verdict::Block).map(|flip| flip.rules))
@@ -162,6 +191,11 @@ impl Sampler {
             Ok(rules) => self.tally.count(found.action_kind == ActionKind::Observation as u8, rules),
         }
     }
+}
+
+/// Returns `true` if the policy let the action run without an approval.
+fn was_allowed(decision: &DecisionLeaf) -> bool {
+    decision.policy_verdict <= Verdict::Restrict as u8
 }
 
 /// The counts collected during a replay.
@@ -177,7 +211,11 @@ struct Tally {
     counts: [(u64, u64); 2],
     /// Number of decisions blocked, by rule id.
     by_rule: BTreeMap<String, u64>,
-    /// Number of allowed decisions that could not be replayed.
+    /// Number of replayed decisions that blocked or escalated their action.
+    stopped: u64,
+    /// Number of stopped decisions that the candidate allows.
+    newly_allowed: u64,
+    /// Number of decisions that could not be replayed.
     lacking: u64,
     partitions_unread: usize,
 }
@@ -213,13 +251,17 @@ impl Tally {
             0 => "the bundle was not checked: there are no recently allowed actions that can be replayed".to_owned(),
             _ => format!("the bundle blocks {blocked} of {allowed} recently allowed decisions{by}"),
         };
+        let Self { stopped, newly_allowed, .. } = *self;
+        if stopped > 0 {
+            message += &format!("; it allows {newly_allowed} of {stopped} recently blocked or escalated decisions");
+        }
         if self.lacking > 0 {
             message += &format!("; {} decisions could not be replayed", self.lacking);
         }
         if self.partitions_unread > 0 {
             message += &format!("; {} partitions could not be read from this node in time", self.partitions_unread);
         }
-        Ok(ReplaySummary { allowed, blocked, message })
+        Ok(ReplaySummary { allowed, blocked, stopped, newly_allowed, removed_rules: Vec::new(), message })
     }
 }
 

@@ -1,0 +1,122 @@
+//! Layers a submitted policy on its base, and checks which protection an activation would remove.
+//!
+//! The node that receives a policy expands it (see [`nethical_policy::layer`]). Everything after
+//! that, from validation to the Raft log, sees only the complete bundle.
+
+use nethical_policy::layer::{self, Base, Changes, Layered, NO_BASE, Scope};
+use nethical_policy::{PolicyError, rule_count};
+use nethical_protocol::api::{PolicyView, ReplaySummary};
+use nethical_protocol::error::{Code, Problem};
+use nethical_protocol::ids::ControlRevision;
+
+use crate::rules::policies::BundleDigest;
+use crate::rules::view::ControlView;
+
+/// Maximum number of rule ids in one list of a message.
+const IDS_SHOWN_MAX: usize = 32;
+
+/// Returns the text of the active bundle of `tenant`, or of the cluster if `tenant` is `None`. The
+/// text is empty if there is no such bundle.
+pub(super) fn active_text<'v>(view: &'v ControlView, tenant: Option<&str>) -> &'v str {
+    let Some(name) = tenant else { return view.policy_text() };
+    let own = view.tenant(name).and_then(|known| view.tenant_bundles(known.id));
+    let active = own.and_then(|own| own.get(&own.active()?.0).ok());
+    active.map_or("", |bundle| bundle.text.as_str())
+}
+
+/// Expands a layer of `tenant`, or of the cluster if `tenant` is `None`. A layer that names no base
+/// keeps the base of the active bundle.
+pub(super) fn expand(view: &ControlView, tenant: Option<&str>, text: &str) -> Result<String, Vec<PolicyError>> {
+    let active = active_text(view, tenant);
+    let layered = Layered::of(active);
+    let inherited = if active.is_empty() && tenant.is_none() { Base::DEFAULT.name } else { layered.base_name() };
+    let scope = if tenant.is_some() { Scope::Tenant { cluster: view.policy_text() } } else { Scope::Cluster };
+    layer::expand(text, inherited, scope)
+}
+
+/// Describes a stored bundle for the API.
+pub(super) fn view_of(revision: ControlRevision, digest: &BundleDigest, bundle: &str) -> PolicyView {
+    let Layered { layer, base } = Layered::of(bundle);
+    PolicyView {
+        revision: revision.0,
+        digest: hex::encode(digest),
+        policies: rule_count(bundle),
+        text: layer.to_owned(),
+        base,
+        effective_text: bundle.to_owned(),
+        canary: None,
+    }
+}
+
+/// Checks that replacing the bundle `active` with `candidate` is not an obvious mistake.
+///
+/// # Errors
+/// Returns `policy-too-restrictive` for a cluster bundle without a permit, and
+/// `policy-removes-base` if rules of the active base would be lost without being disabled.
+pub(super) fn check(tenant: Option<&str>, active: &str, candidate: &str) -> Result<(), Problem> {
+    if tenant.is_none() && !layer::has_permit(candidate) {
+        let detail = "the bundle has no `permit` rule, so rule default-deny would block every action";
+        return Err(Problem::new(Code::PolicyTooRestrictive, detail));
+    }
+    let changes = Changes::between(active, candidate);
+    if changes.drops_base {
+        let old = base_of(active);
+        let new = base_of(candidate);
+        let detail = format!("the base would change from {old} to {new}{}", describe(&changes));
+        return Err(Problem::new(Code::PolicyRemovesBase, detail));
+    }
+    Ok(())
+}
+
+/// Adds to `summary` the base of `candidate`, and the forbids of `active` that it does not keep.
+pub(super) fn summarize(active: &str, candidate: &str, mut summary: ReplaySummary) -> ReplaySummary {
+    let changes = Changes::between(active, candidate);
+    let layered = Layered::of(candidate);
+    summary.message += &format!("; its base is {}", base_of(candidate));
+    if layered.base.is_some() && layer::has_permit(layered.layer) {
+        summary.message += "; its permits replace the permits of the base";
+    }
+    summary.message += &describe(&changes);
+    summary.removed_rules = changes.removed;
+    summary
+}
+
+fn base_of(bundle: &str) -> String {
+    Layered::of(bundle).base.map_or_else(|| NO_BASE.to_owned(), |base| base.to_string())
+}
+
+/// Formats the changes as clauses that each begin with a semicolon.
+fn describe(changes: &Changes) -> String {
+    let mut text = String::new();
+    for (what, ids) in [("removed", &changes.removed), ("changed", &changes.changed)] {
+        let (shown, hidden) = ids.split_at(ids.len().min(IDS_SHOWN_MAX));
+        if !shown.is_empty() {
+            text += &format!("; {what} forbids: {}", shown.join(", "));
+        }
+        if !hidden.is_empty() {
+            text += &format!(" and {} more", hidden.len());
+        }
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FORBID: &str = "@id(\"no-wire\") forbid(principal, action, resource == Tool::\"wire\");\n";
+
+    #[test]
+    fn a_cluster_starts_with_the_default_base_and_a_tenant_with_none() {
+        for (tenant, base) in [(None, "default"), (Some("bank"), NO_BASE)] {
+            let bundle = expand(&ControlView::default(), tenant, FORBID).expect("it expands");
+            assert_eq!(Layered::of(&bundle).base_name(), base);
+        }
+    }
+
+    #[test]
+    fn only_the_cluster_needs_a_permit() {
+        assert_eq!(check(None, "", FORBID).expect_err("it blocks everything").code, Code::PolicyTooRestrictive);
+        assert!(check(Some("bank"), "", FORBID).is_ok());
+    }
+}
