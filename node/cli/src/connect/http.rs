@@ -201,11 +201,6 @@ impl Request {
         Self { builder: self.builder.json(body), ..self }
     }
 
-    /// Sets a plain-text body.
-    pub fn text_body(self, text: &'static str) -> Self {
-        Self { builder: self.builder.header("content-type", "text/plain; charset=utf-8").body(text), ..self }
-    }
-
     /// Marks the request as one that modifies state, so that a coding agent cannot send it with the
     /// user's stored credential. `what` describes the change if the user is asked to confirm it.
     pub fn changing(self, what: &str) -> Self {

@@ -14,6 +14,7 @@ mod event;
 mod install;
 mod installed;
 mod laptop;
+mod policy;
 mod service;
 mod settings;
 
@@ -27,11 +28,11 @@ pub enum HookCommand {
     #[command(
         after_help = "The hook gets its decisions from --endpoint, or else from a running `nethical dev` cluster. If \
         there is neither, the command starts a local node as a user service. On that node, it activates the policy for \
-        coding agents in the tenant `coding`, and creates an API key that can only request decisions. Finally, the \
+        coding agents, and creates the tenant `coding` and an API key that can only request decisions. Finally, the \
         command checks the hook with a test tool call.\n\n\
         The hook is added to the coding agent's settings file. The file's other settings are preserved, and a backup \
         is saved next to the settings file. It is safe to run the command again: it restarts the local node if the \
-        node is down, and never replaces a policy that you have changed.\n\n\
+        node is down, and moves your own rules to the newest version of the shipped rules.\n\n\
         Examples:\n  nethical hook install\n  \
         nethical hook install claude-code --observe\n  \
         nethical hook install codex --endpoint https://n1:8000,https://n2:8000 --token-variable NETHICAL_TOKEN\n  \

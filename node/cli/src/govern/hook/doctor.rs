@@ -129,7 +129,7 @@ async fn check_nodes(hook: &Hook) -> Vec<(State, String)> {
     let mut found = vec![match coder::reason_in(&answer) {
         None => (State::Ok, summary),
         Some(_) => {
-            (State::Failed, format!("{summary} Check `nethical hold list` and `nethical policy show --tenant NAME`."))
+            (State::Failed, format!("{summary} Check `nethical hold list` and `nethical policy show --effective`."))
         }
     }];
     let mut permissions = None;

@@ -4,7 +4,6 @@
 //! ```text
 //! DIR/admin-token, ca/, node-1/    created by `nethical init`
 //! DIR/hook-<agent>.key             the hook's API key, which can only request decisions
-//! DIR/<tenant>.cedar               the bundle that was last installed for a tenant
 //! DIR/pid, log                     process id and log, if there is no service manager
 //! ```
 
@@ -15,12 +14,11 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, ensure};
 use reqwest::Method;
 
-use nethical_policy::default_bundle_text;
-use nethical_protocol::api::{CreateKey, GetCaller, KeySpec, ListTenants, PolicyView, PutTenant};
+use nethical_protocol::api::{CreateKey, GetCaller, KeySpec, ListTenants, PutTenant};
 use nethical_protocol::control::TenantSpec;
 use nethical_protocol::control::caller::Role;
 
-use super::{installed, service};
+use super::{installed, policy, service};
 use crate::connect::http::Admin;
 use crate::connect::local::{self, LAPTOP_ENDPOINT};
 use crate::files::{read_text, read_text_if_exists, replace_durably, with_suffix};
@@ -28,17 +26,6 @@ use crate::output::{Exit, remark, require_acknowledged, stop};
 
 /// The default tenant for coding agents.
 pub const TENANT: &str = "coding";
-/// The initial policy bundle (set of Cedar policies) of the tenant for coding agents.
-const BUNDLE: &str = include_str!("../../../../../config/policies/coding-agent.cedar");
-/// The initial cluster-wide policy bundle, which applies in addition to each tenant's bundle. It
-/// has no `forbid` rules, because a tenant's bundle cannot override them.
-const CLUSTER_BUNDLE: &str = r#"// The rules are in each tenant's own bundle: `nethical policy show --tenant coding`.
-// Knowledge about your own programs, paths and sources belongs here (docs/how-to/knowledge-base.md).
-
-@id("leave-it-to-the-tenant")
-permit (principal, action, resource)
-unless { principal in Tenant::"default" };
-"#;
 /// Path of the node's configuration file, relative to the laptop node's directory.
 const CONFIG: &str = "node-1/config.toml";
 /// Maps each default port of `nethical init` to the port that the laptop node uses instead, to
@@ -50,7 +37,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A handle to the running laptop node, authenticated as its administrator.
 pub struct Laptop {
-    directory: PathBuf,
     admin: Admin,
 }
 
@@ -89,37 +75,18 @@ impl Laptop {
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
-        let policy = |method| admin.request(method, &["v1", "policy"], &[]);
-        if policy(Method::GET).json::<PolicyView>().await?.text == default_bundle_text() {
-            policy(Method::PUT).text_body(CLUSTER_BUNDLE).bytes().await.context(
-                "activating the local node's \
-                cluster-wide policy",
-            )?;
-        }
-        Ok(Self { directory, admin })
+        policy::prepare_cluster(&admin).await?;
+        Ok(Self { admin })
     }
 
-    /// Creates the tenant if it does not exist, and activates the built-in bundle for coding
-    /// agents. If the user has activated a different bundle since the last installation, that
-    /// bundle stays active.
+    /// Creates the tenant if it does not exist, and updates the base of its own policy.
     pub async fn prepare_tenant(&self, tenant: &str) -> anyhow::Result<()> {
         if !self.admin.call(ListTenants {}).await?.iter().any(|spec| spec.tenant == tenant) {
             let created = PutTenant { tenant: tenant.to_owned(), body: TenantSpec::named(tenant) };
             require_acknowledged(&self.admin.call(created).await?)?;
         }
-        let copy = self.directory.join(format!("{}.cedar", file_name(tenant)));
-        let query = [("tenant", tenant.to_owned())];
-        let request = |method| self.admin.request(method, &["v1", "policy"], &query);
-        if let Some(last) = read_text_if_exists(&copy)? {
-            let active = request(Method::GET).json::<PolicyView>().await;
-            if last == BUNDLE || !active.is_ok_and(|active| active.text == last) {
-                return Ok(());
-            }
-        }
-        let put = request(Method::PUT).text_body(BUNDLE).bytes().await;
-        put.with_context(|| format!("activating the policy of tenant {tenant}"))?;
-        remark(&format!("activated the coding agent policy for tenant {tenant}; a copy is in {}", copy.display()));
-        replace_durably(&copy, BUNDLE.as_bytes(), 0o600).with_context(|| format!("writing {}", copy.display()))
+        policy::prepare_tenant(&self.admin, tenant).await;
+        Ok(())
     }
 
     /// Ensures that the file at [`token_file`] contains an API key that can only request decisions,
