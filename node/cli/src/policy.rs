@@ -16,6 +16,7 @@ pub mod bundles;
 pub mod cases;
 pub mod diff;
 pub mod explain;
+pub mod layer;
 pub mod replay;
 pub mod tool;
 pub mod validate;
@@ -37,7 +38,10 @@ pub enum PolicyCommand {
     Test(cases::TestArgs),
     /// Upload a policy file (a bundle), and optionally activate it.
     #[command(
-        after_help = "A bundle is one version of your Cedar policies. The cluster validates and stores the bundle, \
+        after_help = "Your file is layered on a base, which is a set of rules that ships with Nethical. The file keeps \
+            the base of the active policy, unless it has a line such as `//@ base = \"coding-agent\"`. To turn off a \
+            rule of the base, add `//@ disable = [\"ID\"]`.\n\n\
+            The file and its base form a bundle. The cluster validates and stores the bundle, \
             but activates it only with --activate. A bundle is identified by the SHA-256 digest of its text. A \
             cluster stores up to 32 bundles with a total size of 4 MiB.\n\n\
             Examples:\n  nethical policy put airline.cedar\n  nethical policy put airline.cedar --activate\n  \
@@ -82,9 +86,8 @@ pub enum PolicyCommand {
         Example:\n  nethical policy remove 3fa9c1d2")]
     Remove(bundles::DigestArgs),
     /// Print the policies in use, or those of an uploaded policy bundle.
-    #[command(
-        after_help = "Examples:\n  nethical policy show > current.cedar\n  nethical policy show 3fa9c1d2 -o json"
-    )]
+    #[command(after_help = "Examples:\n  nethical policy show > current.cedar\n  nethical policy show --effective\n  \
+            nethical policy show 3fa9c1d2 -o json")]
     Show(bundles::ShowArgs),
     /// Import the types of tool arguments, for use in policies.
     #[command(subcommand)]

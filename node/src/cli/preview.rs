@@ -6,7 +6,6 @@ mod transcript;
 
 use std::path::{Path, PathBuf};
 
-use anyhow::Context;
 use clap::Args;
 use serde::Serialize;
 
@@ -17,6 +16,8 @@ use nethical_analysis::text::normalise::Form;
 use nethical_analysis::{Danger, Value};
 use nethical_cli::files::read_text;
 use nethical_cli::output::{self, Exit, Format, stop};
+use nethical_cli::policy::{layer, validate};
+use nethical_policy::layer::Base;
 use nethical_policy::offline::OfflineSession;
 use nethical_policy::{Bundle, Evaluated};
 use nethical_protocol::action::{Action, ActionKind};
@@ -25,7 +26,6 @@ use nethical_protocol::decision::Verdict;
 
 use crate::server::http::HookEvent;
 
-const CODING_POLICY: &str = include_str!("../../../config/policies/coding-agent.cedar");
 /// Transcript locations of Claude Code and Codex. Each entry has three parts: the environment
 /// variable that sets the agent's directory, the default for that directory (relative to the user's
 /// home directory), and the subdirectory with the transcripts.
@@ -43,8 +43,8 @@ pub struct PreviewArgs {
     /// Defaults to all your transcripts.
     #[arg(value_name = "PATH")]
     paths: Vec<PathBuf>,
-    /// Cedar policy file to check the past tool calls against. Defaults to the policy that
-    /// `nethical hook install` activates.
+    /// Cedar policy file to check the past tool calls against. Unless it names another base, it is
+    /// layered on the policy that `nethical hook install` activates.
     #[arg(long, value_name = "FILE")]
     bundle: Option<PathBuf>,
 }
@@ -80,9 +80,11 @@ struct Interruption {
 
 /// Replays the transcripts and prints the report.
 pub fn run(args: &PreviewArgs, format: Format) -> anyhow::Result<()> {
-    let text = args.bundle.as_deref().map_or_else(|| Ok(CODING_POLICY.to_owned()), read_text)?;
-    let bundle =
-        Bundle::parse(&text).context("the policy is not valid; `nethical policy validate` lists all problems")?;
+    let base = Base::CODING_AGENT;
+    let name = args.bundle.as_deref().map_or_else(|| base.name.to_owned(), |path| path.display().to_string());
+    let text = args.bundle.as_deref().map_or_else(|| Ok(base.empty_layer()), read_text)?;
+    let checked = layer::expand(&name, &text, base.name).and_then(|text| Bundle::check(&text));
+    let bundle = checked.map_err(|problems| validate::refusal(&name, &problems))?;
     let roots = if args.paths.is_empty() { usual_places() } else { args.paths.clone() };
     let mut files = Vec::new();
     roots.iter().try_for_each(|root| collect(root, &mut files))?;

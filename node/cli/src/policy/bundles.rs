@@ -13,6 +13,7 @@ use nethical_protocol::api::{
 };
 use nethical_protocol::decision::Verdict;
 
+use super::layer;
 use crate::connect::endpoint::EndpointArgs;
 use crate::connect::http::Admin;
 use crate::output::{self, Exit, Format, report, stop};
@@ -57,7 +58,7 @@ pub struct PutArgs {
     #[arg(long)]
     activate: bool,
     /// Activate the policy bundle even if it would block most of the actions that were allowed
-    /// recently.
+    /// recently, or would remove or replace the base of the active policy.
     #[arg(long, requires = "activate")]
     force: bool,
     #[command(flatten)]
@@ -84,7 +85,7 @@ pub struct ActivateArgs {
     #[arg(conflicts_with = "tenant")]
     canary: Option<u8>,
     /// Activate the policy bundle even if it would block most of the actions that were allowed
-    /// recently.
+    /// recently, or would remove or replace the base of the active policy.
     #[arg(long)]
     force: bool,
 }
@@ -95,6 +96,9 @@ pub struct ShowArgs {
     /// prefix is enough. Default: the active bundle.
     #[arg(value_name = "DIGEST")]
     digest: Option<String>,
+    /// Also print the rules of the base that apply.
+    #[arg(long)]
+    effective: bool,
     #[command(flatten)]
     scope: ScopeArgs,
 }
@@ -124,6 +128,7 @@ pub async fn put(args: PutArgs, format: Format) -> anyhow::Result<()> {
     let digest = short(&stored.digest);
     let revision = stored.ack.revision;
     output::print_line(&format!("bundle {digest}: stored, not active (control revision {revision})"))?;
+    output::remark(&layer::describe(stored.base.as_ref()));
     let flag = args.scope.tenant.map_or_else(String::new, |tenant| format!(" --tenant {tenant}"));
     output::remark(&format!("activate it with `nethical policy activate {digest}{flag}`"));
     Ok(())
@@ -207,8 +212,16 @@ pub async fn show(args: ShowArgs, format: Format) -> anyhow::Result<()> {
     }
     let rules = output::counted(view.policies, "rule");
     output::remark(&format!("revision {}, {rules}, SHA-256 {}", view.revision, view.digest));
+    output::remark(&layer::describe(view.base.as_ref()));
+    if let Some(base) = view.base.as_ref().filter(|base| base.latest_version > base.version) {
+        output::remark(&format!(
+            "version {} of the base is available; to move to it, submit the same file again with `nethical policy put`",
+            base.latest_version
+        ));
+    }
     view.canary.as_ref().into_iter().for_each(print_canary);
-    output::print_line(view.text.trim_end())
+    let text = if args.effective { &view.effective_text } else { &view.text };
+    output::print_line(text.trim_end())
 }
 
 /// Prints statistics about the canary, the bundle that is active for only a percentage of agents.

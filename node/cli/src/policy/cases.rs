@@ -19,13 +19,14 @@ use nethical_client::request;
 use nethical_ledger::ledger::decide_standalone;
 use nethical_ledger::outcome::RiskTier;
 use nethical_ledger::quota::band::QuotaLevel;
+use nethical_policy::layer::Base;
 use nethical_policy::{AgentFacts, Bundle, LocalTime, evaluate_action, rule_hash};
 use nethical_protocol::action::Action;
 use nethical_protocol::decision::{AgentStatus, Verdict};
 use nethical_protocol::fields::{check_unique, malformed};
 use nethical_protocol::request::Strictness;
 
-use super::validate;
+use super::{layer, validate};
 use crate::output::{self, Exit, Format, stop};
 
 /// Maximum size of a test case file.
@@ -122,7 +123,9 @@ struct Report {
 /// Evaluates every test case and compares its verdict with the expected verdict.
 pub fn run(args: &TestArgs, format: Format) -> anyhow::Result<()> {
     let file = args.bundle.display().to_string();
-    let bundle = Bundle::check(&super::read(&args.bundle)?).map_err(|problems| validate::refusal(&file, &problems))?;
+    let expanded = layer::expand(&file, &super::read(&args.bundle)?, Base::DEFAULT.name);
+    let bundle =
+        expanded.and_then(|text| Bundle::check(&text)).map_err(|problems| validate::refusal(&file, &problems))?;
     let text = crate::files::read_within(&args.cases, FILE_BYTES_MAX)?;
     let is_toml = args.cases.extension().is_some_and(|extension| extension == "toml");
     let refuse = |message: String| stop(Exit::Usage, format!("{}: {message}", args.cases.display()));

@@ -3,11 +3,12 @@
 use clap::Args;
 use serde::Serialize;
 
+use nethical_policy::layer::{Base, Layered, NO_BASE};
 use nethical_policy::{BundleDiff, DiffError, diff, digest_of};
 use nethical_protocol::api::GetPolicy;
 
 use super::bundles::{self, ScopeArgs};
-use super::validate;
+use super::{layer, validate};
 use crate::output::{self, Format};
 
 #[derive(Debug, Args)]
@@ -40,8 +41,16 @@ struct Side {
 
 /// Compares two bundles.
 pub async fn run(args: DiffArgs, format: Format) -> anyhow::Result<()> {
-    let old = text_of(&args.old, &args.scope).await?;
-    let new = text_of(&args.new, &args.scope).await?;
+    let old = load(&args.old, &args.scope).await?;
+    let new = load(&args.new, &args.scope).await?;
+    // A file that names no base gets the base of the other side, as it would if it replaced it.
+    let assumed = match &new {
+        Source::Stored(text) => Layered::of(text).base_name().to_owned(),
+        Source::File(_) if args.scope.tenant.is_some() => NO_BASE.to_owned(),
+        Source::File(_) => Base::DEFAULT.name.to_owned(),
+    };
+    let old = old.into_bundle(&args.old, &assumed)?;
+    let new = new.into_bundle(&args.new, Layered::of(&old).base_name())?;
     let found = diff(&old, &new).map_err(|error| match error {
         DiffError::Old(problems) => validate::refusal(&args.old, &problems),
         DiffError::New(problems) => validate::refusal(&args.new, &problems),
@@ -50,20 +59,42 @@ pub async fn run(args: DiffArgs, format: Format) -> anyhow::Result<()> {
         let side = |source: String, text: &str| Side { source, digest: hex::encode(digest_of(text)) };
         return output::print_json(&Report { old: side(args.old, &old), new: side(args.new, &new), diff: found });
     }
+    output::remark(&format!("old: {}; new: {}", layer::describe_bundle(&old), layer::describe_bundle(&new)));
     print(&found)
 }
 
-/// Loads the text of a bundle. `named` is a file path, `active`, or the digest of a stored bundle.
-/// An existing file takes precedence.
-pub async fn text_of(named: &str, scope: &ScopeArgs) -> anyhow::Result<String> {
-    let path = std::path::Path::new(named);
-    match named {
-        "active" if !path.exists() => Ok(scope.endpoint.call(GetPolicy { query: scope.query() }).await?.text),
-        _ if !path.exists() && bundles::is_digest(named) => {
-            Ok(bundles::kept(&scope.endpoint.connect()?, scope.query(), named).await?.text)
+/// The text of one side of the comparison.
+enum Source {
+    /// A complete bundle from a cluster.
+    Stored(String),
+    /// A layer from a file.
+    File(String),
+}
+
+impl Source {
+    /// Returns the text of the complete bundle. A file that names no base gets the base `assumed`.
+    fn into_bundle(self, name: &str, assumed: &str) -> anyhow::Result<String> {
+        match self {
+            Self::Stored(text) => Ok(text),
+            Self::File(text) => {
+                layer::expand(name, &text, assumed).map_err(|problems| validate::refusal(name, &problems))
+            }
         }
-        _ => super::read(path),
     }
+}
+
+/// Loads a policy. `named` is a file path, `active`, or the digest of a stored bundle. An existing
+/// file takes precedence.
+async fn load(named: &str, scope: &ScopeArgs) -> anyhow::Result<Source> {
+    let path = std::path::Path::new(named);
+    let stored = match named {
+        "active" if !path.exists() => scope.endpoint.call(GetPolicy { query: scope.query() }).await?,
+        _ if !path.exists() && bundles::is_digest(named) => {
+            bundles::kept(&scope.endpoint.connect()?, scope.query(), named).await?
+        }
+        _ => return super::read(path).map(Source::File),
+    };
+    Ok(Source::Stored(stored.effective_text))
 }
 
 fn print(found: &BundleDiff) -> anyhow::Result<()> {

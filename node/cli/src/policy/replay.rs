@@ -8,10 +8,9 @@ use clap::Args;
 use indicatif::ProgressBar;
 use serde::Serialize;
 
-use nethical_policy::Bundle;
 use nethical_protocol::api::{GetStatus, ReplayPage, ReplayPolicy, ReplayQuery, SkippedDecision, VerdictChange};
 
-use super::validate;
+use super::layer;
 use crate::connect::endpoint::EndpointArgs;
 use crate::output::{self, Exit, Format, stop};
 use crate::when::{TimeArg, now_ns};
@@ -65,7 +64,6 @@ enum Line<'a> {
 /// Replays the decisions in the requested time range, page by page.
 pub async fn run(args: ReplayArgs, format: Format) -> anyhow::Result<()> {
     let text = super::read(&args.bundle)?;
-    Bundle::check(&text).map_err(|problems| validate::refusal(&args.bundle.display().to_string(), &problems))?;
     let from = args.since.map_or(0, |since| since.at_ns);
     let to = args.until.map_or_else(now_ns, |until| until.at_ns);
     if from > to {
@@ -79,16 +77,17 @@ pub async fn run(args: ReplayArgs, format: Format) -> anyhow::Result<()> {
     let bar = output::bar(leaves.values().sum(), "replaying");
     let mut summary = Summary::default();
     let mut cursor = None;
-    let lost = loop {
+    let (base, lost) = loop {
         let query = ReplayQuery { from_ns: from, to_ns: to, cursor, tenant: args.tenant.clone() };
         let page = admin.call(ReplayPolicy { query, body: text.clone() }).await?;
         take(&page, &mut summary, &bar, format)?;
-        let Some(next) = page.cursor else { break page.lost_records };
+        let Some(next) = page.cursor else { break (page.base, page.lost_records) };
         bar.set_position(position(&leaves, &next));
         cursor = Some(next);
     };
     bar.finish_and_clear();
     output::warn_of_lost(&lost);
+    output::remark(&format!("replayed with {}", layer::describe(base.as_ref())));
     print(&Line::Summary(&summary), format)
 }
 

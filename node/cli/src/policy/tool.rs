@@ -12,11 +12,13 @@ use clap::{Args, Subcommand};
 use itertools::Itertools;
 use serde::Serialize;
 
+use nethical_policy::layer::Base;
 use nethical_policy::tools::{Arg, ArgType, Imported, Tools, Untyped, import};
 use nethical_policy::{Bundle, PolicyError};
 use nethical_protocol::api::{GetPolicy, PolicyQuery, StorePolicy};
 
 use super::bundles::short;
+use super::layer;
 use crate::connect::endpoint::EndpointArgs;
 use crate::output::{self, Exit, Format, stop};
 
@@ -111,7 +113,8 @@ async fn import_file(args: ImportArgs, format: Format) -> anyhow::Result<()> {
         tools.put(tool);
     }
     let after = tools.put_into(&before);
-    Bundle::check(&after).map_err(|problems| type_error(&problems))?;
+    let expanded = layer::expand("the policy", &after, Base::DEFAULT.name);
+    expanded.and_then(|text| Bundle::check(&text)).map_err(|problems| type_error(&problems))?;
     let bundle = store(args.bundle.as_deref(), &args.endpoint, after).await?;
     let report = Report { imported, untyped, bundle };
     print(&report, args.bundle.is_some(), format)?;

@@ -7,8 +7,11 @@ use anyhow::ensure;
 use clap::Args;
 use serde::Serialize;
 
+use nethical_policy::layer::{Base, Layered};
 use nethical_policy::{Bundle, PolicyError};
+use nethical_protocol::api::PolicyBase;
 
+use super::layer;
 use crate::output::{self, Exit, Format, stop};
 
 #[derive(Debug, Args)]
@@ -26,8 +29,10 @@ struct Report {
     /// The SHA-256 digest that identifies the bundle in a cluster, or `None` if the bundle is
     /// invalid.
     digest: Option<String>,
-    /// Number of rules, or `None` if the bundle is invalid.
+    /// Number of rules including those of the base, or `None` if the bundle is invalid.
     rules: Option<usize>,
+    /// The base, or `None` if the bundle is invalid or has no base.
+    base: Option<PolicyBase>,
     problems: Vec<PolicyError>,
 }
 
@@ -43,13 +48,14 @@ pub fn run(args: &ValidateArgs, format: Format) -> anyhow::Result<()> {
 
 fn report_of(path: &Path, text: &str) -> Report {
     let file = path.display().to_string();
-    match Bundle::validate(text) {
-        Ok(bundle) => {
+    let expanded = layer::expand(&file, text, Base::DEFAULT.name);
+    match expanded.and_then(|text| Bundle::validate(&text).map(|bundle| (bundle, Layered::of(&text).base))) {
+        Ok((bundle, base)) => {
             let digest = Some(hex::encode(bundle.digest()));
             let rules = Some(bundle.policy_count());
-            Report { file, valid: true, digest, rules, problems: Vec::new() }
+            Report { file, valid: true, digest, rules, base, problems: Vec::new() }
         }
-        Err(problems) => Report { file, valid: false, digest: None, rules: None, problems },
+        Err(problems) => Report { file, valid: false, digest: None, rules: None, base: None, problems },
     }
 }
 
@@ -58,7 +64,9 @@ fn print(report: &Report) -> anyhow::Result<()> {
         output::print_line(&line(&report.file, problem))?;
     }
     let (Some(rules), Some(digest)) = (report.rules, &report.digest) else { return Ok(()) };
-    output::print_line(&format!("{}: valid, {}, SHA-256 {digest}", report.file, output::counted(rules, "rule")))
+    let rules = output::counted(rules, "rule");
+    let base = layer::describe(report.base.as_ref());
+    output::print_line(&format!("{}: valid, {rules}, {base}, SHA-256 {digest}", report.file))
 }
 
 /// Formats a policy error as `file:line:column: [rule] message`, which editors can parse. Any hint
