@@ -6,7 +6,7 @@ const FORBID = '@id("no-coupons") forbid (principal, action, resource == Tool::"
 
 test.use({ viewport: DESKTOP, colorScheme: "dark" });
 
-test("a forbid-only policy shows a warning, and its fix is replayed, run as a canary and rolled back", async ({
+test("a policy without a permit shows a warning, and its fix is replayed, run as a canary and rolled back", async ({
   cluster,
   page,
 }) => {
@@ -24,7 +24,7 @@ test("a forbid-only policy shows a warning, and its fix is replayed, run as a ca
     page.getByRole("dialog"),
   ];
   const warning = draft.getByRole("status").filter({ hasText: /blocks (every|all)/i });
-  await enter(editor, FORBID);
+  await enter(editor, `//@ base = "none"\n${FORBID}`);
   await expect(warning).toBeVisible();
 
   await enter(editor, `${FORBID}\n${activeText}`);

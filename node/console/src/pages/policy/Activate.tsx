@@ -11,6 +11,9 @@ import { asText, readActive, short, useBundles } from "./reads";
 /** The policy to activate: either the text of a draft or the digest of a stored version. */
 type Source = { text: string } | { digest: string };
 
+/** The errors of the pre-activation check, which `force` skips. */
+const FORCEABLE = ["policy-too-restrictive", "policy-removes-base"];
+
 async function activate(source: Source, query: { tenant?: string; force?: boolean; canary_percent?: number }) {
   if ("text" in source && !query.canary_percent)
     return ok(api.PUT("/v1/policy", { params: { query }, ...asText(source.text) }));
@@ -53,7 +56,7 @@ export function ActivateButton({ label, className, source, percent, children }: 
         </>
       );
     } catch (error) {
-      if (error instanceof ApiError && error.problem.code === "policy-too-restrictive") force.current?.offer();
+      if (error instanceof ApiError && FORCEABLE.includes(error.problem.code)) force.current?.offer();
       throw error;
     }
   }
@@ -71,7 +74,8 @@ export function ActivateButton({ label, className, source, percent, children }: 
             ? "The canary's verdicts are enforced for a percentage of agents. The rest keep the active version."
             : `This version will apply to ${scope} immediately.`}
         </Text>{" "}
-        You can roll it back later. The cluster rejects a version that would block most recently allowed actions.
+        You can roll it back later. The cluster rejects a version that would block most recently allowed actions, or
+        that removes the base.
       </p>
       {endsCanary && <Notice tone="note">This ends the current canary, version {short(canary.digest)}.</Notice>}
       {children}
@@ -107,7 +111,7 @@ function Force({ ref }: { ref: Ref<ForceHandle> }) {
     isOffered && (
       <label className="check">
         <input type="checkbox" name="force" />
-        Activate even though it blocks most actions
+        Activate despite the failed check
       </label>
     )
   );

@@ -3,6 +3,7 @@ import type { Schemas } from "../../api/client";
 import { Badge } from "../../components/Badge";
 import { Card } from "../../components/Layout";
 import { Table } from "../../components/Table";
+import { Text } from "../../components/Text";
 import { useTenant } from "../../lib/caller";
 import { count, number } from "../../lib/format";
 import { ActivateButton, RollBackButton } from "./Activate";
@@ -23,6 +24,7 @@ export function InForce({ active }: { active: Active }) {
         ) : (
           <p>This tenant has no policy of its own. Only the cluster policy applies to its agents.</p>
         )}
+        {active?.base && <Base base={active.base} text={active.effective_text} />}
         {tenant && (
           <p className="muted">
             Each action is evaluated against both the cluster policy and the tenant policy, and the stricter verdict
@@ -32,6 +34,24 @@ export function InForce({ active }: { active: Active }) {
         )}
       </Card>
       {active?.canary && <Canary active={active} canary={active.canary} />}
+    </>
+  );
+}
+
+function Base({ base, text }: { base: Schemas["PolicyBase"]; text: string }) {
+  return (
+    <>
+      <p>
+        It is layered on the base <code>{base.name}</code>, version {base.version}.
+        {base.disabled.length > 0 && <Text>{` Disabled rules: ${base.disabled.join(", ")}.`}</Text>}
+        {base.latest_version > base.version && ` The next draft that you activate uses version ${base.latest_version}.`}
+      </p>
+      <details>
+        <summary>Effective rules</summary>
+        <pre>
+          <Text>{text}</Text>
+        </pre>
+      </details>
     </>
   );
 }
