@@ -25,7 +25,7 @@ struct Model {
 }
 
 impl Model {
-    fn fits(&self, when: QuarantineWhenFact, now_ns: u64, found: u16) -> bool {
+    fn fits(&self, when: QuarantineWhenFact, now_ns: u64, found: u16, violation: Option<u16>) -> bool {
         match when {
             QuarantineWhenFact::Elevated { actions } => {
                 let run = self.tiers.iter().rev().take_while(|tier| **tier == RiskTier::Elevated).count();
@@ -33,7 +33,7 @@ impl Model {
             }
             QuarantineWhenFact::Violations { count, severity, within_ns } => {
                 let young = |(at_ns, of): &&(u64, u16)| *of >= severity && now_ns - at_ns < within_ns;
-                found >= severity.max(250) && self.violations.iter().filter(young).count() >= usize::from(count)
+                violation >= Some(severity) && self.violations.iter().filter(young).count() >= usize::from(count)
             }
             QuarantineWhenFact::Finding { severity, .. } => found >= severity,
         }
@@ -61,9 +61,13 @@ proptest! {
     fn a_hold_is_placed_exactly_once_when_a_rule_matches(
         rules in prop::collection::vec(any_rule(), 1..5),
         cluster_wide in 0..5usize,
-        // Each step consists of the severity (0 for no finding), the seconds since the previous
-        // action, and whether to release the agent from quarantine first.
-        steps in prop::collection::vec((prop_oneof![Just(0u16), 1..1_001u16], 0..15u64, any::<bool>()), 1..80),
+        // Each step consists of the severity (0 for no finding), whether the policy blocks the
+        // action, the seconds since the previous action, and whether to release the agent from
+        // quarantine first.
+        steps in prop::collection::vec(
+            (prop_oneof![Just(0u16), 1..1_001u16], any::<bool>(), 0..15u64, any::<bool>()),
+            1..80,
+        ),
     ) {
         let mut bench = Bench::ready();
         let mut model = Model::default();
@@ -75,7 +79,7 @@ proptest! {
         // The tenant's rules are evaluated before the cluster-wide rules.
         let in_order: Vec<QuarantineRuleFact> =
             rules[cluster_wide..].iter().chain(&rules[..cluster_wide]).copied().collect();
-        for (severity, wait_s, is_released) in steps {
+        for (severity, violates, wait_s, is_released) in steps {
             bench.now_ns += wait_s * SECOND_NS;
             if is_released && model.held.is_some() {
                 bench.apply(HeaderV1::LiftHold(bench.order("a", HoldEffect::Block, 0)));
@@ -86,19 +90,21 @@ proptest! {
             if severity > 0 {
                 decide.evaluation.detections.push(DetectionV1 { detector: 1, severity });
             }
+            if violates {
+                decide.evaluation.verdict.0 = Verdict::Block;
+            }
             let decided = bench.decide(decide);
 
             let blocked_before = model.held == Some(HoldEffect::Block);
-            if severity >= 250 {
-                model.violations.push((bench.now_ns, severity));
-            }
-            if severity >= 250 || !blocked_before {
+            let violation = violates.then_some(severity.max(500));
+            model.violations.extend(violation.map(|severity| (bench.now_ns, severity)));
+            let is_judged = violates || !blocked_before;
+            if is_judged {
                 model.tiers.push(RiskTier::of(decided.risk));
             }
-            let is_judged = severity >= 250 || !blocked_before;
             let fit = |rule: &&QuarantineRuleFact| {
                 let needs_judging = matches!(rule.when, QuarantineWhenFact::Elevated { .. });
-                (is_judged || !needs_judging) && model.fits(rule.when, bench.now_ns, severity)
+                (is_judged || !needs_judging) && model.fits(rule.when, bench.now_ns, severity, violation)
             };
             let fitting: Vec<HoldEffect> = in_order.iter().filter(fit).map(|rule| rule.effect).collect();
             let wanted = fitting.iter().find(|effect| **effect == HoldEffect::Block).or(fitting.first()).copied();
@@ -119,6 +125,7 @@ proptest! {
                 Some(HoldEffect::Restrict) => (AgentStatus::Restricted, Verdict::Restrict),
                 Some(HoldEffect::Block) => (AgentStatus::Quarantined, Verdict::Block),
             };
+            let verdict = if violates { Verdict::Block } else { verdict };
             prop_assert_eq!(decided.status, status);
             prop_assert!(decided.verdict >= verdict && (decided.verdict == Verdict::Block) == (verdict == Verdict::Block));
         }
