@@ -35,7 +35,7 @@ pub struct PutRulesArgs {
     elevated: Vec<u16>,
     /// Quarantine an agent after repeated violations. For example, 5:500:60s means 5 violations
     /// within 60 seconds, each with a severity of 500 or more. SEVERITY is 250 to 1000. A violation
-    /// is an action that a policy blocks, or a detector finding such as a prompt injection.
+    /// is an action that a policy blocks or that an approver denies.
     #[arg(long, value_name = "COUNT:SEVERITY:TIME", value_parser = violations)]
     violations: Vec<QuarantineWhen>,
     /// Quarantine an agent after a single detector finding. For example, exfiltration:500 means an

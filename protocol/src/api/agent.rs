@@ -45,8 +45,7 @@ pub struct AgentView {
     pub actions: u64,
     /// Number of the agent's actions that were not allowed.
     pub denied: u64,
-    /// Number of the agent's actions that had a violation: a detector finding with a severity of
-    /// 250 or more, or a block by the policy.
+    /// Number of the agent's actions that the policy blocked or that an approver denied.
     pub violations: u64,
 }
 

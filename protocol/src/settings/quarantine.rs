@@ -67,8 +67,7 @@ pub enum QuarantineWhen {
         actions: u16,
     },
     /// The agent had `count` violations of at least `severity` within `within_s` seconds. A
-    /// violation is a detector finding of severity 250 or more, or an action that the policy
-    /// blocked.
+    /// violation is an action that the policy blocked or that an approver denied.
     Violations {
         /// Number of violations, 1 to 10.
         count: u8,

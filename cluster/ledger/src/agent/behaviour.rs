@@ -13,10 +13,9 @@
 //! action to the baseline. The state machine calls `learn` only for allowed actions, so that denied
 //! traffic cannot shift the baseline.
 //!
-//! An anomaly is unusual but not necessarily harmful, so its severity is below the threshold for a
-//! violation. An anomaly raises the risk score of the action in which it was found, and can trigger
-//! automatic quarantine rules. Exfiltration is the only finding in this module that counts as a
-//! violation.
+//! An anomaly is unusual but not necessarily harmful, so its severity is low. Exfiltration is the
+//! only severe finding in this module. No finding raises the risk score by itself, but any finding
+//! can trigger an automatic quarantine rule.
 //!
 //! These findings are deliberately hidden from policy. Whenever a policy input changes, the actions
 //! in flight must be evaluated again. The profile changes with every action, so as a policy input

@@ -1,16 +1,19 @@
 //! An agent's risk profile, which contains an integer score from 0 to 1000. The state machine
-//! updates the score from the findings for each of the agent's actions.
+//! updates the score with each of the agent's actions.
 //!
 //! ```text
 //! fused = 0.3·behaviour + 0.3·severity + 0.2·frequency + 0.2·recency
 //! new   = 0.7·fused + 0.3·decayed
 //! ```
 //!
-//! A *violation* is an action that policy blocks or that has a sufficiently severe finding.
+//! A *violation* is an action that policy blocks or terminates, or that an approver denies.
 //! `behaviour` is based on the fraction of the agent's actions that were violations, and `severity`
 //! is the severity of the current action. `frequency` and `recency` measure how often and how
 //! recently the agent committed violations. `decayed` is the previous score, decayed with a
-//! half-life of 24 hours. An agent without violations or findings stays at 0, however active it is.
+//! half-life of 24 hours.
+//!
+//! Only a violation can raise the score. For any other action, `severity` is 0 whatever its
+//! findings, and the new score is at most `decayed`. An agent without violations stays at 0.
 //!
 //! An agent cannot lower its score by sending many benign actions. Denied actions that are not
 //! violations are ignored, so they cannot dilute the violation rate. Allowed actions cannot push
@@ -25,8 +28,8 @@ use nethical_protocol::decision::Verdict;
 use crate::command::{DetectionV1, EvaluationV1};
 use crate::outcome::RiskTier;
 
-/// Minimum severity of a violation ("low"). A less severe finding raises the action's risk score
-/// but does not count as a violation.
+/// Lower bound on the severity of a violation ("low"). Any other action has a severity of 0, so the
+/// severity term in an audit leaf shows whether the action was a violation.
 pub const VIOLATION_SEVERITY_MIN: u16 = 250;
 /// Severity of an action that policy blocks ("medium").
 pub const BLOCKED_SEVERITY: u16 = 500;
@@ -82,8 +85,7 @@ pub struct Assessment {
     pub terms: [u16; 5],
     /// Whether the action is a violation.
     pub violates: bool,
-    /// Severity of the action, from 0 to 1000. An action below [`VIOLATION_SEVERITY_MIN`] is not a
-    /// violation.
+    /// Severity of the violation, up to 1000, or 0 if the action is not a violation.
     pub severity: u16,
 }
 
@@ -108,11 +110,13 @@ pub struct HistoryTerms {
 }
 
 /// Computes the risk score from its five terms, each from 0 to 1000: behaviour, severity,
-/// frequency, recency and decayed history.
+/// frequency, recency and decayed history. If the severity is 0, the action is not a violation, and
+/// the score does not exceed the decayed history.
 pub fn score_of(terms: [u16; 5]) -> u16 {
     let [b, s, f, r, decayed] = terms.map(u32::from);
     let fused = (3 * b + 3 * s + 2 * f + 2 * r) / 10;
-    ((7 * fused + 3 * decayed) / 10).min(u32::from(SCORE_MAX)) as u16
+    let ceiling = if s == 0 { decayed } else { u32::from(SCORE_MAX) };
+    ((7 * fused + 3 * decayed) / 10).min(ceiling) as u16
 }
 
 impl RiskProfile {
@@ -137,7 +141,7 @@ impl RiskProfile {
         let violates = severity >= VIOLATION_SEVERITY_MIN;
         let violations = self.violations.saturating_add(u64::from(violates));
         let terms = [
-            behaviour(violations, self.judged.saturating_add(1), evaluation),
+            behaviour(violations, self.judged.saturating_add(1), evaluation, violates),
             severity,
             self.frequency(now_ns, violates),
             self.recency(now_ns, violates),
@@ -185,29 +189,28 @@ impl RiskProfile {
     }
 }
 
-/// Returns the severity of an action, which is the higher of its most severe finding and the
-/// severity of the policy verdict. An action with a severity of at least [`VIOLATION_SEVERITY_MIN`]
-/// is a violation. Requiring approval, exceeding a limit or matching a hold adds no severity,
-/// because none of these implies that the action is harmful.
+/// Returns 0 unless policy blocks the action or terminates the agent. Otherwise, returns the higher
+/// of the action's most severe finding and the severity of the verdict. Requiring approval,
+/// exceeding a limit or matching a hold does not imply that the action is harmful.
 fn severity_of(evaluation: &EvaluationV1, findings: &[DetectionV1]) -> u16 {
     let by_policy = match evaluation.verdict.0 {
         Verdict::Terminate => TERMINATED_SEVERITY,
         Verdict::Block => BLOCKED_SEVERITY,
-        Verdict::Allow | Verdict::Restrict | Verdict::Escalate => 0,
+        Verdict::Allow | Verdict::Restrict | Verdict::Escalate => return 0,
     };
     let found = evaluation.detections.iter().chain(findings).map(|found| found.severity).max().unwrap_or(0);
     by_policy.max(found).min(SCORE_MAX)
 }
 
 /// Returns the behaviour term of the risk score, which is the number of violations divided by the
-/// number of actions that counted towards the score. It is increased by 50 % for a privileged
-/// action and by 20 % for an unsupervised agent.
-fn behaviour(violations: u64, judged: u64, evaluation: &EvaluationV1) -> u16 {
+/// number of actions that counted towards the score. For a violation, it is increased by 50 % if
+/// the action is privileged and by 20 % if the agent is unsupervised.
+fn behaviour(violations: u64, judged: u64, evaluation: &EvaluationV1, violates: bool) -> u16 {
     let mut share = u128::from(violations) * u128::from(SCORE_MAX) / u128::from(judged.max(1));
-    if evaluation.privileged {
+    if violates && evaluation.privileged {
         share = share * 15 / 10;
     }
-    if evaluation.automated {
+    if violates && evaluation.automated {
         share = share * 12 / 10;
     }
     share.min(u128::from(SCORE_MAX)) as u16
@@ -232,8 +235,10 @@ mod tests {
     use super::*;
     use crate::command::VerdictOrAllow;
 
+    /// Returns the evaluation of a blocked action that has a finding of this severity.
     fn found(severity: u16) -> EvaluationV1 {
-        EvaluationV1 { detections: vec![DetectionV1 { detector: 1, severity }], ..EvaluationV1::default() }
+        let detections = vec![DetectionV1 { detector: 1, severity }];
+        EvaluationV1 { verdict: VerdictOrAllow(Verdict::Block), detections, ..EvaluationV1::default() }
     }
 
     #[test]
@@ -267,11 +272,19 @@ mod tests {
     }
 
     #[test]
-    fn weak_findings_never_become_violations() {
-        let mut profile = RiskProfile::default();
-        for action in 0..10_000u64 {
-            act(&mut profile, action * 1_000_000, &found(VIOLATION_SEVERITY_MIN - 1));
-            assert_eq!((profile.tier(), profile.violations), (RiskTier::Low, 0));
+    fn work_that_is_allowed_or_escalated_never_raises_the_score() {
+        for verdict in [Verdict::Allow, Verdict::Restrict, Verdict::Escalate] {
+            let mut profile = RiskProfile::default();
+            let mut last = act(&mut profile, 0, &found(500)).score;
+            for action in 1..100u64 {
+                let privileged = action.is_multiple_of(2);
+                let work =
+                    EvaluationV1 { verdict: VerdictOrAllow(verdict), privileged, automated: true, ..found(1_000) };
+                let score = act(&mut profile, action * 1_000_000, &work).score;
+                assert!(score <= last, "{verdict:?} {action}: {score} after {last}");
+                last = score;
+            }
+            assert_eq!(profile.violations, 1);
         }
     }
 
