@@ -204,7 +204,12 @@ impl Script {
     }
 
     fn decide(&mut self, words: &mut Words<'_>) -> Result<String, Failure> {
-        let decide = self.decision(words)?;
+        let mut decide = self.decision(words)?;
+        // With `action=new`, every action differs from all earlier ones.
+        let is_new = decide.review.digest == id("new");
+        if is_new {
+            decide.review.digest = self.new_digest();
+        }
         let mut output = String::new();
         let mut times: u32 = words.key("times").unwrap_or("1").parse()?;
         let mut next = Some(decide);
@@ -213,6 +218,9 @@ impl Script {
             times -= 1;
             if times > 0 {
                 decide.agent_version = self.bench.ledger.agent_version(&decide.actor);
+                if is_new {
+                    decide.review.digest = self.new_digest();
+                }
                 if decide.request.id.is_none() {
                     decide.request.content = self.bench.ledger.leaf_count().to_le_bytes();
                 }
@@ -220,6 +228,10 @@ impl Script {
             }
         }
         Ok(output)
+    }
+
+    fn new_digest(&self) -> KeyedId {
+        id(&format!("action {}", self.bench.ledger.leaf_count()))
     }
 
     /// Repeats an action at a fixed interval, and prints only the decisions that have findings.
