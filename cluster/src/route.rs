@@ -47,6 +47,7 @@ use crate::runtime::spans;
 use crate::runtime::topology::{TopologyWatch, check_joined};
 
 mod breaker;
+mod denial;
 mod dry_run;
 pub mod here;
 pub mod messages;

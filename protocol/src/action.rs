@@ -115,8 +115,9 @@ pub struct Action {
     pub cost: Vec<Cost>,
     /// Whether the response must list the risk factors and matching rules.
     pub explain: bool,
-    /// Id of the approval to use for this action, or empty if there is none. The check that this
-    /// action matches the approved action ignores this field.
+    /// An optional assertion: the id of the approval that the caller expects to apply. Normally
+    /// empty, because the cluster finds an approval by the action's content. An escalated action is
+    /// blocked if the assertion is false.
     pub approval: String,
     /// Whether the action may use the part of a limit that is reserved for critical actions.
     pub is_critical: bool,

@@ -65,7 +65,7 @@ word_enum! {
 )]
 pub struct Reason {
     /// Machine-readable reason code, such as `policy`, `hold`, `quota-exceeded`, `agent-state`,
-    /// `risk`, `cost-above-cap`, `reservations-full`, `counters-full`, `approved`, `approval-used`,
+    /// `risk`, `cost-above-cap`, `reservations-full`, `counters-full`, `approved`, `approval-denied`,
     /// `approvals-full`, `automatic-hold` or `danger`.
     pub code: String,
     /// Human-readable explanation that names the rule, limit or hold.
@@ -75,6 +75,8 @@ pub struct Reason {
 impl Reason {
     /// The `code` of a reason that lists which approver groups may approve or deny the action.
     pub const APPROVERS: &str = "approvers";
+    /// The `code` of a reason that reports an approver's denial, with the approver's explanation.
+    pub const APPROVAL_DENIED: &str = "approval-denied";
 }
 
 /// A condition attached to a verdict. A caller that cannot fulfil it must not run the action.
@@ -227,20 +229,20 @@ pub struct Reservation {
     pub expires_at_ns: u64,
 }
 
-/// The approval that a decision created or used.
+/// The approval that a decision is waiting for or has used.
 #[skip_serializing_none]
 #[derive(
     Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
 )]
 pub struct ApprovalRef {
-    /// Id of the approval, which is the id of the decision that required approval. Once a person
-    /// has approved the action, resubmit it with this id in `options.approval`.
+    /// Id of the approval, which is the id of the first decision that required it. Once a person
+    /// has approved the action, submit the same action again with a new request id.
     pub id: DecisionId,
-    /// `pending` if this decision created the approval, or `used` if this decision used it.
+    /// `pending` if the action is waiting for the approval, or `used` if this decision used it.
     #[schema(value_type = schema::ApprovalState)]
     pub state: String,
     /// Time at which the approval expires according to the partition's log, in nanoseconds since
-    /// the Unix epoch. Absent if the approval was used.
+    /// the Unix epoch. Present only if this decision created the approval.
     pub expires_at_ns: Option<u64>,
 }
 
@@ -422,7 +424,7 @@ pub struct Decision {
     pub retry_after_ms: Option<u64>,
     /// The reservation. Absent if the action reserved nothing.
     pub reservation: Option<Reservation>,
-    /// The approval that the decision created or used, if any.
+    /// The approval that the action is waiting for or has used, if any.
     pub approval: Option<ApprovalRef>,
     /// The versions of the policy and of the cluster's configuration that were used.
     pub revision: Revision,

@@ -6,19 +6,21 @@
 //! a defined position in the log. The approver may *widen* an approval, so that it allows several
 //! similar actions.
 //!
-//! Finished approvals are retained for a while, so that a caller who uses one too late is told why
-//! it is invalid. Each agent may have only a limited number of pending approvals, and may create
+//! Finished approvals are retained for a while, so that an approver who answers too late is told
+//! why. Each agent may have only a limited number of pending approvals, and may create
 //! only a limited number per hour. A partition stores a limited number of approvals, and tenants
 //! share that capacity ([`crate::share`]). The `ledger::review` module checks actions against
 //! approvals.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use nethical_protocol::action::ActionKind;
 use nethical_protocol::ids::{ControlRevision, KeyedId, Slot};
 use nethical_protocol::limits::{
     APPROVAL_KEPT_S, APPROVAL_USES_MAX, APPROVALS_PENDING_PER_AGENT_MAX, APPROVALS_PER_AGENT_HOUR_MAX,
     APPROVALS_PER_GROUP_MAX,
 };
+use nethical_protocol::probe;
 
 use crate::agent::AgentKey;
 use crate::command::{ApprovalPatternV1, ApprovalScopeV1};
@@ -45,6 +47,8 @@ pub struct Approval {
     pub agent: AgentKey,
     /// Keyed digest of the exact action.
     pub digest: KeyedId,
+    /// Kind of the action.
+    pub kind: ActionKind,
     /// Policy revision that escalated the action. The approval is invalid under any other revision.
     pub policy_rev: ControlRevision,
     /// Log time of the escalation, in nanoseconds.
@@ -87,6 +91,8 @@ struct AgentApprovals {
     pending: usize,
     /// Leaf indexes of the agent's approvals, in order of creation.
     opened: BTreeSet<u64>,
+    /// The same approvals as (action digest, leaf index).
+    by_digest: BTreeSet<(KeyedId, u64)>,
 }
 
 /// All approvals of a partition.
@@ -119,6 +125,18 @@ impl Approvals {
         self.known.get(key)
     }
 
+    /// Returns an agent's newest approval for the action with this digest, whatever its state.
+    pub fn newest(&self, agent: &AgentKey, digest: KeyedId) -> Option<(ApprovalKey, &Approval)> {
+        let of_agent = self.by_agent.get(agent)?;
+        let leaf_index = if probe::planted("approval-digest-ignored") {
+            *of_agent.opened.last()?
+        } else {
+            of_agent.by_digest.range((digest, 0)..=(digest, u64::MAX)).next_back()?.1
+        };
+        let key = ApprovalKey { slot: agent.slot, leaf_index };
+        Some((key, self.known.get(&key)?))
+    }
+
     /// Returns the number of approvals, including finished ones.
     pub(crate) fn len(&self) -> usize {
         self.known.len()
@@ -134,6 +152,7 @@ impl Approvals {
         if self.known.insert(key, approval).is_none() {
             let of_agent = self.by_agent.entry(approval.agent).or_default();
             of_agent.opened.insert(key.leaf_index);
+            of_agent.by_digest.insert((approval.digest, key.leaf_index));
             of_agent.pending += usize::from(approval.state == ApprovalState::Pending);
         }
     }
@@ -221,6 +240,7 @@ impl Approvals {
         let Some(gone) = self.known.remove(key) else { return };
         if let Some(of_agent) = self.by_agent.get_mut(&gone.agent) {
             of_agent.opened.remove(&key.leaf_index);
+            of_agent.by_digest.remove(&(gone.digest, key.leaf_index));
             of_agent.pending = of_agent.pending.saturating_sub(usize::from(gone.state == ApprovalState::Pending));
             if of_agent.opened.is_empty() {
                 self.by_agent.remove(&gone.agent);

@@ -648,15 +648,15 @@ pub struct ActionFactsV1 {
 /// The data that a decision needs to create or use an approval.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct ApprovalInputV1 {
-    /// Keyed digest of the exact action, excluding the approval id that it refers to.
-    /// [`KeyedId::NONE`] means that the action cannot be approved.
+    /// Keyed digest of the exact action, by which the ledger finds its approval. [`KeyedId::NONE`]
+    /// means that the action cannot be approved.
     pub digest: KeyedId,
-    /// Leaf index of the approval whose id was sent with the action. If that approval belongs to
-    /// another partition, the value is 0, which never matches a real approval.
-    pub named: Option<u64>,
+    /// Leaf index of the approval that the caller expects to apply. It is only compared with the
+    /// approval that the ledger finds. If the approval belongs to another partition, the value is
+    /// 0, which never matches.
+    pub expected: Option<u64>,
     /// An approval that the approver has widened to similar actions, and that covers this action
-    /// (see [`ApprovalPatternV1`]). The leader finds such an approval automatically, so the action
-    /// does not have to refer to it.
+    /// (see [`ApprovalPatternV1`]).
     pub covered: Option<ApprovalClaimV1>,
     /// The policy verdict that applies once the action is approved: `restrict` if there are
     /// obligations, and otherwise `allow`.

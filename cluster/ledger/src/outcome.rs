@@ -102,6 +102,9 @@ pub enum OutcomeV1 {
     Reviewed(ApprovalResolvedV1),
     /// The approval does not exist, or ended too long ago. No audit leaf is added.
     NoApproval,
+    /// The approval cannot be granted, because the policy has changed since it was created. No
+    /// audit leaf is added.
+    ApprovalInvalidated,
     /// The key-encryption keys changed, or the data subjects' keys that they wrap changed. No audit
     /// leaf is added.
     KeysChanged,
@@ -220,8 +223,12 @@ pub enum ReasonV1 {
     ApprovalsFull,
     /// The approval with this leaf index allowed the escalated action.
     Approved(u64),
-    /// The approval with this leaf index is invalid.
-    InvalidApproval(InvalidApproval, u64),
+    /// The action shares the pending approval with this leaf index.
+    ApprovalPending(u64),
+    /// An approver denied the action. The value is the leaf index of the denial.
+    ApprovalDenied(u64),
+    /// The caller expected the approval with this leaf index, which does not apply to the action.
+    ApprovalMismatch(u64),
     /// This limit needs a new counter for the action, but the tenant has reached its maximum number
     /// of counters.
     CountersFull(LimitNumber),
@@ -237,39 +244,6 @@ pub enum ReasonV1 {
     /// This monetary limit applies to the model call, but the call has no cost in the limit's
     /// currency.
     Unpriced(LimitNumber),
-}
-
-/// The reason why an action cannot use the approval that it refers to.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-#[repr(u8)]
-pub enum InvalidApproval {
-    /// The approval does not exist, belongs to another agent, or has been deleted.
-    Unknown = 0,
-    /// The approval is still pending.
-    Pending = 1,
-    /// The approval was denied.
-    Denied = 2,
-    /// The approval has expired.
-    Expired = 3,
-    /// The approval has already been used.
-    Used = 4,
-    /// The approval was requested for a different action.
-    Mismatch = 5,
-    /// The policy has changed since the approval was created.
-    Invalidated = 6,
-}
-
-impl InvalidApproval {
-    /// All variants. Audit leaves encode a variant as its index in this array.
-    pub const ALL: [InvalidApproval; 7] = [
-        InvalidApproval::Unknown,
-        InvalidApproval::Pending,
-        InvalidApproval::Denied,
-        InvalidApproval::Expired,
-        InvalidApproval::Used,
-        InvalidApproval::Mismatch,
-        InvalidApproval::Invalidated,
-    ];
 }
 
 /// An approval that was answered or has expired.

@@ -32,6 +32,7 @@ use crate::decide::observers::agent_names::NameSighting;
 use crate::decide::propose::{Proposal, ProposalResult};
 
 pub mod agents;
+mod canonical;
 pub mod command;
 pub mod content;
 mod costs;
@@ -98,7 +99,7 @@ impl AgentState {
         if self.denials.is_empty() {
             return None;
         }
-        let (key, _) = content::request_key(&request.tenant, &request.action);
+        let key = content::request_key(&request.tenant, &request.action);
         let actor = command::actor_keys(&request.tenant, &request.action.agent);
         let found =
             self.denials.lookup(&self.leader_state.machine().lock().ledger, &actor, &key, self.leader_state.now());

@@ -12,7 +12,7 @@ use itertools::Itertools;
 
 use nethical_analysis::detect::{self, taxonomy};
 use nethical_audit::leaf::{DecisionFlags, DecisionLeaf, LeafV1, ReservationLeaf, reason};
-use nethical_ledger::outcome::{InvalidApproval, ReservationEndV1, RiskTier};
+use nethical_ledger::outcome::{ReservationEndV1, RiskTier};
 use nethical_ledger::scores::Class;
 use nethical_policy::DecidingBundles;
 use nethical_protocol::action::money;
@@ -158,9 +158,9 @@ pub fn dry_run_of(
 }
 
 /// Returns a reason that lists the groups of people who may approve the action. Returns `None` if
-/// the decision created no approval request, or if its rules name no approver groups.
+/// the action is not waiting for approval, or if its rules name no approver groups.
 fn approvers(view: &ControlView, recorded: &DecisionLeaf) -> Option<Reason> {
-    recorded.reason(reason::APPROVAL_OPENED)?;
+    recorded.reason(reason::APPROVAL_OPENED).or(recorded.reason(reason::APPROVAL_PENDING))?;
     let rules = view.rules_of(recorded).into_iter().filter(|rule| !rule.approvers.is_empty());
     let groups = rules.map(|rule| rule.approvers.join(" or ")).unique().join(" and a member of ");
     let detail = format!("the approver must be a member of {groups}");
@@ -361,34 +361,26 @@ fn reason_text(view: &ControlView, recorded: &DecisionLeaf, kind: u8, number: u6
             ("approvals-full", detail.to_owned())
         }
         reason::APPROVED => ("approved", format!("the required approval was granted (audit record {number})")),
-        kind if (reason::UNAPPROVED..).contains(&kind) => unapproved_text(kind - reason::UNAPPROVED, number),
+        reason::APPROVAL_PENDING => ("approval-pending", "the same action is already waiting for approval".to_owned()),
+        reason::APPROVAL_DENIED => (Reason::APPROVAL_DENIED, "an approver denied this action".to_owned()),
+        reason::APPROVAL_MISMATCH => {
+            let detail = format!(
+                "the approval in the request (audit record {number}) has ended or is for another action; submit the \
+                 action without it"
+            );
+            ("approval-mismatch", detail)
+        }
         other => ("other", format!("unrecognized reason type {other} with value {number}")),
     };
     Some(Reason { code: code.to_owned(), detail })
 }
 
-/// Returns the reason code and message that explain why the approval named by the action was not
-/// accepted.
-fn unapproved_text(why: u8, named: u64) -> (&'static str, String) {
-    let (code, words) = match InvalidApproval::ALL[usize::from(why).min(6)] {
-        InvalidApproval::Unknown => ("approval-unknown", "was not found for this agent, or ended too long ago"),
-        InvalidApproval::Pending => ("approval-pending", "is still pending"),
-        InvalidApproval::Denied => ("approval-denied", "was denied"),
-        InvalidApproval::Expired => ("approval-expired", "has expired"),
-        InvalidApproval::Used => ("approval-used", "has already been used"),
-        InvalidApproval::Mismatch => ("approval-mismatch", "is for a different action"),
-        InvalidApproval::Invalidated => {
-            ("approval-invalidated", "is no longer valid, because the policy changed after it was opened")
-        }
-    };
-    (code, format!("the approval (audit record {named}) {words}"))
-}
-
-/// Returns the approval that a decision requested or used. `leaf_index` is the index of the
+/// Returns the approval that a decision created, shares or used. `leaf_index` is the index of the
 /// decision's own audit leaf.
 fn approval(log: LogId, leaf_index: u64, recorded: &DecisionLeaf) -> Option<ApprovalRef> {
     let found = |(kind, number): &(u8, u64)| match *kind {
         reason::APPROVAL_OPENED => Some((leaf_index, "pending", Some(*number))),
+        reason::APPROVAL_PENDING => Some((*number, "pending", None)),
         reason::APPROVED => Some((*number, "used", None)),
         _ => None,
     };
@@ -445,6 +437,14 @@ mod tests {
             let detail = "risk score 700 is a blend of rule-based score 592 and model score 1000";
             assert!(words.is_none_or(|reason| reason.detail == detail));
         }
+    }
+
+    #[test]
+    fn a_shared_approval_has_the_id_of_the_first_escalation() {
+        let log = LogId { group: GroupId(2), era: 1 };
+        let recorded = DecisionLeaf { reasons: vec![(reason::APPROVAL_PENDING, 5)], ..DecisionLeaf::default() };
+        let shared = approval(log, 9, &recorded).expect("an approval");
+        assert_eq!((shared.id.to_string().as_str(), shared.state.as_str()), ("2.1.5", "pending"));
     }
 
     #[test]

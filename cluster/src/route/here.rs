@@ -32,6 +32,7 @@ use crate::decide::reply::{NameSources, ReplyOptions, check_obligations_known, d
 use crate::quota::lease;
 use crate::replicas::leaders::wrong_partition_error;
 use crate::route::Router;
+use crate::route::denial::add_approver_reason;
 use crate::rules::view::Tenant;
 use crate::runtime::spans;
 
@@ -240,6 +241,9 @@ async fn applied(
             lease::fetch_ahead(&router.quota, leader_state, &decided.ahead);
             let record = result.record.as_ref().expect("a decision makes a leaf");
             let mut decision = decision(router, asked, &record.leaf, &record.hash, false)?;
+            if !decision.allowed {
+                add_approver_reason(router, &record.leaf, &mut decision.reasons, until).boxed().await;
+            }
             if asked.action.wants_receipt {
                 decision.audit.receipt = receipt(router, leader_state, entry, record.leaf.leaf_index);
             }
@@ -292,6 +296,7 @@ async fn repeated(
 ) -> Result<Decision, Problem> {
     let (leaf, hash) = router.reader.leaf(group, leaf_index).boxed().await?;
     let mut decision = decision(router, asked, &leaf, &hash, true)?;
+    add_approver_reason(router, &leaf, &mut decision.reasons, until).await;
     if asked.action.wants_receipt {
         let left = until.saturating_sub(leader_state.now());
         let found = publish::receipt(router.proofs.clone(), decision.decision_id).boxed();

@@ -178,7 +178,8 @@ crate::schemas! {
         deadline_ms: Option<u64>,
         /// Whether to include the risk factors and matching rules in the response.
         explain: Option<bool>,
-        /// Id of the approval to use. The action must match the action that was approved.
+        /// An optional assertion: an escalated action is blocked unless the approval with this id
+        /// applies to it. It is never needed, because approvals are found by the action's content.
         approval: Option<DecisionId>,
         /// Priority of the action. A limit can set aside part of its capacity, which only
         /// `critical` actions may use.

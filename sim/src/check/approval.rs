@@ -5,7 +5,7 @@
 //! approval for the same action under the same policy. That approval must have been created and
 //! granted earlier in the same log, and it must be unused and unexpired. An approval can be
 //! approved or denied only once. Every such answer that the cluster acknowledged must be in the
-//! log.
+//! log. Identical actions must share one pending approval.
 
 use std::collections::BTreeMap;
 
@@ -106,10 +106,14 @@ fn judge<'a>(all: &mut Approvals<'a>, recorded: Recorded<'a>) -> Option<String> 
     let number = |kind: u8| decision.reasons.iter().find(|(found, _)| *found == kind).map(|(_, number)| *number);
     let is_allowed = decision.verdict <= Verdict::Restrict as u8;
     if let Some(until_ns) = number(reason::APPROVAL_OPENED) {
+        let duplicate = all.iter().find(|(_, known)| is_pending_for(known, &recorded)).map(|(index, _)| *index);
         let word = None;
         let is_expired = false;
         let is_used = false;
         all.insert(recorded.leaf.leaf_index, ApprovalRecord { opened: recorded, until_ns, word, is_expired, is_used });
+        if let Some(index) = duplicate {
+            return Some(format!("the action created an approval, although approval {index} was pending for it"));
+        }
     }
     let escalated = decision.policy_verdict == Verdict::Escalate as u8;
     match number(reason::APPROVED) {
@@ -125,6 +129,15 @@ fn judge<'a>(all: &mut Approvals<'a>, recorded: Recorded<'a>) -> Option<String> 
             }
         },
     }
+}
+
+/// Returns `true` if the approval is pending for an identical action. The control revision must be
+/// unchanged too, because a later one may have invalidated the approval.
+fn is_pending_for(known: &ApprovalRecord<'_>, recorded: &Recorded<'_>) -> bool {
+    let opened = known.opened.decision;
+    let asked = recorded.decision;
+    let is_same = opened.tenant == asked.tenant && opened.request_content == asked.request_content;
+    is_same && opened.control_rev == asked.control_rev && known.word.is_none() && !known.is_expired
 }
 
 /// Returns the reason why the approval cannot authorize the decision, or `None` if the approval is

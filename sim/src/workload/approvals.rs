@@ -2,8 +2,9 @@
 //! Approvers sometimes answer late, answer twice or contradict each other.
 //!
 //! An agent submits an action that needs approval, and waits. It then *claims* the approval by
-//! resubmitting the action with the approval's id. The agent may claim once or twice, before or
-//! after the approval expires, and for the approved action or a different one.
+//! submitting the action again. The agent may claim once or twice at a time, before or after the
+//! approval expires, and for the approved action or a different one. Some claims state which
+//! approval they expect.
 //!
 //! This module checks only that the cluster's responses do not contradict an approver's answer. The
 //! simulator's checks verify everything else from the audit logs.
@@ -86,7 +87,7 @@ impl Workload {
         let mut claim = Action {
             request_id: self.fleet.homes().mark(request_id(issued_at_ms, rng), &asked.tenant, &asked.agent),
             issued_at_ms,
-            approval: id.to_string(),
+            approval: if rng.random_ratio(1, 4) { id.to_string() } else { String::new() },
             ..asked.clone()
         };
         if rng.random_ratio(1, 5) {

@@ -1,6 +1,5 @@
-//! End-to-end test of an approval across a failover. An action is escalated, a person approves it,
-//! and the partition's leader is killed. When the approved action is then resubmitted over QUIC, it
-//! must be allowed exactly once.
+//! End-to-end tests of approvals. An approver's answer must apply to a retry on any node, also after
+//! a failover, and an approval must be used exactly once.
 
 use serde_json::{Value, json};
 
@@ -17,10 +16,9 @@ fn ok(cluster: &Cluster, node: u16, args: &[&str]) -> Value {
     answer
 }
 
-fn wire(amount: u64, approval: &str) -> Action {
+fn wire(amount: u64) -> Action {
     let line = json!({
         "tenant": "bank", "agent_id": "a", "kind": "tool_call", "name": "wire", "args": { "amount": amount },
-        "approval": approval,
     });
     from_line(&line.to_string()).expect("a line")
 }
@@ -37,6 +35,39 @@ fn leader_of(cluster: &Cluster, group: u64) -> u16 {
     found["leader"].as_u64().expect("a leader") as u16
 }
 
+#[test]
+fn an_answer_reaches_a_retry_on_any_node() {
+    let cluster = Cluster::start().expect("a cluster");
+    let directory = tempfile::tempdir().expect("a directory");
+    let bundle = directory.path().join("asks.cedar");
+    let activate = |text: &str| {
+        std::fs::write(&bundle, text).expect("written");
+        ok(&cluster, 1, &["policy", "put", &bundle.display().to_string(), "--activate"]);
+    };
+    let submit = |node: u16, amount: u64| {
+        let body = json!({ "tenant": "bank", "agent_id": "a", "kind": "tool_call", "name": "wire", "args": { "amount": amount } });
+        cluster.post(node, "/v1/decisions", body.to_string().as_bytes()).expect("an answer").1
+    };
+    let ask = |node: u16, amount: u64| submit(node, amount)["approval"]["id"].as_str().expect("an id").to_owned();
+    activate(ASKS);
+
+    let approved = ask(1, 10);
+    assert_eq!(ask(2, 10), approved, "identical actions share one approval");
+    ok(&cluster, 1, &["approval", "approve", &approved, "--approver", "ann"]);
+    let used = submit(3, 10);
+    assert_eq!((&used["verdict"], &used["risk"]["score"]), (&json!("allow"), &json!(0)));
+    let next = ask(2, 10);
+    assert_ne!(next, approved);
+
+    ok(&cluster, 1, &["approval", "deny", &ask(1, 20), "--approver", "ann", "--reason", "the invoice is paid"]);
+    let denied = submit(2, 20);
+    assert_eq!(denied["verdict"], "block");
+    assert_eq!(denied["reasons"][0]["detail"], "an approver denied this action: the invoice is paid");
+
+    activate(&ASKS.replace("\"ask\"", "\"ask-again\""));
+    assert_eq!(cluster.cli(1, &["approval", "approve", &next, "--approver", "ann"]).expect("it runs").0, 1);
+}
+
 #[tokio::test]
 #[ignore = "slow: waits for a failover"]
 async fn slow_an_approval_survives_its_leader_and_can_be_used_only_once() {
@@ -46,7 +77,7 @@ async fn slow_an_approval_survives_its_leader_and_can_be_used_only_once() {
     std::fs::write(&bundle, ASKS).expect("written");
     ok(&cluster, 1, &["policy", "put", &bundle.display().to_string(), "--activate", "--force"]);
 
-    let escalated = decide(&cluster, Protocol::Http, &[1, 2, 3], wire(5_000, "")).await;
+    let escalated = decide(&cluster, Protocol::Http, &[1, 2, 3], wire(5_000)).await;
     assert_eq!(escalated.verdict, Verdict::Escalate);
     let id = escalated.approval.expect("an approval").id.to_string();
     let waits = ok(&cluster, 2, &["approval", "list", "--tenant", "bank"]);
@@ -62,18 +93,12 @@ async fn slow_an_approval_survives_its_leader_and_can_be_used_only_once() {
     let leader = leader_of(&cluster, u64::from(group));
     cluster.kill(leader).expect("killed");
     let others: Vec<u16> = (1..=3).filter(|node| *node != leader).collect();
-    let other = decide(&cluster, Protocol::Quic, &others, wire(5_001, &id)).await;
-    assert_eq!(
-        (other.verdict, other.reasons.last().map(|why| why.code.as_str())),
-        (Verdict::Block, Some("approval-mismatch"))
-    );
-    let used = decide(&cluster, Protocol::Quic, &others, wire(5_000, &id)).await;
+    let other = decide(&cluster, Protocol::Quic, &others, wire(5_001)).await;
+    assert_eq!(other.verdict, Verdict::Escalate);
+    let used = decide(&cluster, Protocol::Quic, &others, wire(5_000)).await;
     assert_eq!((used.verdict, used.approval.map(|of| of.state)), (Verdict::Allow, Some("used".to_owned())));
-    let again = decide(&cluster, Protocol::Http, &others, wire(5_000, &id)).await;
-    assert_eq!(
-        (again.verdict, again.reasons.last().map(|why| why.code.as_str())),
-        (Verdict::Block, Some("approval-used"))
-    );
+    let again = decide(&cluster, Protocol::Http, &others, wire(5_000)).await;
+    assert_eq!(again.approval.map(|of| of.id), Some(again.decision_id), "a new approval is needed");
     let shown = ok(&cluster, others[0], &["approval", "show", &id]);
     assert_eq!(
         (&shown["state"], &shown["approver"], &shown["reason"]),

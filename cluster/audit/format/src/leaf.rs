@@ -257,10 +257,13 @@ pub mod reason {
     /// A monetary limit applies, but no price is known for the AI model that the action calls. The
     /// value is the limit's number.
     pub const UNPRICED: u8 = 19;
-    /// The action presented an approval that was not accepted. The code gives the cause: 20
-    /// unknown, 21 pending, 22 denied, 23 expired, 24 already used, 25 granted for a different
-    /// action, or 26 invalidated by a policy change. The value is the approval's leaf index.
-    pub const UNAPPROVED: u8 = 20;
+    /// The action shares a pending approval. The value is the approval's leaf index.
+    pub const APPROVAL_PENDING: u8 = 20;
+    /// An approver denied the action. The value is the leaf index of the denial.
+    pub const APPROVAL_DENIED: u8 = 21;
+    /// The caller expected an approval that does not apply to the action. The value is that
+    /// approval's leaf index.
+    pub const APPROVAL_MISMATCH: u8 = 22;
 }
 
 /// The state of one limit, as recorded in a decision.

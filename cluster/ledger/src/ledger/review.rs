@@ -1,18 +1,18 @@
 //! Human approval of escalated actions. An escalation creates an approval, a person approves or
-//! denies it, and the agent then retries the action with the approval.
+//! denies it, and the agent then submits the same action again.
 //!
-//! - The retried action refers to its approval by id. The approval must be granted, unexpired and
-//!   unused. It must also have been created for this agent and this exact action, under the active
-//!   policy revision.
-//! - The approver may widen an approval to allow several uses or similar actions. If an action does
-//!   not refer to any approval, the leader looks for a widened approval that covers the action.
+//! - The ledger finds the agent's newest approval for the action by the action's digest. If it is
+//!   pending, the action shares it. If it is granted, the action uses it. If it is denied, the
+//!   action is blocked until the approval's expiry time. In every other case (used, expired, closed,
+//!   or created under another policy revision), the action creates a new approval.
+//! - The approver may widen an approval to allow several uses or similar actions. The leader looks
+//!   for a widened approval that covers the action. A denial of the exact action takes precedence.
 //! - An approval overrides only the escalation by policy. If another check denies the action, the
 //!   approval remains unused.
-//! - An action that refers to an invalid approval is blocked, with a reason that explains why, and
-//!   no new approval is created. If the approval is still pending, the verdict remains `escalate`.
-//! - A pending approval may be closed without being approved or denied. It is then treated as if it
-//!   had never existed: it does not count towards the agent's maximum number of approvals, and an
-//!   action's reference to it is ignored.
+//! - A caller may state which approval it expects. This can only block the action.
+//! - A denial counts once as a violation, however often the agent retries the action.
+//! - A pending approval may be closed without being approved or denied. It then does not count
+//!   towards the agent's maximum number of approvals.
 //! - Only the first answer (approve or deny) takes effect. Repeating that answer yields a
 //!   duplicate, and the opposite answer yields a conflict. Both outcomes refer to the audit leaf of
 //!   the first answer.
@@ -25,15 +25,17 @@ use nethical_protocol::{probe, sometimes};
 use super::expire::Timer;
 use super::{ExpiredItem, ExpiredKindV1, Ledger};
 use crate::approval::{Approval, ApprovalKey};
-use crate::command::{ActorKeys, ApprovalClaimV1, ApprovalDecisionV1, ApprovalPatternV1, ApprovalScopeV1, DecideV1};
-use crate::outcome::{ApprovalResolvedV1, ApprovalState, InvalidApproval, OutcomeV1, ReasonV1};
+use crate::command::{
+    ActorKeys, ApprovalDecisionV1, ApprovalPatternV1, ApprovalScopeV1, DecideV1, EvaluationV1, VerdictOrAllow,
+};
+use crate::outcome::{ApprovalResolvedV1, ApprovalState, OutcomeV1, ReasonV1};
 
 const SECOND_NS: u64 = 1_000_000_000;
 
 /// The result of checking an action against the stored approvals.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Review {
-    /// Policy did not escalate the action. Any approval that the action refers to is ignored.
+    /// Policy did not escalate the action.
     NotNeeded,
     /// A new approval is needed, which will expire at this log time.
     Open(u64),
@@ -41,8 +43,12 @@ pub(super) enum Review {
     Full,
     /// The approval with this key overrides the escalation.
     Approved(ApprovalKey),
-    /// The approval that the action refers to is invalid.
-    Refused(InvalidApproval, u64),
+    /// An identical action is already waiting for the approval with this key.
+    Pending(ApprovalKey),
+    /// An approver denied an identical action, in the audit leaf with this index.
+    Denied(u64),
+    /// The caller expects the approval with this leaf index, which does not apply.
+    Mismatch(u64),
 }
 
 impl Review {
@@ -53,10 +59,9 @@ impl Review {
             Self::Open(until_ns) => (Verdict::Escalate, Some(ReasonV1::ApprovalOpened(until_ns))),
             Self::Full => (Verdict::Block, Some(ReasonV1::ApprovalsFull)),
             Self::Approved(key) => (decide.review.lifted.0, Some(ReasonV1::Approved(key.leaf_index))),
-            Self::Refused(InvalidApproval::Pending, named) => {
-                (Verdict::Escalate, Some(ReasonV1::InvalidApproval(InvalidApproval::Pending, named)))
-            }
-            Self::Refused(why, named) => (Verdict::Block, Some(ReasonV1::InvalidApproval(why, named))),
+            Self::Pending(key) => (Verdict::Escalate, Some(ReasonV1::ApprovalPending(key.leaf_index))),
+            Self::Denied(answer_leaf) => (Verdict::Block, Some(ReasonV1::ApprovalDenied(answer_leaf))),
+            Self::Mismatch(expected) => (Verdict::Block, Some(ReasonV1::ApprovalMismatch(expected))),
         }
     }
 
@@ -64,9 +69,9 @@ impl Review {
     /// action, no approval is created or used, so the decision mentions none.
     pub(super) fn is_reported(self, verdict: Verdict) -> bool {
         match self {
-            Self::Open(_) => verdict == Verdict::Escalate,
+            Self::Open(_) | Self::Pending(_) => verdict == Verdict::Escalate,
             Self::Approved(_) => verdict.is_allowed(),
-            Self::NotNeeded | Self::Full | Self::Refused(..) => true,
+            Self::NotNeeded | Self::Full | Self::Denied(_) | Self::Mismatch(_) => true,
         }
     }
 }
@@ -94,19 +99,46 @@ impl Ledger {
         if decide.evaluation.verdict.0 != Verdict::Escalate {
             return Review::NotNeeded;
         }
-        let key_of = |leaf_index| ApprovalKey { slot: decide.actor.slot, leaf_index };
-        let is_closed =
-            |named: &u64| self.approvals.get(&key_of(*named)).is_some_and(|known| known.state == ApprovalState::Closed);
-        let Some(named) = decide.review.named.filter(|named| !is_closed(named)) else {
-            let covered = decide.review.covered.map(|covered| key_of(covered.approval));
-            let covered = covered.filter(|key| self.unapproved(decide, key).is_none());
-            return covered.map_or_else(|| self.may_open(decide, now_ns), Review::Approved);
-        };
-        let key = key_of(named);
-        match self.unapproved(decide, &key) {
-            None => Review::Approved(key),
-            Some(why) => Review::Refused(why, named),
+        match (self.find_approval(decide, now_ns), decide.review.expected) {
+            (Some(denied @ Review::Denied(_)), _) => denied,
+            (Some(found @ (Review::Approved(key) | Review::Pending(key))), Some(expected))
+                if key.leaf_index == expected =>
+            {
+                found
+            }
+            (_, Some(expected)) => Review::Mismatch(expected),
+            (Some(found), None) => found,
+            (None, None) => self.may_open(decide, now_ns),
         }
+    }
+
+    /// Returns the denied, granted or pending approval that applies to an escalated action, in this
+    /// order of precedence.
+    fn find_approval(&self, decide: &DecideV1, now_ns: u64) -> Option<Review> {
+        let exact =
+            self.approvals.newest(&decide.actor, decide.review.digest).and_then(|(key, known)| match known.state {
+                ApprovalState::Denied if now_ns < known.until_ns => Some(Review::Denied(known.word_leaf)),
+                _ if known.policy_rev != decide.policy_rev => None,
+                ApprovalState::Pending => Some(Review::Pending(key)),
+                ApprovalState::Approved => Some(Review::Approved(key)),
+                ApprovalState::Used if probe::planted("approval-used-twice") => Some(Review::Approved(key)),
+                _ => None,
+            });
+        match exact {
+            Some(Review::Denied(_) | Review::Approved(_)) => exact,
+            _ => {
+                self.covering(decide).map(Review::Approved).or(exact.filter(|_| !probe::planted("approval-not-shared")))
+            }
+        }
+    }
+
+    /// Returns the widened approval that the leader found for the action, if it is still valid.
+    fn covering(&self, decide: &DecideV1) -> Option<ApprovalKey> {
+        let claim = decide.review.covered.filter(|claim| !claim.digest.is_none())?;
+        let key = ApprovalKey { slot: decide.actor.slot, leaf_index: claim.approval };
+        let known = self.approvals.get(&key)?;
+        let is_granted = known.state == ApprovalState::Approved && known.policy_rev == decide.policy_rev;
+        (is_granted && known.agent == decide.actor && known.common.digest == claim.digest).then_some(key)
     }
 
     fn may_open(&self, decide: &DecideV1, now_ns: u64) -> Review {
@@ -116,26 +148,6 @@ impl Ledger {
         }
         let ttl_ns = u64::from(decide.review.ttl_s.max(1)).saturating_mul(SECOND_NS);
         Review::Open(now_ns.saturating_add(ttl_ns))
-    }
-
-    /// Returns the reason why the action cannot use this approval, or `None` if it can.
-    fn unapproved(&self, decide: &DecideV1, key: &ApprovalKey) -> Option<InvalidApproval> {
-        let Some(known) = self.approvals.get(key).filter(|known| known.agent == decide.actor) else {
-            return Some(InvalidApproval::Unknown);
-        };
-        let claim = ApprovalClaimV1 { approval: key.leaf_index, digest: known.common.digest };
-        let is_covered = !known.common.digest.is_none() && decide.review.covered == Some(claim);
-        let fits = known.digest == decide.review.digest || is_covered || probe::planted("approval-digest-ignored");
-        let is_used = known.state == ApprovalState::Used && !probe::planted("approval-used-twice");
-        match known.state {
-            _ if !fits => Some(InvalidApproval::Mismatch),
-            ApprovalState::Denied => Some(InvalidApproval::Denied),
-            ApprovalState::Expired | ApprovalState::Closed => Some(InvalidApproval::Expired),
-            _ if is_used => Some(InvalidApproval::Used),
-            _ if known.policy_rev != decide.policy_rev => Some(InvalidApproval::Invalidated),
-            ApprovalState::Pending => Some(InvalidApproval::Pending),
-            ApprovalState::Approved | ApprovalState::Used => None,
-        }
     }
 
     /// Creates or consumes the approval for a decision. This must run before the decision's audit
@@ -149,6 +161,7 @@ impl Ledger {
                 let opened = Approval {
                     agent: decide.actor,
                     digest: decide.review.digest,
+                    kind: decide.kind,
                     policy_rev: decide.policy_rev,
                     at_ns,
                     until_ns,
@@ -178,6 +191,10 @@ impl Ledger {
             false if response.approver.is_none() => ApprovalState::Closed,
             false => ApprovalState::Denied,
         };
+        let is_invalidated = self.policy.is_none_or(|policy| policy.revision != known.policy_rev);
+        if response.approves && known.state.is_open() && is_invalidated {
+            return OutcomeV1::ApprovalInvalidated;
+        }
         if known.state == ApprovalState::Pending {
             if let Err(stale) = self.use_agent_key(&known.agent, response.sealing.as_ref()) {
                 return OutcomeV1::Stale(stale);
@@ -185,6 +202,9 @@ impl Ledger {
             let leaf_index = self.next_leaf;
             if response.approves {
                 self.widen(key, &known, &response.reach);
+            }
+            if state == ApprovalState::Denied {
+                self.count_denial(&known);
             }
             let Some(now) = self.approvals.transition(&key, state, leaf_index) else { return OutcomeV1::NoApproval };
             return OutcomeV1::Reviewed(reviewed(&key, &now, response.approver));
@@ -196,6 +216,18 @@ impl Ledger {
         let leaf_index = if known.word_leaf != 0 { known.word_leaf } else { known.end_leaf };
         let group = None;
         if same { OutcomeV1::Duplicate { leaf_index, group } } else { OutcomeV1::Conflict { leaf_index, group } }
+    }
+
+    /// Adds a denied action to the agent's risk profile, as if policy had blocked it.
+    fn count_denial(&mut self, denied: &Approval) {
+        let now_ns = self.now_ns;
+        let Some(agent) = self.agents.get_mut(&denied.agent) else { return };
+        let blocked = EvaluationV1 { verdict: VerdictOrAllow(Verdict::Block), ..EvaluationV1::default() };
+        let assessment = agent.risk.assess(now_ns, &blocked, &[]);
+        if assessment.affects_risk(denied.kind, Verdict::Block) {
+            agent.risk.learn(now_ns, &assessment);
+            agent.watch.count(&assessment);
+        }
     }
 
     /// Applies the scope and lifetime that the approver chose to an approval.

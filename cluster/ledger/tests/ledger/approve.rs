@@ -39,11 +39,6 @@ impl Asked {
     fn is_forgotten(&self, now_ns: u64) -> bool {
         now_ns >= self.until_ns + APPROVAL_KEPT_S * SECOND_NS
     }
-
-    fn lifts(&self, agent: usize, action: usize, policy: ControlRevision, now_ns: u64) -> bool {
-        let fits = self.agent == agent && self.action == action && self.policy == policy;
-        fits && self.approved == Some(true) && !self.is_used && !self.is_over(now_ns)
-    }
 }
 
 fn has_capacity(asked: &[Asked], agent: usize, now_ns: u64) -> bool {
@@ -53,7 +48,7 @@ fn has_capacity(asked: &[Asked], agent: usize, now_ns: u64) -> bool {
     pending < APPROVALS_PENDING_PER_AGENT_MAX && recent < APPROVALS_PER_AGENT_HOUR_MAX
 }
 
-/// A test step: the time to wait, the kind of step, the agent, the action, which approval to use,
+/// A test step: the time to wait, the kind of step, the agent, the action, which approval to answer,
 /// and the time to live.
 type Step = (u64, u8, usize, usize, usize, u32);
 
@@ -62,15 +57,13 @@ fn any_step() -> impl Strategy<Value = Step> {
     (wait_ns, 0..100u8, 0..AGENTS.len(), 0..ACTIONS.len(), any::<usize>(), prop_oneof![1..10u32, 1..4_000u32])
 }
 
-/// Submits an action, optionally with a reference to an approval, and compares the result with the
-/// model.
-fn submit(bench: &mut Bench, asked: &mut Vec<Asked>, step: Step, named: Option<usize>) {
+/// Submits an action, and compares the result with the model.
+fn submit(bench: &mut Bench, asked: &mut Vec<Asked>, step: Step) {
     let (_, what, agent, action, _, ttl_s) = step;
     let mut decide = bench.decision(AGENTS[agent]);
     decide.evaluation.verdict = VerdictOrAllow(Verdict::Escalate);
     decide.review.digest = id(ACTIONS[action]);
     decide.review.ttl_s = ttl_s;
-    decide.review.named = named.map(|at| asked[at].leaf_index);
     // In some steps, a hold (kill switch) blocks the action.
     let is_blocked = what % 9 == 0;
     if is_blocked {
@@ -84,11 +77,20 @@ fn submit(bench: &mut Bench, asked: &mut Vec<Asked>, step: Step, named: Option<u
     let leaf_index = bench.ledger.leaf_count();
     let at_ns = bench.now_ns;
     let decided = bench.decide(decide);
-    let lifted = named.is_some_and(|at| asked[at].lifts(agent, action, policy, at_ns));
-    assert_eq!(decided.verdict.is_allowed(), lifted && !is_blocked, "{decided:?}");
+    let is_same = |one: &Asked| one.agent == agent && one.action == action && !one.is_forgotten(at_ns);
+    let live = asked.iter().rposition(is_same).filter(|at| {
+        let one = &asked[*at];
+        !one.is_over(at_ns) && !one.is_used && (one.policy == policy || one.approved == Some(false))
+    });
+    let answer = live.map(|at| asked[at].approved);
+    assert_eq!(decided.verdict.is_allowed(), answer == Some(Some(true)) && !is_blocked, "{decided:?}");
+    let is_denied = decided.reasons.iter().any(|reason| matches!(reason, ReasonV1::ApprovalDenied(_)));
+    assert_eq!(is_denied, answer == Some(Some(false)), "{decided:?}");
+    let is_shared = live.is_some_and(|at| decided.reasons.contains(&ReasonV1::ApprovalPending(asked[at].leaf_index)));
+    assert_eq!(is_shared, answer == Some(None) && !is_blocked, "{decided:?}");
     let opened = decided.reasons.iter().any(|reason| matches!(reason, ReasonV1::ApprovalOpened(_)));
-    assert_eq!(opened, named.is_none() && !is_blocked && has_capacity(asked, agent, at_ns), "{decided:?}");
-    if let Some(at) = named.filter(|_| decided.verdict.is_allowed()) {
+    assert_eq!(opened, live.is_none() && !is_blocked && has_capacity(asked, agent, at_ns), "{decided:?}");
+    if let Some(at) = live.filter(|_| decided.verdict.is_allowed()) {
         asked[at].is_used = true;
     }
     if opened {
@@ -104,7 +106,10 @@ fn submit(bench: &mut Bench, asked: &mut Vec<Asked>, step: Step, named: Option<u
 
 fn say(bench: &mut Bench, one: &mut Asked, approves: bool) {
     let outcome = bench.apply(HeaderV1::DecideApproval(bench.word(one.leaf_index, approves, "ann"))).outcome;
+    let is_open = one.approved != Some(false) && !one.is_used && !one.is_over(bench.now_ns);
+    let is_invalidated = bench.ledger.policy().is_some_and(|policy| policy.revision != one.policy);
     match one.approved {
+        _ if approves && is_open && is_invalidated => assert_eq!(outcome, OutcomeV1::ApprovalInvalidated),
         _ if one.is_forgotten(bench.now_ns) => assert_eq!(outcome, OutcomeV1::NoApproval),
         Some(first) if first == approves => assert!(matches!(outcome, OutcomeV1::Duplicate { .. }), "{outcome:?}"),
         None if !one.is_over(bench.now_ns) => {
@@ -127,12 +132,11 @@ proptest! {
         for step in steps {
             let (wait_ns, what, _, _, which, _) = step;
             bench.now_ns += wait_ns;
-            let named = (!asked.is_empty()).then(|| asked.len() - 1 - which % asked.len().min(6));
+            let recent = (!asked.is_empty()).then(|| asked.len() - 1 - which % asked.len().min(6));
             match what {
                 0..=1 => drop(bench.fact(ControlFact::Policy { digest: [what; 32] })),
-                2..=49 => submit(&mut bench, &mut asked, step, None),
-                50..=74 => submit(&mut bench, &mut asked, step, named),
-                _ => if let Some(at) = named {
+                2..=74 => submit(&mut bench, &mut asked, step),
+                _ => if let Some(at) = recent {
                     say(&mut bench, &mut asked[at], what < 93);
                 },
             }
@@ -186,15 +190,35 @@ fn a_widened_approval_allows_covered_actions_until_it_is_used_up_or_expires() {
 }
 
 #[test]
+fn a_widened_approval_does_not_override_a_denial() {
+    let mut bench = Bench::ready();
+    let ask = |bench: &mut Bench, action: &str, covered: Option<ApprovalClaimV1>| {
+        let mut decide = bench.decision("a");
+        decide.evaluation.verdict = VerdictOrAllow(Verdict::Escalate);
+        decide.review.digest = id(action);
+        decide.review.covered = covered;
+        (bench.ledger.leaf_count(), bench.decide(decide).verdict)
+    };
+    let (denied, _) = ask(&mut bench, "drop", None);
+    let (approval, _) = ask(&mut bench, "select", None);
+    bench.apply(HeaderV1::DecideApproval(bench.word(denied, false, "ann")));
+    let common = ApprovalPatternV1 { digest: id("sql"), ..ApprovalPatternV1::default() };
+    let reach = ApprovalScopeV1 { uses: 9, ttl_s: 0, common };
+    bench.apply(HeaderV1::DecideApproval(ApprovalDecisionV1 { reach, ..bench.word(approval, true, "ann") }));
+
+    let covered = Some(ApprovalClaimV1 { approval, digest: id("sql") });
+    assert_eq!(ask(&mut bench, "insert", covered).1, Verdict::Allow);
+    assert_eq!(ask(&mut bench, "drop", covered).1, Verdict::Block);
+}
+
+#[test]
 fn a_closed_approval_allows_nothing_and_does_not_count_towards_any_limit() {
     let mut bench = Bench::ready();
-    let mut closed = None;
     for _ in 0..=APPROVALS_PER_AGENT_HOUR_MAX {
         let mut decide = bench.decision(AGENTS[0]);
         decide.evaluation.verdict = VerdictOrAllow(Verdict::Escalate);
         decide.review.digest = id(ACTIONS[0]);
         decide.review.ttl_s = 3_600;
-        decide.review.named = closed;
         let leaf_index = bench.ledger.leaf_count();
         let decided = bench.decide(decide);
         assert_eq!(decided.verdict, Verdict::Escalate, "{decided:?}");
@@ -204,6 +228,5 @@ fn a_closed_approval_allows_nothing_and_does_not_count_towards_any_limit() {
         assert!(matches!(&outcome, OutcomeV1::Reviewed(now) if now.state.as_str() == "closed"), "{outcome:?}");
         let late = bench.apply(HeaderV1::DecideApproval(bench.word(leaf_index, true, "ann"))).outcome;
         assert!(matches!(late, OutcomeV1::Conflict { .. }), "{late:?}");
-        closed = Some(leaf_index);
     }
 }

@@ -179,7 +179,7 @@ fn portable(bench: &Bench, draws: Draws) -> HeaderV1 {
         HeaderV1::Decide(mut decide) => {
             decide.costs.iter_mut().for_each(|cost| cost.is_reserved = false);
             decide.review.digest = KeyedId::NONE;
-            decide.review.named = None;
+            decide.review.expected = None;
             HeaderV1::Decide(decide)
         }
         header => header,

@@ -310,7 +310,7 @@ impl Script {
         decide.is_critical = words.key("critical").is_some();
         decide.model_score = words.key("model").map(str::parse).transpose()?;
         decide.has_asked = words.key("asked").is_some();
-        decide.review.named = words.key("approval").map(str::parse).transpose()?;
+        decide.review.expected = words.key("expects").map(str::parse).transpose()?;
         if let Some(word) = words.key("lifted") {
             decide.review.lifted = VerdictOrAllow(Verdict::from_word(word).ok_or("lifted=")?);
         }

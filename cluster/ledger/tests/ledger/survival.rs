@@ -54,8 +54,9 @@ pub fn header_of(bench: &Bench, (what, who, how, much): Draws) -> HeaderV1 {
             }
             decide.evaluation.verdict.0 = Verdict::ALL[if how == 7 { 4 } else { usize::from(how / 64) }];
             decide.review.ttl_s = u32::from(much % 5);
-            decide.review.named =
-                (what % 2 == 0).then(|| bench.ledger.leaf_count().saturating_sub(u64::from(what % 8)));
+            decide.review.digest = id(&(much % 3).to_string());
+            decide.review.expected =
+                (what % 8 == 2).then(|| bench.ledger.leaf_count().saturating_sub(u64::from(much % 8)));
             HeaderV1::Decide(decide)
         }
         200..=214 => {
@@ -300,8 +301,7 @@ fn the_digest_covers_every_kind_of_state() {
     escalated.evaluation.verdict.0 = Verdict::Escalate;
     reserving.patterns_rev = last;
     escalated.patterns_rev = last;
-    let mut approved = escalated.clone();
-    approved.review.named = Some(13);
+    let approved = escalated.clone();
     let approve = bench.word(13, true, "ann");
     let deny = bench.word(13, false, "ann");
     let headers = [

@@ -36,7 +36,7 @@ use nethical_protocol::settings::model::score_in;
 use nethical_protocol::slot::slot_of;
 use nethical_protocol::{buggify, probe};
 
-use crate::decide::actor::content::{approval_digest, common_digest, request_key};
+use crate::decide::actor::content::{action_digest, approval_digest, common_digest, request_key};
 use crate::decide::actor::costs::billed;
 use crate::decide::actor::redact::{self, Retention};
 use crate::decide::actor::request::ActionRequest;
@@ -169,10 +169,10 @@ impl Builder {
         leader_state.memo_counters.count(evaluated.remembered);
         let lifted = VerdictOrAllow(evaluated.lifted);
         let ttl_s = ttl(evaluated.approval_ttl_s);
-        let (request, content) = request_key(tenant, action);
-        let digest = approval_digest(tenant, content, &escalating_rules(&bundles, &evaluated.evaluation));
-        let named = named_in(log, action);
-        let covered = covering(leader_state, tenant, &actor, named, action, &evaluated.evaluation);
+        let request = request_key(tenant, action);
+        let digest = escalated_digest(tenant, action, &bundles, &evaluated.evaluation);
+        let expected = expected_approval(log, action);
+        let covered = covering(leader_state, tenant, &actor, action, &evaluated.evaluation);
         let grounds = bundles.grounds(&evaluated.evaluation, &evaluated.analysis, action.explain);
         let decide = DecideV1 {
             request,
@@ -198,7 +198,7 @@ impl Builder {
             model_score: tenant.model_blending().carried(model),
             is_critical: action.is_critical,
             has_asked: false,
-            review: ApprovalInputV1 { digest, named, covered, lifted, ttl_s },
+            review: ApprovalInputV1 { digest, expected, covered, lifted, ttl_s },
             also: tool.also,
             patterns_rev,
         };
@@ -436,30 +436,29 @@ fn shadow_of(view: &ControlView, deciding: &DecidingBundles) -> Option<DecidingB
     Some(DecidingBundles { cluster: shadow.clone(), tenant: deciding.tenant.clone() })
 }
 
-/// Returns the audit log index of the approval that the action refers to, if any. An approval from
+/// Returns the audit log index of the approval that the caller expects, if any. An approval from
 /// another audit log maps to index 0, which is never a valid approval.
-fn named_in(log: LogId, action: &Action) -> Option<u64> {
+fn expected_approval(log: LogId, action: &Action) -> Option<u64> {
     let named: DecisionId = action.approval.parse().ok()?;
     Some(if named.log == log { named.leaf_index } else { 0 })
 }
 
-/// Returns the policy rules that matched the action if its verdict is `escalate` (approval
-/// required). Returns an empty list for any other verdict.
-fn escalating_rules(bundles: &DecidingBundles, evaluation: &EvaluationV1) -> Vec<RuleText> {
+/// Returns the digest by which the ledger finds the approval of an escalated action. Returns
+/// [`KeyedId::NONE`] for any other verdict.
+fn escalated_digest(tenant: &Tenant, action: &Action, bundles: &DecidingBundles, evaluation: &EvaluationV1) -> KeyedId {
     if evaluation.verdict.0 != Verdict::Escalate {
-        return Vec::new();
+        return KeyedId::NONE;
     }
-    evaluation.rules.iter().filter_map(|rule| bundles.describe(*rule)).collect()
+    let rules: Vec<RuleText> = evaluation.rules.iter().filter_map(|rule| bundles.describe(*rule)).collect();
+    approval_digest(tenant, action_digest(tenant, action), &rules)
 }
 
 /// Finds a widened approval that covers an escalated action. An approver can *widen* an approval so
-/// that it also covers similar actions. If the action names an approval, only that approval is
-/// considered. Otherwise the newest matching approval is chosen.
+/// that it also covers similar actions. The newest matching approval is chosen.
 fn covering(
     leader_state: &LeaderState,
     tenant: &Tenant,
     actor: &ActorKeys,
-    named: Option<u64>,
     action: &Action,
     found: &EvaluationV1,
 ) -> Option<ApprovalClaimV1> {
@@ -467,9 +466,8 @@ fn covering(
         return None;
     }
     let widened: Vec<(u64, ApprovalPatternV1)> = leader_state.machine().lock().ledger.widened(actor).collect();
-    let mut candidates = widened.into_iter().filter(|(approval, _)| named.is_none_or(|named| named == *approval));
     let covers = |common: &ApprovalPatternV1| common_digest(tenant, action, &common.any, &found.rules) == common.digest;
-    let (approval, common) = candidates.find(|(_, common)| covers(common))?;
+    let (approval, common) = widened.into_iter().find(|(_, common)| covers(common))?;
     Some(ApprovalClaimV1 { approval, digest: common.digest })
 }
 

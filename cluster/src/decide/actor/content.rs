@@ -10,16 +10,64 @@ use nethical_protocol::fields::JsonFields;
 use nethical_protocol::ids::KeyedId;
 use nethical_protocol::request::{object, time_in};
 
+use crate::decide::actor::canonical::canonical_json;
 use crate::rules::view::Tenant;
 
-/// Returns the idempotency key of a request, and a digest that identifies the action for approvals.
-/// The key consists of the pseudonymised request id and a MAC of the request's content. The digest
-/// covers that content too, but leaves out the approval id.
+/// Context fields that identify one attempt rather than the action. A tool never receives the
+/// context, and policy is evaluated again for every attempt, so an approval can ignore them.
+const ATTEMPT_FIELDS: [&str; 10] = [
+    "action_id",
+    "request_id",
+    "span_id",
+    "time",
+    "timestamp",
+    "tool_call_id",
+    "tool_use_id",
+    "trace_id",
+    "traceparent",
+    "tracestate",
+];
+/// The built-in shell tools of coding agents. An MCP server's tools have a prefix and never match.
+const SHELL_TOOLS: [&str; 6] = ["bash", "exec_command", "powershell", "run_shell_command", "shell", "shell_command"];
+/// Arguments of the [`SHELL_TOOLS`] that are only shown to the user. The model words them anew for
+/// every call.
+const SHELL_CAPTIONS: [&str; 2] = ["description", "justification"];
+
+/// Returns the idempotency key of a request. The key consists of the pseudonymised request id and a
+/// MAC of the request's exact content.
 ///
 /// Call ids from agent protocols (`call_1`, `search:0`) are at best unique within one turn of a
 /// conversation. The same call id with different content, or from a different agent, is therefore
 /// treated as a different request.
-pub fn request_key(tenant: &Tenant, action: &Action) -> (RequestKey, KeyedId) {
+pub fn request_key(tenant: &Tenant, action: &Action) -> RequestKey {
+    let digest = digest_with(tenant, action, &action.args_json, &action.context_json);
+    let content = match action.approval.is_empty() {
+        true => *digest.0.first_chunk().expect("a digest has 16 bytes"),
+        false => tenant.keys.content_mac(&[&digest.0, action.approval.as_bytes()]),
+    };
+    let id = match time_in(&action.request_id) {
+        Some(_) => tenant.keys.keyed_id("request", &action.request_id),
+        None => tenant.keys.keyed_id("call", [&content, action.request_id.as_bytes()].concat()),
+    };
+    RequestKey { id, content, issued_at_ms: action.issued_at_ms, client_chosen: action.client_chosen }
+}
+
+/// Returns a digest of everything that determines an action's effect. It is the same for every
+/// retry of the action, whichever JSON encoder the client uses.
+pub fn action_digest(tenant: &Tenant, action: &Action) -> KeyedId {
+    let is_shell = SHELL_TOOLS.iter().any(|tool| action.name.eq_ignore_ascii_case(tool));
+    let captions: &[&str] = if is_shell && has_command(&action.args_json) { &SHELL_CAPTIONS } else { &[] };
+    let args = canonical_json(&action.args_json, captions);
+    digest_with(tenant, action, &args, &canonical_json(&action.context_json, &ATTEMPT_FIELDS))
+}
+
+fn has_command(args_json: &str) -> bool {
+    JsonFields::of("args", args_json)
+        .is_ok_and(|args| args.left().iter().any(|(name, _)| name == "command" || name == "cmd"))
+}
+
+/// Returns the digest of an action with the given arguments and context.
+fn digest_with(tenant: &Tenant, action: &Action, args_json: &str, context_json: &str) -> KeyedId {
     // The critical flag is included only when it is set, so that non-critical actions keep the
     // digest that they had before the flag was introduced.
     let marks = [action.kind as u8, u8::from(action.is_critical)];
@@ -46,25 +94,15 @@ pub fn request_key(tenant: &Tenant, action: &Action) -> (RequestKey, KeyedId) {
         action.name.as_bytes(),
         action.resource_type.as_bytes(),
         action.resource_id.as_bytes(),
-        action.args_json.as_bytes(),
-        action.context_json.as_bytes(),
+        args_json.as_bytes(),
+        context_json.as_bytes(),
         &costs,
     ];
-    let digest = tenant.keys.content_digest(&parts);
-    let content = match action.approval.is_empty() {
-        true => *digest.0.first_chunk().expect("a digest has 16 bytes"),
-        false => tenant.keys.content_mac(&[&digest.0, action.approval.as_bytes()]),
-    };
-    let id = match time_in(&action.request_id) {
-        Some(_) => tenant.keys.keyed_id("request", &action.request_id),
-        None => tenant.keys.keyed_id("call", [&content, action.request_id.as_bytes()].concat()),
-    };
-    let request = RequestKey { id, content, issued_at_ms: action.issued_at_ms, client_chosen: action.client_chosen };
-    (request, digest)
+    tenant.keys.content_digest(&parts)
 }
 
 /// Returns the digest that an approval is bound to. It covers the action's `content` digest from
-/// [`request_key`], and the approver groups that the matching `rules` require.
+/// [`action_digest`], and the approver groups that the matching `rules` require.
 ///
 /// The groups are included because the rules that match an action can change with the time and the
 /// session. For example, suppose that any operator may approve an action at noon, but a rule with
@@ -96,7 +134,7 @@ pub fn argument_id(tenant: &Tenant, name: &str) -> KeyedId {
 /// original one. All actions that the approval covers have the same digest.
 ///
 /// `any` lists the ids of the arguments that may have any value. Everything else is included in the
-/// digest, as in [`request_key`]. If every id in `any` is `KeyedId::NONE`, only the agent, session,
+/// digest, as in [`action_digest`]. If every id in `any` is `KeyedId::NONE`, only the agent, session,
 /// cohort, region, kind and tool are included.
 ///
 /// `rules` are the policy rules that required the approval. They are part of the digest, so the
@@ -114,7 +152,7 @@ pub fn common_digest(tenant: &Tenant, action: &Action, any: &[KeyedId], rules: &
         },
         false => Action { args_json: others(tenant, &action.args_json, any), ..action.clone() },
     };
-    let (_, digest) = request_key(tenant, &common);
+    let digest = action_digest(tenant, &common);
     tenant.keys.content_digest(&[&digest.0, &rules.concat()])
 }
 
@@ -129,6 +167,7 @@ fn others(tenant: &Tenant, args_json: &str, any: &[KeyedId]) -> String {
 #[cfg(test)]
 mod tests {
     use nethical_audit::keys::TenantKeys;
+    use nethical_protocol::action::{ActionKind, Cost};
     use nethical_protocol::control::TenantSpec;
     use nethical_protocol::decision::Verdict;
 
@@ -149,6 +188,55 @@ mod tests {
             context_json: "{}".into(),
             ..Action::default()
         }
+    }
+
+    fn digest_of(action: &Action) -> KeyedId {
+        let tenant = Tenant { spec: TenantSpec::named("t"), keys: TenantKeys::new(&[7; 32]), id: KeyedId([1; 16]) };
+        action_digest(&tenant, action)
+    }
+
+    #[test]
+    fn a_retry_has_the_same_digest_and_a_different_action_does_not() {
+        let first = commit(r#"{"message":"one","branch":"main"}"#);
+        let retry = Action {
+            request_id: "r2".into(),
+            issued_at_ms: 2,
+            explain: true,
+            approval: "2.1.5".into(),
+            context_json: r#"{"trace_id":"4bf9","timestamp":17}"#.into(),
+            ..commit(r#"{"branch": "main", "message": "one"}"#)
+        };
+        assert_eq!(digest_of(&retry), digest_of(&first));
+        for other in [
+            commit(r#"{"message":"one","branch":"prod"}"#),
+            commit(r#"{"message":"one","branch":"main","timestamp":17}"#),
+            Action { name: "git_push".into(), ..first.clone() },
+            Action { resource_id: "8".into(), ..first.clone() },
+            Action { session: String::new(), ..first.clone() },
+            Action { context_json: r#"{"workspace":"/"}"#.into(), ..first.clone() },
+            Action { kind: ActionKind::Message, ..first.clone() },
+            Action { cost: vec![Cost::charged("usd_micros", 1)], ..first.clone() },
+        ] {
+            assert_ne!(digest_of(&other), digest_of(&first), "{other:?}");
+        }
+    }
+
+    #[test]
+    fn only_the_caption_of_a_shell_command_may_change() {
+        let is_same = |tool: &str, one: &str, other: &str| {
+            let of = |args: &str| digest_of(&Action { name: tool.into(), ..commit(args) });
+            of(one) == of(other)
+        };
+        let approved = r#"{"command":"make","description":"Build"}"#;
+        let reworded = r#"{"command":"make","description":"Build again"}"#;
+        assert!(is_same("Bash", approved, reworded));
+        assert!(!is_same("create_job", approved, reworded));
+        assert!(!is_same("mcp__ci__bash", approved, reworded));
+        assert!(!is_same("Bash", approved, r#"{"command":"make clean","description":"Build"}"#));
+        assert!(!is_same("Bash", approved, r#"{"command":"make","dangerouslyDisableSandbox":true}"#));
+        assert!(!is_same("shell", r#"{"description":"list"}"#, r#"{"description":"wipe"}"#));
+        let nested = |text: &str| format!(r#"{{"command":"make","env":{{"description":"{text}"}}}}"#);
+        assert!(!is_same("Bash", &nested("one"), &nested("two")));
     }
 
     #[test]

@@ -100,7 +100,7 @@ fn the_charged_action_is_bound_to_the_counts_and_to_the_query() {
     let content = |query: StatsQuery, end_hour: u64, request: NoiseRequest, counts: &[u64]| {
         let action = action_of(&tenant, &query, (1, end_hour), &request, counts);
         assert_eq!(action.check_bounds(), Ok(()));
-        request_key(&tenant, &action).0.content
+        request_key(&tenant, &action).content
     };
     let first = content(query(), 2, request(), &[1, 2]);
     assert_eq!(content(query(), 2, request(), &[1, 2]), first);

@@ -1,0 +1,59 @@
+//! Adds the approver's reason to a decision that an approver's denial has blocked.
+//!
+//! The reason is personal data, so it is stored only in the encrypted body of the denial's audit
+//! record. The decision's leaf refers to that record, and a retry reads the same body.
+
+use std::time::Duration;
+
+use futures::FutureExt;
+
+use nethical_audit::leaf::{LeafEvent, LeafV1, reason};
+use nethical_audit_store::body::BodyV1;
+use nethical_env::timeout;
+use nethical_protocol::decision::Reason;
+use nethical_protocol::ids::GroupId;
+
+use crate::audit::reader::entry::recorded;
+use crate::route::Router;
+
+/// Maximum time to wait for the denial's audit record.
+const READ_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Completes the `approval-denied` reason of the decision in `leaf`, if it has one. `until` is the
+/// request's deadline in monotonic time. An erased or unreadable explanation is left out.
+pub(super) async fn add_approver_reason(router: &Router, leaf: &LeafV1, reasons: &mut [Reason], until: Duration) {
+    let LeafEvent::Decision(decided) = &leaf.event else { return };
+    let Some(denial) = decided.reason(reason::APPROVAL_DENIED) else { return };
+    let id = router.topology.now().id_of(GroupId(leaf.group), denial);
+    let max_wait = READ_TIMEOUT.min(until.saturating_sub(router.env.clock.now()) / 2);
+    let explanation = match timeout(&*router.env.clock, max_wait, recorded(&router.reader, id).boxed()).await {
+        Some(Ok((_, Some(BodyV1::Word(answer))))) => answer.reason,
+        _ => String::new(),
+    };
+    explain(reasons, &explanation);
+}
+
+/// Appends the explanation to the denial and moves the denial to the front, because clients show a
+/// model only the first few reasons.
+fn explain(reasons: &mut [Reason], explanation: &str) {
+    let Some(at) = reasons.iter().position(|reason| reason.code == Reason::APPROVAL_DENIED) else { return };
+    if !explanation.is_empty() {
+        reasons[at].detail += &format!(": {explanation}");
+    }
+    reasons[..=at].rotate_right(1);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_denial_comes_first_with_or_without_an_explanation() {
+        for (explanation, expected) in [("ask finance", "approval-denied: ask finance"), ("", "approval-denied")] {
+            let codes = ["policy", "hold", Reason::APPROVAL_DENIED, "danger"];
+            let mut reasons = codes.map(|code| Reason { code: code.to_owned(), detail: code.to_owned() });
+            explain(&mut reasons, explanation);
+            assert_eq!(reasons.map(|reason| reason.detail), [expected, "policy", "hold", "danger"]);
+        }
+    }
+}
