@@ -242,7 +242,7 @@ impl AdminOps {
         let agent = format!("agent-{}", self.begun);
         let mut operation = AdminOp { kind, agent: agent.clone(), passed: Vec::new(), refused: 0, key: None };
         let (tool, verdict) = if kind == Kind::Approval { ("wire", "escalate") } else { ("find", "allow") };
-        let mut action = action(&agent, tool);
+        let action = action(&agent, tool);
         std::fs::write(self.file(&operation), action.to_string())?;
         let mut created = Value::Null;
         if kind == Kind::Revocation {
@@ -260,11 +260,7 @@ impl AdminOps {
         match kind {
             Kind::Hold => self.command(&["agent", "quarantine", TENANT, &agent]).await?,
             Kind::Revocation => self.command(&["key", "revoke", text(&created["credential"]["id"])?]).await?,
-            Kind::Approval => {
-                action["approval"] = receipt["decision_id"].clone();
-                std::fs::write(self.file(&operation), action.to_string())?;
-                self.command(&["approval", "approve", text(&action["approval"])?]).await?
-            }
+            Kind::Approval => self.command(&["approval", "approve", text(&receipt["decision_id"])?]).await?,
         };
         self.given.push(operation);
         Ok(self.given.len() - 1)

@@ -283,7 +283,6 @@ fn action_of(tenant: &Tenant, asked: &StatsQuery, hours: (u64, u64), request: &N
         args_json: args.to_string(),
         context_json: "{}".to_owned(),
         cost: vec![Cost::charged(EPSILON_UNIT, request.epsilon_micros)],
-        approval: request.approval.map(|id| id.to_string()).unwrap_or_default(),
         ..Action::default()
     }
 }

@@ -35,9 +35,9 @@ pub enum ApprovalCommand {
     },
     /// Approve an action that is waiting for human approval.
     #[command(after_help = "By default, the agent may run exactly this action once before the approval expires. To \
-        do so, it must submit the same action again with the approval id.\n\n\
-        With --variable-arg or --for-session, the approval also covers similar actions, which the agent can submit \
-        without the approval id. A similar action is covered only if it needs approval because of the same policy \
+        do so, it must submit the same action again.\n\n\
+        With --variable-arg or --for-session, the approval also covers similar actions. \
+        A similar action is covered only if it needs approval because of the same policy \
         rules as the approved action. If the policy changes, similar actions are no longer covered.\n\n\
         Once a request is approved or denied, the answer cannot be changed. Repeating the command shows the recorded \
         answer.\n\n\

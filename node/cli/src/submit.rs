@@ -31,14 +31,13 @@ const LINES_MAX: usize = 2_000_000;
 #[command(
     after_help = "Each line of FILE is a request body for POST /v1/decisions, such as {\"tenant\": \"airline\", \
     \"agent_id\": \"a-1\", \"session\": \"s\", \"kind\": \"tool_call\", \"name\": \"find_order\", \"args\": {}}. The \
-    fields context, cost, cohort, region, resource_type, resource_id, approval, critical and receipt are optional. A \
+    fields context, cost, cohort, region, resource_type, resource_id, critical and receipt are optional. A \
     request_id is generated for lines that have none.\n\n\
     Exits with 1 if any request failed. Exits with 4 if a request has an unknown outcome: the cluster may or may not \
     have made a decision. A denied action does not count as a failure.\n\n\
     Examples:\n  nethical submit actions.jsonl\n  \
     nethical submit actions.jsonl --endpoint http://127.0.0.1:8001 --endpoint http://127.0.0.1:8002 --batch 50\n  \
-    nethical submit actions.jsonl --protocol quic --ca nethical-data/ca/ca.pem -o json\n  \
-    nethical submit wire.jsonl --approval 3.1.42"
+    nethical submit actions.jsonl --protocol quic --ca nethical-data/ca/ca.pem -o json"
 )]
 pub struct SubmitArgs {
     /// JSON Lines file with one action per line.
@@ -49,10 +48,6 @@ pub struct SubmitArgs {
     /// Maximum number of in-flight requests. The requests of any one agent are sent sequentially.
     #[arg(long, default_value_t = 8, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=1024))]
     in_flight: u64,
-    /// Resubmit an action that a person has approved, using the id of that approval. The file must
-    /// contain only the approved action.
-    #[arg(long, value_name = "ID")]
-    approval: Option<String>,
     /// Create every tenant in the file that does not exist yet. Without this flag, missing tenants
     /// are created only on a cluster that has no admin token. Even there, a tenant is not created
     /// if its name looks like a typo of an existing name.
@@ -93,16 +88,6 @@ fn checked(mut action: Action) -> Result<Action, Problem> {
     action.client_chosen = id.client_chosen;
     action.issued_at_ms = id.issued_at_ms;
     request::check(&action).map(|()| action)
-}
-
-/// Attaches an approval id to the action. Fails unless `actions` contains exactly one action.
-fn claim(actions: &mut [Numbered], approval: &str) -> anyhow::Result<()> {
-    let [(_, action)] = actions else {
-        let detail = format!("--approval requires exactly one action, but the file has {}", actions.len());
-        return Err(stop(Exit::Usage, detail));
-    };
-    action.approval = approval.to_owned();
-    action.check_bounds().map_err(|problem| stop(Exit::Usage, problem.to_string()))
 }
 
 /// Splits the actions into lanes, which are sent concurrently. All actions of one agent go to the
@@ -166,13 +151,10 @@ pub async fn send_all(
 
 /// Runs the command.
 pub async fn run(args: SubmitArgs, format: Format) -> anyhow::Result<()> {
-    let mut actions = read(&args.file)?;
+    let actions = read(&args.file)?;
     if actions.is_empty() {
         let hint = "write one action per line (see `nethical submit --help`)";
         return Err(stop(Exit::Usage, format!("{} has no actions: {hint}", args.file.display())));
-    }
-    if let Some(approval) = &args.approval {
-        claim(&mut actions, approval)?;
     }
     let mut tenants: BTreeMap<&str, u64> = BTreeMap::new();
     for (_, action) in &actions {

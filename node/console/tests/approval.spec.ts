@@ -27,8 +27,7 @@ test("an approver follows a webhook's link, logs in with OIDC, and approves the 
   const { secret } = JSON.parse(
     await cluster.admin("channel", "put", "ops", "--tenant", "bank", "--webhook", receiver.url, "-o", "json"),
   );
-  const wire = (approval?: string) =>
-    bank.act("clerk", "wire", { to: "Ruritania", amount: 900 }, { options: { approval } });
+  const wire = () => bank.act("clerk", "wire", { to: "Ruritania", amount: 900 });
 
   const { decision_id: id, verdict } = await wire();
   expect(verdict).toBe("escalate");
@@ -48,16 +47,13 @@ test("an approver follows a webhook's link, logs in with OIDC, and approves the 
     data: { approver: "corp:ben" },
   });
   expect(forged.status(), "a user cannot approve under another user's name").toBe(403);
-  expect(await wire(id)).toMatchObject({ allowed: false });
+  expect(await wire()).toMatchObject({ allowed: false, approval: { id } });
 
   await enter(page.getByLabel("Reason (optional)"), "agreed on the phone");
   await press(button(page, "Approve"));
   await expect(card(page, "Review")).toContainText("Approved.");
-  expect(await wire(id)).toMatchObject({ allowed: true });
-  expect(await wire(id)).toMatchObject({
-    allowed: false,
-    reasons: expect.arrayContaining([expect.objectContaining({ code: "approval-used" })]),
-  });
+  expect(await wire()).toMatchObject({ allowed: true });
+  expect(await wire()).toMatchObject({ verdict: "escalate" });
   await expect(card(page, "Review")).toContainText("the agent has used the approval");
 
   await press(link(page, "← Approvals"));

@@ -250,12 +250,11 @@ impl Demo<'_> {
         let reason = "matches the contract".to_owned();
         let body = ApproveRequest { approver, reason, scope: ApprovalScope::default() };
         let approval = self.admin(2)?.call(ApproveAction { decision_id, body }).await.context("approving")?;
-        self.story.narrate(&format!("Ann approves {}. The agent tries again with the approval id.", approval.id))?;
-        let payment = Action { approval: decision_id.to_string(), ..payment };
+        self.story.narrate(&format!("Ann approves {}. The agent tries again.", approval.id))?;
         self.act(1, &payment, ALLOWED).await?;
 
-        self.story.narrate("The agent tries to pay a second time with the same approval.")?;
-        self.act(3, &payment, (Verdict::Block, "approval-used")).await.map(drop)
+        self.story.narrate("The agent tries to pay a second time. That needs a new approval.")?;
+        self.act(3, &payment, (Verdict::Escalate, "escalate-large-amounts")).await.map(drop)
     }
 
     async fn budget(&mut self) -> anyhow::Result<()> {

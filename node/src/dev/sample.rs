@@ -194,7 +194,7 @@ impl Sample {
         if !decision.allowed {
             let approval = decision.approval?.id;
             self.approved(approval).await.then_some(())?;
-            decision = self.decide(Action { approval: approval.to_string(), ..action }).await?;
+            decision = self.decide(action).await?;
         }
         decision.allowed.then_some(decision.decision_id)
     }

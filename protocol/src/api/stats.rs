@@ -9,7 +9,6 @@ use utoipa::ToSchema;
 use super::{LostRecords, RemoteHome, check_name};
 use crate::decision::{Decision, Verdict};
 use crate::error::{Code, Problem};
-use crate::ids::DecisionId;
 use crate::limits::{EPSILON_MICROS_MAX, EPSILON_MICROS_MIN, NOISY_GROUPS_MAX, PER_AGENT_MAX};
 use crate::request::time_in;
 use crate::settings::privacy::{OTHER_GROUP, PER_AGENT_DEFAULT};
@@ -233,8 +232,6 @@ pub struct NoiseRequest {
     /// charged again. A key can be used only for a period that has already ended, because the
     /// counts of a current period can still change.
     pub request_id: Option<String>,
-    /// The id of the approval to use, if a policy required approval for this export of counts.
-    pub approval: Option<DecisionId>,
 }
 
 fn per_agent_default() -> u32 {

@@ -14,9 +14,6 @@ use crate::request::json::check_object;
 
 pub mod observation;
 pub mod result;
-mod waiting;
-
-pub use waiting::PendingApprovals;
 
 /// Obligations that the cluster fulfils itself when it records the decision.
 pub const FULFILLED: [&str; 3] = ["log-full", "notify", "redact-logs"];

@@ -23,7 +23,6 @@ fn request() -> NoiseRequest {
         per_agent_max: 10,
         groups: Vec::new(),
         request_id: Some("017f22e2-79b0-7cc3-98c4-dc0c0c07398f".into()),
-        approval: None,
     }
 }
 

@@ -3,7 +3,6 @@
 use clap::Args;
 
 use nethical_protocol::api::{ExportNoisyStats, NoiseRequest, NoisyStats, StatsQuery};
-use nethical_protocol::ids::DecisionId;
 use nethical_protocol::settings::privacy::{EPSILON_UNIT, PER_AGENT_DEFAULT};
 
 use crate::connect::endpoint::EndpointArgs;
@@ -30,10 +29,6 @@ pub struct PrivacyArgs {
     /// at least a minute ago, so that its counts can no longer change.
     #[arg(long, value_name = "ID", requires = "epsilon")]
     request_id: Option<String>,
-    /// With --epsilon: id of the approval for this query. If a policy requires human approval, wait
-    /// for the approval and then repeat the query with this option.
-    #[arg(long, value_name = "ID", requires = "epsilon")]
-    approval: Option<DecisionId>,
 }
 
 impl PrivacyArgs {
@@ -44,7 +39,6 @@ impl PrivacyArgs {
             per_agent_max: self.per_agent.unwrap_or(PER_AGENT_DEFAULT),
             groups: self.groups,
             request_id: self.request_id,
-            approval: self.approval,
         })
     }
 }
@@ -56,8 +50,8 @@ pub async fn run(endpoint: &EndpointArgs, query: StatsQuery, body: NoiseRequest,
     if view.is_pending() {
         let id = view.decision.approval.as_ref().map_or(view.decision.decision_id, |approval| approval.id);
         let message = format!(
-            "the export requires approval; after `nethical approval approve {id}`, repeat this command with --approval \
-             {id} --since {} --until {}",
+            "the export requires approval; after `nethical approval approve {id}`, repeat this command with \
+             --since {} --until {}",
             view.from, view.to
         );
         return Err(stop(Exit::Refused, message));

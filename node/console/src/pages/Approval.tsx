@@ -20,7 +20,7 @@ const OUTCOMES: Record<Schemas["ApprovalState"], string> = {
   pending: "",
   approved: "Approved. The agent can now run this exact action once.",
   used: "The action was approved, and the agent has used the approval.",
-  denied: "Denied. The agent is not allowed to run this action.",
+  denied: "Denied. The action is blocked until this request expires, and the agent is told the reason.",
   expired: "This request has expired. The agent must submit the action again.",
   closed: "Closed. The agent's user responded directly, so no review is needed.",
 };
@@ -83,7 +83,7 @@ function Review({ approval, action }: { approval: View; action: Action | undefin
       </Facts>
       {approval.invalidated && (
         <Notice tone="warn">
-          The policy changed after this request was made, so approving it would have no effect. The agent must submit
+          The policy changed after this request was made, so it can no longer be approved or used. The agent must submit
           the action again.
         </Notice>
       )}

@@ -19,14 +19,14 @@ use nethical_analysis::CHANGE_TOOLS;
 use nethical_client::request::id;
 use nethical_client::ruling::observation::{Source, observations, ruling_for_observation};
 use nethical_client::ruling::result::{NOT_REPLACED, readable};
-use nethical_client::ruling::{Capabilities, PendingApprovals, Ruling, ruling_for};
+use nethical_client::ruling::{Capabilities, Ruling, ruling_for};
 use nethical_client::{Action, ActionKind, Client, Decision, ItemAnswer};
 use nethical_protocol::api::GetCaller;
 use nethical_protocol::limits::NAME_BYTES_MAX;
 use nethical_protocol::request::TENANT_DEFAULT;
 
 use super::GuardArgs;
-use super::pins::{Approval, Pins, digest};
+use super::pins::{Pins, digest};
 use super::schemas::Schemas;
 use crate::connect::certificates::trusted;
 use crate::connect::http::Admin;
@@ -73,7 +73,6 @@ pub struct Authorizer {
     session: String,
     pub schemas: Schemas,
     server: String,
-    waiting: PendingApprovals,
     pub pins: Pins,
     /// The reason why each withheld tool was removed from the latest tool list, keyed by tool name.
     withheld: Mutex<BTreeMap<String, String>>,
@@ -115,9 +114,8 @@ impl Authorizer {
         let schemas = Schemas::new(args.save_tools.clone());
         let servers = Vec::new();
         let server = args.server();
-        let waiting = PendingApprovals::default();
         let withheld = Mutex::default();
-        Self { cluster, servers, can, agent, tenant, bound, session, schemas, server, waiting, pins, withheld }
+        Self { cluster, servers, can, agent, tenant, bound, session, schemas, server, pins, withheld }
     }
 
     /// Looks up the tenant and agents of the API key, unless they are already known. Call this
@@ -139,15 +137,8 @@ impl Authorizer {
     /// Requests a decision for an action. Returns what the guard must do (the ruling) and an
     /// explanation for the model.
     pub async fn decide(&self, action: Action) -> (Ruling, String) {
-        let mut action = self.waiting.named(action);
-        loop {
-            let answer = self.cluster.decide(vec![action.clone()]).await.into_iter().next();
-            let Some(mut answer) = answer else { return unanswered() };
-            match self.waiting.learn(&action, &mut answer) {
-                Some(named) => action = named,
-                None => return ruling_for(&answer, &self.can),
-            }
-        }
+        let answers = self.cluster.decide(vec![action]).await;
+        answers.first().map_or_else(unanswered, |answer| ruling_for(answer, &self.can))
     }
 
     /// Checks whether the server may send the client a request with this method. The error is the
@@ -171,14 +162,7 @@ impl Authorizer {
     /// Submits JSON output of the server for inspection. Returns the version that the model may
     /// read, or the reason why it is withheld.
     pub async fn observe(&self, source: &Action, content: &str) -> Result<String, String> {
-        let mut asked = Vec::new();
-        for report in observations(source, Source::External, content) {
-            asked.push(self.waiting.named(report));
-        }
-        let mut answers = self.cluster.decide(asked.clone()).await;
-        for (action, answer) in asked.iter().zip(&mut answers) {
-            self.waiting.learn(action, answer);
-        }
+        let answers = self.cluster.decide(observations(source, Source::External, content)).await;
         let (ruling, text) = ruling_for_observation(&answers, true);
         readable(content, ruling, text)
     }
@@ -227,51 +211,41 @@ impl Authorizer {
         let action = Action { kind, name, args_json, session: String::new(), ..self.method("") };
         let key = digest_of(&action);
         let (ruling, text) = self.decide_durably(vec![action]).await?.pop().unwrap_or_else(unanswered);
-        Ok(match self.pins.read()?.approval(&key) {
-            Some(Approval::Given) => Ok(()),
-            _ if ruling.allows() => Err(UNAPPROVED.to_owned()),
-            _ => Err(text),
-        })
+        if self.pins.read()?.is_approved(&key) {
+            return Ok(Ok(()));
+        }
+        Ok(Err(if ruling.allows() { UNAPPROVED.to_owned() } else { text }))
     }
 
-    /// Requests decisions for actions, and stores their approvals in the same file as the pinned
-    /// tool definitions, so that the approvals survive a restart. An action that a person has
-    /// already approved is not submitted again. Returns a ruling and an explanation for each
-    /// action.
+    /// Requests decisions for actions, and records in the pin file which of them a person has
+    /// approved. Such an action is not submitted again. Returns a ruling and an explanation for
+    /// each action.
     async fn decide_durably(&self, actions: Vec<Action>) -> anyhow::Result<Vec<(Ruling, String)>> {
         let known = self.pins.read()?;
         let mut rulings = vec![unanswered(); actions.len()];
         let mut open: Vec<(usize, Action)> = Vec::new();
         for (index, action) in actions.into_iter().enumerate() {
-            match known.approval(&digest_of(&action)) {
-                Some(Approval::Given) => rulings[index] = (Ruling::Go, String::new()),
-                Some(Approval::Opened(named)) => open.push((index, Action { approval: named.clone(), ..action })),
-                None => open.push((index, action)),
+            if known.is_approved(&digest_of(&action)) {
+                rulings[index] = (Ruling::Go, String::new());
+            } else {
+                open.push((index, action));
             }
         }
-        let mut learnt: Vec<(String, Option<Approval>)> = Vec::new();
-        // If an action's approval is no longer usable, the action is resubmitted without the
-        // approval. That can happen only once per action, so the loop runs at most twice.
-        while !open.is_empty() {
-            let asked = std::mem::take(&mut open);
-            let batch: Vec<Action> = asked.iter().map(|(_, action)| action.clone()).collect();
-            let answers: Vec<ItemAnswer> = self.cluster.decide(batch).await;
-            for ((index, action), answer) in asked.into_iter().zip(answers) {
-                rulings[index] = ruling_for(&answer, &self.can);
-                let Ok(decision) = &answer.result else { continue };
-                if let Some(approval) = approval_in(decision, &action, &rulings[index].0) {
-                    learnt.push((digest_of(&action), Some(approval)));
-                } else if !action.approval.is_empty() && names_void_approval(decision) {
-                    learnt.push((digest_of(&action), None));
-                    let fresh = id::resolve(None, None);
-                    let request_id = fresh.text;
-                    let issued_at_ms = fresh.issued_at_ms;
-                    open.push((index, Action { request_id, issued_at_ms, approval: String::new(), ..action }));
-                }
+        if open.is_empty() {
+            return Ok(rulings);
+        }
+
+        let batch: Vec<Action> = open.iter().map(|(_, action)| action.clone()).collect();
+        let answers: Vec<ItemAnswer> = self.cluster.decide(batch).await;
+        let mut approved: Vec<String> = Vec::new();
+        for ((index, action), answer) in open.into_iter().zip(answers) {
+            rulings[index] = ruling_for(&answer, &self.can);
+            if answer.result.is_ok_and(|decision| is_approved(&decision, &action, &rulings[index].0)) {
+                approved.push(digest_of(&action));
             }
         }
-        if !learnt.is_empty() {
-            self.pins.change(|pinned| learnt.into_iter().for_each(|(key, state)| pinned.set_approval(key, state)))?;
+        if !approved.is_empty() {
+            self.pins.change(|pinned| approved.into_iter().for_each(|key| pinned.set_approved(key)))?;
         }
         Ok(rulings)
     }
@@ -369,23 +343,11 @@ fn digest_of(action: &Action) -> String {
     digest(&[action.session.as_str(), action.name.as_str(), action.args_json.as_str()])
 }
 
-/// Returns the approval that a decision created or used.
+/// Returns `true` if the action was allowed by a person's approval.
 ///
 /// A server's description that had to be redacted is not recorded as approved. The guard does not
 /// inspect approved descriptions again, so it would forward the unredacted text next time.
-fn approval_in(decision: &Decision, action: &Action, ruling: &Ruling) -> Option<Approval> {
-    let approval = decision.approval.as_ref()?;
+fn is_approved(decision: &Decision, action: &Action, ruling: &Ruling) -> bool {
     let is_whole = *ruling == Ruling::Go || action.kind != ActionKind::Observation;
-    match approval.state.as_str() {
-        "pending" => Some(Approval::Opened(approval.id.to_string())),
-        "used" if ruling.allows() && is_whole => Some(Approval::Given),
-        _ => None,
-    }
-}
-
-/// Returns `true` if the action referred to an approval that was not denied but can no longer be
-/// used, for example because it expired.
-fn names_void_approval(decision: &Decision) -> bool {
-    let void = ["approval-unknown", "approval-expired", "approval-used", "approval-mismatch", "approval-invalidated"];
-    decision.reasons.iter().any(|reason| void.contains(&reason.code.as_str()))
+    ruling.allows() && is_whole && decision.approval.as_ref().is_some_and(|approval| approval.state == "used")
 }

@@ -5,8 +5,8 @@
 //! A tool definition is *pinned*, or saved as the trusted version, when the guard first sees it
 //! (trust on first use). Any later change to the definition requires a person's approval.
 //!
-//! Approvals must survive a restart of the guard. Clients list tools at startup, so one guard
-//! process usually requests an approval and a later process uses it.
+//! The cluster lets an approval be used only once, but clients list tools at every start. The file
+//! therefore records what was approved.
 //!
 //! The pin file is in the user's configuration directory. Built-in policy rules prevent agents from
 //! modifying that directory.
@@ -36,32 +36,22 @@ pub struct Pinned {
     /// The JSON definition of each tool, keyed by tool name. The full definition is stored instead
     /// of a digest, so that an approver can be shown what changed.
     pub tools: BTreeMap<String, String>,
-    /// The approvals, oldest first, each with the digest of its action.
-    approvals: Vec<(String, Approval)>,
-}
-
-/// The state of an approval.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Approval {
-    /// An approval with this id was requested and has not been used yet.
-    Opened(String),
-    /// A person has approved the action.
-    Given,
+    /// The digests of the actions that a person has approved, oldest first.
+    approved: Vec<String>,
 }
 
 impl Pinned {
-    /// Returns the approval of the action with this digest.
-    pub fn approval(&self, digest: &str) -> Option<&Approval> {
-        self.approvals.iter().find(|(known, _)| known == digest).map(|(_, approval)| approval)
+    /// Returns `true` if a person has approved the action with this digest.
+    pub fn is_approved(&self, digest: &str) -> bool {
+        self.approved.iter().any(|known| known == digest)
     }
 
-    /// Stores the approval of the action with this digest, or removes it if `approval` is `None`.
-    pub fn set_approval(&mut self, digest: String, approval: Option<Approval>) {
-        self.approvals.retain(|(known, _)| *known != digest);
-        self.approvals.extend(approval.map(|approval| (digest, approval)));
-        if self.approvals.len() > APPROVALS_MAX {
-            self.approvals.remove(0);
+    /// Records that a person has approved the action with this digest.
+    pub fn set_approved(&mut self, digest: String) {
+        self.approved.retain(|known| *known != digest);
+        self.approved.push(digest);
+        if self.approved.len() > APPROVALS_MAX {
+            self.approved.remove(0);
         }
     }
 }

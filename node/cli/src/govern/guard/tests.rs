@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use nethical_client::{Action, ActionKind, Code, ItemAnswer, Verdict};
-use nethical_protocol::decision::{ApprovalRef, Reason, Transform};
+use nethical_protocol::decision::{ApprovalRef, Transform};
 
 use super::authorizer::Authorizer;
 use super::exchange::{Exchange, Step};
@@ -30,8 +30,8 @@ struct Line {
 /// definitions.
 struct Cluster {
     seen: Mutex<Vec<Action>>,
-    /// The state that the mock reports for every approval: `pending`, `approved`, `denied` or
-    /// `expired`. With the value `none`, no action requires approval.
+    /// The state that the mock reports for every approval: `pending`, `approved` or `denied`.
+    /// With the value `none`, no action requires approval.
     approvals: Mutex<&'static str>,
     /// The directory in which the guards that use this mock cluster store their pinned tool
     /// definitions.
@@ -49,18 +49,14 @@ impl Cluster {
         let (verdict, state) = match approvals {
             _ if has("block") => (Verdict::Block, None),
             _ if !escalates => (Verdict::Allow, None),
-            _ if action.approval.is_empty() => (Verdict::Escalate, Some("pending")),
             "approved" => (Verdict::Allow, Some("used")),
-            "pending" => (Verdict::Escalate, None),
+            "pending" => (Verdict::Escalate, Some("pending")),
             _ => (Verdict::Block, None),
         };
         let mut answer = decided(&action.request_id, 1, verdict);
         let decision = answer.result.as_mut().expect("a decision");
         let id = decision.decision_id;
         decision.approval = state.map(|state| ApprovalRef { id, state: state.into(), expires_at_ns: None });
-        if !action.approval.is_empty() {
-            decision.reasons.push(Reason { code: format!("approval-{approvals}"), detail: String::new() });
-        }
         if has("hunter2") {
             let value = action.args_json.replace("hunter2", "[SECRET]");
             decision.transform = Some(Transform { path: "args".into(), value, spans: vec![], spans_omitted: 0 });
@@ -356,11 +352,7 @@ async fn a_changed_tool_is_withheld_across_restarts_until_a_person_approves() {
     for state in ["pending", "denied"] {
         *cluster.approvals.lock() = state;
         assert_eq!(listed(&cluster, "Pays twice.").await, ["find"]);
-        assert_eq!(cluster.last().approval, "2.1.1", "no second approval is requested");
     }
-    *cluster.approvals.lock() = "expired";
-    assert_eq!(listed(&cluster, "Pays twice.").await, ["find"]);
-    assert_eq!(cluster.last().approval, "", "a person is asked again");
     *cluster.approvals.lock() = "approved";
     assert_eq!(listed(&cluster, "Pays twice.").await, ["pay", "find"]);
     assert_eq!(listed(&cluster, "Pays.").await, ["find"], "the new definition is pinned");

@@ -20,7 +20,7 @@ use super::super::endpoint::endpoints;
 use super::grpc::{Layout, STRUCT, string_field, timeout, unary};
 use super::mcp::{self, CALL};
 use super::proxied::{Line, UNNAMED};
-use super::ruling::{Capabilities, EnforcedDecision, Ruling, enforce_with_approval};
+use super::ruling::{Capabilities, EnforcedDecision, Ruling, enforce};
 
 /// Error codes for `AuthorizationError`.
 const PERMISSION_DENIED: i32 = 1;
@@ -155,7 +155,7 @@ impl Passing {
 
 async fn decide_line(call: &Call, line: Line<'_>) -> EnforcedDecision {
     let can = Capabilities { transform: true, ..Capabilities::default() };
-    enforce_with_approval(call, line.item(call.own_tenant()), timeout(&call.headers), &can).await
+    enforce(call, line.item(call.own_tenant()), timeout(&call.headers), &can).await
 }
 
 /// Converts a ruling into the gRPC result. If the ruling redacts the action's arguments, `replace`

@@ -72,7 +72,6 @@ pub async fn auth(call: Call) -> Handled {
         tenant: tenant.as_deref().unwrap_or_default(),
         agent_id: header(&[agent_header.as_deref().unwrap_or(AGENT)]).or(agent.as_deref()).unwrap_or(UNNAMED),
         session: header(&["mcp-session-id"]).unwrap_or_default(),
-        approval: header(&["x-nethical-approval"]).unwrap_or_default(),
         ..Line::default()
     };
     let tool = header(&["mcp-name"]).filter(|_| header(&["mcp-method"]) == Some("tools/call"));

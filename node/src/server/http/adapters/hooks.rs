@@ -14,7 +14,7 @@ use serde::Deserialize;
 use serde_json::json;
 use utoipa::ToSchema;
 
-use nethical_client::request::{id, refuse};
+use nethical_client::request::refuse;
 use nethical_client::ruling::observation::ruling_for_observation;
 use nethical_client::ruling::result::{NOT_REPLACED, content_in};
 use nethical_protocol::action::Action;
@@ -25,7 +25,7 @@ use nethical_protocol::json::Json;
 use nethical_protocol::request::{HOOK_DECISION_HEADER, HOOK_REMOVED_EVENT, TENANT_DEFAULT};
 use nethical_protocol::schema::Object;
 
-use super::ruling::{Capabilities, EnforcedDecision, Ruling, enforce_with_approval};
+use super::ruling::{Capabilities, EnforcedDecision, Ruling, enforce, with_new_id};
 use crate::server::http::call::{Call, Handled, Reply};
 use crate::server::http::endpoint::endpoints;
 
@@ -42,7 +42,7 @@ use event::HookPhase;
 use follow_up::FollowUp;
 
 /// Deadline for one decision. Two decisions must fit into a hook's timeout of 10 seconds: the first
-/// may reveal that the action has been approved, and the second then uses that approval.
+/// may replay an escalation, and the second then finds the approver's answer.
 const DEADLINE: Duration = Duration::from_secs(4);
 /// Header that indicates how Claude Code was started: `sdk-cli` for `claude -p`, and `cli` for an
 /// interactive session.
@@ -200,16 +200,15 @@ async fn answer(protocol: &Protocol, call: Call) -> Handled {
 /// decision that allowed the call, this function checks the call with a dry run. If the dry run
 /// blocks the call or fails, the function requests a new decision.
 async fn decide(call: &Call, action: Action, can: &Capabilities) -> EnforcedDecision {
-    let ruled = enforce_with_approval(call, Ok(action.clone()), DEADLINE, can).await;
+    let ruled = enforce(call, Ok(action.clone()), DEADLINE, can).await;
     if !ruled.answer.result.as_ref().is_ok_and(|decision| decision.replayed && decision.allowed) {
         return ruled;
     }
-    let id = id::resolve(None, None);
-    let again = Action { request_id: id.text, issued_at_ms: id.issued_at_ms, client_chosen: true, ..action };
+    let again = with_new_id(action);
     let now = call.api.dry_run(vec![Ok(again.clone())], DEADLINE).await;
     match now.iter().all(|answer| answer.result.as_ref().is_ok_and(|now| now.verdict < Verdict::Block)) {
         true => ruled,
-        false => enforce_with_approval(call, Ok(again), DEADLINE, can).await,
+        false => enforce(call, Ok(again), DEADLINE, can).await,
     }
 }
 

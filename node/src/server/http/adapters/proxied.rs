@@ -19,7 +19,7 @@ use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::request::{Strictness, TENANT_DEFAULT};
 
 use super::super::call::Call;
-use super::ruling::{EnforcedDecision, enforce_with_approval};
+use super::ruling::{EnforcedDecision, enforce};
 use crate::server::submit::{self, Item};
 
 /// The default agent name for requests that do not specify one.
@@ -44,8 +44,6 @@ pub struct Line<'a> {
     pub resource_id: &'a str,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub args: Option<&'a RawValue>,
-    #[serde(skip_serializing_if = "str::is_empty")]
-    pub approval: &'a str,
 }
 
 impl Line<'_> {
@@ -74,7 +72,7 @@ impl ProxiedRequest<'_> {
     pub async fn authorize(&self, call: &Call, tool: Option<Line<'_>>, deadline: Duration) -> EnforcedDecision {
         let own = call.own_tenant();
         let can = Capabilities::default();
-        let decide = |item| enforce_with_approval(call, item, deadline, &can);
+        let decide = |item| enforce(call, item, deadline, &can);
         let Some(tool) = tool else { return decide(self.item(own)).await };
         let plain = self.item(own);
         let answer = call.api.dry_run(vec![plain.clone()], deadline).await.remove(0);

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 pub use nethical_client::ruling::{Capabilities, Ruling};
 
+use nethical_client::request::id;
 use nethical_client::ruling::ruling_for;
+use nethical_protocol::action::Action;
 use nethical_protocol::decision::ItemAnswer;
 
 use crate::server::http::call::Call;
@@ -36,29 +38,32 @@ impl EnforcedDecision {
 
 /// Requests a decision for an action, and derives the ruling for a client with the capabilities
 /// `can`.
+///
+/// Agents reuse a call id when they resume or repeat a call, and the cluster then returns the
+/// recorded decision. If that decision may no longer reflect the approval, the action is decided
+/// again under a new request id.
 pub async fn enforce(call: &Call, item: Item, deadline: Duration, can: &Capabilities) -> EnforcedDecision {
-    EnforcedDecision::new(decide(call, item, deadline).await, can)
-}
-
-/// Like [`enforce`], but for agents that retry an approved action without sending the approval id.
-/// The node remembers the pending approval and attaches it to the retry.
-pub async fn enforce_with_approval(
-    call: &Call,
-    item: Item,
-    deadline: Duration,
-    can: &Capabilities,
-) -> EnforcedDecision {
-    let waiting = &call.server.adapters.waiting;
-    let action = match item {
-        Ok(action) => waiting.named(action),
-        refused => return enforce(call, refused, deadline, can).await,
-    };
-    let mut answer = decide(call, Ok(action.clone()), deadline).await;
-    if let Some(named) = waiting.learn(&action, &mut answer) {
-        answer = decide(call, Ok(named.clone()), deadline).await;
-        waiting.learn(&named, &mut answer);
+    let action = item.as_ref().ok().filter(|action| action.client_chosen).cloned();
+    let mut answer = decide(call, item, deadline).await;
+    if let Some(action) = action.filter(|action| is_outdated(action, &answer)) {
+        answer = decide(call, Ok(with_new_id(action)), deadline).await;
     }
     EnforcedDecision::new(answer, can)
+}
+
+/// Returns the action as a new request.
+pub fn with_new_id(action: Action) -> Action {
+    let id = id::resolve(None, None);
+    Action { request_id: id.text, issued_at_ms: id.issued_at_ms, client_chosen: true, ..action }
+}
+
+/// Returns `true` for a replayed decision that was waiting for an approver, who may have answered
+/// since. The same goes for one that used an approval if the request id has no timestamp, because
+/// such an id may be a counter, and a second call must not run on the first call's approval.
+fn is_outdated(action: &Action, answer: &ItemAnswer) -> bool {
+    let replayed = answer.result.as_ref().ok().filter(|decision| decision.replayed);
+    let approval = replayed.and_then(|decision| decision.approval.as_ref());
+    approval.is_some_and(|approval| approval.state == "pending" || action.issued_at_ms == 0)
 }
 
 async fn decide(call: &Call, item: Item, deadline: Duration) -> ItemAnswer {

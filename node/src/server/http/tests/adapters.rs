@@ -108,7 +108,8 @@ async fn authzen_responses_include_obligations_approvals_and_the_request_id() {
     let mut again = evaluation("agent-1", "pay", "7");
     again["context"] = json!({ "approval": { "id": "2.1.42", "approved_until": "later" } });
     rig.post("/access/v1/evaluation", &again).await;
-    assert_eq!(rig.script.actions().last().map(|action| action.approval.clone()), Some("2.1.42".into()));
+    let seen = rig.script.actions();
+    assert_eq!(seen[3].context_json, seen[2].context_json, "the retry still matches its approval");
 }
 
 #[tokio::test]

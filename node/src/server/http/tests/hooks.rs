@@ -127,24 +127,19 @@ async fn no_failure_lets_a_tool_run() {
 }
 
 #[tokio::test]
-async fn the_approval_id_is_attached_when_an_approved_call_is_retried() {
+async fn a_replayed_decision_is_made_again_if_its_approval_may_have_changed() {
     let used = ApprovalRef { state: "used".into(), ..escalated().approval.expect("it has one") };
     let allowed = Decision { approval: Some(used), ..decision("") };
-    let repeated = Decision { replayed: true, ..escalated() };
-    for second in [vec![], vec![Ok(repeated)]] {
-        // The node may not have the approval id in its cache, for example after a restart. The
-        // service answers the retried call with the original decision, and the node takes the
-        // approval id from that decision.
-        let is_known = second.is_empty();
-        let first = if is_known { vec![Ok(escalated())] } else { vec![] };
-        let rig = rig(Scripted::deciding([first, second, vec![Ok(allowed.clone())]].concat())).await;
-        if is_known {
-            rig.post("/hooks/claude-code?headless=1", &shell("toolu_0123456789abcdef")).await;
-        }
-        let resumed = rig.post("/hooks/claude-code?headless=1", &shell("toolu_0123456789abcdef")).await.json();
-        assert_eq!(resumed["hookSpecificOutput"]["permissionDecision"], "allow");
-        let approvals: Vec<String> = rig.script.actions().into_iter().map(|action| action.approval).collect();
-        assert_eq!(approvals, ["", "2.1.42"]);
+    // A resumed call has its original id. A short id may belong to a second, identical call.
+    for (id, replayed, current, expected) in [
+        ("toolu_0123456789abcdef", escalated(), allowed.clone(), "allow"),
+        ("call_1", allowed.clone(), escalated(), "defer"),
+    ] {
+        let rig = rig(Scripted::deciding(vec![Ok(Decision { replayed: true, ..replayed }), Ok(current)])).await;
+        let response = rig.post("/hooks/claude-code?headless=1", &shell(id)).await.json();
+        assert_eq!(response["hookSpecificOutput"]["permissionDecision"], expected);
+        let has_id: Vec<bool> = rig.script.actions().iter().map(|action| action.request_id == id).collect();
+        assert_eq!(has_id, [true, false]);
     }
 }
 

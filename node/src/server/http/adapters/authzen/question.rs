@@ -10,7 +10,6 @@ use nethical_client::request::decode_for;
 use nethical_protocol::action::Action;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::fields::{JsonField, JsonFields, malformed};
-use nethical_protocol::ids::DecisionId;
 use nethical_protocol::limits::BATCH_ACTIONS_MAX;
 use nethical_protocol::request::{Strictness, missing, object};
 
@@ -127,25 +126,11 @@ impl EvaluationRequest {
             [(Cow::Borrowed("options"), &options), (Cow::Borrowed("context"), &context)];
         let text = object(&[fields.left(), &rewritten].concat());
         let decoded = decode_for(&text, Strictness::AuthZen, own);
-        let mut action = decoded.item.map_err(|refusal| refusal.problem)?;
-        if let (true, Some(approval)) = (action.approval.is_empty(), approval_in(&passing)) {
-            action.approval = approval.to_string();
-        }
+        let action = decoded.item.map_err(|refusal| refusal.problem)?;
         let supported = passing.iter().find(|(name, _)| name == "supported_obligations");
         let supported = supported.and_then(|(_, raw)| serde_json::from_str(raw.get()).ok());
         Ok(Self { parts, action, deadline_ms: decoded.deadline_ms, supported })
     }
-}
-
-/// Returns the approval id that the client presents in `context.approval.id`, as defined by the
-/// AuthZEN access request profile.
-fn approval_in(passing: &[JsonField<'_>]) -> Option<DecisionId> {
-    #[derive(Deserialize)]
-    struct Approval {
-        id: String,
-    }
-    let (_, raw) = passing.iter().find(|(name, _)| name == "approval")?;
-    serde_json::from_str::<Approval>(raw.get()).ok()?.id.parse().ok()
 }
 
 fn raw(fields: &[JsonField<'_>]) -> Box<RawValue> {

@@ -12,9 +12,8 @@ nethical_protocol::schemas! {
         subject: AuthZenEntity,
         action: AuthZenAction,
         resource: AuthZenEntity,
-        /// The context of the action. To retry an action that a person has approved, set
-        /// `approval.id` to the id of the approval. The retry may have different values for `time`
-        /// and for the fields that AuthZEN's extensions (profiles) define.
+        /// The context of the action. When an approved action is retried, `time` and the fields
+        /// that AuthZEN's extensions (profiles) define may have different values.
         context: Option<Object>,
         options: Option<AuthZenOptions>,
     }

@@ -73,7 +73,6 @@ pub async fn check(call: Call, request: CheckRequest) -> Result<CheckResponse, P
         tenant: setting(&attributes, "tenant"),
         agent_id: agent_of(&attributes, http),
         session: header(http, "mcp-session-id"),
-        approval: header(http, "x-nethical-approval"),
         ..Line::default()
     };
     let proxied = ProxiedRequest { method: &http.method, host: &http.host, target: &http.path, from };
