@@ -14,7 +14,7 @@ from . import tracing
 from .asynchronous import AsyncNethical
 from .backoff import pauses
 from .cluster import Cluster
-from .decision import Decision, Denied, Unreadable, read, repeated
+from .decision import Decision, Denied, Unreadable, is_still_pending, read, repeated
 from .errors import Misconfigured, NethicalError, Refused, ToolFailed, Withheld
 from .node import Reply
 from .permit import Permit
@@ -139,8 +139,8 @@ class Nethical:
         return decision.check()
 
     def resubmit(self, decision: Decision) -> Decision:
-        """Submit an escalated action again with its approval. Returns `decision` if the approval is still pending."""
-        request = {**decision.request, "request_id": new_id(), "approval": decision.approval}
+        """Submit an escalated action again. Returns `decision` if its approval is still pending."""
+        request = {**decision.request, "request_id": new_id()}
         return decision if self._still_waits(request) else self._decided("/v1/decisions", request)
 
     def _still_waits(self, request: Mapping[str, Any]) -> bool:
@@ -150,7 +150,7 @@ class Nethical:
             answer = self._cluster.ask("/v1/decisions", dry_run, dry_run["request_id"], lambda reply: reply.body)
         except Refused:
             return False  # This node does not support dry runs.
-        return answer.get("verdict") == "escalate"
+        return is_still_pending(answer)
 
     def observe(self, source: str, content: Any, *, user: bool = False, session: str | None = None) -> Decision:
         """Submit content for inspection before the agent reads it.

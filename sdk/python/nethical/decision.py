@@ -91,7 +91,7 @@ def read(answer: Mapping[str, Any], request: Mapping[str, Any], supported: froze
         raise Unreadable("the response is for a different request")
     lack, args = None, request.get("args", {})
     allowed = verdict in ("allow", "restrict") and answer.get("allowed") is True
-    approval = _pending(answer, request) if verdict == "escalate" else None
+    approval = _pending(answer) if verdict == "escalate" else None
     if allowed or approval:
         lack, args = _conditions(answer, args, supported)
     if lack:
@@ -183,15 +183,15 @@ def _given(answer: Mapping[str, Any]) -> list[Mapping[str, Any]]:
     return [reason for reason in reasons if isinstance(reason, Mapping)] if isinstance(reasons, list) else []
 
 
-def _pending(answer: Mapping[str, Any], request: Mapping[str, Any]) -> str | None:
-    """Return the id of the action's pending approval: either a new one, or the one given in the request."""
+def is_still_pending(dry_run: Mapping[str, Any]) -> bool:
+    """Return whether a dry run found a pending approval. After an approval has ended, the action needs a new one."""
+    return any(reason.get("code") == "approval-pending" for reason in _given(dry_run))
+
+
+def _pending(answer: Mapping[str, Any]) -> str | None:
+    """Return the id of the action's pending approval."""
     approval = answer.get("approval")
-    if isinstance(approval, Mapping):
-        name = approval.get("id") if approval.get("state") == "pending" else None
-    else:
-        name = (
-            request.get("approval") if "approval-pending" in [reason.get("code") for reason in _given(answer)] else None
-        )
+    name = approval.get("id") if isinstance(approval, Mapping) and approval.get("state") == "pending" else None
     return name if isinstance(name, str) else None
 
 

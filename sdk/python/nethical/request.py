@@ -40,8 +40,6 @@ class Options(TypedDict, total=False):
     cost: Mapping[str, float | Mapping[str, float]]
     #: Additional attributes that policies can read.
     context: Mapping[str, Any]
-    #: The id of an approval that a person granted for exactly this action.
-    approval: str
     #: A label for a group of agents, which limits and holds can target.
     cohort: str
     region: str

@@ -52,14 +52,13 @@ def run(command: str) -> str:
     return f"key {SECRET}" if command == "env" else f"ran {command}"
 
 
-def waits(request: dict[str, Any]) -> Answer:
-    """Respond that the approval given in the request is still pending."""
-    assert request["approval"] == "4.1.6"
-    return answers(verdict="escalate", allowed=False, reasons=[{"code": "approval-pending", "detail": "waits"}])(
-        request
-    )
-
-
+#: Responds that an identical action is already waiting for approval.
+waits = answers(
+    verdict="escalate",
+    allowed=False,
+    approval={"id": "4.1.6", "state": "pending"},
+    reasons=[{"code": "approval-pending", "detail": "waits"}],
+)
 settled: Answer = (200, {"state": "committed"})
 
 

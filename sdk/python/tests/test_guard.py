@@ -67,14 +67,18 @@ def test_reserved_costs_are_always_settled() -> None:
     assert node.requests[0]["cost"] == {"tokens": {"reserve": 4000, "ttl_s": 60}, "in_flight": reserve(1, 60)}
 
 
-def test_an_approved_action_is_resubmitted_with_its_approval(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_approved_action_is_submitted_again(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("nethical.backoff._POLL", 0.001)
     with FakeNode(escalates, waits, allows) as node:
         assert node.guard(approval_wait=5).tool(lambda cents: cents)(7) == 7
     asked, *again = node.requests
-    assert "approval" not in asked and {request["approval"] for request in again} == {"4.1.6"}
+    assert all("approval" not in request for request in node.requests)
     assert [request["options"].get("mode") for request in again] == ["dry_run", "dry_run", None]
     assert len({request["request_id"] for request in node.requests}) == 4 and again[2]["args"] == asked["args"]
+    # If the approval has expired or another caller has used it, the client asks for a new one.
+    with FakeNode(escalates, escalates, escalates, allows) as node:
+        assert node.guard(approval_wait=5).authorize("refund")
+    assert [request["options"].get("mode") for request in node.requests] == [None, "dry_run", None, "dry_run", None]
     # If a node does not support dry runs, the client polls with real decision requests.
     with FakeNode(escalates, problem("malformed-request", "refused", 400), waits, allows) as node:
         assert asyncio.run(node.guard(approval_wait=5).aio.authorize("refund"))

@@ -1,7 +1,7 @@
 /** The client, which requests a decision from the cluster before an agent performs an action. */
 
 import { Cluster, sleep } from "./cluster.js";
-import { checked, Denied, read, repeated, Unreadable, type Decision, type Json } from "./decision.js";
+import { checked, Denied, isStillPending, read, repeated, Unreadable, type Decision, type Json } from "./decision.js";
 import { Misconfigured, NethicalError, Refused, ToolFailed, Withheld } from "./errors.js";
 import { action, checkName, isData, newId, parts, plain, replaced, reserve, resultContext } from "./request.js";
 import type { Call, Options } from "./request.js";
@@ -145,7 +145,7 @@ export class Nethical {
     for (let left = timeoutMs; decision.approval && left > 0; left = until - performance.now()) {
       await sleep(Math.min(pause, left));
       pause = Math.min(pause * 1.5, POLL_MS_MAX);
-      const request = { ...decision.request, request_id: newId(), approval: decision.approval };
+      const request = { ...decision.request, request_id: newId() };
       if (!(await this.#stillWaits(request))) decision = await this.#decided("/v1/decisions", request);
     }
     return checked(decision);
@@ -157,7 +157,7 @@ export class Nethical {
     const dryRun: Json = { ...request, request_id: newId(), options };
     try {
       const answer = await this.#cluster.ask("/v1/decisions", dryRun, String(dryRun.request_id), ({ body }) => body);
-      return answer.verdict === "escalate";
+      return isStillPending(answer);
     } catch (error) {
       if (error instanceof Refused) return false; // This node does not support dry runs.
       throw error;

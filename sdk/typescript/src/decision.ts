@@ -81,7 +81,7 @@ export function read(answer: Json, request: Json, supported: ReadonlySet<string>
   if (answer.request_id !== request.request_id) throw new Unreadable("the response is for a different request");
   const isGranted = (verdict === "allow" || verdict === "restrict") && answer.allowed === true;
   const sent = isObject(request.args) ? request.args : {};
-  const opened = verdict === "escalate" ? pending(answer, request) : undefined;
+  const opened = verdict === "escalate" ? pending(answer) : undefined;
   const { lack, args } = isGranted || opened ? conditions(answer, sent, supported) : { lack: undefined, args: sent };
   // Approval does not waive obligations, so do not wait for an approver if this program cannot fulfil them.
   const approval = lack ? undefined : opened;
@@ -172,12 +172,14 @@ function isOver(answer: Json): boolean {
   return answer.verdict === "terminate" || (isObject(answer.agent) && answer.agent.state === "terminated");
 }
 
-/** Returns the id of the action's pending approval: either a new one, or the one given in the request. */
-function pending(answer: Json, request: Json): string | undefined {
-  const { approval } = answer;
-  const isNamed = given(answer).some((reason) => reason.code === "approval-pending");
-  const opened = isObject(approval) && approval.state === "pending" ? approval.id : undefined;
-  const id = isObject(approval) ? opened : isNamed ? request.approval : undefined;
+/** Returns whether a dry run found a pending approval. After an approval has ended, the action needs a new one. */
+export function isStillPending(dryRun: Json): boolean {
+  return given(dryRun).some((reason) => reason.code === "approval-pending");
+}
+
+/** Returns the id of the action's pending approval. */
+function pending({ approval }: Json): string | undefined {
+  const id = isObject(approval) && approval.state === "pending" ? approval.id : undefined;
   return typeof id === "string" ? id : undefined;
 }
 

@@ -28,8 +28,6 @@ export interface Options {
   cost?: Record<string, number | { reserve: number; ttl_s: number }> | undefined;
   /** Additional attributes that policies can read. */
   context?: Json | undefined;
-  /** The id of an approval that a person granted for exactly this action. */
-  approval?: string | undefined;
   /** A label for a group of agents, which limits and holds can target. */
   cohort?: string | undefined;
   region?: string | undefined;
@@ -47,7 +45,6 @@ const MEMBERS: { [Name in keyof Required<Options>]: string } = {
   resource: "resource",
   cost: "cost",
   context: "context",
-  approval: "approval",
   cohort: "cohort",
   region: "region",
   critical: "critical",

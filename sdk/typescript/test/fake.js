@@ -27,10 +27,11 @@ export const denies = answers({
   reasons: [{ code: "policy", detail: "no-refunds: refunds need a person" }],
 });
 export const escalates = answers({ verdict: "escalate", allowed: false, approval: { id: "4.1.6", state: "pending" } });
-/** Responds that the approval given in the request is still pending. */
+/** Responds that an identical action is already waiting for approval. */
 export const waits = answers({
   verdict: "escalate",
   allowed: false,
+  approval: { id: "4.1.6", state: "pending" },
   reasons: [{ code: "approval-pending", detail: "waits" }],
 });
 export const SECRET = "hunter2";
