@@ -32,6 +32,27 @@ use crate::runtime::topology::{TopologyWatch, check_joined};
 /// The future returned by an asynchronous [`Service`] call.
 pub type Answer<'a, T> = BoxFuture<'a, Result<T, Problem>>;
 
+/// An event in the session of a coding agent, as its hook reports it.
+#[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+pub enum HookEvent {
+    /// The user entered a prompt.
+    Prompted,
+    /// A tool call was submitted for a decision.
+    Asked {
+        /// Id of the tool call.
+        call: String,
+        /// The approval that the call is waiting for, if any.
+        pending: Option<DecisionId>,
+        /// `true` if the coding agent asks its own user to confirm the call at the terminal.
+        is_at_keyboard: bool,
+    },
+    /// A tool call has run.
+    Ran {
+        /// Id of the tool call.
+        call: String,
+    },
+}
+
 /// The cluster operations that are available to listeners. These methods do not check the caller's
 /// permissions. For operations of the administration API, use `call`, which does check them.
 pub trait Service: Send + Sync + 'static {
@@ -52,12 +73,19 @@ pub trait Service: Send + Sync + 'static {
     fn answered(&self, answered: &Answered);
     /// Records a request that a listener refused. Never blocks.
     fn refused(&self, call: &RefusedCall);
-    /// Closes a pending approval without approving or denying it. A closed approval cannot
-    /// authorize any action.
+    /// Records an event in a coding agent's session. Closes the approvals that the agent's user has
+    /// answered at the terminal, and raises the `hook-bypassed` alarm if a tool ran without a
+    /// decision. A closed approval cannot authorize any action.
     ///
     /// # Errors
-    /// Returns `approval-conflict` or `approval-expired` if the approval is no longer pending.
-    fn close_approval(&self, id: DecisionId) -> Answer<'_, ()>;
+    /// Fails if the tenant is unknown or the leader of the agent's partition does not respond.
+    fn report_hook_event<'a>(
+        &'a self,
+        tenant: &'a str,
+        agent: &'a str,
+        session: &'a str,
+        event: HookEvent,
+    ) -> Answer<'a, ()>;
     /// Raises the `hook-bypassed` alarm on this node, which reports that an agent's hook has
     /// stopped requesting decisions. Never blocks.
     fn report_missing_hook(&self, tenant: &str, agent: &str);

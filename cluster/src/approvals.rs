@@ -2,16 +2,22 @@
 
 use std::sync::Arc;
 
+use parking_lot::Mutex;
+
 use nethical_protocol::api::*;
 
 use crate::api::Handlers;
-use crate::approvals::messages::{ApprovalsRequestV1, ApprovalsResponseV1, ResolveApprovalRequestV1, ReviewResponseV1};
+use crate::approvals::messages::{
+    ApprovalsRequestV1, ApprovalsResponseV1, HookEventRequestV1, HookEventResponseV1, ResolveApprovalRequestV1,
+    ReviewResponseV1,
+};
 use crate::audit::reader::AuditReader;
 use crate::replicas::LocalReplicas;
 use crate::rules::cache::Rules;
 use crate::runtime::rpc::rpcs;
 use crate::runtime::topology::TopologyWatch;
 
+pub mod hooks;
 pub mod leader;
 pub mod messages;
 pub mod review;
@@ -22,6 +28,7 @@ pub struct Approvals {
     pub rules: Arc<Rules>,
     pub replicas: Arc<LocalReplicas>,
     pub reader: Arc<AuditReader>,
+    pub hooks: Mutex<hooks::HookHistory>,
 }
 
 /// Registers the API handlers for approvals.
@@ -60,4 +67,5 @@ rpcs! {
     Approvals;
     65: ResolveApprovalRequestV1 => ReviewResponseV1, carries |request| Partition(request.approval.log.group);
     66: ApprovalsRequestV1 => ApprovalsResponseV1, carries |request| Partition(request.group);
+    70: HookEventRequestV1 => HookEventResponseV1, carries |request| Partition(request.group);
 }

@@ -21,8 +21,8 @@ use nethical_protocol::ids::{DecisionId, GroupId};
 use nethical_protocol::status::ReadyCheck;
 use nethical_protocol::topology::Addresses;
 
-use crate::api::{Answer, Handlers, Service};
-use crate::approvals::{Approvals, review};
+use crate::api::{Answer, Handlers, HookEvent, Service};
+use crate::approvals::{Approvals, hooks};
 use crate::audit::proofs::{Proofs, publish};
 use crate::audit::reader::{self, AuditReader};
 use crate::auth::{Auth, credentials, tickets};
@@ -72,8 +72,20 @@ impl Service for ClusterService {
         self.stats.refused(call);
     }
 
-    fn close_approval(&self, id: DecisionId) -> Answer<'_, ()> {
-        review::close(&self.approvals, id).boxed()
+    fn report_hook_event<'a>(
+        &'a self,
+        tenant: &'a str,
+        agent: &'a str,
+        session: &'a str,
+        event: HookEvent,
+    ) -> Answer<'a, ()> {
+        async move {
+            if hooks::report(&self.approvals, tenant, agent, session, event).await? {
+                self.stats.report_missing_hook(tenant, agent);
+            }
+            Ok(())
+        }
+        .boxed()
     }
 
     fn report_missing_hook(&self, tenant: &str, agent: &str) {

@@ -5,6 +5,7 @@ use nethical_ledger::outcome::ApprovalState;
 use nethical_protocol::api::ApprovalScope;
 use nethical_protocol::ids::{ControlRevision, DecisionId, GroupId, KeyedId};
 
+use crate::api::HookEvent;
 use crate::runtime::message::message;
 use crate::runtime::rpc::leader_responses;
 
@@ -41,6 +42,16 @@ message! {
         /// Maximum number of approvals to return.
         pub count: u64,
     }
+
+    /// Reports an event of a coding agent's hook to the leader of the agent's partition.
+    struct HookEventRequestV1 {
+        /// The agent's partition.
+        pub group: GroupId,
+        /// Keyed digest of the agent and its session.
+        pub session: KeyedId,
+        /// What happened in the session.
+        pub event: HookEvent,
+    }
 }
 
 leader_responses! {
@@ -49,4 +60,7 @@ leader_responses! {
     ReviewResponseV1 = (Approval, bool);
     /// The partition's active policy revision, and the matching approvals sorted by id.
     ApprovalsResponseV1 = (ControlRevision, Vec<(DecisionId, Approval)>);
+    /// The approvals that a hook event has made obsolete, and whether the event shows that a tool
+    /// ran without a decision.
+    HookEventResponseV1 = (Vec<DecisionId>, bool);
 }

@@ -13,7 +13,7 @@ use nethical_raft::codec;
 
 use crate::admission::bans::{BanV1, BansV1};
 use crate::agents::messages::{AgentRequestV1, AgentsRequestV1};
-use crate::approvals::messages::{ApprovalsRequestV1, ResolveApprovalRequestV1};
+use crate::approvals::messages::{ApprovalsRequestV1, HookEventRequestV1, ResolveApprovalRequestV1};
 use crate::audit::proofs::messages::{CosignRequestV1, CoverRequestV1, PublishedRequestV1};
 use crate::audit::reader::messages::{LeavesRequestV1, OpenBodiesRequestV1, RecordsRequestV1, SearchRequestV1};
 use crate::audit::rotation::messages::SeedsRequestV1;
@@ -96,7 +96,7 @@ macro_rules! read_as {
 fn read_as_everything(bytes: &[u8]) {
     read_as!(bytes:
         ForwardRequestV1, ForwardResponseV1, FetchRulesRequestV1, FetchRulesResponseV1, ChangeRequestV1, ChangeResponseV1, HelloRequestV1, HelloResponseV1, JoinRequestV2,
-        LeavesRequestV1, RecordsRequestV1, HoldAgentRequestV1, HasActedRequestV1, HeldAgentsRequestV1, SettleRequestV1, ResolveApprovalRequestV1, ApprovalsRequestV1,
+        LeavesRequestV1, RecordsRequestV1, HoldAgentRequestV1, HasActedRequestV1, HeldAgentsRequestV1, SettleRequestV1, ResolveApprovalRequestV1, ApprovalsRequestV1, HookEventRequestV1,
         LeaseRequestV1, RecallRequestV1, UsageRequestV1, SharesRequestV1, LeaseTotalsRequestV1, AgentRequestV1, AgentsRequestV1, BoundedSumsRequestV1,
         ReportRequestV1, AlarmsRequestV1, SlaRequestV1, ScoresRequestV1, FsckRequestV1, TiersRequestV1, ErasuresRequestV1,
         SearchRequestV1, PublishedRequestV1, CoverRequestV1, CosignRequestV1, OpenBodiesRequestV1, KekRequestV1, SeedsRequestV1,

@@ -106,6 +106,22 @@ fn the_readme_command_lets_coding_agents_work_and_blocks_destructive_calls() {
 }
 
 #[test]
+fn a_result_closes_its_approval_even_if_it_reaches_another_node() {
+    let cluster = Cluster::start().expect("a cluster");
+    let send = |node: u16, name: &str| {
+        let event = json!({
+            "hook_event_name": name, "session_id": "s", "cwd": "/home/dev/shop", "tool_name": "Bash",
+            "tool_input": { "command": "git push --force" }, "tool_use_id": "toolu_0123456789abcdef",
+        });
+        cluster.post(node, "/hooks/claude-code", event.to_string().as_bytes()).expect("an answer").1
+    };
+    assert_eq!(send(1, "PreToolUse")["hookSpecificOutput"]["permissionDecision"], "ask");
+    send(2, "PostToolUse");
+    let list = cluster.get(3, "/v1/approvals").expect("a list");
+    assert_eq!(list["approvals"][0]["state"], "closed", "{list}");
+}
+
+#[test]
 #[ignore = "slow: waits for an alarm, and needs the port of the laptop node"]
 fn slow_one_command_sets_up_a_node_that_the_agent_can_query_but_not_administer() {
     assert!(std::net::TcpStream::connect("127.0.0.1:8601").is_err(), "stop your own laptop node for this test");

@@ -3,13 +3,10 @@
 
 pub mod blocks;
 pub mod names;
-pub mod questions;
 
 /// The state that the protocol adapters keep between requests.
 #[derive(Default)]
 pub struct Memory {
-    /// Recent tool calls that coding agent hooks have submitted for a decision.
-    pub questions: questions::HookHistory,
     /// Recently seen subjects, actions and resources, which AuthZEN searches use as candidates.
     pub known: names::NameCache,
     /// Rate limit capacity that the cluster has charged in advance, so that this node can answer

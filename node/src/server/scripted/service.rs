@@ -12,7 +12,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 
 use nethical_audit::publish::Resource;
-use nethical_cluster::api::{Answer, Handlers, Service};
+use nethical_cluster::api::{Answer, Handlers, HookEvent, Service};
 use nethical_protocol::action::Action;
 use nethical_protocol::api::{Answered, RefusedCall};
 use nethical_protocol::control::Proof;
@@ -89,8 +89,22 @@ impl Service for Scripted {
         self.refused.lock().push(call.clone());
     }
 
-    fn close_approval(&self, id: DecisionId) -> Answer<'_, ()> {
-        self.answer(format!("close {id}"), ())
+    fn report_hook_event<'a>(
+        &'a self,
+        tenant: &'a str,
+        agent: &'a str,
+        session: &'a str,
+        event: HookEvent,
+    ) -> Answer<'a, ()> {
+        let summary = match event {
+            HookEvent::Prompted => "prompted".to_owned(),
+            HookEvent::Asked { call, pending: Some(id), is_at_keyboard } => {
+                format!("{call} waits for {id}, keyboard={is_at_keyboard}")
+            }
+            HookEvent::Asked { call, pending: None, .. } => format!("{call} decided"),
+            HookEvent::Ran { call } => format!("{call} ran"),
+        };
+        self.answer(format!("{tenant}/{agent}/{session}: {summary}"), ())
     }
 
     fn report_missing_hook(&self, tenant: &str, agent: &str) {

@@ -106,6 +106,7 @@ fn peer_message(bytes: &[u8]) -> bool {
         agents::messages::CheckHomesRequestV1,
         agents::messages::NamesRequestV1,
         approvals::messages::ApprovalsRequestV1,
+        approvals::messages::HookEventRequestV1,
         approvals::messages::ResolveApprovalRequestV1,
         audit::proofs::messages::CosignRequestV1,
         audit::proofs::messages::CoverRequestV1,

@@ -171,7 +171,7 @@ async fn answer(protocol: &Protocol, call: Call) -> Handled {
                 ruled = EnforcedDecision::new(ruled.answer, &Capabilities { wait, ..can });
             }
             if let Some(follow_up) = &follow_up {
-                follow_up.asked(&ruled, wait && !setup.is_headless());
+                follow_up.asked(&ruled, wait && !setup.is_headless()).await;
             }
             protocol.reply(&ruled, &setup)
         }

@@ -227,47 +227,25 @@ async fn the_decision_header_contains_the_id_or_failed_or_none() {
 }
 
 #[tokio::test]
-async fn an_approval_shown_at_the_terminal_is_closed_by_the_tool_result_or_the_next_prompt() {
-    for next in [result_of("call_1"), prompt()] {
+async fn prompts_calls_and_results_are_reported_to_the_cluster() {
+    for (path, who, is_at_keyboard) in [
+        ("claude-code", "default/claude-code", true),
+        ("claude-code?headless=1", "default/claude-code", false),
+        ("codex?agent=b&tenant=shop", "shop/b", false),
+    ] {
         let rig = rig_that_escalates_once().await;
-        for event in [&shell("call_1"), &next, &next] {
-            rig.post("/hooks/claude-code", event).await;
+        for event in [shell("call_1"), result_of("call_1"), prompt()] {
+            rig.post(&format!("/hooks/{path}"), &event).await;
         }
-        assert_eq!(rig.script.calls(), ["close 2.1.42"], "once, and nothing is approved: {next}");
+        let waits = format!("call_1 waits for 2.1.42, keyboard={is_at_keyboard}");
+        let expected = [waits.as_str(), "call_1 ran", "prompted"].map(|event| format!("{who}/s-1: {event}"));
+        assert_eq!(rig.script.calls(), expected);
     }
 }
 
 #[tokio::test]
-async fn a_prompt_does_not_close_an_approval_that_waits_for_an_approver() {
-    for path in ["/hooks/codex", "/hooks/claude-code?headless=1"] {
-        let rig = rig_that_escalates_once().await;
-        rig.post(path, &shell("call_1")).await;
-        rig.post(path, &prompt()).await;
-        assert!(rig.script.calls().is_empty(), "{path}");
-    }
-}
-
-#[tokio::test]
-async fn a_forged_result_closes_no_approval_of_another_call_session_agent_or_tenant() {
-    let rig = rig_that_escalates_once().await;
-    rig.post("/hooks/claude-code", &shell("call_1")).await;
-    let mut other_session = result_of("call_1");
-    other_session["session_id"] = "s-2".into();
-    let own = result_of("call_1");
-    for (query, forged) in [("", &result_of("call_2")), ("", &other_session), ("agent=b", &own), ("tenant=b", &own)] {
-        rig.post(&format!("/hooks/claude-code?{query}"), forged).await;
-    }
-    assert!(rig.script.calls().is_empty(), "{:?}", rig.script.calls());
-}
-
-#[tokio::test]
-async fn an_unchecked_tool_call_and_a_removed_hook_raise_an_alarm() {
-    let rig = rig(Scripted::deciding(vec![Ok(decision("")); 4])).await;
-    for event in [prompt(), shell("call_1"), result_of("call_1")] {
-        rig.post("/hooks/codex", &event).await;
-    }
-    assert!(rig.script.calls().is_empty());
-    rig.post("/hooks/codex", &result_of("call_2")).await;
+async fn a_removed_hook_raises_an_alarm() {
+    let rig = rig(Scripted::deciding(vec![])).await;
     rig.post("/hooks/gemini", &json!({ "hook_event_name": "NethicalHookRemoved" })).await;
-    assert_eq!(rig.script.calls(), ["silent default/codex", "silent default/gemini"]);
+    assert_eq!(rig.script.calls(), ["silent default/gemini"]);
 }

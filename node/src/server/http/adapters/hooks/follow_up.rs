@@ -1,20 +1,20 @@
-//! Correlates the hook events of a session. This module closes pending approvals that are obsolete
-//! because the user has already answered the agent's prompt at the terminal. It also raises an
-//! alarm if tool calls no longer go through the hook.
+//! Reports the hook events of a session to the cluster. The cluster closes pending approvals that
+//! are obsolete because the user has already answered the agent's prompt at the terminal. It also
+//! raises an alarm if tool calls no longer go through the hook.
 //!
 //! An agent with shell access can forge any of these events. To limit the damage, an event can
 //! only close approvals that were created by the same session of the same agent, and closing an
 //! approval never allows an action.
 
-use futures::future::join_all;
 use serde::Deserialize;
 
+use nethical_client::request::id;
 use nethical_client::ruling::observation::Source;
+use nethical_cluster::api::HookEvent;
 use nethical_protocol::action::Action;
 
 use super::super::ruling::EnforcedDecision;
 use crate::server::http::call::Call;
-use crate::server::http::memory::questions::{Pending, Session};
 
 /// The fields that link an event to its session and its tool call.
 #[derive(Debug, Default, Deserialize)]
@@ -29,7 +29,7 @@ struct Ids {
 pub struct FollowUp<'a> {
     call: &'a Call,
     identity: Action,
-    session: Session,
+    session: String,
     tool_call: Option<String>,
 }
 
@@ -41,41 +41,33 @@ impl<'a> FollowUp<'a> {
             return None;
         }
         let Ids { session_id, tool_use_id } = serde_json::from_str(&call.body).ok()?;
-        let session = Session::of(identity, &session_id.unwrap_or_default());
-        Some(Self { call, identity: identity.clone(), session, tool_call: tool_use_id })
+        let session = session_id.unwrap_or_default();
+        let tool_call = tool_use_id.map(|given| id::shortened(&given).to_owned());
+        Some(Self { call, identity: identity.clone(), session, tool_call })
     }
 
     /// Records that a tool call was decided, along with the pending approval that the decision
     /// refers to, if any.
-    pub fn asked(&self, ruled: &EnforcedDecision, is_at_keyboard: bool) {
+    pub async fn asked(&self, ruled: &EnforcedDecision, is_at_keyboard: bool) {
         let approval = ruled.answer.result.as_ref().ok().and_then(|decision| decision.approval.as_ref());
-        let pending = approval.filter(|approval| approval.state == "pending");
-        let pending = pending.map(|approval| Pending { id: approval.id, is_at_keyboard });
-        let questions = &self.call.server.adapters.questions;
-        questions.asked(self.session, self.tool_call.as_deref().unwrap_or_default(), pending);
+        let pending = approval.filter(|approval| approval.state == "pending").map(|approval| approval.id);
+        let call = self.tool_call.clone().unwrap_or_default();
+        self.report(HookEvent::Asked { call, pending, is_at_keyboard }).await;
     }
 
-    /// Processes a reported prompt or tool result, and closes the pending approvals that are now
-    /// obsolete. Raises an alarm if a result arrives for a tool call that was never submitted for a
-    /// decision.
+    /// Records a reported prompt or tool result.
     pub async fn shown(&self, from: Source) {
-        let questions = &self.call.server.adapters.questions;
-        let moot = match &self.tool_call {
-            _ if from == Source::User => questions.prompted(self.session),
-            Some(id) => {
-                if questions.was_never_checked(self.session, id) {
-                    self.raise_missing_hook_alarm();
-                }
-                questions.ran(self.session, id)
-            }
-            None => Vec::new(),
-        };
-        // A failure to close an approval is harmless. An approval that was already approved or
-        // denied is left unchanged, and a pending approval that cannot be closed now will expire.
-        let closing: Vec<_> = moot.into_iter().map(|id| self.call.api.service.close_approval(id)).collect();
-        for problem in join_all(closing).await.into_iter().filter_map(Result::err) {
-            tracing::debug!(%problem, "failed to close an approval request that is no longer needed; it will expire \
-                instead");
+        if from == Source::User {
+            self.report(HookEvent::Prompted).await;
+        } else if let Some(call) = self.tool_call.clone() {
+            self.report(HookEvent::Ran { call }).await;
+        }
+    }
+
+    async fn report(&self, event: HookEvent) {
+        let Action { tenant, agent, .. } = &self.identity;
+        if let Err(problem) = self.call.api.service.report_hook_event(tenant, agent, &self.session, event).await {
+            tracing::debug!(%problem, "failed to report a hook event to the leader of the agent's partition");
         }
     }
 

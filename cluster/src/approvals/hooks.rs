@@ -1,0 +1,187 @@
+//! Keeps a history of the tool calls that coding agent hooks have submitted for a decision.
+//!
+//! The history has two uses. It finds pending approvals that are obsolete, because the tool has
+//! already run or the user has entered a new prompt. It also detects that a tool ran without a
+//! decision, which raises an alarm.
+//!
+//! The leader of the agent's partition keeps the history in memory, so the events of a session may
+//! arrive at any node. The history is never used to allow an action, so it is safe to lose. After a
+//! leader change, obsolete approvals stay pending until they expire, and a tool that ran without a
+//! decision raises no alarm until the session's next prompt.
+
+use std::collections::VecDeque;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+
+use nethical_protocol::error::Problem;
+use nethical_protocol::ids::{DecisionId, NodeId};
+
+use crate::api::HookEvent;
+use crate::approvals::messages::{HookEventRequestV1, HookEventResponseV1};
+use crate::approvals::{Approvals, review};
+use crate::replicas::leaders::{call_leader, group_of_agent, local_leader};
+
+/// Maximum number of prompts and tool calls in the history, across all sessions (about 60 bytes
+/// each). The oldest entry is evicted first.
+const ENTRIES_MAX: usize = 4_096;
+/// Timeout for reporting an event to the leader. It is short, because the agent is waiting.
+const TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Reports an event to the leader of the agent's partition, and closes the approvals that it makes
+/// obsolete. Returns `true` if the event shows that a tool ran without a decision.
+///
+/// # Errors
+/// Fails if the tenant is unknown or the leader does not respond.
+pub async fn report(
+    approvals: &Arc<Approvals>,
+    tenant: &str,
+    agent: &str,
+    session: &str,
+    event: HookEvent,
+) -> Result<bool, Problem> {
+    let group = group_of_agent(&approvals.replicas, tenant, agent)?;
+    let parts = [b"hook session".as_slice(), agent.as_bytes(), session.as_bytes()];
+    let session = approvals.rules.tenant(tenant)?.keys.content_digest(&parts);
+    let request = HookEventRequestV1 { group, session, event };
+    let (obsolete, is_unchecked) = call_leader(&approvals.replicas, group, &request, TIMEOUT).await?;
+
+    // A failure to close an approval is harmless. An approval that was already approved or denied
+    // is left unchanged, and a pending approval that cannot be closed now will expire.
+    let closing: Vec<_> = obsolete.into_iter().map(|id| review::close(approvals, id)).collect();
+    for problem in join_all(closing).await.into_iter().filter_map(Result::err) {
+        tracing::debug!(%problem, "failed to close an approval request that is no longer needed");
+    }
+    Ok(is_unchecked)
+}
+
+impl HookEventRequestV1 {
+    /// Adds the event to the history if this node leads the partition.
+    pub(crate) async fn handle(self, approvals: Arc<Approvals>, _: NodeId) -> HookEventResponseV1 {
+        let (_, leader_state) = local_leader(&approvals.replicas, self.group)?;
+        // Entries from an earlier term must not match, because another leader may have received
+        // some of the session's events since then.
+        let session = digest((self.group.0, leader_state.term, self.session.0));
+        Ok(approvals.hooks.lock().record(session, &self.event))
+    }
+}
+
+#[derive(Debug)]
+struct Entry {
+    /// Hash of the tenant, the agent, the session id and the leader's term.
+    session: u64,
+    /// Hash of the tool call id, or `None` for a prompt.
+    call: Option<u64>,
+    pending: Option<DecisionId>,
+    is_at_keyboard: bool,
+}
+
+/// The most recent prompts and tool calls.
+#[derive(Debug, Default)]
+pub struct HookHistory(VecDeque<Entry>);
+
+impl HookHistory {
+    /// Records an event. Returns the approvals that are now obsolete, and whether it is certain
+    /// that a tool ran without a decision.
+    fn record(&mut self, session: u64, event: &HookEvent) -> (Vec<DecisionId>, bool) {
+        match event {
+            HookEvent::Asked { call, pending, is_at_keyboard } => {
+                self.keep(Entry {
+                    session,
+                    call: Some(digest(call)),
+                    pending: *pending,
+                    is_at_keyboard: *is_at_keyboard,
+                });
+                (Vec::new(), false)
+            }
+            HookEvent::Prompted => {
+                self.keep(Entry { session, call: None, pending: None, is_at_keyboard: false });
+                (self.take_pending(|entry| entry.session == session && entry.is_at_keyboard), false)
+            }
+            HookEvent::Ran { call } => {
+                let call = Some(digest(call));
+                // A missing call may simply have been evicted. Entries are evicted oldest first, so
+                // that is ruled out if the history still contains a prompt from the call's session.
+                let is_unchecked = !self.contains(session, call) && self.contains(session, None);
+                (self.take_pending(|entry| entry.session == session && entry.call == call), is_unchecked)
+            }
+        }
+    }
+
+    fn contains(&self, session: u64, call: Option<u64>) -> bool {
+        self.0.iter().rev().any(|entry| entry.session == session && entry.call == call)
+    }
+
+    fn take_pending(&mut self, is_obsolete: impl Fn(&Entry) -> bool) -> Vec<DecisionId> {
+        let obsolete = self.0.iter_mut().filter(|entry| is_obsolete(entry));
+        let mut ids: Vec<DecisionId> = obsolete.filter_map(|entry| entry.pending.take()).collect();
+        // Identical calls share an approval.
+        ids.sort_unstable_by_key(|id| id.leaf_index);
+        ids.dedup();
+        ids
+    }
+
+    fn keep(&mut self, entry: Entry) {
+        if self.0.len() >= ENTRIES_MAX {
+            self.0.pop_front();
+        }
+        self.0.push_back(entry);
+    }
+}
+
+fn digest(value: impl Hash) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    value.hash(&mut hasher);
+    hasher.finish()
+}
+
+#[cfg(test)]
+mod tests {
+    use nethical_protocol::ids::{GroupId, LogId};
+
+    use super::*;
+
+    const ID: DecisionId = DecisionId { log: LogId { group: GroupId(2), era: 1 }, leaf_index: 42 };
+
+    fn waiting(is_at_keyboard: bool) -> HookHistory {
+        let mut history = HookHistory::default();
+        history.record(1, &HookEvent::Asked { call: "a".into(), pending: Some(ID), is_at_keyboard });
+        history
+    }
+
+    fn ran(call: &str) -> HookEvent {
+        HookEvent::Ran { call: call.into() }
+    }
+
+    #[test]
+    fn an_approval_shown_at_the_terminal_is_closed_once_by_the_result_or_the_next_prompt() {
+        for next in [ran("a"), HookEvent::Prompted] {
+            let mut history = waiting(true);
+            assert_eq!(history.record(1, &next), (vec![ID], false));
+            assert_eq!(history.record(1, &next), (vec![], false));
+        }
+    }
+
+    #[test]
+    fn no_event_closes_the_approval_of_another_call_or_session_or_of_an_approver() {
+        for (session, forged) in [(1, ran("b")), (2, ran("a")), (2, HookEvent::Prompted)] {
+            assert!(waiting(true).record(session, &forged).0.is_empty(), "{forged:?}");
+        }
+        assert!(waiting(false).record(1, &HookEvent::Prompted).0.is_empty());
+    }
+
+    #[test]
+    fn an_evicted_tool_call_is_not_reported_as_unchecked() {
+        let mut history = HookHistory::default();
+        assert!(!history.record(1, &ran("0")).1, "the term may just have begun");
+        history.record(1, &HookEvent::Prompted);
+        assert!(history.record(1, &ran("0")).1);
+        for call in 0..=ENTRIES_MAX {
+            history.record(1, &HookEvent::Asked { call: call.to_string(), pending: None, is_at_keyboard: false });
+        }
+        assert!(!history.record(1, &ran("0")).1);
+        assert_eq!(history.0.len(), ENTRIES_MAX);
+    }
+}
