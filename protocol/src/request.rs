@@ -38,6 +38,8 @@ pub const TENANT_DEFAULT: &str = "default";
 /// the event needed no decision, or `failed`. The header shows that the response came from a
 /// Nethical node. The body cannot show this, because it may be just `{}`.
 pub const HOOK_DECISION_HEADER: &str = "nethical-decision";
+/// Value of [`HOOK_DECISION_HEADER`] in the response to a dry run.
+pub const HOOK_DRY_RUN: &str = "dry-run";
 /// Name of the event that notifies a node that a hook was removed from an agent's settings.
 pub const HOOK_REMOVED_EVENT: &str = "NethicalHookRemoved";
 /// The action name that all MCP tool calls have when they are expressed as AuthZEN requests. In

@@ -93,7 +93,12 @@ fn without_a_credential_a_development_cluster_only_decides() {
         command.args(line.split(' ')).args(["--endpoint", &cluster.http(1)]).env("XDG_CONFIG_HOME", settings);
         command.env("CLAUDECODE", "1").output().expect("it runs").status.code()
     };
+    // The first decision creates the tenant. `hook test` is a dry run and must record nothing.
+    let first = br#"{"tenant":"anonymous-askers","agent_id":"codex","kind":"tool_call","name":"find"}"#;
+    assert_eq!(cluster.post(1, "/v1/decisions", first).expect("an answer").0, 200);
     assert_eq!(run_in(stranger.path(), "hook test codex --tenant anonymous-askers"), Some(0));
+    let (_, agent) = cluster.cli(1, &["agent", "show", "anonymous-askers", "codex"]).expect("it runs");
+    assert_eq!(agent["actions"], 1, "{agent}");
     for line in ["tenant list", "tenant put taken", "policy rollback", "approval approve 2.1.1 --approver ann"] {
         assert_eq!(run_in(stranger.path(), line), Some(3), "{line}");
     }

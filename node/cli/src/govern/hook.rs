@@ -3,6 +3,8 @@
 
 use clap::{Args, Subcommand};
 
+use nethical_protocol::request::Mode;
+
 use crate::connect::endpoint::EndpointArgs;
 use crate::connect::http::Admin;
 use crate::output::{Exit, Format, stop};
@@ -46,8 +48,8 @@ pub enum HookCommand {
     Uninstall(install::PlaceArgs),
     /// Show whether the hook would let an agent run a shell command.
     #[command(
-        after_help = "The shell command is not executed, but the decision is real: it is recorded and counts against \
-        limits.\n\n\
+        after_help = "The shell command is not executed, and the request is a dry run: it is not recorded, creates \
+        no approval, and does not count against limits or the agent's risk score.\n\n\
         Example:\n  nethical hook test claude-code --command 'git push --force'"
     )]
     Test(TestArgs),
@@ -109,7 +111,7 @@ fn completed(hook: Hook) -> anyhow::Result<Hook> {
 /// result.
 async fn test(TestArgs { hook, command }: TestArgs, format: Format) -> anyhow::Result<()> {
     let hook = completed(hook)?;
-    let answer = hook.try_command(&command).await;
+    let answer = hook.try_command(&command, Mode::DryRun).await;
     let answer =
         answer.map_err(|why| stop(Exit::Failed, format!("no decision was made ({why}). {}", hook.remedy())))?;
     format.line(&answer, &format!("{command}: {}", coder::describe_answer(&answer)))

@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use nethical_protocol::ids::DecisionId;
-use nethical_protocol::request::{HOOK_DECISION_HEADER, HOOK_REMOVED_EVENT};
+use nethical_protocol::request::{HOOK_DECISION_HEADER, HOOK_DRY_RUN, HOOK_REMOVED_EVENT, Mode};
 
 use super::coder::{self, CodingAgent, WAIT_S};
 use super::event::Event;
@@ -162,16 +162,16 @@ impl Hook {
     ///
     /// # Errors
     /// If no node returns a decision, returns a message that lists the failure of each node.
-    pub async fn ask(&self, event: &Event) -> Result<String, String> {
+    pub async fn ask(&self, event: &Event, mode: Mode) -> Result<String, String> {
         let mut waiting = self.endpoints.iter();
         let mut asked = FuturesUnordered::new();
         let mut failures = Vec::new();
         let deadline = tokio::time::Instant::now() + DEADLINE;
         while tokio::time::Instant::now() < deadline {
             if let Some(endpoint) = waiting.next() {
-                asked.push(
-                    async move { self.ask_one(endpoint, event).await.map_err(|why| format!("{endpoint}: {why}")) },
-                );
+                asked.push(async move {
+                    self.ask_one(endpoint, event, mode).await.map_err(|why| format!("{endpoint}: {why}"))
+                });
             }
             match tokio::time::timeout(HEDGE_AFTER, asked.next()).await {
                 Ok(Some(Ok(answer))) => return Ok(answer),
@@ -184,9 +184,13 @@ impl Hook {
         Err(failures.join("; "))
     }
 
-    async fn ask_one(&self, endpoint: &str, event: &Event) -> Result<String, String> {
+    async fn ask_one(&self, endpoint: &str, event: &Event, mode: Mode) -> Result<String, String> {
         let node = self.connect(endpoint).map_err(|error| format!("{error:#}"))?;
-        let mut request = node.request(Method::POST, &["hooks", self.coder.route()], &self.options.query()).body(event);
+        let mut query = self.options.query();
+        if mode == Mode::DryRun {
+            query.push(("dry_run", "1".to_owned()));
+        }
+        let mut request = node.request(Method::POST, &["hooks", self.coder.route()], &query).body(event);
         if self.options.headless {
             // In headless mode, a call that requires approval is deferred: the run ends and can be
             // resumed later. An interactive session cannot do that, so tell the node how Claude
@@ -199,7 +203,11 @@ impl Hook {
         let Some(named) = response.headers().get(HOOK_DECISION_HEADER).and_then(|value| value.to_str().ok()) else {
             return Err(format!("the response (status {}) is not from a Nethical node", response.status().as_u16()));
         };
-        let is_decided = response.status().is_success() && named.parse::<DecisionId>().is_ok();
+        let is_answer = match mode {
+            Mode::Enforce => named.parse::<DecisionId>().is_ok(),
+            Mode::DryRun => named == HOOK_DRY_RUN,
+        };
+        let is_decided = response.status().is_success() && is_answer;
         let body = response.bytes().await.map_err(|error| cause(&error))?;
         let body = String::from_utf8_lossy(&body).into_owned();
         match is_decided {
@@ -211,18 +219,18 @@ impl Hook {
     }
 
     /// Requests a decision for a shell command without running it. Returns the response that the
-    /// agent would receive.
+    /// agent would receive. With [`Mode::DryRun`], no state changes, but the tenant must exist.
     ///
     /// # Errors
     /// Fails in the same cases as [`Hook::ask`].
-    pub async fn try_command(&self, command: &str) -> Result<Value, String> {
+    pub async fn try_command(&self, command: &str, mode: Mode) -> Result<Value, String> {
         let event = json!({
             "hook_event_name": "PreToolUse", "session_id": "nethical-hook-test",
             "cwd": std::env::current_dir().unwrap_or_default().to_string_lossy(),
             "tool_name": "Bash", "tool_input": { "command": command },
         });
         let event = Event::read(&event.to_string()).map_err(|error| error.to_string())?;
-        serde_json::from_str(&self.ask(&event).await?).map_err(|error| error.to_string())
+        serde_json::from_str(&self.ask(&event, mode).await?).map_err(|error| error.to_string())
     }
 
     /// Reports to the first reachable node that this hook was removed from its settings file. The
@@ -253,7 +261,7 @@ impl Hook {
         let (is_report, answered) = match Event::read(event) {
             Ok(mut event) => {
                 event.add_local_facts(std::env::var("CLAUDE_PROJECT_DIR").ok());
-                (event.is_report(), self.ask(&event).await)
+                (event.is_report(), self.ask(&event, Mode::Enforce).await)
             }
             Err(error) => (false, Err(format!("the agent's event cannot be parsed: {error}"))),
         };
@@ -342,6 +350,7 @@ mod tests {
             ("503 Service Unavailable", ""),
             ("200 OK\r\nnethical-decision: failed", "{}"),
             ("200 OK\r\nnethical-decision: none", "{}"),
+            ("200 OK\r\nnethical-decision: dry-run", "{}"),
             (DECIDED, "<html>"),
         ] {
             let answer = hook(vec![answering(head, body)]).answer(CALL).await;

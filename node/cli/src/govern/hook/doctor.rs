@@ -8,6 +8,7 @@ use serde_json::Value;
 
 use nethical_protocol::api::GetCaller;
 use nethical_protocol::control::caller::Permission;
+use nethical_protocol::request::Mode;
 
 use super::client::Hook;
 use super::coder::{self, CodingAgent};
@@ -121,7 +122,7 @@ async fn check_settings(one: &Installed) -> (State, String) {
 
 /// Makes a test call, and checks each node's readiness and the permissions of the hook's API key.
 async fn check_nodes(hook: &Hook) -> Vec<(State, String)> {
-    let answer = match hook.try_command("ls").await {
+    let answer = match hook.try_command("ls", Mode::Enforce).await {
         Ok(answer) => answer,
         Err(why) => return vec![(State::Failed, format!("the test call got no decision ({why}). {}", hook.remedy()))],
     };

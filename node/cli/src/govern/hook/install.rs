@@ -10,6 +10,8 @@ use itertools::Itertools;
 use serde::Serialize;
 use serde_json::Value;
 
+use nethical_protocol::request::Mode;
+
 use super::client::{Hook, HookOptions, quoted};
 use super::coder::{self, CodingAgent};
 use super::installed::{self, Installed};
@@ -181,7 +183,7 @@ fn endpoints(given: Option<String>) -> anyhow::Result<Vec<String>> {
 }
 
 async fn test_call(hook: &Hook) -> String {
-    match hook.try_command("ls").await {
+    match hook.try_command("ls", Mode::Enforce).await {
         Ok(answer) => format!("test call of {}, `ls`: {}", hook.coder.route(), coder::describe_answer(&answer)),
         Err(why) => format!("warning: the test call got no decision ({why}). {}", hook.remedy()),
     }

@@ -20,9 +20,9 @@ use nethical_client::ruling::result::{NOT_REPLACED, content_in};
 use nethical_protocol::action::Action;
 use nethical_protocol::api::openapi::Description;
 use nethical_protocol::decision::{ItemAnswer, Reason, Verdict};
-use nethical_protocol::error::Problem;
+use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::json::Json;
-use nethical_protocol::request::{HOOK_DECISION_HEADER, HOOK_REMOVED_EVENT, TENANT_DEFAULT};
+use nethical_protocol::request::{HOOK_DECISION_HEADER, HOOK_DRY_RUN, HOOK_REMOVED_EVENT, TENANT_DEFAULT};
 use nethical_protocol::schema::Object;
 
 use super::ruling::{Capabilities, EnforcedDecision, Ruling, enforce, with_new_id};
@@ -32,6 +32,7 @@ use crate::server::http::endpoint::endpoints;
 mod claude_code;
 mod codex;
 mod copilot;
+mod dry_run;
 mod event;
 mod follow_up;
 mod gemini;
@@ -126,11 +127,18 @@ struct Setup {
     /// A comma-separated list of the obligations that the agent's environment fulfils, such as
     /// `sandbox`.
     obligations: Option<String>,
+    /// Set this to `1` to see how a tool call would be decided, without changing any state. The
+    /// response is not permission to run the tool.
+    dry_run: Option<String>,
 }
 
 impl Setup {
     fn is_headless(&self) -> bool {
         self.headless.as_ref().is_some_and(|headless| headless != "0" && headless != "false")
+    }
+
+    fn is_dry_run(&self) -> bool {
+        self.dry_run.as_ref().is_some_and(|dry_run| dry_run != "0" && dry_run != "false")
     }
 
     fn obligations(&self) -> Vec<String> {
@@ -157,12 +165,17 @@ async fn answer(protocol: &Protocol, call: Call) -> Handled {
     }
     let event = Event::read(&call.body)?;
     let identity = identity(protocol, &call, &setup);
-    let follow_up = FollowUp::of(&call, &identity);
+    let follow_up = FollowUp::of(&call, &identity).filter(|_| !setup.is_dry_run());
     match event.moment()? {
         HookPhase::Before => {
             let wait = protocol.waits && (setup.is_headless() || !event.may_skip_prompts());
             let can = Capabilities { obligations: setup.obligations(), transform: event.has_arguments(), wait };
-            let mut ruled = decide(&call, event.action(identity), &can).await;
+            let action = event.action(identity);
+            let mut ruled = if setup.is_dry_run() {
+                EnforcedDecision::new(dry_run::answer(&call, action).await, &can)
+            } else {
+                decide(&call, action, &can).await
+            };
             // If the rule requires specific approvers, do not ask at the terminal, because the user
             // there may not be one of them.
             let mut reasons = ruled.answer.result.iter().flat_map(|decision| &decision.reasons);
@@ -170,11 +183,16 @@ async fn answer(protocol: &Protocol, call: Call) -> Handled {
             if can.wait && !wait {
                 ruled = EnforcedDecision::new(ruled.answer, &Capabilities { wait, ..can });
             }
+            if setup.is_dry_run() && ruled.answer.result.is_ok() {
+                ruled.text = dry_run::without_id(&ruled.text);
+                return Ok(Reply::json(&(protocol.before)(&ruled, &setup))?.header(HOOK_DECISION_HEADER, HOOK_DRY_RUN));
+            }
             if let Some(follow_up) = &follow_up {
                 follow_up.asked(&ruled, wait && !setup.is_headless()).await;
             }
             protocol.reply(&ruled, &setup)
         }
+        _ if setup.is_dry_run() => Err(Problem::new(Code::MalformedRequest, "`dry_run` applies only to tool calls")),
         HookPhase::Shown(from) => {
             let items = event.actions(identity)?.into_iter().map(Ok).collect();
             let answers = call.api.decide(items, DEADLINE).await;

@@ -244,6 +244,18 @@ async fn prompts_calls_and_results_are_reported_to_the_cluster() {
 }
 
 #[tokio::test]
+async fn a_dry_run_shows_the_response_and_reports_nothing() {
+    let rig = rig(Scripted::deciding(vec![Ok(with_verdict(Verdict::Escalate))])).await;
+    let response = rig.post("/hooks/claude-code?dry_run=1", &shell("call_1")).await;
+    assert_eq!(response.header("nethical-decision"), Some("dry-run"));
+    let output = &response.json()["hookSpecificOutput"];
+    assert_eq!(output["permissionDecision"], "ask");
+    assert_eq!(output["permissionDecisionReason"], "A person must approve this first: rule r1 (dry run).");
+    assert_eq!(rig.post("/hooks/codex?dry_run=1", &prompt()).await.status, 400);
+    assert!(rig.script.calls().is_empty());
+}
+
+#[tokio::test]
 async fn a_removed_hook_raises_an_alarm() {
     let rig = rig(Scripted::deciding(vec![])).await;
     rig.post("/hooks/gemini", &json!({ "hook_event_name": "NethicalHookRemoved" })).await;
