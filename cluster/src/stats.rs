@@ -9,7 +9,6 @@ use crate::agents::Agents;
 use crate::api::Handlers;
 use crate::audit::reader::AuditReader;
 use crate::audit::segment_writer::SegmentWriterHost;
-use crate::decide::observers::Observers;
 use crate::replicas::LocalReplicas;
 use crate::route::Decider;
 use crate::rules::cache::Rules;
@@ -20,7 +19,6 @@ use crate::stats::alarms::{AlarmsRequestV1, AlarmsResponseV1};
 use crate::stats::messages::{RefusalsRequestV1, RefusalsResponseV1};
 use crate::stats::privacy::bound::{BoundedSumsRequestV1, BoundedSumsResponseV1};
 use crate::stats::refusal_counts::Refusals;
-use crate::stats::scores::{ScoresRequestV1, ScoresResponseV1};
 use crate::stats::sla_counts::{Monitor, SlaCountsV1, SlaRequestV1};
 
 pub mod alarms;
@@ -28,7 +26,6 @@ pub mod messages;
 pub mod privacy;
 pub mod refusal_counts;
 pub mod refusals;
-pub mod scores;
 pub mod sla;
 pub mod sla_counts;
 pub mod sums;
@@ -40,7 +37,6 @@ pub struct Stats {
     pub topology: Arc<TopologyWatch>,
     pub rpc: Arc<Rpc>,
     pub rules: Arc<Rules>,
-    pub observers: Arc<Observers>,
     pub replicas: Arc<LocalReplicas>,
     pub reader: Arc<AuditReader>,
     pub segment_writer: Arc<SegmentWriterHost>,
@@ -58,7 +54,6 @@ pub fn register(stats: &Arc<Stats>, decider: Decider, handlers: &mut Handlers) {
         .on(|stats, _, ListAlarms { query }| alarms::list(stats, query))
         .on(|stats, _, GetStats { query }| sums::answer(stats, query))
         .on(move |stats, _, ExportNoisyStats { query, body }| privacy::answer(stats, decider.clone(), query, body))
-        .on(|stats, _, GetScores { query }| scores::report(stats, query))
         .on(|stats, _, ListRefusals { query }| refusals::list(stats, query))
         .on(async |stats, _, GetSla { query }| {
             query.cursor.as_ref().map_or(Ok(()), |cursor| check_name("cursor", cursor))?;
@@ -101,7 +96,6 @@ rpcs! {
     Stats;
     67: AlarmsRequestV1 => AlarmsResponseV1;
     68: SlaRequestV1 => Vec<SlaCountsV1>;
-    69: ScoresRequestV1 => ScoresResponseV1;
     72: BoundedSumsRequestV1 => BoundedSumsResponseV1;
     115: RefusalsRequestV1 => RefusalsResponseV1;
     163: sums::SumsRequestV1 => sums::SumsResponseV1, carries |request| Partition(request.group);

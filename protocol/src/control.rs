@@ -20,7 +20,6 @@ use crate::error::{Code, Problem};
 use crate::ids::{ControlRevision, KeyedId, LimitNumber};
 use crate::is_default;
 use crate::limits::{HOLD_APPROVER_NAMES_MAX, HOLD_APPROVERS_MAX, NAME_BYTES_MAX};
-use crate::settings::model::ModelBlending;
 use crate::settings::privacy::PrivacyMode;
 use crate::settings::quarantine::{HoldEffect, QuarantineFact};
 use crate::settings::retention::{LegalHoldFact, RetentionAges, RetentionSpec};
@@ -112,8 +111,6 @@ pub struct TenantSpec {
     pub detectors_off: Option<Vec<String>>,
     /// Service level targets. If absent, the default targets apply.
     pub sla: Option<SlaTargets>,
-    /// How risk scores from the callers' own models are used. Default: off.
-    pub model_blending: Option<ModelBlending>,
     /// Privacy mode of the tenant's statistics. Default: exact counts.
     pub privacy_mode: Option<PrivacyMode>,
     /// How long the bodies (the encrypted content) of the tenant's audit records are retained. If

@@ -60,8 +60,6 @@ words! {
     }
     ErasureState { Pending, Erasing, Erased }
     LimitPlan { Standard, Premium }
-    PromotionCheck { FalsePositives, TruePositives, GraySamples }
-    Scorer { Heuristic, Client, Blended }
     SettlementState { Committed, Released, Late }
     SigningKeyState { Distributing, Current, Overlapping, Retiring, Retired }
     SortOrder { Desc, Asc }

@@ -1,6 +1,5 @@
 //! Tenant and cluster settings that administrators can configure, with one module per setting.
 
-pub mod model;
 pub mod privacy;
 pub mod quarantine;
 pub mod retention;

@@ -344,7 +344,6 @@ pub const SOMETIMES: &[&str] = &[
     "a leased rate or rolling window had no capacity",
     "a legal hold prevented an erasure",
     "a lost replica was replaced under a new id",
-    "a model's score was blended in",
     "a move to the warm tier was completed at startup",
     "a new full backup was written",
     "a node fetched a signing seed that it lacked",

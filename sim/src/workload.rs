@@ -18,7 +18,6 @@ use nethical_protocol::control::{AckState, ControlAck, KeyPart, LimitKind, Limit
 use nethical_protocol::decision::{Decision, ItemAnswer};
 use nethical_protocol::error::{Class, Code, Problem};
 use nethical_protocol::ids::NodeId;
-use nethical_protocol::settings::model::ModelBlending;
 use nethical_protocol::settings::retention::Age;
 use nethical_protocol::settings::tiers::TierAges;
 use nethical_protocol::{probe, sometimes};
@@ -239,7 +238,7 @@ impl Workload {
             kind,
             name: name.to_owned(),
             args_json,
-            context_json: context(page, runs_away),
+            context_json: "{}".to_owned(),
             cost,
             is_critical: tenant == SINGLE && self.work.house.keep > 0 && rng.random_ratio(1, 5),
             wants_receipt: page % RECEIPT_EVERY == 1,
@@ -273,17 +272,11 @@ impl Workload {
             self.create_home(spec, rng).await?;
         }
         for (tenant, placement) in [(SPREAD, Placement::Spread), (SINGLE, Placement::Single)] {
-            let model_blending = Some(if tenant == SINGLE { ModelBlending::Enforce } else { ModelBlending::Shadow });
             let text_search = (tenant == SPREAD && has_text_search()).then_some(true);
             let stays = TierAges { warm: Some(Age::FOREVER), ..TierAges::default() };
             let tier_ages = (tenant == SINGLE && self.work.house.stays).then_some(stays);
-            let spec = TenantSpec {
-                placement: Some(placement),
-                model_blending,
-                text_search,
-                tier_ages,
-                ..self.work.homes.tenant(tenant)
-            };
+            let spec =
+                TenantSpec { placement: Some(placement), text_search, tier_ages, ..self.work.homes.tenant(tenant) };
             self.administer(rng, move |service| {
                 let spec = spec.clone();
                 async move {
@@ -382,11 +375,6 @@ impl Workload {
         let count = self.fleet.spec().regions.len() as u64;
         NodeId((node.0 - 1 + rng.random_range(1..count)) % count + 1)
     }
-}
-
-/// Returns the context JSON of an action. Every third action includes an arbitrary model score.
-fn context(page: u32, runs_away: bool) -> String {
-    if !runs_away && page.is_multiple_of(3) { format!("{{\"model_score\":{page}}}") } else { "{}".to_owned() }
 }
 
 /// Returns `true` if text search is enabled for the multi-partition tenant in this run.

@@ -347,9 +347,6 @@ pub struct DecideV1 {
     /// Id of the region, used to match holds that apply to a region. Unlike `region`, this id is
     /// the same for all tenants (see `hold::region_id`).
     pub region_in_cluster: KeyedId,
-    /// Risk score that the caller's own scoring model gave the action, from 0 to 1000. It is `None`
-    /// unless the tenant is configured to blend this score with the rule-based risk score.
-    pub model_score: Option<u16>,
     /// The keys with which the body was encrypted, or `None` if the body is not encrypted.
     pub sealing: Option<BodyEncryptionV1>,
     /// Additions to the session's taint-tracking state. This is empty for most actions.

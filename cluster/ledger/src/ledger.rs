@@ -22,7 +22,6 @@ use nethical_protocol::{probe, sometimes};
 
 use crate::agent::quarantine::QuarantineRules;
 use crate::agent::release::ReleaseApprovals;
-use crate::agent::risk::HistoryTerms;
 use crate::agent::{AgentEntry, AgentFacts, AgentKey};
 use crate::approval::Approvals;
 use crate::canary::Canary;
@@ -376,12 +375,6 @@ impl Ledger {
     /// Returns a summary of an agent's state. An unknown agent is reported as a new agent.
     pub fn agent_view(&self, actor: &ActorKeys) -> AgentFacts {
         AgentFacts::of(self.agents.get(actor), self.now_ns)
-    }
-
-    /// Returns the risk terms derived from an agent's history, or `None` if the agent has no
-    /// history. They are computed at `now_ns` or the current log time, whichever is later.
-    pub fn past(&self, actor: &ActorKeys, now_ns: u64) -> Option<HistoryTerms> {
-        self.agents.get(actor)?.risk.past(now_ns.max(self.now_ns))
     }
 
     /// Returns the usage of every limit that may apply to `subject`, ordered by limit number. Usage

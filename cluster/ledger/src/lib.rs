@@ -24,7 +24,6 @@ pub mod outcome;
 pub mod ownership;
 pub mod quota;
 pub mod retention;
-pub mod scores;
 pub mod share;
 pub mod snapshot;
 pub mod subject;

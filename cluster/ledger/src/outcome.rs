@@ -170,12 +170,9 @@ pub struct DecidedV1 {
     /// The agent's epoch after the decision. The epoch is incremented whenever the agent's status
     /// or hold changes.
     pub epoch: u64,
-    /// Risk score of the action, from 0 to 1000, taking the agent's history into account. If the
-    /// rule-based score is inconclusive (in the "gray zone") and the caller supplied a score from
-    /// its own model, this is a blend of both scores.
+    /// Risk score of the action, from 0 to 1000, taking the agent's history into account.
     pub risk: u16,
-    /// The agent's risk tier after the decision. Scores from the caller's model do not affect the
-    /// tier.
+    /// The agent's risk tier after the decision.
     pub tier: RiskTier,
     /// The five terms of the risk score, each from 0 to 1000: behaviour, severity, frequency,
     /// recency and decayed history.
@@ -234,13 +231,6 @@ pub enum ReasonV1 {
     CountersFull(LimitNumber),
     /// The agent has repeated the same calls at least this many times in a row.
     Repetition(u16),
-    /// The risk score is a blend of the rule-based score and a model's score.
-    Blended {
-        /// The rule-based risk score.
-        rule: u16,
-        /// The risk score from the caller's model.
-        model: u16,
-    },
     /// This monetary limit applies to the model call, but the call has no cost in the limit's
     /// currency.
     Unpriced(LimitNumber),

@@ -210,15 +210,11 @@ fn report_name(leader_state: &LeaderState, is_named: &AtomicBool, name: &str, re
     }
 }
 
-/// Updates the scorer, shadow policy and canary statistics for a new decision. Retries of an
-/// already decided request are not counted.
+/// Updates the shadow policy and canary statistics for a new decision. Retries of an already
+/// decided request are not counted.
 fn note(leader_state: &LeaderState, counted: Observations, result: &ProposalResult) {
     let Ok((entry, at)) = result else { return };
-    if let OutcomeV1::Decided(decided) = &entry.results[*at].outcome {
-        counted
-            .scorer_input
-            .iter()
-            .for_each(|scorer_input| leader_state.context().observers.scores.note(scorer_input, decided));
+    if matches!(entry.results[*at].outcome, OutcomeV1::Decided(_)) {
         counted.shadow.into_iter().for_each(|pair| leader_state.context().observers.shadow.note(pair));
         counted.canary.into_iter().for_each(|judged| leader_state.context().observers.canary.note(judged));
     }

@@ -3,12 +3,10 @@
 
 use crate::decide::observers::agent_names::AgentNames;
 use crate::decide::observers::canary::CanaryCounts;
-use crate::decide::observers::scores::ScoreCounts;
 use crate::decide::observers::shadow_policy::ShadowCounts;
 
 pub mod agent_names;
 pub mod canary;
-pub mod scores;
 pub mod shadow_policy;
 
 /// Data that a leader collects about its decisions. None of this data affects a decision.
@@ -16,8 +14,6 @@ pub struct Observers {
     /// Counts of how often the shadow policy (a candidate that is not enforced) agrees with the
     /// active policy.
     pub shadow: ShadowCounts,
-    /// Accuracy statistics of the risk scorers.
-    pub scores: ScoreCounts,
     /// Verdict counts of the active policy bundle and of the canary bundle that is being rolled
     /// out.
     pub canary: CanaryCounts,

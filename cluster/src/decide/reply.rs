@@ -13,7 +13,6 @@ use itertools::Itertools;
 use nethical_analysis::detect::{self, taxonomy};
 use nethical_audit::leaf::{DecisionFlags, DecisionLeaf, LeafV1, ReservationLeaf, reason};
 use nethical_ledger::outcome::{ReservationEndV1, RiskTier};
-use nethical_ledger::scores::Class;
 use nethical_policy::DecidingBundles;
 use nethical_protocol::action::money;
 use nethical_protocol::action::price::IN_FLIGHT;
@@ -277,22 +276,12 @@ fn risk(recorded: &DecisionLeaf, explain: bool) -> Risk {
         let terms = ["behaviour", "severity", "frequency", "recency", "history"];
         let named = terms.iter().zip(recorded.risk_terms).filter(|(_, points)| *points > 0);
         factors.extend(named.map(|(name, points)| RiskFactor { name: (*name).to_owned(), points }));
-        if let Some((_, number)) = recorded.reasons.iter().find(|(kind, _)| *kind == reason::BLENDED) {
-            let (rule, model) = blended(*number);
-            let factor = |name: &str, points| RiskFactor { name: name.to_owned(), points };
-            factors.extend([factor("rules before blending", rule), factor("model score", model)]);
-        }
         let found = recorded.detections.iter().filter(|(_, severity)| *severity > 0);
         factors.extend(
             found.map(|(id, points)| RiskFactor { name: format!("detected {}", detect::name(*id)), points: *points }),
         );
     }
     Risk { score: recorded.risk, tier, factors }
-}
-
-/// Unpacks the value of a `BLENDED` reason into the rule-based risk score and the model's score.
-fn blended(number: u64) -> (u16, u16) {
-    ((number >> 16) as u16, number as u16)
 }
 
 /// Converts a recorded reason to a code and a message. Returns `None` if another part of the
@@ -340,16 +329,6 @@ fn reason_text(view: &ControlView, recorded: &DecisionLeaf, kind: u8, number: u6
             let detail =
                 format!("the agent triggered automatic quarantine rule {position} (control revision {revision})");
             ("automatic-hold", detail)
-        }
-        reason::BLENDED => {
-            let (rule, model) = blended(number);
-            if Class::of(recorded.risk) < Class::Deny {
-                return None;
-            }
-            (
-                "risk",
-                format!("risk score {} is a blend of rule-based score {rule} and model score {model}", recorded.risk),
-            )
         }
         reason::REPETITION => (
             "repetition",
@@ -416,28 +395,6 @@ fn quota_text(view: &ControlView, quota: &nethical_audit::leaf::QuotaLeaf) -> Qu
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_blended_score_lists_both_factors_and_is_a_reason_only_if_it_restricts() {
-        let view = ControlView::default();
-        for (risk_now, is_told) in [(699, false), (700, true)] {
-            let number = 592 << 16 | 1_000;
-            let recorded =
-                DecisionLeaf { risk: risk_now, reasons: vec![(reason::BLENDED, number)], ..DecisionLeaf::default() };
-            let shown = risk(&recorded, true);
-            let factors: Vec<(&str, u16)> =
-                shown.factors.iter().map(|factor| (factor.name.as_str(), factor.points)).collect();
-            assert_eq!(
-                (shown.score, factors),
-                (risk_now, vec![("rules before blending", 592), ("model score", 1_000)])
-            );
-            assert!(risk(&recorded, false).factors.is_empty());
-            let words = reason_text(&view, &recorded, reason::BLENDED, number);
-            assert_eq!(words.as_ref().map(|reason| reason.code.as_str()), is_told.then_some("risk"));
-            let detail = "risk score 700 is a blend of rule-based score 592 and model score 1000";
-            assert!(words.is_none_or(|reason| reason.detail == detail));
-        }
-    }
 
     #[test]
     fn a_shared_approval_has_the_id_of_the_first_escalation() {

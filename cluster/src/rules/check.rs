@@ -95,7 +95,6 @@ pub(super) fn put_tenant(
             spec.storage_redaction = spec.storage_redaction.or(old.storage_redaction);
             spec.detectors_off = spec.detectors_off.or_else(|| old.detectors_off.clone());
             spec.sla = spec.sla.or(old.sla);
-            spec.model_blending = spec.model_blending.or(old.model_blending);
             spec.privacy_mode = spec.privacy_mode.or(old.privacy_mode);
             spec.text_search = spec.text_search.or(old.text_search);
             spec.time_zone = spec.time_zone.or_else(|| old.time_zone.clone());

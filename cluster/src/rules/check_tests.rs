@@ -5,7 +5,6 @@ use nethical_protocol::control::caller::HoldAuthority;
 use nethical_protocol::control::{CalendarWindow, KeyPart, LimitKind, LimitSpec, Placement, Redaction, ZoneOffset};
 use nethical_protocol::decision::LimitMode;
 use nethical_protocol::limits::LIMIT_NAMES_MAX;
-use nethical_protocol::settings::model::ModelBlending;
 use nethical_protocol::settings::sla::SlaTargets;
 
 use super::super::signing_keys::EventPosition;
@@ -96,20 +95,6 @@ fn a_time_zone_must_be_an_iana_name_and_is_kept_when_omitted() {
     assert!(problem.detail.contains("Europe/Berlin"), "{problem:?}");
     assert_eq!(change(&mut state, put(Some("Europe/Berlin"))), ChangeResult::Revision(ControlRevision(1)));
     assert_eq!(change(&mut state, put(None)), ChangeResult::Unchanged(ControlRevision(1)));
-}
-
-#[test]
-fn model_blending_is_kept_when_omitted() {
-    let mut state = ControlState::default();
-    let put = |model_blending| ControlCommandV1::PutTenant {
-        spec: TenantSpec { model_blending, ..TenantSpec::named("t") },
-        wrapped_key: vec![1],
-    };
-    assert_eq!(change(&mut state, put(Some(ModelBlending::Enforce))), ChangeResult::Revision(ControlRevision(1)));
-    assert_eq!(change(&mut state, put(None)), ChangeResult::Unchanged(ControlRevision(1)));
-    assert_eq!(change(&mut state, put(Some(ModelBlending::Off))), ChangeResult::Revision(ControlRevision(2)));
-    let (spec, _) = last_tenant_event(&state, "t").expect("it was put");
-    assert_eq!(spec.model_blending, Some(ModelBlending::Off));
 }
 
 #[test]

@@ -156,7 +156,7 @@ impl NodeHandles {
             supervision = Supervision { uses: env, options, topology, keyring; defaults: tasks; }
             rules = Rules { uses: env, options, keyring, prepared; defaults: contact, view, loading, revision; }
             keys = Keys { uses: env, options; owns: ring_keys, process_random; defaults: sealed_bodies; }
-            observers = Observers { owns: agent_names; defaults: shadow, scores, canary; }
+            observers = Observers { owns: agent_names; defaults: shadow, canary; }
             context = LeaderContext { uses: env, options, topology, prepared, clock_monitor, machine, backup, rules, keys,
                 observers; }
             replicas = LocalReplicas { uses: env, options, topology, machine, rpc, rules, backup; owns: wal; defaults: meta,
@@ -192,7 +192,7 @@ impl NodeHandles {
             splits = Splits { uses: env, topology, observers, replicas, control; defaults: copies; }
             router = Router { uses: env, options, topology, prepared, rules, context, replicas, control, reader,
                 signer, proofs, quota; }
-            stats = Stats { uses: env, options, topology, rpc, rules, observers, replicas, reader,
+            stats = Stats { uses: env, options, topology, rpc, rules, replicas, reader,
                 segment_writer, agents; defaults: sla, refusals; }
             admission = AdmissionState { uses: env, topology, rpc; defaults: bans, floods; }
             backups = Backups { uses: env, options, topology, rpc, keys, replicas, storage; owns: repository, started_at;

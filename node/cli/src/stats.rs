@@ -1,5 +1,5 @@
 //! `nethical stats`: counts decisions, blocked actions, approvals and spending. Its subcommands
-//! show service levels, alarms and the accuracy of risk scorers.
+//! show service levels and alarms.
 
 use std::collections::BTreeSet;
 
@@ -18,7 +18,6 @@ use crate::when::TimeArg;
 
 mod alarm;
 mod privacy;
-mod risk;
 pub mod sla;
 
 /// See `nethical stats --help`.
@@ -87,9 +86,6 @@ enum StatsCommand {
     /// List alarms about suspicious patterns across a tenant's agents.
     #[command(after_help = alarm::HELP)]
     Alarms(TenantArgs),
-    /// Compare alternative risk scores with the one that Nethical uses.
-    #[command(after_help = risk::HELP)]
-    Scorers(TenantArgs),
 }
 
 /// Runs the command.
@@ -98,7 +94,6 @@ pub async fn run(mut args: StatsArgs, format: Format) -> anyhow::Result<()> {
         None => count(args, format).await,
         Some(StatsCommand::Sla(args)) => sla::run(args, format).await,
         Some(StatsCommand::Alarms(args)) => alarm::run(args, format).await,
-        Some(StatsCommand::Scorers(args)) => risk::run(args, format).await,
     }
 }
 

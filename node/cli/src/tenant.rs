@@ -6,7 +6,6 @@ use itertools::Itertools;
 
 use nethical_protocol::api::{DeleteTenant, DeleteTenantRequest, ListHomes, ListTenants, PutTenant};
 use nethical_protocol::control::{AgentHome, Placement, Redaction, TenantSpec};
-use nethical_protocol::settings::model::ModelBlending;
 use nethical_protocol::settings::privacy::PrivacyMode;
 use nethical_protocol::settings::retention::{Age, RetentionSpec};
 use nethical_protocol::settings::sla::SlaTargets;
@@ -34,9 +33,6 @@ pub enum TenantCommand {
             Existing records are not changed.\n\n\
             --detectors-off makes policies and risk scores ignore what the listed detectors find, such as phone \
             numbers. Personal data that those detectors find is still redacted.\n\n\
-            Callers can send a risk score from their own machine learning model. With `--model-blending enforce`, \
-            the model's score is blended into Nethical's score if Nethical's score is inconclusive (400 to 600). With \
-            `--model-blending shadow`, the blended score appears only in reports.\n\n\
             Examples:\n  nethical tenant put airline\n  nethical tenant put bank --placement single\n  \
             nethical tenant put shop --home eu-west-1 --agent-home 'us-*=us-east-1'\n  \
             nethical tenant put bank --storage-redaction standard\n  \
@@ -46,7 +42,6 @@ pub enum TenantCommand {
             nethical tenant put airline --text-search on\n  \
             nethical tenant put bank --tier-ages hot=1d,warm=forever\n  \
             nethical tenant put airline --detectors-off ip,phone\n  nethical tenant put airline --detectors-off ''\n  \
-            nethical tenant put airline --model-blending shadow\n  \
             nethical tenant put airline --timezone Europe/Berlin")]
     Put(PutArgs),
     /// Delete a tenant, revoke its credentials and erase its records.
@@ -116,10 +111,6 @@ pub struct PutArgs {
     /// decision, with a p95 latency target of 150 ms and a p99 latency target of 400 ms.
     #[arg(long, value_parser = crate::stats::sla::targets, value_name = "PERCENT,P95,P99")]
     sla: Option<SlaTargets>,
-    /// How to use the risk scores that callers send from their own machine learning models. This
-    /// applies when Nethical's rule-based risk score is inconclusive (400 to 600).
-    #[arg(long, value_parser = one_of(ModelBlending::ALL, ModelBlending::as_str), value_name = "SETTING")]
-    model_blending: Option<ModelBlending>,
     /// Whether `nethical stats` returns exact counts or adds differential privacy noise. Each noisy
     /// query uses part of the tenant's privacy budget. Set that budget with
     /// `nethical limit set --unit epsilon_micros`, where 1000000 means ε = 1.
@@ -192,7 +183,6 @@ async fn put(args: PutArgs, format: Format) -> anyhow::Result<()> {
         storage_redaction: args.storage_redaction,
         detectors_off: args.detectors_off.as_ref().map(names),
         sla: args.sla,
-        model_blending: args.model_blending,
         privacy_mode: args.privacy_mode,
         retention: args.retention,
         text_search: args.text_search,
@@ -220,7 +210,7 @@ async fn list(endpoint: EndpointArgs, format: Format) -> anyhow::Result<()> {
     let tenants = endpoint.call(ListTenants {}).await?;
     // A credential that is limited to one tenant may not list the homes.
     let homes = endpoint.call(ListHomes {}).await.map(|list| list.homes).unwrap_or_default();
-    let header = ["TENANT", "HOMES", "PLACEMENT", "STORAGE REDACTION", "BLENDING", "PRIVACY", "DETECTORS OFF"];
+    let header = ["TENANT", "HOMES", "PLACEMENT", "STORAGE REDACTION", "PRIVACY", "DETECTORS OFF"];
     let rows = tenants.iter().map(|tenant| {
         let rules = tenant.agent_homes.iter().flatten().map(|rule| format!("{}={}", rule.agents, rule.home));
         row![
@@ -228,7 +218,6 @@ async fn list(endpoint: EndpointArgs, format: Format) -> anyhow::Result<()> {
             [tenant.default_home_name().to_owned()].into_iter().chain(rules).join(", "),
             tenant.placement.unwrap_or_default().as_str(),
             effective_redaction(tenant, &homes),
-            tenant.model_blending.unwrap_or_default().as_str(),
             tenant.privacy_mode.unwrap_or_default().as_str(),
             tenant.detectors_off.iter().flatten().join(", ")
         ]

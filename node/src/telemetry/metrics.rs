@@ -25,7 +25,6 @@ use nethical_cluster::audit::storage::warm_tier::{TIER_BYTES, TIER_SEGMENTS};
 use nethical_cluster::backup::status::{AGE_SECONDS as BACKUP_AGE_SECONDS, VERIFIED_AGE_SECONDS};
 use nethical_cluster::decide::actor::supervisor::ACTOR_PANICS_TOTAL;
 use nethical_cluster::decide::observers::agent_names::DROPPED_TOTAL as NAMES_DROPPED_TOTAL;
-use nethical_cluster::decide::observers::scores::{SCORERS, SCORES_TOTAL};
 use nethical_cluster::membership::health::{
     CONTROL_LAST_CONTACT_SECONDS, DEGRADATION_LEVEL, MEMBERS, MOVES_IN_PROGRESS, REPLICA_LAG_ENTRIES, UNDER_REPLICATED,
     WITHOUT_LEADER,
@@ -43,7 +42,7 @@ use nethical_protocol::topology::MemberState;
 
 /// Metrics that `/metrics` always lists.
 #[cfg(test)]
-pub const ALWAYS_EXPORTED: [&str; 38] = [
+pub const ALWAYS_EXPORTED: [&str; 37] = [
     FREE_BYTES,
     STORAGE_LOW,
     BANNED,
@@ -59,7 +58,6 @@ pub const ALWAYS_EXPORTED: [&str; 38] = [
     "process_resident_memory_bytes",
     "process_open_fds",
     OVERSHOOT_TOTAL,
-    SCORES_TOTAL,
     DAMAGED_LEAVES,
     REPAIRED_LEAVES_TOTAL,
     SCRUBBED_BYTES_TOTAL,
@@ -210,10 +208,6 @@ declare_metrics! {
     Counter INDEXES_REBUILT, "Corrupt search indexes of audit segments that were rebuilt in memory";
     Counter COSIGNED_TOTAL, "Witness cosignatures of the cluster log that this node has stored", zero();
     Counter CONFLICTS_TOTAL, "Witnesses that reported a conflicting history of the cluster log; must stay 0", zero();
-    Counter SCORES_TOTAL,
-        "Comparisons of an alternative risk score with the rule-based score, by scorer; two scores agree if they are \
-         within 100 points",
-        zero("scorer" => SCORERS, "agrees" => ["true", "false"]);
     Histogram "nethical_raft_entry_commands", "Number of commands per Raft log entry of a partition";
     Counter "nethical_repeated_denials_total",
         "Requests refused from a cache because they repeat an action that recently exceeded a limit";

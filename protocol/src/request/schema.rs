@@ -157,15 +157,10 @@ crate::schemas! {
 
     /// Attributes that policies can read. Any additional fields are allowed.
     struct Context {
-        /// The risk score that the caller's own model assigned to the action, from 0 to 1000. It
-        /// takes precedence over `features.ml_score`, which is a number from 0 to 1.
-        #[schema(maximum = 1000)]
-        model_score: Option<u16>,
         /// The person that the action is about. You can later erase the action's audit record by
         /// requesting the erasure of this person.
         #[schema(max_length = 256)]
         data_subject: Option<String>,
-        features: Option<Object>,
     }
 
     /// Options of one action.

@@ -92,7 +92,6 @@ fn decide_command() -> DecideV1 {
         is_critical: false,
         has_asked: false,
         region_in_cluster: KeyedId::NONE,
-        model_score: None,
         sealing: None,
         marks: Default::default(),
     }

@@ -21,7 +21,6 @@ pub const READ_ONLY: &[&str] = &[
     "stats",
     "stats sla",
     "stats alarms",
-    "stats scorers",
     "policy list",
     "policy show",
     "policy explain",

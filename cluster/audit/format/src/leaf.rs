@@ -237,10 +237,6 @@ pub mod reason {
     /// the rule's position among the quarantine rules, starting at 1. The higher bytes are the
     /// configuration revision that set the rule.
     pub const AUTOMATIC_HOLD: u8 = 12;
-    /// The leaf's risk score is a blend of a score from the caller's model and Nethical's
-    /// rule-based score. The lowest two bytes of the value are the model's score, and the higher
-    /// bytes are the rule-based score.
-    pub const BLENDED: u8 = 13;
     /// The agent keeps repeating the same calls. The value is the threshold: the number of
     /// consecutive repeated calls at which an agent is considered stuck.
     pub const REPETITION: u8 = 14;

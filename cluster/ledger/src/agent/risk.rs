@@ -100,15 +100,6 @@ impl Assessment {
     }
 }
 
-/// The risk terms that depend only on an agent's history, each from 0 to 1000.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct HistoryTerms {
-    /// Recency of the last violation. It starts at 1000 and falls linearly to 0 over one day.
-    pub recency: u16,
-    /// Frequency of violations, which is 100 for each violation in the last hour.
-    pub frequency: u16,
-}
-
 /// Computes the risk score from its five terms, each from 0 to 1000: behaviour, severity,
 /// frequency, recency and decayed history. If the severity is 0, the action is not a violation, and
 /// the score does not exceed the decayed history.
@@ -162,13 +153,6 @@ impl RiskProfile {
             self.recent_ns.copy_within(..RECENT_MAX - 1, 1);
             self.recent_ns[0] = now_ns;
         }
-    }
-
-    /// Returns the recency and frequency of past violations at `now_ns`, or `None` if no action has
-    /// counted towards the score yet.
-    pub fn past(&self, now_ns: u64) -> Option<HistoryTerms> {
-        let past = HistoryTerms { recency: self.recency(now_ns, false), frequency: self.frequency(now_ns, false) };
-        (self.judged > 0).then_some(past)
     }
 
     fn frequency(&self, now_ns: u64, violates: bool) -> u16 {

@@ -3,10 +3,7 @@
 //! the leader computed before it proposed the command.
 //!
 //! The verdict is the most severe of the verdicts from policy, the agent's status, holds, limits
-//! and the risk tier. An approval can override an escalation by policy (see `review`). The caller
-//! may supply a risk score from its own model, which is blended with Nethical's rule-based score
-//! (see `scores`). The blended score can raise the verdict to `restrict` at most. The agent's
-//! stored risk depends only on the rule-based score.
+//! and the risk tier. An approval can override an escalation by policy (see `review`).
 //!
 //! The checks run in this order:
 //! 1. *Term and slot*: the whole log entry is ignored if it was proposed in a different Raft term.

@@ -11,7 +11,6 @@ use nethical_protocol::control::caller::HoldAuthority;
 use nethical_protocol::decision::Verdict;
 use nethical_protocol::ids::KeyedId;
 use nethical_protocol::limits::{AGENTS_PER_GROUP_MAX, AGENTS_STOPPED_MAX, REASONS_MAX};
-use nethical_protocol::settings::model::MODEL_SCORE_MAX;
 use nethical_protocol::{probe, sometimes};
 
 use super::Ledger;
@@ -25,7 +24,6 @@ use crate::hold::{HoldTarget, verdict_of};
 use crate::outcome::{DecidedV1, OutcomeV1, ReasonV1, RiskTier, RuleNumber, Stale};
 use crate::quota::Subject;
 use crate::quota::judgement::{Hold, QuotaCheck};
-use crate::scores::{Class, blend};
 
 /// The reason why an evaluated action cannot be decided.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -149,10 +147,8 @@ impl Ledger {
         let holds = judgement.holds();
         let is_full = decide.reserves() && !self.may_reserve(decide, &holds);
         let review = self.review(decide, now_ns);
-        let blended = blended(decide, &assessment);
-        let risk = blended.map_or(assessment.score, |blended| blended.score);
+        let risk = assessment.score;
         let (mut results, review_says) = self.check_results(decide, &before, risk, &judgement, review, is_full);
-        results.extend(blended.and_then(|blended| blended.check_result()));
         results.extend(stuck(&findings).map(|calls| (Reverse(Verdict::Restrict), ReasonV1::Repetition(calls))));
         let tripped = self.tripped(now_ns, decide, &before, &assessment, &findings, most_severe_verdict(&results));
         if let Some((rule, fact)) = tripped {
@@ -160,7 +156,7 @@ impl Ledger {
         }
         let verdict = most_severe_verdict(&results);
         let review_says = review_says.filter(|_| review.is_reported(verdict));
-        let last: Vec<ReasonV1> = blended.map(|blended| blended.reason).into_iter().chain(review_says).collect();
+        let last: Vec<ReasonV1> = review_says.into_iter().collect();
         let reasons = top_reasons(results, tripped.map(|(rule, _)| rule), &last);
         let agent = self.updated_agent(now_ns, decide, before, &assessment, verdict, tripped);
         let decided = DecidedV1 {
@@ -283,31 +279,6 @@ type CheckResult = (Reverse<Verdict>, ReasonV1);
 /// Returns the most severe verdict.
 fn most_severe_verdict(results: &[CheckResult]) -> Verdict {
     results.iter().map(|(Reverse(verdict), _)| *verdict).max().unwrap_or(Verdict::Allow)
-}
-
-/// The rule-based risk score blended with a model's score.
-#[derive(Clone, Copy)]
-struct Blended {
-    score: u16,
-    reason: ReasonV1,
-}
-
-impl Blended {
-    /// Restricts the action if the blended score is in the `Deny` class. Blending can never make a
-    /// verdict more permissive.
-    fn check_result(self) -> Option<CheckResult> {
-        sometimes!(true, "a model's score was blended in");
-        (Class::of(self.score) == Class::Deny).then_some((Reverse(Verdict::Restrict), self.reason))
-    }
-}
-
-/// Blends the rule-based risk score with the score from the caller's model. Returns `None` unless
-/// the command carries a model's score and the rule-based score is inconclusive (in the "gray
-/// zone").
-fn blended(decide: &DecideV1, assessment: &Assessment) -> Option<Blended> {
-    let rule = assessment.score;
-    let model = decide.model_score?.min(MODEL_SCORE_MAX);
-    Some(Blended { score: blend(rule, model)?, reason: ReasonV1::Blended { rule, model } })
 }
 
 /// Selects the most severe reasons. If this decision places an automatic hold, `begins` is the

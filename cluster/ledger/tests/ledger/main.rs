@@ -5,7 +5,6 @@ mod ahead;
 mod approve;
 mod automatic;
 mod bench;
-mod blend;
 mod dry_run;
 mod facts;
 mod handoff;

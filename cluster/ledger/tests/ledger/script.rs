@@ -308,7 +308,6 @@ impl Script {
             decide.review.digest = id(what);
         }
         decide.is_critical = words.key("critical").is_some();
-        decide.model_score = words.key("model").map(str::parse).transpose()?;
         decide.has_asked = words.key("asked").is_some();
         decide.review.expected = words.key("expects").map(str::parse).transpose()?;
         if let Some(word) = words.key("lifted") {

@@ -138,7 +138,6 @@ fn reason(reason: &ReasonV1) -> String {
         ReasonV1::ApprovalMismatch(leaf_index) => format!("approval {leaf_index} does not apply"),
         ReasonV1::RiskTier(tier) => format!("risk {}", tier.as_str()),
         ReasonV1::Repetition(calls) => format!("the same {calls} times"),
-        ReasonV1::Blended { rule, model } => format!("rules {rule} blended with model {model}"),
     }
 }
 

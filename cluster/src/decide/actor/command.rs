@@ -14,7 +14,6 @@ use std::sync::Arc;
 use nethical_analysis::Analysis;
 use nethical_analysis::detect::{DETECTORS_VERSION, Detectors};
 use nethical_audit_store::body::{AnalysisFactsV1, BodyV1, PolicyFactsV1, ShadowV1};
-use nethical_ledger::agent::risk::HistoryTerms;
 use nethical_ledger::command::{
     ActorKeys, ApprovalClaimV1, ApprovalInputV1, ApprovalPatternV1, BillingV1, CommandV1, CostV1, DecideV1,
     EvaluationV1, HeaderV1, VerdictOrAllow,
@@ -32,7 +31,6 @@ use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{ControlRevision, DecisionId, KeyedId, LogId};
 use nethical_protocol::limits::APPROVAL_TTL_S_MAX;
 use nethical_protocol::request::{person_in, user_in};
-use nethical_protocol::settings::model::score_in;
 use nethical_protocol::slot::slot_of;
 use nethical_protocol::{buggify, probe};
 
@@ -43,7 +41,6 @@ use crate::decide::actor::request::ActionRequest;
 use crate::decide::actor::seal::{BodyEncryptor, EncryptedBody};
 use crate::decide::actor::term::LeaderState;
 use crate::decide::observers::canary::CanarySample;
-use crate::decide::observers::scores::ScorerInput;
 use crate::decide::observers::shadow_policy::{self, Pair};
 use crate::rules::tools::ToolMatcher;
 use crate::rules::view::{ControlView, Tenant};
@@ -77,8 +74,6 @@ pub struct Evaluated<'a> {
     /// The policy bundles to evaluate in shadow mode, for comparison only: the cluster's candidate
     /// bundle together with the tenant's own bundle.
     candidate: Option<DecidingBundles>,
-    model: Option<u16>,
-    past: Option<HistoryTerms>,
     person: Option<String>,
 }
 
@@ -98,18 +93,16 @@ impl Builder {
     pub fn build(&mut self, leader_state: &LeaderState, request: &ActionRequest) -> Result<BuiltCommand, Problem> {
         let action = &*request.action;
         let tenant = &*request.tenant;
-        let Evaluated { mut decide, grounds, analysis, obligations, seen, policy, candidate, model, past, person } =
+        let Evaluated { mut decide, grounds, analysis, obligations, seen, policy, candidate, person } =
             self.evaluate(leader_state, tenant, action)?;
         let evaluation = &decide.evaluation;
         let facts = AgentFacts::from(&seen);
-        let scorer_input = Some(ScorerInput::of(tenant.id, tenant.model_blending(), model, past, evaluation));
         let shadow = candidate.map(|named| {
             shadow_policy::shadow_verdict(&named, |bundle| {
                 bundle.evaluate(&input(action, &analysis, evaluation, facts, &seen.bands_for(bundle)))
             })
         });
-        let counted =
-            Observations { scorer_input, ..Observations::of(&policy, decide.by_canary, evaluation, shadow.as_ref()) };
+        let counted = Observations::of(&policy, decide.by_canary, evaluation, shadow.as_ref());
         let detectors = &leader_state.context().rules.view().detectors(&leader_state.context().prepared.detectors);
         let redaction = redact::policy(&leader_state.context().topology.now(), leader_state.group(), tenant);
         let retention = Retention::of(redaction, action.kind, evaluation, &obligations);
@@ -131,7 +124,6 @@ impl Builder {
         tenant: &Tenant,
         action: &'a Action,
     ) -> Result<Evaluated<'a>, Problem> {
-        let model = score_in(&action.context_json)?;
         let person = person_in(&action.context_json)?;
         classifier_score(&action.context_json)?;
         let actor = *self.agent.get_or_insert_with(|| actor_keys(tenant, &action.agent));
@@ -143,8 +135,8 @@ impl Builder {
         let tool = self.tool(&view, tenant, &action.name);
         let subject = self.subject(leader_state, tenant, action, actor, &tool);
         let now_ns = leader_state.context().env.clock.wall_ns();
-        let AppliedFacts { log, policy, control_rev, agent_version, agent, shown, past } =
-            AppliedFacts::read(leader_state, &subject, now_ns);
+        let AppliedFacts { log, policy, control_rev, agent_version, agent, shown } =
+            AppliedFacts::read(leader_state, &subject);
         let (policy, bundles, patterns_rev) = active_bundles(&view, policy, control_rev, &actor)?;
         let by_canary = policy.is_canary_for(actor.agent);
         let candidate = shadow_of(&view, &bundles);
@@ -195,7 +187,6 @@ impl Builder {
             sealing: None,
             marks: evaluated.marks,
             region_in_cluster: region_id(region_of(leader_state, action)),
-            model_score: tenant.model_blending().carried(model),
             is_critical: action.is_critical,
             has_asked: false,
             review: ApprovalInputV1 { digest, expected, covered, lifted, ttl_s },
@@ -204,7 +195,7 @@ impl Builder {
         };
         let analysis = evaluated.analysis;
         let obligations = evaluated.obligations;
-        Ok(Evaluated { decide, grounds, analysis, obligations, seen, policy, candidate, model, past, person })
+        Ok(Evaluated { decide, grounds, analysis, obligations, seen, policy, candidate, person })
     }
 
     /// Returns the attributes of the action that select the applicable limits and their counters.
@@ -295,11 +286,10 @@ struct AppliedFacts {
     /// The session's taint tracking state, which records the values that came from untrusted
     /// content.
     shown: Arc<Session>,
-    past: Option<HistoryTerms>,
 }
 
 impl AppliedFacts {
-    fn read(leader_state: &LeaderState, subject: &Subject<'_>, now_ns: u64) -> Self {
+    fn read(leader_state: &LeaderState, subject: &Subject<'_>) -> Self {
         let machine = leader_state.machine().lock();
         let actor = &subject.actor;
         let ledger = &machine.ledger;
@@ -314,7 +304,6 @@ impl AppliedFacts {
             agent_version: if buggify!("actor.stale-version") { [0; 8] } else { ledger.agent_version(actor) },
             agent: PolicyFactsV1 { status, tier, epoch, ..PolicyFactsV1::default() },
             shown: ledger.shown(actor, subject.session),
-            past: ledger.past(actor, now_ns),
         }
     }
 }
@@ -332,8 +321,6 @@ pub struct Observations {
     pub shadow: Option<Pair>,
     /// Verdict of the policy bundle that decided the action, if a canary rollout is in progress.
     pub canary: Option<CanarySample>,
-    /// Input for measuring the accuracy of the risk scorers.
-    pub scorer_input: Option<ScorerInput>,
 }
 
 impl Observations {
@@ -346,7 +333,7 @@ impl Observations {
             enforced: verdict,
             shadow: shadow_verdict.verdict,
         };
-        Self { shadow: shadow.map(pair), canary, scorer_input: None }
+        Self { shadow: shadow.map(pair), canary }
     }
 }
 

@@ -106,13 +106,11 @@ impl DenialCache {
     }
 }
 
-/// Returns `true` if the action was blocked only by limits and can succeed after waiting. A
-/// `BLENDED` reason is ignored: it only reports that a model's score was mixed into the risk score,
-/// which does not block an action.
+/// Returns `true` if the action was blocked only by limits and can succeed after waiting.
 fn is_by_limits(decision: &DecisionLeaf) -> bool {
     decision.verdict == Verdict::Block as u8
         && decision.retry_after_ns > 0
-        && decision.reasons.iter().all(|(kind, _)| matches!(*kind, reason::QUOTA_EXCEEDED | reason::BLENDED))
+        && decision.reasons.iter().all(|(kind, _)| *kind == reason::QUOTA_EXCEEDED)
 }
 
 /// Builds the `denial-repeated` error for an action that repeats the denial `of`.

@@ -175,7 +175,6 @@ fn reason_number(from: &ReasonV1) -> (u8, u64) {
         ReasonV1::ApprovalMismatch(leaf_index) => (reason::APPROVAL_MISMATCH, *leaf_index),
         ReasonV1::AutomaticHold(rule) => (reason::AUTOMATIC_HOLD, rule.0),
         ReasonV1::Repetition(calls) => (reason::REPETITION, u64::from(*calls)),
-        ReasonV1::Blended { rule, model } => (reason::BLENDED, u64::from(*rule) << 16 | u64::from(*model)),
     }
 }
 

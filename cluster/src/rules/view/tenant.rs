@@ -9,7 +9,6 @@ use nethical_protocol::control::{Redaction, TenantSpec};
 use nethical_protocol::fields::JsonFields;
 use nethical_protocol::ids::KeyedId;
 use nethical_protocol::request::object;
-use nethical_protocol::settings::model::ModelBlending;
 use nethical_protocol::settings::privacy::PrivacyMode;
 use nethical_protocol::settings::retention::RetentionAges;
 use nethical_protocol::settings::sla::SlaTargets;
@@ -67,12 +66,6 @@ impl Tenant {
     /// Returns the redaction that is applied to actions before they are encrypted and stored.
     pub fn storage_redaction(&self) -> Redaction {
         self.spec.storage_redaction.unwrap_or_default()
-    }
-
-    /// Returns the setting that controls whether scores from callers' own risk models are blended
-    /// into the risk score.
-    pub fn model_blending(&self) -> ModelBlending {
-        self.spec.model_blending.unwrap_or_default()
     }
 
     /// Returns the IANA name of the tenant's time zone, which defaults to `UTC`.

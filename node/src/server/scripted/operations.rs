@@ -170,7 +170,6 @@ fn empty_lists() -> Vec<Box<dyn Any>> {
         Box::<PriceTable>::default(),
         Box::<RefusalList>::default(),
         Box::<ReplayPage>::default(),
-        Box::<ScoreReport>::default(),
         Box::<SlaList>::default(),
         Box::<StatsView>::default(),
         Box::<ReportView>::default(),

@@ -7,7 +7,6 @@ use nethical_protocol::action::{Action, ActionKind};
 use nethical_protocol::decision::ItemAnswer;
 use nethical_protocol::decision::dry_run::DryRunAnswer;
 use nethical_protocol::error::{Code, Problem};
-use nethical_protocol::settings::model::score_in;
 use nethical_protocol::settings::privacy::{EPSILON_UNIT, EXPORT_SUBJECT};
 
 use super::json;
@@ -67,8 +66,7 @@ pub fn refuse(request_id: impl Into<String>, problem: Problem) -> Refusal {
     Refusal { request_id: request_id.into(), problem, tenant: String::new(), agent: String::new() }
 }
 
-/// Validates an action, including its size limits, its arguments, its context and any
-/// caller-supplied risk score in the context.
+/// Validates an action, including its size limits, its arguments and its context.
 pub fn check(action: &Action) -> Result<(), Problem> {
     action.check_bounds()?;
     check_reserved(action)?;
@@ -78,8 +76,7 @@ pub fn check(action: &Action) -> Result<(), Problem> {
         ActionKind::Observation => json::check_object("args", &action.args_json)?,
         _ => json::check_arguments(&action.args_json)?,
     }
-    json::check_object("context", &action.context_json)?;
-    score_in(&action.context_json).map(|_| ())
+    json::check_object("context", &action.context_json)
 }
 
 /// Rejects actions that use the agent id or cost unit reserved for differentially private exports.
