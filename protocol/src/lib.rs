@@ -13,6 +13,7 @@ pub mod api;
 pub mod control;
 pub mod danger;
 pub mod decision;
+pub mod detector;
 pub mod error;
 pub mod fields;
 pub mod frame;

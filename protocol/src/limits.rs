@@ -76,6 +76,19 @@ pub const AGENT_PENDING_MAX: usize = 64;
 /// Maximum number of concurrent dry runs per tenant at a partition's leader. It equals two full
 /// batches.
 pub const DRY_RUNS_PER_TENANT_MAX: usize = 2 * BATCH_ACTIONS_MAX;
+/// Maximum size of the arguments that the external detector scans. They take up to 165 requests,
+/// and 1 MB of memory during the scan.
+pub const DETECTOR_ARGS_BYTES_MAX: usize = 64 * 1024;
+/// Maximum number of actions that a node has the external detector scan concurrently.
+pub const DETECTOR_SCANS_MAX: usize = 32;
+/// Maximum number of concurrent requests to the external detector for one action.
+pub const DETECTOR_REQUESTS_PER_SCAN_MAX: usize = 4;
+/// Maximum number of spans that the external detector may report for one action.
+pub const DETECTOR_SPANS_MAX: usize = 1_024;
+/// Maximum number of entity types that the external detector may report for one action.
+pub const DETECTOR_ENTITY_TYPES_MAX: usize = 32;
+/// Maximum length of the name of an entity type.
+pub const DETECTOR_ENTITY_BYTES_MAX: usize = 64;
 /// Maximum number of agents that a partition's leader keeps in memory (10–13 KB each, 210 MB in
 /// total). Each tenant is limited to its fair share, beyond which a new agent evicts the tenant's
 /// least recently used idle agent.
