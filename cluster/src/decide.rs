@@ -10,6 +10,7 @@ use std::sync::Arc;
 use nethical_env::Env;
 use nethical_protocol::error::Problem;
 
+use crate::decide::external::ExternalDetector;
 use crate::decide::keys::Keys;
 use crate::decide::observers::Observers;
 use crate::rules::cache::Rules;
@@ -22,6 +23,7 @@ use crate::runtime::topology::TopologyWatch;
 
 pub mod actor;
 pub mod apply;
+pub mod external;
 pub mod keys;
 pub mod observers;
 pub mod propose;
@@ -41,6 +43,7 @@ pub struct LeaderContext {
     pub rules: Arc<Rules>,
     pub keys: Arc<Keys>,
     pub observers: Arc<Observers>,
+    pub detector: Arc<ExternalDetector>,
 }
 
 impl LeaderContext {

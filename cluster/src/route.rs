@@ -49,6 +49,7 @@ use crate::runtime::topology::{TopologyWatch, check_joined};
 mod breaker;
 mod denial;
 mod dry_run;
+mod external_spans;
 pub mod here;
 pub mod messages;
 

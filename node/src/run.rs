@@ -360,6 +360,7 @@ fn options(config: &NodeConfig) -> Options {
         archive_after_s: config.archive_after_s,
         copy_bytes_per_s: config.copy_bytes_per_s,
         witnesses: config.witnesses.clone(),
+        detector: config.detector(),
         backup: config.backup_location(),
         restored: config.restored,
         clock_jump_max_s: config.clock_jump_max_s,

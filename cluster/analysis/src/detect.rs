@@ -21,6 +21,7 @@ pub mod content;
 mod context;
 pub mod entropy;
 pub mod examples;
+pub mod external;
 pub mod injection;
 mod mail;
 mod numbers;

@@ -88,6 +88,8 @@ pub struct Analysis<'a> {
     /// For each policy condition on the session's history, such as `context.called.TOOL`, the tools
     /// for which that condition is true.
     pub answers: QueriedTools,
+    /// The external detector's result, or `None` if no such detector covers the action.
+    pub external: Option<detect::external::ExternalScan>,
 }
 
 /// The tool names that policies use in conditions on the session's history, such as `lookup` in
@@ -194,6 +196,7 @@ impl Analysis<'static> {
             amount: amounts::rounded(amount),
             is_hidden,
             answers: QueriedTools::default(),
+            external: None,
         }
     }
 }

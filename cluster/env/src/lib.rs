@@ -237,6 +237,10 @@ pub trait HttpClient: Send + Sync {
     /// Sends a POST request with a plain-text body. Returns an error message if no response arrives
     /// within `deadline`, in which case the server may still have received the request.
     fn post(&self, url: &str, body: Bytes, deadline: Duration) -> BoxFuture<'static, Result<HttpResponse, String>>;
+    /// Like [`HttpClient::post`], but sends a JSON body, and verifies the server against the host's
+    /// trusted root certificates.
+    fn post_json(&self, url: &str, body: Bytes, deadline: Duration)
+    -> BoxFuture<'static, Result<HttpResponse, String>>;
 }
 
 /// A node's data directory. Paths are relative to it and use `/`.

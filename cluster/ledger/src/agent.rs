@@ -193,8 +193,8 @@ pub struct AgentFacts {
     /// Risk tier of the stored score, ignoring how far that score has decayed since its last
     /// update. The state machine and policy use this value.
     pub tier: RiskTier,
-    /// Risk score from 0 to 1000, decayed to the current log time. It is for display only and does
-    /// not affect the agent's version.
+    /// Risk score from 0 to 1000, decayed to the current log time. Policy can read it, but it does
+    /// not affect the agent's version, so it may lag behind the agent's actions in flight.
     pub risk: u16,
     /// Number of decided actions.
     pub actions: u64,

@@ -20,6 +20,7 @@ use nethical_protocol::action::price::Price;
 use nethical_protocol::control::RevisedFact;
 use nethical_protocol::control::caller::HoldAuthority;
 use nethical_protocol::decision::Verdict;
+use nethical_protocol::detector::DetectorFailure;
 use nethical_protocol::ids::{ControlRevision, KeyedId, LimitNumber, Slot};
 use nethical_protocol::limits::{APPROVAL_ANY_MAX, REQUEST_SKEW_MAX_MS};
 use nethical_protocol::probe;
@@ -347,10 +348,22 @@ pub struct DecideV1 {
     /// Id of the region, used to match holds that apply to a region. Unlike `region`, this id is
     /// the same for all tenants (see `hold::region_id`).
     pub region_in_cluster: KeyedId,
+    /// Set if the external detector should have scanned the action but did not.
+    pub detector_failure: Option<DetectorFailureV1>,
     /// The keys with which the body was encrypted, or `None` if the body is not encrypted.
     pub sealing: Option<BodyEncryptionV1>,
     /// Additions to the session's taint-tracking state. This is empty for most actions.
     pub marks: TaintUpdateV1,
+}
+
+/// A failure of the external detector. The command carries the verdict, so that all replicas agree
+/// on it even if their settings differ.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+pub struct DetectorFailureV1 {
+    /// The reason why the action was not scanned.
+    pub cause: DetectorFailure,
+    /// The leader's configured verdict for a failure.
+    pub verdict: Verdict,
 }
 
 /// An action's additions to the taint-tracking state of its session. Values are stored as short

@@ -5,6 +5,7 @@
 //! *leaf index* is the position of a leaf in that log.
 
 use nethical_protocol::decision::{AgentStatus, LimitMode, Verdict};
+use nethical_protocol::detector::DetectorFailure;
 use nethical_protocol::ids::{ControlRevision, GroupId, KeyedId, LimitNumber, Slot};
 
 use crate::command::{CountersV1, DetectionV1, LeaseDemandV1, LeaseKey};
@@ -231,6 +232,8 @@ pub enum ReasonV1 {
     CountersFull(LimitNumber),
     /// The agent has repeated the same calls at least this many times in a row.
     Repetition(u16),
+    /// The external detector did not scan the action.
+    DetectorFailed(DetectorFailure),
     /// This monetary limit applies to the model call, but the call has no cost in the limit's
     /// currency.
     Unpriced(LimitNumber),

@@ -33,6 +33,10 @@ impl RealHttpClient {
         // plain HTTP. The data sent to witnesses is public and signed.
         Ok(Self { client: client(rustls::RootCertStore::empty())?, trusting: OnceLock::new() })
     }
+
+    fn trusting(&self) -> &Result<reqwest::Client, String> {
+        self.trusting.get_or_init(|| client(native_root_certificates()).map_err(|error| error.to_string()))
+    }
 }
 
 /// Returns a TLS client configuration that trusts the given certificate authorities.
@@ -85,7 +89,7 @@ fn cause(error: &reqwest::Error) -> String {
 
 impl HttpClient for RealHttpClient {
     fn get(&self, url: &str, deadline: Duration) -> BoxFuture<'static, Result<HttpResponse, String>> {
-        match self.trusting.get_or_init(|| client(native_root_certificates()).map_err(|error| error.to_string())) {
+        match self.trusting() {
             Ok(client) => answer(client.get(url).timeout(deadline).header("accept", "application/json")).boxed(),
             Err(why) => std::future::ready(Err(why.clone())).boxed(),
         }
@@ -93,5 +97,19 @@ impl HttpClient for RealHttpClient {
 
     fn post(&self, url: &str, body: Bytes, deadline: Duration) -> BoxFuture<'static, Result<HttpResponse, String>> {
         answer(self.client.post(url).timeout(deadline).header("content-type", "text/plain").body(body)).boxed()
+    }
+
+    fn post_json(
+        &self,
+        url: &str,
+        body: Bytes,
+        deadline: Duration,
+    ) -> BoxFuture<'static, Result<HttpResponse, String>> {
+        match self.trusting() {
+            Ok(client) => {
+                answer(client.post(url).timeout(deadline).header("content-type", "application/json").body(body)).boxed()
+            }
+            Err(why) => std::future::ready(Err(why.clone())).boxed(),
+        }
     }
 }

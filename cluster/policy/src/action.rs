@@ -7,6 +7,7 @@ use std::sync::Arc;
 use serde::Deserialize;
 
 use nethical_analysis::detect::content::facts_of;
+use nethical_analysis::detect::external::ExternalScan;
 use nethical_analysis::detect::{Detectors, Findings, SECRETS, taxonomy};
 use nethical_analysis::environment::FileState;
 use nethical_analysis::knowledge::entries::Trust;
@@ -34,6 +35,9 @@ pub struct AgentFacts {
     pub status: AgentStatus,
     /// The agent's risk tier.
     pub tier: RiskTier,
+    /// The agent's risk score before this action, from 0 to 1000. It changes with most actions, so
+    /// it is not part of the digest.
+    pub risk: u16,
     /// The version of the agent's state, which increases with every state change.
     pub epoch: u64,
     /// The time of the action in the tenant's time zone.
@@ -80,11 +84,11 @@ pub fn evaluate_action<'a>(
     agent: AgentFacts,
     bands: &[QuotaLevel],
 ) -> Evaluated<'a> {
-    evaluate_in_session(detectors, bundle, action, agent, bands, None)
+    evaluate_in_session(detectors, bundle, action, agent, bands, None, None)
 }
 
 /// Like [`evaluate_action`], but also uses the state of the action's session, such as its taint
-/// tracking data.
+/// tracking data, and the result of the external detector.
 pub fn evaluate_in_session<'a>(
     detectors: &Detectors,
     bundle: &Bundle,
@@ -92,9 +96,11 @@ pub fn evaluate_in_session<'a>(
     agent: AgentFacts,
     bands: &[QuotaLevel],
     session: Option<SessionView<'_>>,
+    external: Option<&ExternalScan>,
 ) -> Evaluated<'a> {
     let environment = Environment { files: session.as_ref().and_then(SessionView::files), ..bundle.own.environment() };
     let mut analysis = detectors.read(action, &environment);
+    analysis.external = external.cloned();
     let mut findings = bundle.detectors(detectors).scan_action(action);
     findings.check_steps(&mut analysis.found);
     keep_secrets(&findings, &mut analysis.found);
@@ -172,6 +178,7 @@ pub fn input<'a>(
         resource_id: &action.resource_id,
         status: agent.status,
         tier: agent.tier,
+        risk: agent.risk,
         epoch: agent.epoch,
         detections: &found.detections,
         bytes: found.facts.bytes.into(),

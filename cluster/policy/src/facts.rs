@@ -2,6 +2,7 @@
 //! not read are left empty.
 
 pub mod cedar;
+pub mod detector;
 pub mod given;
 pub mod places;
 mod redacted;
@@ -20,6 +21,7 @@ use nethical_protocol::decision::AgentStatus;
 
 use super::PolicyInput;
 use super::reads::FactSet;
+use detector::DetectorFacts;
 use given::{AttributeShape, Fact, RequestProperties};
 use places::is_outside;
 use tools::Tools;
@@ -64,6 +66,8 @@ pub(super) struct Facts<'a> {
     pub resource_id: &'a str,
     pub status: AgentStatus,
     pub tier: RiskTier,
+    pub risk: u64,
+    pub detector: DetectorFacts<'a>,
     pub epoch: u64,
     /// The highest severity reported by each detector, indexed by detector number minus one.
     pub severities: [u16; detect::NAMES.len()],
@@ -121,6 +125,8 @@ impl<'a> Facts<'a> {
             resource_id: text(FactSet::RESOURCE, input.resource_id),
             status: if reads.any(FactSet::STATUS) { input.status } else { AgentStatus::default() },
             tier: if reads.any(FactSet::TIER) { input.tier } else { RiskTier::default() },
+            risk: number(FactSet::RISK, input.risk.into()),
+            detector: DetectorFacts::of(analysis.external.as_ref(), reads),
             epoch: number(FactSet::EPOCH, input.epoch),
             severities: if reads.any(FactSet::DETECTIONS) { severities(input) } else { Default::default() },
             amount: number(FactSet::AMOUNT, analysis.amount),

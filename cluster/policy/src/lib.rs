@@ -153,6 +153,8 @@ pub struct PolicyInput<'a> {
     pub status: AgentStatus,
     /// The agent's risk tier.
     pub tier: RiskTier,
+    /// The agent's risk score before this action, from 0 to 1000.
+    pub risk: u16,
     /// The version of the agent's state.
     pub epoch: u64,
     /// The detectors' findings.

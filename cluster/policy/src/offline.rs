@@ -36,8 +36,8 @@ impl OfflineSession {
             questions: Bundle::questions([bundle]),
             sources: &mut self.sources,
         };
-        let agent = AgentFacts { tier: self.risk.tier(), ..AgentFacts::default() };
-        let evaluated = evaluate_in_session(detectors, bundle, action, agent, &[], Some(view));
+        let agent = AgentFacts { tier: self.risk.tier(), risk: self.risk.score, ..AgentFacts::default() };
+        let evaluated = evaluate_in_session(detectors, bundle, action, agent, &[], Some(view), None);
         self.steps += 1;
         Arc::make_mut(&mut self.session).add(&evaluated.marks, self.steps);
         let assessment = self.risk.assess(self.steps * STEP_NS, &evaluated.evaluation, &[]);

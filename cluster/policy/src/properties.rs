@@ -141,8 +141,16 @@ impl Case {
         let recipients = vec![agent.to_owned()];
         let tool = names::canonical(self.name);
         let args = Value::of(self.args);
-        let analysis =
-            Analysis { tool, args, found, recipients, amount, is_hidden: false, answers: Default::default() };
+        let analysis = Analysis {
+            tool,
+            args,
+            found,
+            recipients,
+            amount,
+            is_hidden: false,
+            answers: Default::default(),
+            external: None,
+        };
         let status = AgentStatus::ALL[self.status];
         let tier = RiskTier::ALL[self.status];
         let (privileged, automated) = self.flags;
@@ -161,6 +169,7 @@ impl Case {
             resource_id,
             status,
             tier,
+            risk: 0,
             epoch,
             detections: &self.detections,
             bytes,

@@ -58,6 +58,12 @@ facts! {
     PII = 17, &["detect.pii"];
     /// The highest severity among all findings.
     MAX = 18, &["detect.max"];
+    /// The agent's risk score.
+    RISK = 19, &["agent.risk"];
+    /// The external detector's score.
+    DETECTOR_SCORE = 38, &["detector.score"];
+    /// The rest of the external detector's result.
+    DETECTOR = 39, &["detector.scanned", "detector.failed", "detector.entities"];
     PATHS = 20, &["paths"];
     HOSTS = 21, &["hosts"];
     PROGRAMS = 22, &["programs"];
@@ -291,8 +297,12 @@ mod tests {
         assert_eq!(when("context.owasp.LLM10"), payload);
         assert_eq!(when("context.category.resources"), payload.or(FactSet::danger(Danger::SpendsMoney)));
         assert_eq!(when("context.resource.id like \"a*\""), FactSet::RESOURCE_TEXT);
+        assert_eq!(when("context.detector.score > context.agent.risk"), FactSet::DETECTOR_SCORE.or(FactSet::RISK));
         assert_eq!(when("context has region"), FactSet::REGION);
-        assert_eq!(when("context.agent == {status: \"a\"}"), FactSet::STATUS.or(FactSet::TIER).or(FactSet::EPOCH));
+        assert_eq!(
+            when("context.agent == {status: \"a\"}"),
+            FactSet::STATUS.or(FactSet::TIER).or(FactSet::RISK).or(FactSet::EPOCH)
+        );
         assert_eq!(when("context.quota.daily == \"exhausted\""), FactSet::QUOTA);
         assert_eq!(when("context.quota[\"a.b\"] == \"exhausted\""), FactSet::QUOTA);
         assert_eq!(when("context.effects.sends && context.time.hour < 9"), FactSet::effect(3).or(FactSet::HOUR));

@@ -156,7 +156,8 @@ fn plain(facts: &Facts<'_>, reads: FactSet) -> Pairs {
             pairs.insert(name.to_owned(), value());
         }
     };
-    put(FactSet::STATUS.or(FactSet::TIER).or(FactSet::EPOCH), "agent", &|| agent(facts, reads));
+    put(FactSet::STATUS.or(FactSet::TIER).or(FactSet::RISK).or(FactSet::EPOCH), "agent", &|| agent(facts, reads));
+    put(FactSet::DETECTOR.or(FactSet::DETECTOR_SCORE), "detector", &|| facts.detector.to_record());
     put(FactSet::NAME.or(FactSet::AMOUNT).or(FactSet::BYTES), "action", &|| action(facts, reads));
     put(FactSet::USD.or(FactSet::TOKENS), "cost", &|| {
         record([("usd_micros", long(facts.usd_micros)), ("tokens", long(facts.tokens))])
@@ -194,6 +195,7 @@ fn agent(facts: &Facts<'_>, reads: FactSet) -> RestrictedExpression {
             (FactSet::STATUS, "status", &|| text(facts.status.as_str())),
             (FactSet::TIER, "tier", &|| text(facts.tier.as_str())),
             (FactSet::TIER, "tier_level", &|| long(facts.tier as u64)),
+            (FactSet::RISK, "risk", &|| long(facts.risk)),
             (FactSet::EPOCH, "epoch", &|| long(facts.epoch)),
         ],
     )

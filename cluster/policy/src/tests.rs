@@ -27,6 +27,7 @@ pub(super) fn called(name: &'static str, amount: u64) -> PolicyInput<'static> {
         amount,
         is_hidden: false,
         answers: Default::default(),
+        external: None,
     };
     PolicyInput {
         tenant: "airline",
@@ -43,6 +44,7 @@ pub(super) fn called(name: &'static str, amount: u64) -> PolicyInput<'static> {
         resource_id: "",
         status: AgentStatus::Active,
         tier: RiskTier::Low,
+        risk: 0,
         epoch: 0,
         detections: &[],
         bytes: 10,

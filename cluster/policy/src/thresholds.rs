@@ -14,11 +14,13 @@ use super::facts::Facts;
 use super::reads::{FactSet, children, path_of};
 
 /// The numeric attributes that can be rounded, with their paths in the context.
-const NUMBERS: [(FactSet, [&str; 2]); 4] = [
+const NUMBERS: [(FactSet, [&str; 2]); 6] = [
     (FactSet::AMOUNT, ["action", "amount"]),
     (FactSet::BYTES, ["action", "bytes"]),
     (FactSet::USD, ["cost", "usd_micros"]),
     (FactSet::TOKENS, ["cost", "tokens"]),
+    (FactSet::RISK, ["agent", "risk"]),
+    (FactSet::DETECTOR_SCORE, ["detector", "score"]),
 ];
 const COMPARISONS: [&str; 6] = ["<", "<=", ">", ">=", "==", "!="];
 
@@ -58,7 +60,14 @@ impl Thresholds {
     /// Replaces each numeric attribute with the smallest value that gives the same evaluation
     /// result.
     pub(super) fn round(&self, facts: &mut Facts<'_>) {
-        let numbers = [&mut facts.amount, &mut facts.bytes, &mut facts.usd_micros, &mut facts.tokens];
+        let numbers = [
+            &mut facts.amount,
+            &mut facts.bytes,
+            &mut facts.usd_micros,
+            &mut facts.tokens,
+            &mut facts.risk,
+            &mut facts.detector.score,
+        ];
         for ((number, steps), (fact, _)) in numbers.into_iter().zip(&self.steps).zip(NUMBERS) {
             if !self.exact.any(fact) {
                 *number = steps.range(..=*number).next_back().copied().unwrap_or(0);

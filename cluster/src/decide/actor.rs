@@ -41,6 +41,7 @@ pub mod lease_requests;
 pub mod redact;
 pub mod repeated_denials;
 pub mod request;
+mod scan;
 pub mod seal;
 pub mod supervisor;
 pub mod term;
@@ -80,9 +81,14 @@ impl Actor for AgentActor {
     async fn handle(
         &self,
         myself: ActorRef<Envelope>,
-        envelope: Envelope,
+        mut envelope: Envelope,
         state: &mut AgentState,
     ) -> Result<(), ActorProcessingErr> {
+        if let Some(request) = envelope.request_mut()
+            && scan::is_needed(&state.leader_state, request)
+        {
+            Box::pin(scan::run(&state.leader_state, request)).await;
+        }
         if envelope.text_bytes() <= INLINE_BYTES_MAX {
             state.decide(myself, envelope);
             return Ok(());
@@ -237,7 +243,8 @@ fn complete(
     }
     match result {
         Ok((entry, at)) if !matches!(entry.results[at].outcome, OutcomeV1::Stale(_)) => {
-            request.settle(ActorReply::Applied(entry, at, grounds));
+            let scan = request.scan.take();
+            request.settle(ActorReply::Applied(entry, at, grounds, scan));
         }
         Ok(_)
             if request.stale < STALE_RETRIES_MAX

@@ -23,6 +23,7 @@ use nethical_protocol::decision::{
     AgentStatus, AgentSummary, ApprovalRef, AuditPosition, Decision, LimitMode, Obligation, QuotaState, Reason,
     Reservation, Revision, Risk, RiskFactor, SettledQuota, Settlement, Verdict, legacy_verdict,
 };
+use nethical_protocol::detector::DetectorFailure;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{ControlRevision, DecisionId, GroupId, KeyedId, LimitNumber, LogId};
 use nethical_protocol::taxonomy::ClassifiedFinding;
@@ -329,6 +330,11 @@ fn reason_text(view: &ControlView, recorded: &DecisionLeaf, kind: u8, number: u6
             let detail =
                 format!("the agent triggered automatic quarantine rule {position} (control revision {revision})");
             ("automatic-hold", detail)
+        }
+        reason::DETECTOR_FAILED => {
+            let cause =
+                DetectorFailure::ALL.get(number as usize).map_or("the cause is unknown", |cause| cause.description());
+            ("detector-failed", format!("the external detector did not scan this action: {cause}"))
         }
         reason::REPETITION => (
             "repetition",

@@ -115,7 +115,8 @@ struct Trial<'a> {
 impl Trial<'_> {
     /// Returns the policy verdict and a human-readable description of each rule that determined it.
     fn judge(&self, action: &Action) -> (Verdict, Vec<String>) {
-        let agent = AgentFacts { status: AgentStatus::Active, tier: RiskTier::of(0), epoch: 0, time: self.time };
+        let agent =
+            AgentFacts { status: AgentStatus::Active, tier: RiskTier::of(0), risk: 0, epoch: 0, time: self.time };
         let bands = |bundle: &Bundle| vec![QuotaLevel::default(); bundle.limits_named().len()];
         let cluster = &self.bundles.cluster;
         let mut evaluated = evaluate_action(self.detectors, cluster, action, agent, &bands(cluster));

@@ -12,6 +12,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
 
+use nethical_analysis::detect::external::ExternalScan;
 use nethical_env::timeout;
 use nethical_ledger::ledger::DecideRejection;
 use nethical_protocol::action::Action;
@@ -124,16 +125,25 @@ impl DryRunRequestV1 {
 }
 
 async fn dry_run_as_leader(router: &Router, leader_state: &LeaderState, actions: &[Action]) -> DryRunResponseV1 {
+    let permits: Vec<_> = actions.iter().map(|action| leader_state.dry_runs.enter(&action.tenant)).collect();
+    let mut scans = Vec::with_capacity(actions.len());
+    for (action, permit) in actions.iter().zip(&permits) {
+        scans.push(scan(router, leader_state, action, permit.is_ok()));
+    }
+    let scans = join_all(scans).await;
+
     let now_ns = router.env.clock.wall_ns();
     if !has_expired(leader_state, now_ns).await {
         let detail =
             "cannot perform the dry run: the partition is not committing writes, so its state may be out of date";
         return Err(Problem::new(Code::NoQuorum, detail).retry_after_ms(500).into());
     }
-    let permits: Vec<_> = actions.iter().map(|action| leader_state.dry_runs.enter(&action.tenant)).collect();
     let mut answers: Vec<DryRunAnswer> = Vec::with_capacity(actions.len());
-    for (action, permit) in actions.iter().zip(&permits) {
-        let result = permit.as_ref().map_err(Clone::clone).and_then(|_| judge(router, leader_state, action, now_ns));
+    for ((action, permit), scan) in actions.iter().zip(&permits).zip(&scans) {
+        let result = permit
+            .as_ref()
+            .map_err(Clone::clone)
+            .and_then(|_| judge(router, leader_state, action, scan.as_ref(), now_ns));
         answers.push(DryRunAnswer { request_id: action.request_id.clone(), result });
         // Yield after each action, so that a large batch does not delay decisions on this node.
         tokio::task::yield_now().await;
@@ -141,6 +151,12 @@ async fn dry_run_as_leader(router: &Router, leader_state: &LeaderState, actions:
     // The sender queries again for any results that do not fit into this message.
     answers.truncate(page_len(&answers, MESSAGE_PAGE_BYTES_MAX));
     Ok(answers)
+}
+
+/// Runs the external detector on an action, unless its dry run is going to be refused.
+async fn scan(router: &Router, leader_state: &LeaderState, action: &Action, has_permit: bool) -> Option<ExternalScan> {
+    let tenant = router.rules.view().tenant(&action.tenant).filter(|_| has_permit)?.id;
+    leader_state.context().detector.scan(leader_state.group(), tenant, action).await
 }
 
 /// Waits until the partition has expired all holds, reservations and approvals that are due to
@@ -163,7 +179,13 @@ async fn has_expired(leader_state: &LeaderState, now_ns: u64) -> bool {
 
 /// Performs the dry run of one action. The action is evaluated again if the agent's state or the
 /// cluster's configuration changes in the meantime.
-fn judge(router: &Router, leader_state: &LeaderState, action: &Action, now_ns: u64) -> Result<DryRunResult, Problem> {
+fn judge(
+    router: &Router,
+    leader_state: &LeaderState,
+    action: &Action,
+    scan: Option<&ExternalScan>,
+    now_ns: u64,
+) -> Result<DryRunResult, Problem> {
     let view = router.rules.view();
     let absent = || {
         Problem::new(
@@ -174,10 +196,15 @@ fn judge(router: &Router, leader_state: &LeaderState, action: &Action, now_ns: u
         .retry_after_ms(100)
     };
     let tenant = view.tenant(&action.tenant).ok_or_else(absent)?;
+    if scan.is_none() && leader_state.context().detector.covers(action.kind) {
+        // The scan was skipped, because the tenant was not known yet.
+        return Err(absent());
+    }
     let action = &mut action.clone();
     tenant.resolve_alias(action);
     for _ in 0..=STALE_RETRIES_MAX {
-        let Evaluated { decide: asked, grounds, .. } = Builder::default().evaluate(leader_state, tenant, action)?;
+        let Evaluated { decide: asked, grounds, .. } =
+            Builder::default().evaluate(leader_state, tenant, action, scan)?;
         let judged = leader_state.machine().lock().ledger.dry_run(now_ns, &asked);
         match judged {
             Ok(decided) => {

@@ -25,14 +25,14 @@ use nethical_protocol::sometimes;
 use crate::audit::proofs::publish;
 use crate::audit::signing;
 use crate::decide::actor::redact;
-use crate::decide::actor::request::ActorReply;
+use crate::decide::actor::request::{ActorReply, ReturnedAction};
 use crate::decide::actor::term::LeaderState;
 use crate::decide::apply::AppliedEntry;
 use crate::decide::reply::{NameSources, ReplyOptions, check_obligations_known, decision_of, name_unpriced};
 use crate::quota::lease;
 use crate::replicas::leaders::wrong_partition_error;
-use crate::route::Router;
 use crate::route::denial::add_approver_reason;
+use crate::route::{Router, external_spans};
 use crate::rules::view::Tenant;
 use crate::runtime::spans;
 
@@ -91,7 +91,7 @@ pub fn decide_as_leader(
                     Pending::Refused(Problem::new(Code::NotReady, detail).retry_after_ms(200))
                 }
                 Some(tenant) => leader_state
-                    .submit(tenant.clone(), action, until, false)
+                    .submit(tenant.clone(), action, until, false, None)
                     .map_or_else(Pending::Refused, Pending::Waiting),
                 None => {
                     let detail = "the partition's leader has not received the tenant's settings yet; try again";
@@ -138,9 +138,14 @@ async fn answer(
     let result = match run_to_completion(router, leader_state, pending, until).await {
         Err(problem) => Err(problem),
         Ok(settled) => match settled {
-            Some(Ok(ActorReply::Applied(entry, at, grounds))) => {
+            Some(Ok(ActorReply::Applied(entry, at, grounds, scan))) => {
                 let _span = spans::reply(&asked.action.request_id);
-                applied(router, leader_state, &asked, &entry, at, until).await.map(|mut decision| {
+                let decided = async {
+                    let decision = applied(router, leader_state, &asked, &entry, at, until).await?;
+                    let external = external_spans::to_redact(&router.reader, &decision, scan).await?;
+                    Ok::<_, Problem>((decision, external))
+                };
+                decided.await.map(|(mut decision, external)| {
                     if !decision.allowed {
                         name_unpriced(&mut decision.reasons, &router.rules.view(), &asked.action.name);
                     }
@@ -153,6 +158,7 @@ async fn answer(
                             &router.rules.view().detectors(&router.prepared.detectors),
                             tenant,
                             &asked.action.args_json,
+                            &external,
                             &mut decision,
                         );
                     }
@@ -205,13 +211,13 @@ async fn run_to_completion(
         }
         rounds += 1;
         // Keep the action in its box across the await, so that this future stays small.
-        let asks = std::mem::take(&mut short.0);
+        let asks = std::mem::take(&mut short.demands);
         let left = until.saturating_sub(leader_state.now());
         let fetched =
             timeout(&*router.env.clock, left, lease::fetch_all(&router.quota, leader_state, asks).boxed()).await;
         fetched.unwrap_or_else(|| Err(lease::unavailable("the request's deadline expired")))?;
-        let (_, tenant, action) = *short;
-        pending = Pending::Waiting(leader_state.submit(tenant, action, until, true)?);
+        let ReturnedAction { tenant, action, scan, .. } = *short;
+        pending = Pending::Waiting(leader_state.submit(tenant, action, until, true, scan)?);
     }
 }
 

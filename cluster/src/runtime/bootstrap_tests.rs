@@ -39,6 +39,7 @@ fn options(nodes: impl IntoIterator<Item = u64>) -> Options {
         archive_after_s: 0,
         copy_bytes_per_s: 0,
         witnesses: Vec::new(),
+        detector: None,
         clock_jump_max_s: 0,
         backup: None,
         restored: None,

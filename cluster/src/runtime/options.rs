@@ -2,6 +2,7 @@
 //! change storage tier.
 
 use nethical_audit::note::{KeyKind, VerifierKey};
+use nethical_protocol::detector::DetectorOptions;
 use nethical_protocol::ids::NodeId;
 use nethical_protocol::network::Network;
 use nethical_protocol::ring::RingNode;
@@ -67,6 +68,8 @@ pub struct Options {
     pub copy_bytes_per_s: u64,
     /// The independent services that check and cosign the checkpoints of the cluster log.
     pub witnesses: Vec<Witness>,
+    /// The external detector, or `None` if there is none.
+    pub detector: Option<DetectorOptions>,
     /// The initial policy bundle of a new cluster.
     pub first_policy: String,
     /// Largest forward jump of log time, in seconds, that a multi-node cluster makes without an

@@ -27,6 +27,7 @@ use crate::backup::repository::Repository;
 use crate::backup::{self, Backups};
 use crate::control::{self, ControlClient};
 use crate::decide::LeaderContext;
+use crate::decide::external::ExternalDetector;
 use crate::decide::keys::Keys;
 use crate::decide::observers::Observers;
 use crate::decide::observers::agent_names::AgentNames;
@@ -157,8 +158,9 @@ impl NodeHandles {
             rules = Rules { uses: env, options, keyring, prepared; defaults: contact, view, loading, revision; }
             keys = Keys { uses: env, options; owns: ring_keys, process_random; defaults: sealed_bodies; }
             observers = Observers { owns: agent_names; defaults: shadow, canary; }
+            detector = ExternalDetector { uses: env, options, topology, prepared, rules; defaults: permits, is_failing; }
             context = LeaderContext { uses: env, options, topology, prepared, clock_monitor, machine, backup, rules, keys,
-                observers; }
+                observers, detector; }
             replicas = LocalReplicas { uses: env, options, topology, machine, rpc, rules, backup; owns: wal; defaults: meta,
                 control, partitions, audits, control_hint, bootstrap_ready, acknowledged, starting, ending; }
             repair = LogRepair { uses: env, options, topology, rpc, replicas; defaults: damaged; }

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use nethical_cluster::rules::contact::admission_bound;
 use nethical_os::objects::StoreLocation;
+use nethical_protocol::detector::DetectorApi;
 use nethical_protocol::ring::RingNode;
 use nethical_protocol::topology::presets::{ANYWHERE, PRESETS, Residency};
 
@@ -176,6 +177,18 @@ fn contradictions(config: &NodeConfig, effective: &[Setting], problems: &mut Vec
         let message = "clock_jump_max_s must be 0 or above 86400: an idle partition writes a timestamp only once a \
             day, and a lower value would mistake that gap for a clock jump";
         add_problem(Severity::Error, "cluster.clock_jump_max_s", message);
+    }
+    if let Some(detector) = config.detector() {
+        if detector.api == DetectorApi::Tei && detector.labels.is_empty() {
+            let message = "detector.api = \"tei\" needs detector.labels: name the classifier's labels that indicate a \
+                problem, such as INJECTION";
+            add_problem(Severity::Error, "detector.api", message);
+        }
+        if !config.home().allows(&detector.region) {
+            let message = "detector.region is unset or outside home.residency, so every scan for this region's \
+                partitions will fail";
+            add_problem(Severity::Warning, "detector.url", message);
+        }
     }
     if config.quic_listen == config.peer_listen {
         add_problem(Severity::Error, "listen.peer", "listen.quic and listen.peer are the same address");

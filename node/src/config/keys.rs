@@ -7,10 +7,14 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use nethical_cluster::runtime::options::{BackupLocation, Witness};
 use nethical_os::objects::StoreLocation;
+use nethical_protocol::action::ActionKind;
 use nethical_protocol::control::Redaction;
+use nethical_protocol::decision::Verdict;
+use nethical_protocol::detector::{DetectorApi, DetectorOptions};
 use nethical_protocol::fields::edit_distance;
 use nethical_protocol::ids::NodeId;
 use nethical_protocol::network::Network;
@@ -20,8 +24,8 @@ use nethical_protocol::topology::presets::Residency;
 
 use super::{LogFormat, PeerConfig};
 use Kind::{
-    Flag, Id, Integer, Listen, Networks, Objects, ObjectsByHome, Path, Region, Regions, Text, Url, Witnesses, Word,
-    Zone,
+    ActionKinds, Flag, Id, Integer, Listen, Networks, Objects, ObjectsByHome, Path, Region, Regions, Text, Url,
+    Witnesses, Word, Zone,
 };
 
 /// The type of a setting's value, which determines how the value is validated.
@@ -54,6 +58,8 @@ pub enum Kind {
     Networks,
     /// One of the listed strings.
     Word(&'static [&'static str]),
+    /// A non-empty, comma-separated list of action kinds.
+    ActionKinds,
     /// Name of a region.
     Region,
     /// Name of an availability zone; empty if unknown.
@@ -262,6 +268,26 @@ declare_settings! {
     backup_homes: HomeStores = "backup.home_urls", ObjectsByHome, default(""),
         "Comma-separated `HOME=URL` pairs. Each pair gives one home's partitions their own backup store. Choose a \
         store in a region that the home's data residency setting allows.";
+    detector_url: Option<String> = "detector.url", Url, default(""),
+        "URL of an external detector, which runs a machine learning model on the text of actions, such as \
+        http://127.0.0.1:5002/analyze. If empty, no model is used.";
+    detector_api: DetectorApi = "detector.api", Word(&["presidio", "tei"]), default("presidio"),
+        "API of the external detector: presidio (POST /analyze) or tei (POST /predict of Text Embeddings Inference).";
+    detector_region: Option<String> = "detector.region", Region, OPTIONAL,
+        "Region of the external detector. If unset, it receives text only from homes whose residency is ANYWHERE.";
+    detector_kinds: Vec<ActionKind> = "detector.kinds", ActionKinds, default("message"),
+        "Comma-separated kinds of action that the external detector scans. Must be the same on every node.";
+    detector_labels: Option<String> = "detector.labels", Text, OPTIONAL,
+        "Comma-separated entity types or classifier labels that count, such as PERSON. Required for tei. If unset, \
+        all of Presidio's entity types count.";
+    detector_score_min: u16 = "detector.score_min", Integer(0, 1_000), default("500"),
+        "Minimum score, from 0 to 1000, at which an entity or a label counts as found.";
+    detector_language: String = "detector.language", Text, default("en"),
+        "Language of the text, which is sent to Presidio.";
+    detector_timeout_ms: u64 = "detector.timeout_ms", Integer(1, 25_000), default("2000"),
+        "Time limit for the external detector to scan one action, in milliseconds.";
+    detector_on_failure: Verdict = "detector.on_failure", Word(&["block", "allow"]), default("block"),
+        "What happens to an action that the external detector fails to scan: block it, or allow the policy to decide.";
     otlp_url: Option<String> = "traces.otlp_url", Url, default(""),
         "URL of an OpenTelemetry collector that receives a span for each decision, such as \
         http://127.0.0.1:4318/v1/traces. If empty, tracing is disabled.";
@@ -285,6 +311,22 @@ impl NodeConfig {
             keys_url: self.backup_keys.as_ref().map(ToString::to_string),
             home_urls: self.backup_homes.iter().map(|(home, url)| (home.clone(), url.to_string())).collect(),
         }
+    }
+
+    /// Returns the settings of the external detector, or `None` if `detector.url` is not set.
+    pub fn detector(&self) -> Option<DetectorOptions> {
+        let labels = self.detector_labels.as_deref().unwrap_or_default().split(',').map(str::trim);
+        Some(DetectorOptions {
+            url: self.detector_url.clone()?,
+            api: self.detector_api,
+            region: self.detector_region.clone().unwrap_or_default(),
+            kinds: self.detector_kinds.clone(),
+            labels: labels.filter(|label| !label.is_empty()).map(str::to_owned).collect(),
+            score_min: self.detector_score_min,
+            language: self.detector_language.clone(),
+            timeout: Duration::from_millis(self.detector_timeout_ms),
+            on_failure: self.detector_on_failure,
+        })
     }
 
     /// Returns the specification of a home (a named set of partitions) for this node's region. That
@@ -315,13 +357,14 @@ macro_rules! parsers {
 
 parsers! {
     text;
-    bool, u32, u64, usize, String, PathBuf, SocketAddr, NodeId, Residency => text.parse().ok();
+    bool, u16, u32, u64, usize, String, PathBuf, SocketAddr, NodeId, Residency => text.parse().ok();
     Vec<Network> => Network::parse_list(text).ok();
     Vec<Witness> => Witness::parse_list(text).ok();
     [u8; 32] => parse_id(text);
     HomeStores => parse_home_stores(text).ok();
     StoreLocation => StoreLocation::parse(text).ok();
-    SurvivalGoal, Redaction, PrivacyMode => Self::from_word(text);
+    SurvivalGoal, Redaction, PrivacyMode, DetectorApi, Verdict => Self::from_word(text);
+    Vec<ActionKind> => parse_action_kinds(text).ok();
     LogFormat => Some(if text == "json" { LogFormat::Json } else { LogFormat::Text });
 }
 
@@ -334,6 +377,13 @@ impl<T: FromSetting> FromSetting for Option<T> {
 
 fn parse_id(text: &str) -> Option<[u8; 32]> {
     hex::decode(text).ok()?.try_into().ok()
+}
+
+fn parse_action_kinds(text: &str) -> Result<Vec<ActionKind>, String> {
+    let unknown = |word: &str| {
+        format!("{word:?} is not a kind of action; expected {}", ActionKind::ALL.map(ActionKind::as_str).join(", "))
+    };
+    text.split(',').map(str::trim).map(|word| ActionKind::from_word(word).ok_or_else(|| unknown(word))).collect()
 }
 
 /// Object stores keyed by home name.
@@ -397,6 +447,7 @@ pub fn fault(kind: Kind, value: &str) -> Option<String> {
         Flag => Some(format!("{value:?} is neither true nor false")),
         Word(words) if words.contains(&value) => None,
         Word(words) => Some(format!("{value:?} is not a valid value; expected one of {}", words.join(", "))),
+        ActionKinds => parse_action_kinds(value).err(),
         Region => check_place_name("region", value).err(),
         Zone if value.is_empty() => None,
         Zone => check_place_name("zone", value).err(),
@@ -431,6 +482,8 @@ mod tests {
             (Kind::Integer(1, 7), "8"),
             (Kind::Integer(1, 7), "-1"),
             (Kind::Flag, "yes"),
+            (Kind::ActionKinds, "message,chat"),
+            (Kind::ActionKinds, ""),
             (Kind::Region, ""),
             (Kind::Zone, "zone a"),
             (Kind::Regions, "eu-west-1;eu-west-3"),

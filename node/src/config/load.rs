@@ -237,6 +237,25 @@ quic = "c:9000"
     }
 
     #[test]
+    fn the_detector_is_off_by_default_and_settings_that_cannot_work_are_reported() {
+        let dir = tempfile::tempdir().expect("temporary directory");
+        let load = |detector: &str| {
+            let config = Some(write(dir.path(), "n.toml", &format!("[detector]\n{detector}\n{GOOD}")));
+            Layers { config, ..Layers::default() }.load()
+        };
+        assert_eq!(load("").config.expect("no problems").detector(), None);
+
+        for (settings, worst) in [
+            ("region = \"eu-west-1\"", None),
+            ("region = \"us-east-1\"", Some(Severity::Warning)),
+            ("", Some(Severity::Warning)),
+            ("region = \"eu-west-1\"\napi = \"tei\"", Some(Severity::Error)),
+        ] {
+            assert_eq!(load(&format!("url = \"http://127.0.0.1:1/\"\n{settings}")).worst(), worst, "{settings}");
+        }
+    }
+
+    #[test]
     fn a_misspelt_residency_is_a_refusal_in_an_env_file_too() {
         let dir = tempfile::tempdir().expect("temporary directory");
         for residency in ["EU_GDRP", "EU GDPR", ""] {

@@ -31,12 +31,20 @@ const WITHOUT_EFFECT: &[(&str, &str)] = &[
     ("NETHICAL_ENABLE_ANOMALY_DETECTION", "anomaly detection is always enabled"),
     ("NETHICAL_ENABLE_ETHICAL_TAXONOMY", "findings are always classified"),
     ("NETHICAL_ENABLE_MERKLE", "the audit trail is always a Merkle tree"),
-    ("NETHICAL_ENABLE_ML_BLENDING", "risk scores are computed by rules"),
+    (
+        "NETHICAL_ENABLE_ML_BLENDING",
+        "set detector.url to run a model, and blend its score with the risk score in a policy such as \
+        config/policies/examples/gray-zone.cedar",
+    ),
     ("NETHICAL_ENABLE_OTEL", USE_OTLP_URL),
     ("NETHICAL_ENABLE_PERFORMANCE_OPTIMIZATION", "caching and batching are always enabled"),
     ("NETHICAL_ENABLE_QUARANTINE", "agents can always be quarantined"),
     ("NETHICAL_ENABLE_QUOTA", "configured limits are always applied"),
-    ("NETHICAL_ENABLE_SHADOW_MODE", "use `nethical policy shadow` to try a policy without enforcing it"),
+    (
+        "NETHICAL_ENABLE_SHADOW_MODE",
+        "set detector.url to run a model, and use `nethical policy shadow` to try a policy that reads its result \
+        (docs/how-to/external-detector.md)",
+    ),
     ("NETHICAL_ENABLE_SLA_MONITORING", "service levels are always measured"),
     ("NETHICAL_EPSILON", "the privacy parameter epsilon is chosen per query (docs/concepts/differential-privacy.md)"),
     ("NETHICAL_LOGICAL_DOMAIN", "use tenants to separate workloads"),

@@ -24,6 +24,7 @@ use nethical_cluster::audit::storage::text_index::{
 use nethical_cluster::audit::storage::warm_tier::{TIER_BYTES, TIER_SEGMENTS};
 use nethical_cluster::backup::status::{AGE_SECONDS as BACKUP_AGE_SECONDS, VERIFIED_AGE_SECONDS};
 use nethical_cluster::decide::actor::supervisor::ACTOR_PANICS_TOTAL;
+use nethical_cluster::decide::external::SCANS_TOTAL as DETECTOR_SCANS_TOTAL;
 use nethical_cluster::decide::observers::agent_names::DROPPED_TOTAL as NAMES_DROPPED_TOTAL;
 use nethical_cluster::membership::health::{
     CONTROL_LAST_CONTACT_SECONDS, DEGRADATION_LEVEL, MEMBERS, MOVES_IN_PROGRESS, REPLICA_LAG_ENTRIES, UNDER_REPLICATED,
@@ -36,13 +37,14 @@ use nethical_cluster::runtime::tasks::PANICS_TOTAL;
 use nethical_ledger::correlate::Pattern;
 use nethical_os::quic::TransportCounts;
 use nethical_protocol::decision::Verdict;
+use nethical_protocol::detector::DetectorFailure;
 use nethical_protocol::error::Code;
 use nethical_protocol::request::Mode;
 use nethical_protocol::topology::MemberState;
 
 /// Metrics that `/metrics` always lists.
 #[cfg(test)]
-pub const ALWAYS_EXPORTED: [&str; 37] = [
+pub const ALWAYS_EXPORTED: [&str; 38] = [
     FREE_BYTES,
     STORAGE_LOW,
     BANNED,
@@ -58,6 +60,7 @@ pub const ALWAYS_EXPORTED: [&str; 37] = [
     "process_resident_memory_bytes",
     "process_open_fds",
     OVERSHOOT_TOTAL,
+    DETECTOR_SCANS_TOTAL,
     DAMAGED_LEAVES,
     REPAIRED_LEAVES_TOTAL,
     SCRUBBED_BYTES_TOTAL,
@@ -208,6 +211,9 @@ declare_metrics! {
     Counter INDEXES_REBUILT, "Corrupt search indexes of audit segments that were rebuilt in memory";
     Counter COSIGNED_TOTAL, "Witness cosignatures of the cluster log that this node has stored", zero();
     Counter CONFLICTS_TOTAL, "Witnesses that reported a conflicting history of the cluster log; must stay 0", zero();
+    Counter DETECTOR_SCANS_TOTAL,
+        "Scans by the external detector, by result: ok, or the cause of the failure",
+        zero("result" => DetectorFailure::ALL.map(DetectorFailure::as_str));
     Histogram "nethical_raft_entry_commands", "Number of commands per Raft log entry of a partition";
     Counter "nethical_repeated_denials_total",
         "Requests refused from a cache because they repeat an action that recently exceeded a limit";

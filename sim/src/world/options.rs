@@ -44,6 +44,7 @@ impl Fleet {
             // A restored cluster has no witness. A restore starts a new log, and the witness is
             // configured only for the log from before the restore.
             witnesses: restored.is_none().then(|| self.inner.witness.config()).into_iter().collect(),
+            detector: None,
             clock_jump_max_s: 2 * 24 * 60 * 60,
             backup: self.inner.backup.location(),
             restored,

@@ -122,6 +122,10 @@ impl HttpClient for SimWitness {
         std::future::ready(Err(format!("the simulated witness does not support GET {url}"))).boxed()
     }
 
+    fn post_json(&self, url: &str, _: Bytes, _: Duration) -> BoxFuture<'static, Result<HttpResponse, String>> {
+        std::future::ready(Err(format!("the simulated witness does not accept JSON at {url}"))).boxed()
+    }
+
     fn post(&self, _: &str, body: Bytes, deadline: Duration) -> BoxFuture<'static, Result<HttpResponse, String>> {
         let witness = self.clone();
         async move {

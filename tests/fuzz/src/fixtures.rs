@@ -92,6 +92,7 @@ fn decide_command() -> DecideV1 {
         is_critical: false,
         has_asked: false,
         region_in_cluster: KeyedId::NONE,
+        detector_failure: None,
         sealing: None,
         marks: Default::default(),
     }

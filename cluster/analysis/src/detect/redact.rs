@@ -14,10 +14,11 @@ use std::ops::Range;
 
 use nethical_protocol::control::Redaction;
 
-use crate::detect::{DetectorSet, Detectors, Field, LABELS, SECRETS, Span, label, own};
+use crate::detect::{DetectorSet, Detectors, Field, LABELS, SECRETS, Span, external, label, own};
 use crate::fuel::Fuel;
 use crate::text::normalise::{Form, string_end};
 
+mod external_spans;
 mod json;
 
 /// [`Redaction::Aggressive`] redacts every number that has at least this many digits.
@@ -63,7 +64,7 @@ pub enum ModeName {
 
 /// Returns `true` if the text contains a redaction label in brackets, such as `[US_SSN]`.
 pub fn is_cut(text: &str) -> bool {
-    let labels = LABELS.iter().chain([&NUMBER, &UNSCANNED, &OMITTED]);
+    let labels = LABELS.iter().chain(&external::LABELS).chain([&NUMBER, &UNSCANNED, &OMITTED]);
     let begins = |rest: &str, label: &str| rest.strip_prefix(label).is_some_and(|rest| rest.starts_with([']', ':']));
     text.split('[').skip(1).any(|rest| labels.clone().any(|label| begins(rest, label)))
 }
@@ -150,6 +151,8 @@ pub struct Redactor<'a> {
     policy: Redaction,
     mode: Mode<'a>,
     steps: Fuel,
+    /// The external detector's findings (see [`Redactor::with_spans`]).
+    external: Vec<SourceMatch>,
 }
 
 /// A finding, located by its byte range in the source text.
@@ -171,7 +174,13 @@ impl<'a> Redactor<'a> {
     /// Creates a redactor that uses all detectors, including any that the tenant has disabled.
     /// Disabling a detector does not affect the redaction of data that is stored or sent.
     pub fn new(detectors: &Detectors, policy: Redaction, mode: Mode<'a>) -> Self {
-        Self { detectors: detectors.without(DetectorSet::NONE), policy, mode, steps: Fuel::new(own::STEPS_MAX) }
+        Self {
+            detectors: detectors.without(DetectorSet::NONE),
+            policy,
+            mode,
+            steps: Fuel::new(own::STEPS_MAX),
+            external: Vec::new(),
+        }
     }
 
     /// Returns the redacted text and the ranges that were replaced. If `form` is `Form::Json` and
@@ -206,6 +215,7 @@ impl<'a> Redactor<'a> {
         let mut finds: Vec<SourceMatch> = spans.map(SourceMatch::of).collect();
         finds.sort_unstable();
         extend_secrets(text, form, &mut finds);
+        finds.extend(self.external.iter().copied().filter(|find| text.get(find.start..find.end).is_some()));
         if self.policy == Redaction::Aggressive {
             finds.extend(numbers(text));
         }
@@ -224,6 +234,7 @@ impl<'a> Redactor<'a> {
             match kind {
                 "SECRET" => value.to_owned(),
                 "EMAIL_ADDRESS" => value.to_lowercase(),
+                _ if external::LABELS.contains(&kind) => value.to_owned(),
                 _ => value.chars().filter(char::is_ascii_alphanumeric).map(|sign| sign.to_ascii_uppercase()).collect(),
             }
         };

@@ -237,6 +237,9 @@ pub mod reason {
     /// the rule's position among the quarantine rules, starting at 1. The higher bytes are the
     /// configuration revision that set the rule.
     pub const AUTOMATIC_HOLD: u8 = 12;
+    /// The external detector did not scan the action. The value is the cause: 0 timeout, 1
+    /// unavailable, 2 invalid response, 3 too large, or 4 residency.
+    pub const DETECTOR_FAILED: u8 = 13;
     /// The agent keeps repeating the same calls. The value is the threshold: the number of
     /// consecutive repeated calls at which an agent is considered stuck.
     pub const REPETITION: u8 = 14;

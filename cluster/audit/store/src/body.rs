@@ -8,6 +8,7 @@ use rkyv::rancor::Error;
 use serde::Serialize;
 use serde_json::value::RawValue;
 
+use nethical_analysis::detect::external::ExternalScan;
 use nethical_analysis::{Analysis, Effects, Finding, Footprint, QueriedTools, Value, names};
 use nethical_ledger::command::EvaluationV1;
 use nethical_ledger::outcome::RiskTier;
@@ -88,6 +89,8 @@ pub struct PolicyFactsV1 {
     pub status: AgentStatus,
     /// Risk tier of the agent.
     pub tier: RiskTier,
+    /// Risk score of the agent before the action, from 0 to 1000.
+    pub risk: u16,
     /// A counter that increases whenever the agent's state changes.
     pub epoch: u64,
     /// The time in the tenant's time zone.
@@ -118,6 +121,8 @@ pub struct AnalysisFactsV1 {
     /// `lookup` if a policy tests `context.called.lookup` and the session had called that tool.
     /// `context.recipients_from` is recorded in the same way.
     pub answers: QueriedTools,
+    /// The external detector's result, or `None` if no such detector covered the action.
+    pub external: Option<ExternalScan>,
 }
 
 impl AnalysisFactsV1 {
@@ -130,6 +135,7 @@ impl AnalysisFactsV1 {
             places,
             findings: analysis.found.findings.clone(),
             answers: analysis.answers.clone(),
+            external: analysis.external.clone(),
         }
     }
 
@@ -148,6 +154,7 @@ impl AnalysisFactsV1 {
             amount: self.amount,
             is_hidden: false,
             answers: self.answers.clone(),
+            external: self.external.clone(),
         }
     }
 }
@@ -172,7 +179,7 @@ impl PolicyFactsV1 {
 
 impl From<&PolicyFactsV1> for AgentFacts {
     fn from(seen: &PolicyFactsV1) -> Self {
-        Self { status: seen.status, tier: seen.tier, epoch: seen.epoch, time: seen.time }
+        Self { status: seen.status, tier: seen.tier, risk: seen.risk, epoch: seen.epoch, time: seen.time }
     }
 }
 
@@ -210,7 +217,7 @@ impl BodyV1 {
             Self::Hold(spec) => Json::of(spec),
             Self::Word(words) => Json::of(words),
             Self::Reveal(reveal) => Json::of(reveal),
-            Self::Decision { action, shadow, detectors, redaction, price, .. } => Json::of(&DecisionBodyView {
+            Self::Decision { action, seen, shadow, detectors, redaction, price, .. } => Json::of(&DecisionBodyView {
                 request_id: &action.request_id,
                 tenant: &action.tenant,
                 agent: &action.agent,
@@ -225,6 +232,7 @@ impl BodyV1 {
                 cost: &action.cost,
                 price: price.as_deref(),
                 detectors_version: *detectors,
+                detector: seen.read.external.as_ref(),
                 redaction: *redaction,
                 approval: &action.approval,
                 shadow: shadow.as_ref().map(|shadow| ShadowView {
@@ -255,6 +263,8 @@ struct DecisionBodyView<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     price: Option<&'a Price>,
     detectors_version: u16,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    detector: Option<&'a ExternalScan>,
     redaction: Redaction,
     approval: &'a str,
     shadow: Option<ShadowView>,
@@ -301,7 +311,8 @@ mod tests {
         let status = AgentStatus::Restricted;
         let tier = RiskTier::High;
         let time = LocalTime { seconds: 3_600 };
-        let seen = PolicyFactsV1 { status, tier, epoch: 7, time, bands, bundle: [3; 8], read, tainted_by: Some(4) };
+        let seen =
+            PolicyFactsV1 { status, tier, risk: 600, epoch: 7, time, bands, bundle: [3; 8], read, tainted_by: Some(4) };
         let shadow = ShadowV1 { digest: [1; 32], verdict: Verdict::Escalate, rules: vec![[2; 8]] };
         let redaction = Redaction::Minimal;
         let evaluation = EvaluationV1::default();

@@ -2,8 +2,9 @@
 //! command carries an *evaluation*: the result of analysing the action and evaluating policy, which
 //! the leader computed before it proposed the command.
 //!
-//! The verdict is the most severe of the verdicts from policy, the agent's status, holds, limits
-//! and the risk tier. An approval can override an escalation by policy (see `review`).
+//! The verdict is the most severe of the verdicts from policy, the agent's status, holds, limits,
+//! the risk tier and a failure of the external detector. An approval can override an escalation by
+//! policy (see `review`).
 //!
 //! The checks run in this order:
 //! 1. *Term and slot*: the whole log entry is ignored if it was proposed in a different Raft term.

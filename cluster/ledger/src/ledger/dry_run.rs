@@ -64,6 +64,7 @@ pub fn plain_command(evaluation: EvaluationV1, kind: ActionKind, actor: ActorKey
         evaluation,
         body_commitment: [0; 32],
         region_in_cluster: KeyedId::NONE,
+        detector_failure: None,
         review: ApprovalInputV1 { digest: DUMMY_ID, ..ApprovalInputV1::default() },
         is_critical: false,
         has_asked: false,

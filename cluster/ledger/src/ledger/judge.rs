@@ -149,6 +149,10 @@ impl Ledger {
         let review = self.review(decide, now_ns);
         let risk = assessment.score;
         let (mut results, review_says) = self.check_results(decide, &before, risk, &judgement, review, is_full);
+        // A failure of the external detector is reported even if it does not change the verdict.
+        let unscanned =
+            decide.detector_failure.map(|failure| (Reverse(failure.verdict), ReasonV1::DetectorFailed(failure.cause)));
+        results.extend(unscanned);
         results.extend(stuck(&findings).map(|calls| (Reverse(Verdict::Restrict), ReasonV1::Repetition(calls))));
         let tripped = self.tripped(now_ns, decide, &before, &assessment, &findings, most_severe_verdict(&results));
         if let Some((rule, fact)) = tripped {
@@ -156,7 +160,7 @@ impl Ledger {
         }
         let verdict = most_severe_verdict(&results);
         let review_says = review_says.filter(|_| review.is_reported(verdict));
-        let last: Vec<ReasonV1> = review_says.into_iter().collect();
+        let last: Vec<ReasonV1> = unscanned.map(|(_, reason)| reason).into_iter().chain(review_says).collect();
         let reasons = top_reasons(results, tripped.map(|(rule, _)| rule), &last);
         let agent = self.updated_agent(now_ns, decide, before, &assessment, verdict, tripped);
         let decided = DecidedV1 {

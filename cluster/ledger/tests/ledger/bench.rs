@@ -114,6 +114,7 @@ impl Bench {
             evaluation: EvaluationV1::default(),
             body_commitment: [0; 32],
             region_in_cluster: KeyedId::NONE,
+            detector_failure: None,
             review: ApprovalInputV1 { digest: id("the action"), ttl_s: 3_600, ..ApprovalInputV1::default() },
             is_critical: false,
             has_asked: false,

@@ -137,6 +137,7 @@ fn reason(reason: &ReasonV1) -> String {
         ReasonV1::ApprovalDenied(leaf_index) => format!("denied in leaf {leaf_index}"),
         ReasonV1::ApprovalMismatch(leaf_index) => format!("approval {leaf_index} does not apply"),
         ReasonV1::RiskTier(tier) => format!("risk {}", tier.as_str()),
+        ReasonV1::DetectorFailed(cause) => format!("detector {}", cause.as_str()),
         ReasonV1::Repetition(calls) => format!("the same {calls} times"),
     }
 }

@@ -43,7 +43,13 @@ impl Replay {
     pub fn command(&self, action: &Action) -> DecideV1 {
         let actor = ActorKeys { slot: Slot(0), tenant: TENANT, agent: id(&action.agent) };
         let view = self.ledger.agent_view(&actor);
-        let agent = AgentFacts { status: view.status, tier: view.tier, epoch: view.epoch, ..AgentFacts::default() };
+        let agent = AgentFacts {
+            status: view.status,
+            tier: view.tier,
+            risk: view.risk,
+            epoch: view.epoch,
+            ..AgentFacts::default()
+        };
         let evaluation = evaluate_action(&self.detectors, &self.bundle, action, agent, &[]).evaluation;
 
         let mut content = [0; 8];

@@ -10,7 +10,9 @@ use std::collections::BTreeMap;
 use serde_json::Value as Json;
 
 use nethical_protocol::fields::letters;
-use nethical_protocol::limits::{ACTION_BYTES_MAX, NAME_BYTES_MAX, RESOURCE_BYTES_MAX};
+use nethical_protocol::limits::{
+    ACTION_BYTES_MAX, DETECTOR_ENTITY_BYTES_MAX, DETECTOR_ENTITY_TYPES_MAX, NAME_BYTES_MAX, RESOURCE_BYTES_MAX,
+};
 
 use super::Parsed;
 use super::prepare::tool_in_head;
@@ -126,6 +128,7 @@ fn attribute_bytes(path: &[&str]) -> usize {
     match path {
         [] | ["args" | "user" | "resource" | "danger_targets"] => SPELLINGS_MAX * ACTION_BYTES_MAX,
         ["paths" | "hosts" | "recipients" | "programs" | "danger_targets", ..] => ACTION_BYTES_MAX,
+        ["detector"] | ["detector", "entities"] => DETECTOR_ENTITY_TYPES_MAX * DETECTOR_ENTITY_BYTES_MAX,
         ["resource", "id"] => RESOURCE_BYTES_MAX,
         _ if is_given(path) => ACTION_BYTES_MAX,
         _ => NAME_BYTES_MAX,

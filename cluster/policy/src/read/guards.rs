@@ -129,7 +129,7 @@ pub(super) fn words(path: &[&str]) -> Option<Vec<&'static str>> {
 /// Returns the minimum and maximum of the numeric attribute at `path`, if it has a fixed range.
 pub(super) fn range(path: &[&str]) -> Option<(i64, i64)> {
     match path {
-        ["severity", _] | ["detect", "max"] => Some((0, 1_000)),
+        ["severity", _] | ["detect", "max"] | ["detector", "score"] | ["agent", "risk"] => Some((0, 1_000)),
         ["agent", "tier_level"] => Some((0, RiskTier::ALL.len() as i64 - 1)),
         ["time", "hour"] => Some((0, 23)),
         _ => None,

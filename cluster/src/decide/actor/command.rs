@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use nethical_analysis::Analysis;
+use nethical_analysis::detect::external::ExternalScan;
 use nethical_analysis::detect::{DETECTORS_VERSION, Detectors};
 use nethical_audit_store::body::{AnalysisFactsV1, BodyV1, PolicyFactsV1, ShadowV1};
 use nethical_ledger::command::{
@@ -40,6 +41,7 @@ use crate::decide::actor::redact::{self, Retention};
 use crate::decide::actor::request::ActionRequest;
 use crate::decide::actor::seal::{BodyEncryptor, EncryptedBody};
 use crate::decide::actor::term::LeaderState;
+use crate::decide::external::storage;
 use crate::decide::observers::canary::CanarySample;
 use crate::decide::observers::shadow_policy::{self, Pair};
 use crate::rules::tools::ToolMatcher;
@@ -94,7 +96,7 @@ impl Builder {
         let action = &*request.action;
         let tenant = &*request.tenant;
         let Evaluated { mut decide, grounds, analysis, obligations, seen, policy, candidate, person } =
-            self.evaluate(leader_state, tenant, action)?;
+            self.evaluate(leader_state, tenant, action, request.scan.as_deref())?;
         let evaluation = &decide.evaluation;
         let facts = AgentFacts::from(&seen);
         let shadow = candidate.map(|named| {
@@ -117,12 +119,13 @@ impl Builder {
     }
 
     /// Evaluates an action against the applied state, without encrypting an audit body or
-    /// collecting statistics.
+    /// collecting statistics. `scan` is the external detector's result for the action.
     pub fn evaluate<'a>(
         &mut self,
         leader_state: &LeaderState,
         tenant: &Tenant,
         action: &'a Action,
+        scan: Option<&ExternalScan>,
     ) -> Result<Evaluated<'a>, Problem> {
         let person = person_in(&action.context_json)?;
         classifier_score(&action.context_json)?;
@@ -155,7 +158,7 @@ impl Builder {
         let bands = seen.bands_for(&bundles.cluster);
         let questions = Bundle::questions(bundles.each().chain(&other).chain(view.shadow()).map(Arc::as_ref));
         let session = SessionView { session: shown, marker, questions, sources: &mut self.sources };
-        let mut evaluated = evaluate_in_session(&wanted, &bundles.cluster, action, facts, &bands, Some(session));
+        let mut evaluated = evaluate_in_session(&wanted, &bundles.cluster, action, facts, &bands, Some(session), scan);
         bundles.tighten(&mut evaluated, action, facts, |own| seen.bands_for(own));
         seen.tainted_by = evaluated.tainted_by;
         leader_state.memo_counters.count(evaluated.remembered);
@@ -187,6 +190,7 @@ impl Builder {
             sealing: None,
             marks: evaluated.marks,
             region_in_cluster: region_id(region_of(leader_state, action)),
+            detector_failure: scan.and_then(|scan| leader_state.context().detector.failure_of(scan)),
             is_critical: action.is_critical,
             has_asked: false,
             review: ApprovalInputV1 { digest, expected, covered, lifted, ttl_s },
@@ -302,7 +306,7 @@ impl AppliedFacts {
             policy: ledger.policy(),
             control_rev: ledger.control_revision(),
             agent_version: if buggify!("actor.stale-version") { [0; 8] } else { ledger.agent_version(actor) },
-            agent: PolicyFactsV1 { status, tier, epoch, ..PolicyFactsV1::default() },
+            agent: PolicyFactsV1 { status, tier, risk: facts.risk, epoch, ..PolicyFactsV1::default() },
             shown: ledger.shown(actor, subject.session),
         }
     }
@@ -375,10 +379,12 @@ fn body_plaintext(
     seen: PolicyFactsV1,
     shadow: Option<ShadowV1>,
 ) -> Vec<u8> {
-    let read = AnalysisFactsV1::of(&analysis);
+    let mut read = AnalysisFactsV1::of(&analysis);
     // Free the parsed arguments first, because they can be many times larger than the copies made
     // below.
     drop(analysis);
+    let masked = storage::mask(detectors, redaction, action, &mut read);
+    let action = masked.as_ref().unwrap_or(action);
     let shortened = omits_content.then(|| redact::without_content(action));
     let (action, read) = redact::stored(detectors, redaction, shortened.as_ref().unwrap_or(action), read);
     let evaluation = decide.evaluation.clone();

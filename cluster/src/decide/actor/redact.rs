@@ -10,6 +10,7 @@ use std::sync::Arc;
 use serde_json::Value;
 
 use nethical_analysis::Finding;
+use nethical_analysis::detect::external::ExternalSpan;
 use nethical_analysis::detect::redact::{Mode, ModeName, OMITTED, Redactor, obligation};
 use nethical_analysis::detect::{Detectors, SECRETS};
 use nethical_analysis::text::normalise::Form;
@@ -114,11 +115,18 @@ pub fn stored(
 
 /// Adds redacted arguments to the decision if the action is allowed and an obligation requires
 /// redaction. If several obligations do, the strictest level and the least revealing mode apply.
-pub fn apply_obligations(detectors: &Detectors, tenant: &Tenant, args_json: &str, decision: &mut Decision) {
+/// `external` lists the external detector's spans in the arguments.
+pub fn apply_obligations(
+    detectors: &Detectors,
+    tenant: &Tenant,
+    args_json: &str,
+    external: &[ExternalSpan],
+    decision: &mut Decision,
+) {
     let asked = decision.obligations.iter().filter_map(|found| obligation(&found.id)?.ok());
     let Some((policy, mode)) = asked.reduce(|one, other| (one.0.max(other.0), one.1.max(other.1))) else { return };
     if decision.allowed {
-        decision.transform = transform(detectors, tenant, args_json, policy, mode);
+        decision.transform = transform(detectors, tenant, args_json, external, policy, mode);
     }
 }
 
@@ -126,6 +134,7 @@ fn transform(
     detectors: &Detectors,
     tenant: &Tenant,
     args_json: &str,
+    external: &[ExternalSpan],
     policy: Redaction,
     mode: ModeName,
 ) -> Option<Transform> {
@@ -139,7 +148,7 @@ fn transform(
         ModeName::Tokenise => Mode::Tokenise,
         ModeName::Drop => Mode::Drop,
     };
-    let (value, cuts) = Redactor::new(detectors, policy, mode).redact(args_json, Form::Json);
+    let (value, cuts) = Redactor::new(detectors, policy, mode).with_spans(external).redact(args_json, Form::Json);
     if cuts.is_empty() {
         return None;
     }
@@ -249,7 +258,7 @@ mod tests {
         let detectors = Detectors::new();
         let of = |key: u8, args: &str| {
             let tenant = Tenant { keys: TenantKeys::new(&[key; 32]), ..tenant(Redaction::None) };
-            transform(&detectors, &tenant, args, Redaction::Standard, ModeName::Hash)
+            transform(&detectors, &tenant, args, &[], Redaction::Standard, ModeName::Hash)
         };
         let args = r#"{"a": "x@y.example"}"#;
         assert_eq!(of(1, args), of(1, args));

@@ -6,6 +6,7 @@ use std::time::Duration;
 use ractor::ActorRef;
 use tokio::sync::oneshot;
 
+use nethical_analysis::detect::external::ExternalScan;
 use nethical_ledger::command::LeaseDemandV1;
 use nethical_protocol::action::Action;
 use nethical_protocol::error::{Code, Problem};
@@ -18,16 +19,29 @@ use crate::runtime::spans::StageSpan;
 /// An actor's reply to an [`ActionRequest`].
 pub enum ActorReply {
     /// The command was applied. Contains the applied entry, the index of the command's result in
-    /// it, and human-readable explanations of why the policy's rules matched.
-    Applied(Arc<AppliedEntry>, usize, Vec<String>),
+    /// it, human-readable explanations of why the policy's rules matched, and the result of the
+    /// external detector.
+    Applied(Arc<AppliedEntry>, usize, Vec<String>, Option<Arc<ExternalScan>>),
     /// The partition's leases (its portions of limits that span several partitions) are too small
     /// for the action. The action is handed back, and the caller must obtain larger leases and
     /// submit it again.
-    Short(Box<(Vec<LeaseDemandV1>, Arc<Tenant>, Arc<Action>)>),
+    Short(Box<ReturnedAction>),
     /// The command was not applied.
     Problem(Problem),
     /// The outcome is unknown: the command may or may not have been applied.
     Unknown,
+}
+
+/// An action that needs larger leases before it can be decided.
+pub struct ReturnedAction {
+    /// The leases to request.
+    pub demands: Vec<LeaseDemandV1>,
+    /// The tenant that the agent belongs to.
+    pub tenant: Arc<Tenant>,
+    /// The action to submit again.
+    pub action: Arc<Action>,
+    /// The external detector's result, which is reused when the action is submitted again.
+    pub scan: Option<Arc<ExternalScan>>,
 }
 
 /// A request to an agent's actor to decide one action.
@@ -43,6 +57,8 @@ pub struct ActionRequest {
     /// Number of times that the action has been evaluated again because the state changed before
     /// its command was applied.
     pub stale: u32,
+    /// The external detector's result, once the action has been scanned.
+    pub scan: Option<Arc<ExternalScan>>,
     /// Channel on which the reply is sent.
     pub reply: oneshot::Sender<ActorReply>,
     /// Permits that count this action against the tenant's and the agent's limits on queued
@@ -60,10 +76,10 @@ impl ActionRequest {
     }
 
     /// Hands the action back to the caller, which must obtain larger leases before resubmitting it.
-    pub(crate) fn return_to_caller(self, short: Vec<LeaseDemandV1>) {
-        let Self { action, tenant, reply, permits, .. } = self;
+    pub(crate) fn return_to_caller(self, demands: Vec<LeaseDemandV1>) {
+        let Self { action, tenant, scan, reply, permits, .. } = self;
         drop(permits);
-        let _ = reply.send(ActorReply::Short(Box::new((short, tenant, action))));
+        let _ = reply.send(ActorReply::Short(Box::new(ReturnedAction { demands, tenant, action, scan })));
     }
 }
 
@@ -85,6 +101,11 @@ impl Envelope {
     pub fn send(request: ActionRequest, actor: &ActorRef<Self>) {
         // A send error contains the envelope, which replies to the caller when it is dropped.
         let _ = actor.send_message(Self { request: Some(request), is_open: false });
+    }
+
+    /// Returns the request, which stays in the envelope.
+    pub fn request_mut(&mut self) -> Option<&mut ActionRequest> {
+        self.request.as_mut()
     }
 
     /// Returns the total size of the action's strings in bytes.

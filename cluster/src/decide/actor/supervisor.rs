@@ -130,8 +130,17 @@ mod tests {
         let tenant = Arc::new(tenant);
         let (reply, answer) = oneshot::channel();
         let span = Default::default();
-        let request =
-            ActionRequest { action, tenant, deadline: Duration::MAX, has_asked: false, stale: 0, reply, permits, span };
+        let request = ActionRequest {
+            action,
+            tenant,
+            deadline: Duration::MAX,
+            has_asked: false,
+            stale: 0,
+            scan: None,
+            reply,
+            permits,
+            span,
+        };
         Envelope::send(request, actor);
         answer
     }

@@ -15,6 +15,7 @@ use parking_lot::Mutex;
 use ractor::{ActorCell, ActorRuntime};
 use tokio::sync::oneshot;
 
+use nethical_analysis::detect::external::ExternalScan;
 use nethical_ledger::share::FairMap;
 use nethical_protocol::action::Action;
 use nethical_protocol::error::{Code, Problem};
@@ -201,13 +202,14 @@ impl LeaderState {
 
     /// Submits an action to its agent's actor. An agent's actions are decided in the order in which
     /// they are submitted. Set `has_asked` when resubmitting an action after requesting larger
-    /// leases.
+    /// leases, and pass its earlier `scan`.
     pub fn submit(
         self: &Arc<Self>,
         tenant: Arc<Tenant>,
         action: Arc<Action>,
         deadline: Duration,
         has_asked: bool,
+        scan: Option<Arc<ExternalScan>>,
     ) -> Result<oneshot::Receiver<ActorReply>, Problem> {
         let now = self.now();
         let mut actors = self.actors.lock();
@@ -227,7 +229,7 @@ impl LeaderState {
         let permits = (self.waiting.enter(tenant.id)?, active.pending.enter()?);
         let (reply, answer) = oneshot::channel();
         let span = StageSpan::begin(&action.request_id);
-        let request = ActionRequest { action, tenant, deadline, has_asked, stale: 0, reply, permits, span };
+        let request = ActionRequest { action, tenant, deadline, has_asked, stale: 0, scan, reply, permits, span };
         Envelope::send(request, &active.actor);
         Ok(answer)
     }

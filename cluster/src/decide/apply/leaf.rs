@@ -174,6 +174,7 @@ fn reason_number(from: &ReasonV1) -> (u8, u64) {
         ReasonV1::ApprovalDenied(leaf_index) => (reason::APPROVAL_DENIED, *leaf_index),
         ReasonV1::ApprovalMismatch(leaf_index) => (reason::APPROVAL_MISMATCH, *leaf_index),
         ReasonV1::AutomaticHold(rule) => (reason::AUTOMATIC_HOLD, rule.0),
+        ReasonV1::DetectorFailed(cause) => (reason::DETECTOR_FAILED, *cause as u64),
         ReasonV1::Repetition(calls) => (reason::REPETITION, u64::from(*calls)),
     }
 }

@@ -60,6 +60,7 @@ fn decide(ledger: &Ledger, amount: u64, ttl_s: u32) -> HeaderV1 {
         is_critical: false,
         has_asked: false,
         region_in_cluster: KeyedId::NONE,
+        detector_failure: None,
         sealing: None,
         marks: Default::default(),
     })

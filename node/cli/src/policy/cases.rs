@@ -15,14 +15,16 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use nethical_analysis::detect::Detectors;
+use nethical_analysis::detect::external::ExternalScan;
 use nethical_client::request;
 use nethical_ledger::ledger::decide_standalone;
 use nethical_ledger::outcome::RiskTier;
 use nethical_ledger::quota::band::QuotaLevel;
 use nethical_policy::layer::Base;
-use nethical_policy::{AgentFacts, Bundle, LocalTime, evaluate_action, rule_hash};
+use nethical_policy::{AgentFacts, Bundle, LocalTime, evaluate_in_session, rule_hash};
 use nethical_protocol::action::Action;
 use nethical_protocol::decision::{AgentStatus, Verdict};
+use nethical_protocol::detector::DetectorFailure;
 use nethical_protocol::fields::{check_unique, malformed};
 use nethical_protocol::request::Strictness;
 
@@ -36,7 +38,8 @@ const FILE_BYTES_MAX: usize = 64 * 1024 * 1024;
 pub const HELP: &str = "CASES is a TOML file if its name ends in .toml, and a JSON Lines file otherwise. In each \
     case, `request` is a request body for POST /v1/decisions. `expect` is the expected verdict. `rules` lists the ids \
     of policy rules that must have contributed to that verdict. `name`, `rules` and `agent` are optional. If a policy \
-    rule reads context.time, each case also needs `time`, in the tenant's local time.\n\n\
+    rule reads context.time, each case also needs `time`, in the tenant's local time. For rules that read \
+    context.detector, set `detector = { score = 900, entities = [\"PERSON\"] }` or `detector = { failed = true }`.\n\n\
     [[case]]\n\
     name = \"a secret in a message\"\n\
     expect = \"block\"\n\
@@ -70,7 +73,29 @@ struct Case {
     #[serde(default)]
     quota: BTreeMap<String, String>,
     time: Option<String>,
+    detector: Option<Detector>,
     request: Value,
+}
+
+/// The external detector's result in a test case.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct Detector {
+    score: u16,
+    entities: Vec<String>,
+    failed: bool,
+}
+
+impl Detector {
+    fn into_scan(self) -> Result<ExternalScan, String> {
+        if self.score > 1_000 {
+            return Err(format!("detector.score must be from 0 to 1000, not {}", self.score));
+        }
+        if self.failed {
+            return Ok(ExternalScan::failed(DetectorFailure::Unavailable));
+        }
+        Ok(ExternalScan { score: self.score, entities: self.entities, ..ExternalScan::default() })
+    }
 }
 
 /// The agent's status and risk score in a test case.
@@ -94,6 +119,7 @@ struct PreparedCase {
     quota: BTreeMap<String, QuotaLevel>,
     /// The time of the action in the tenant's time zone.
     time: Option<LocalTime>,
+    scan: Option<ExternalScan>,
     action: Action,
 }
 
@@ -208,6 +234,7 @@ fn ready(place: &str, case: Value) -> Result<PreparedCase, String> {
         agent: case.agent,
         quota,
         time,
+        scan: case.detector.map(Detector::into_scan).transpose()?,
         action: action_of(&case.request)?,
     })
 }
@@ -226,10 +253,11 @@ fn action_of(request: &Value) -> Result<Action, String> {
 fn run_case(detectors: &Detectors, bundle: &Bundle, case: &PreparedCase) -> Option<Failure> {
     let status = case.agent.status;
     let tier = RiskTier::of(case.agent.risk);
-    let seen = AgentFacts { status, tier, epoch: 0, time: case.time.unwrap_or_default() };
+    let seen = AgentFacts { status, tier, risk: case.agent.risk, epoch: 0, time: case.time.unwrap_or_default() };
     let band = |limit: &String| case.quota.get(limit).copied().unwrap_or_default();
     let bands: Vec<QuotaLevel> = bundle.limits_named().iter().map(band).collect();
-    let evaluation = evaluate_action(detectors, bundle, &case.action, seen, &bands).evaluation;
+    let evaluation =
+        evaluate_in_session(detectors, bundle, &case.action, seen, &bands, None, case.scan.as_ref()).evaluation;
     let spoke = evaluation.rules.clone();
     let decided = decide_standalone(evaluation, case.action.kind, case.agent.status, case.agent.risk);
     let actual = decided.map_or(Verdict::Block, |decided| decided.verdict);

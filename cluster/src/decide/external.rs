@@ -1,0 +1,158 @@
+//! Calls the *external detector*, an optional HTTP service that runs a machine learning model on
+//! the text of an action (see docs/how-to/external-detector.md).
+//!
+//! The partition's leader scans an action once, before it evaluates the policy. The result is
+//! stored in the body of the audit record, so replicas, replays and retries never call the
+//! detector. A scan is all or nothing: if any part of the text was not scanned, the result is a
+//! failure.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use futures::future::try_join_all;
+use tokio::sync::Semaphore;
+
+use nethical_analysis::detect::external::{Chunk, ExternalScan, ScanText};
+use nethical_analysis::detect::redact::{Mode, Redactor};
+use nethical_env::{Env, run_blocking, timeout};
+use nethical_ledger::command::DetectorFailureV1;
+use nethical_protocol::action::{Action, ActionKind};
+use nethical_protocol::control::Redaction;
+use nethical_protocol::decision::Verdict;
+use nethical_protocol::detector::{DetectorFailure, DetectorOptions};
+use nethical_protocol::ids::{GroupId, KeyedId};
+use nethical_protocol::limits::{DETECTOR_ARGS_BYTES_MAX, DETECTOR_REQUESTS_PER_SCAN_MAX, DETECTOR_SCANS_MAX};
+
+use crate::decide::external::wire::{ScanBuilder, ScanError};
+use crate::rules::cache::Rules;
+use crate::rules::compiled::Prepared;
+use crate::runtime::options::Options;
+use crate::runtime::topology::TopologyWatch;
+
+pub mod storage;
+mod wire;
+
+/// Name of the counter of scans. Its label `result` is `ok` or the cause of the failure.
+pub const SCANS_TOTAL: &str = "nethical_detector_scans_total";
+
+/// Number of buckets into which tenants are hashed to limit their concurrent scans.
+const TENANT_BUCKETS: usize = 64;
+
+/// The node's client for the external detector.
+pub struct ExternalDetector {
+    pub env: Env,
+    pub options: Arc<Options>,
+    pub topology: Arc<TopologyWatch>,
+    pub prepared: Arc<Prepared>,
+    pub rules: Arc<Rules>,
+    pub permits: ScanPermits,
+    /// Whether the last scan failed. Only the first of consecutive failures is logged.
+    pub is_failing: AtomicBool,
+}
+
+/// Limits the number of concurrent scans. The tenants in one hash bucket can hold at most half of
+/// the permits, so that a busy tenant does not make the scans of other tenants time out.
+pub struct ScanPermits {
+    node: Semaphore,
+    buckets: [Semaphore; TENANT_BUCKETS],
+}
+
+impl Default for ScanPermits {
+    fn default() -> Self {
+        let buckets = std::array::from_fn(|_| Semaphore::new(DETECTOR_SCANS_MAX / 2));
+        Self { node: Semaphore::new(DETECTOR_SCANS_MAX), buckets }
+    }
+}
+
+impl ExternalDetector {
+    /// Returns `true` if a detector is configured for this kind of action.
+    pub fn covers(&self, kind: ActionKind) -> bool {
+        self.options_for(kind).is_some()
+    }
+
+    fn options_for(&self, kind: ActionKind) -> Option<&DetectorOptions> {
+        self.options.detector.as_ref().filter(|options| options.kinds.contains(&kind))
+    }
+
+    /// Returns the cause of a failed scan, together with the verdict that is configured for it.
+    pub fn failure_of(&self, scan: &ExternalScan) -> Option<DetectorFailureV1> {
+        let verdict = self.options.detector.as_ref().map_or(Verdict::Block, |options| options.on_failure);
+        scan.failure.map(|cause| DetectorFailureV1 { cause, verdict })
+    }
+
+    /// Scans an action of an agent in the partition `group`, within the configured timeout. Returns
+    /// `None` if no detector is configured for the action's kind.
+    pub async fn scan(&self, group: GroupId, tenant: KeyedId, action: &Action) -> Option<ExternalScan> {
+        let options = self.options_for(action.kind)?;
+        let scanning = Box::pin(self.try_scan(options, group, tenant, action));
+        let scanned = timeout(&*self.env.clock, options.timeout, scanning).await;
+        let scanned = scanned.unwrap_or_else(|| Err(DetectorFailure::Timeout.into()));
+
+        let result = scanned.as_ref().map_or_else(|error| error.cause.as_str(), |_| "ok");
+        metrics::counter!(SCANS_TOTAL, "result" => result).increment(1);
+        let was_failing = self.is_failing.swap(scanned.is_err(), Ordering::Relaxed);
+        if !was_failing && let Err(error) = &scanned {
+            tracing::warn!(cause = result, "the external detector did not scan an action: {}", error.detail);
+        }
+        Some(scanned.unwrap_or_else(|error| ExternalScan::failed(error.cause)))
+    }
+
+    async fn try_scan(
+        &self,
+        options: &DetectorOptions,
+        group: GroupId,
+        tenant: KeyedId,
+        action: &Action,
+    ) -> Result<ExternalScan, ScanError> {
+        let is_permitted = self.topology.now().home_of(group).is_some_and(|home| home.spec.allows(&options.region));
+        if !is_permitted {
+            return Err(DetectorFailure::Residency.into());
+        }
+        if action.args_json.len() > DETECTOR_ARGS_BYTES_MAX {
+            return Err(DetectorFailure::TooLarge.into());
+        }
+
+        // The semaphores are never closed, so each result contains a permit.
+        let _of_tenant = self.permits.buckets[usize::from(tenant.0[0]) % TENANT_BUCKETS].acquire().await;
+        let _of_node = self.permits.node.acquire().await;
+        let text = self.text_of(action.args_json.clone()).await.ok_or(DetectorFailure::TooLarge)?;
+
+        let chunks = text.chunks(wire::chunk_bytes_max(options.api));
+        let mut builder = ScanBuilder::new(options);
+        for batch in chunks.chunks(DETECTOR_REQUESTS_PER_SCAN_MAX) {
+            let mut requests = Vec::new();
+            for chunk in batch {
+                requests.push(self.post(options, *chunk));
+            }
+            let responses = try_join_all(requests).await?;
+            for (chunk, response) in batch.iter().zip(responses) {
+                builder.add(*chunk, &response)?;
+            }
+        }
+        Ok(builder.finish())
+    }
+
+    /// Extracts the text to send. Secrets and account numbers that the built-in detectors find are
+    /// withheld. Returns `None` if those detectors cannot scan the arguments completely.
+    async fn text_of(&self, args_json: String) -> Option<ScanText> {
+        let detectors = self.rules.view().detectors(&self.prepared.detectors);
+        let extract = move || {
+            let withheld = Redactor::new(&detectors, Redaction::Minimal, Mode::Mask).ranges(&args_json)?;
+            ScanText::of(&args_json, &withheld)
+        };
+        run_blocking(&*self.env.evaluation_pool, extract).await.flatten()
+    }
+
+    /// Sends one chunk, and returns the body of the response.
+    async fn post(&self, options: &DetectorOptions, chunk: Chunk<'_>) -> Result<bytes::Bytes, ScanError> {
+        let unavailable = |detail: String| ScanError { cause: DetectorFailure::Unavailable, detail };
+        // The HTTP client's own deadline is later than the scan's, so that a slow detector is
+        // always reported as a timeout.
+        let request = self.env.http.post_json(&options.url, wire::request(options, chunk).into(), 2 * options.timeout);
+        let response = request.await.map_err(unavailable)?;
+        if response.status != 200 {
+            return Err(unavailable(format!("it responded with status {}", response.status)));
+        }
+        Ok(response.body)
+    }
+}
