@@ -14,6 +14,7 @@ mod callers;
 mod chaos;
 mod chart;
 mod coding;
+mod detector;
 mod erasure;
 mod export;
 mod holds;
