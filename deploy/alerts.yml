@@ -245,6 +245,14 @@ groups:
           action: "Run `nethical node tasks` to see the task and the cause, and report it as a bug."
           runbook: docs/operations/runbook.md#nethicaltaskpanics
 
+      - alert: NethicalDetectorFailures
+        expr: sum by (result) (increase(nethical_detector_scans_total{result!="ok"}[10m])) > 0
+        labels: { severity: warn }
+        annotations:
+          summary: "The external detector failed to scan actions: {{ $labels.result }}"
+          action: "Check the detector's service, and search the nodes' logs for `external detector`."
+          runbook: docs/operations/runbook.md#nethicaldetectorfailures
+
       - alert: NethicalNotificationsDelayed
         expr: max(nethical_deliveries_oldest_seconds) > 600
         for: 5m
