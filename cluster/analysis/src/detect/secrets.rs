@@ -17,6 +17,8 @@ use crate::knowledge::entries::Entries;
 mod issuers;
 mod names;
 mod syntax;
+#[cfg(test)]
+mod tests;
 pub(super) mod value;
 
 /// Returns the anchors for the secret formats that are implemented in Rust instead of in the
