@@ -61,7 +61,7 @@ use crate::{Analysis, AnalysisCache, Danger, Environment, Footprint};
 
 /// Version of the detectors. Increment it whenever a change can produce different findings for the
 /// same text.
-pub const DETECTORS_VERSION: u16 = 9;
+pub const DETECTORS_VERSION: u16 = 10;
 
 /// Declares the text detectors, and derives their constants and tables from the declarations.
 macro_rules! detectors {

@@ -5,17 +5,19 @@
 //! - Tokens that have a vendor's prefix or a characteristic format ([`issuers`]).
 //! - Values that appear next to a name such as `password` ([`names`]).
 //! - Credentials in URLs and headers ([`syntax`]).
-//! - Private keys.
+//! - Private keys, and the seed phrases of wallets ([`seed_phrase`]).
 //!
-//! Placeholders and ordinary ids are not reported ([`value`]). The severity is 950 for a private
-//! key, 900 for a vendor's token, 850 for a password in a URL, and 700 for a guess based on a name
-//! or format.
+//! Placeholders and ordinary ids are not reported ([`value`]), and neither are expressions in source
+//! code ([`literal`]). The severity is 950 for a private key, 900 for a vendor's token, 850 for a
+//! password in a URL, and 700 for a guess based on a name or format.
 
 use super::anchors::{Anchor, shared};
 use crate::knowledge::entries::Entries;
 
 mod issuers;
+mod literal;
 mod names;
+mod seed_phrase;
 mod syntax;
 #[cfg(test)]
 mod tests;
@@ -25,7 +27,7 @@ pub(super) mod value;
 /// knowledge base. An anchor is a short literal string that triggers a check of the surrounding
 /// text.
 pub(super) fn anchors() -> impl Iterator<Item = Anchor> {
-    issuers::infix_anchors().chain(syntax::anchors())
+    issuers::infix_anchors().chain(syntax::anchors()).chain(seed_phrase::anchors())
 }
 
 /// Returns the anchors (the literal strings to search for) of the `[[token]]` and `[[name]]`

@@ -8,6 +8,7 @@
 use std::ops::Range;
 
 use super::super::anchors::{Check, ScoredRange, is_word};
+use super::literal::is_literal;
 use super::value::{
     count, is_camel_case, is_long_number, is_opaque, is_placeholder, is_random, is_token_letter, is_unbroken, is_uuid,
     run,
@@ -104,8 +105,8 @@ impl NameKind {
         // The word before the name can also show that the value is not a secret, as in
         // `cache key 3f9a…`.
         let before = &text[hit.start.saturating_sub(NAME_BYTES_MAX / 2)..name.end];
-        (is_key && !before.contains(&b'/') && !is_harmless(before) && !is_placeholder(letters))
-            .then_some((SEVERITY, value))
+        let is_secret = is_key && !before.contains(&b'/') && !is_harmless(before) && !is_placeholder(letters);
+        (is_secret && is_literal(text, name.end, &value)).then_some((SEVERITY, value))
     }
 
     /// Returns `true` if an ambiguous word such as `key` is prefixed with its owner, as in
@@ -170,7 +171,7 @@ impl NameKind {
         let most = if self == NameKind::Password { 0 } else { NAME_BYTES_MAX };
         let before = text[..hit.start].iter().rev().take(most).take_while(|byte| is_of_name(**byte)).count();
         let is_other = is_harmless(&text[hit.start - before..sign.start]) || is_placeholder(&text[value.clone()]);
-        (!is_other).then_some((SEVERITY, value))
+        (!is_other && is_literal(text, sign.start, &value)).then_some((SEVERITY, value))
     }
 }
 
@@ -238,7 +239,11 @@ fn sign_after(text: &[u8], end: usize) -> Option<Range<usize>> {
         _ => run(text, quote.end, SIGNS_MAX, |byte| byte == b' '),
     };
     let sign = run(text, space.end, 4, |byte| matches!(byte, b'=' | b':' | b'>' | b'|' | b'?' | b','));
-    if !sign.is_empty() && (text[sign.start] != b',' || !quote.is_empty()) {
+    // A tab or several spaces start a new column of a table. An operator in a later column does not
+    // belong to the name.
+    let words = text[rest.clone()].trim_ascii_end();
+    let has_columns = words.contains(&b'\t') || words.windows(2).any(|pair| pair == b"  ");
+    if !sign.is_empty() && !has_columns && (text[sign.start] != b',' || !quote.is_empty()) {
         return Some(sign);
     }
     let is = text[rest.clone()].windows(4).position(|word| word == b" is ")?;

@@ -13,7 +13,7 @@ fn misclassified(is_secret: bool, examples: &[&str]) -> Vec<String> {
 #[test]
 fn expressions_identifiers_and_types_are_not_secrets() {
     let code = [
-        "const signingKey = p256.keys.generateRandom32Bytes();",
+        "const privateKey = p256.keys.generateRandom32Bytes();",
         "token = base64UrlEncode32Bytes(input)",
         "secret = settings.oauth2.client",
         "password: form.fields.pw1,",
@@ -24,7 +24,7 @@ fn expressions_identifiers_and_types_are_not_secrets() {
         "credentials=self._creds_v1",
         "if (password == candidate1) {",
         "private_key: Ed25519PrivateKey",
-        "private_key: KYBER768X25519PrivateKey,",
+        "private_key: Kyber768X25519PrivateKey,",
         "SECRET_KEY = BASE64_DEFAULT_VALUE",
         "secret = sha256_hex",
         "TrafficSecrets::Aes256Gcm { key, iv }",

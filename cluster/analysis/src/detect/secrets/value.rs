@@ -148,6 +148,26 @@ pub(super) fn is_camel_case(value: &[u8]) -> bool {
     words.map(<[u8]>::len).sum::<usize>() * 3 >= value.len() * 2
 }
 
+/// Returns `true` if an identifier consists mostly of pronounceable words, in any naming convention.
+/// A digit that stands for a letter, as in `s3cret`, indicates a password instead.
+pub(super) fn is_words(name: &[u8]) -> bool {
+    let has_lowercase = name.iter().any(u8::is_ascii_lowercase);
+    let continues = |one: &u8, next: &u8| {
+        one.is_ascii_alphabetic() && (next.is_ascii_lowercase() || !has_lowercase && next.is_ascii_uppercase())
+    };
+    let is_spoken = |word: &&[u8]| word.len() >= 3 && word.iter().any(is_vowel) && !has_consonants(word, 5);
+    let lengths = name.chunk_by(continues).filter(is_spoken).map(<[u8]>::len);
+    let (total, longest) = lengths.fold((0, 0), |(total, longest), length| (total + length, length.max(longest)));
+
+    let is_snake_case = name.contains(&b'_') && !name.iter().any(u8::is_ascii_uppercase);
+    let is_substitution =
+        |three: &[u8]| three[0].is_ascii_alphabetic() && three[1].is_ascii_digit() && three[2].is_ascii_lowercase();
+    (longest >= 5 || is_snake_case)
+        && total * 3 >= count(name, u8::is_ascii_alphabetic) * 2
+        && !name.iter().all(u8::is_ascii_hexdigit)
+        && !name.windows(3).any(is_substitution)
+}
+
 /// Returns `true` if the value contains at least `least` consecutive consonants.
 fn has_consonants(value: &[u8], least: usize) -> bool {
     value.split(|byte| !byte.is_ascii_alphabetic() || is_vowel(byte)).any(|run| run.len() >= least)
