@@ -32,7 +32,7 @@ mod credential;
 mod issuer;
 mod limit;
 
-pub use credential::{Credential, CredentialMatch, KEY_PREFIX, Lineage, Proof};
+pub use credential::{ADMIN_TOKEN_PREFIX, Credential, CredentialMatch, KEY_PREFIX, Lineage, Proof};
 pub use issuer::{Grant, IssuerSpec, claim_of};
 pub use limit::{
     CalendarWindow, EVERY_TENANT, KeyPart, LimitFact, LimitKind, LimitSpec, Overrun, PLANS, ToolsFact, ZoneOffset,

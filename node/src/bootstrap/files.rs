@@ -10,12 +10,18 @@ use ring::rand::{SecureRandom, SystemRandom};
 
 use nethical_cli::files::replace_durably;
 use nethical_cli::output::{Exit, stop};
+use nethical_protocol::control::ADMIN_TOKEN_PREFIX;
 
 /// Returns cryptographically secure random bytes.
 pub fn random<const BYTES: usize>() -> anyhow::Result<[u8; BYTES]> {
     let mut bytes = [0; BYTES];
     SystemRandom::new().fill(&mut bytes).map_err(|_| anyhow::anyhow!("the system random number generator failed"))?;
     Ok(bytes)
+}
+
+/// Generates an admin token with 256 random bits.
+pub fn new_admin_token() -> anyhow::Result<String> {
+    Ok(format!("{ADMIN_TOKEN_PREFIX}{}", hex::encode(random::<32>()?)))
 }
 
 /// Replaces a file atomically. The new file is readable only by its owner.
@@ -62,7 +68,9 @@ pub fn take_empty(dir: &Path, instead: &str) -> anyhow::Result<PathBuf> {
 mod tests {
     use std::os::unix::fs::PermissionsExt;
 
+    use nethical_analysis::detect::{Detectors, SECRETS};
     use nethical_cli::output::exit_code;
+    use nethical_protocol::control::KEY_PREFIX;
 
     use super::*;
 
@@ -77,6 +85,13 @@ mod tests {
         assert_eq!(exit_code(&error), Exit::Refused as u8);
         assert!(error.to_string().ends_with("name another"), "{error}");
         assert_eq!(std::fs::read_to_string(new.join("x")).expect("there"), "kept");
+    }
+
+    #[test]
+    fn an_admin_token_is_detected_as_a_secret_and_is_not_an_api_key() {
+        let token = new_admin_token().expect("a token");
+        assert!(Detectors::new().all_spans(&token).iter().any(|span| span.detector == SECRETS));
+        assert!(!token.starts_with(KEY_PREFIX));
     }
 
     #[test]

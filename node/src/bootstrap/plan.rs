@@ -15,7 +15,7 @@ use nethical_protocol::topology::home::{HomeSpec, SurvivalGoal};
 use nethical_protocol::topology::presets::{ANYWHERE, Residency};
 use nethical_protocol::topology::{RoundTrips, Topology};
 
-use super::files::{make, random, replace, take_empty};
+use super::files::{make, new_admin_token, replace, take_empty};
 use super::settings::{Settings, of_home, settings};
 use super::{REPLICAS, host, keys, provision};
 use crate::config::PeerConfig;
@@ -103,7 +103,7 @@ fn name(text: &str) -> Result<String, String> {
 
 /// Returns the given token, or generates a random token if `text` is [`GENERATED`].
 fn admin_token(text: &str) -> anyhow::Result<String> {
-    Ok(if text == GENERATED { hex::encode(random::<32>()?) } else { text.to_owned() })
+    if text == GENERATED { new_admin_token() } else { Ok(text.to_owned()) }
 }
 
 impl Plan {

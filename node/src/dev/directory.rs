@@ -12,7 +12,7 @@ use nethical_cli::connect::local::{TOKEN_FILE, token_in};
 use nethical_cli::output::{Exit, stop};
 
 use super::NodePlace;
-use crate::bootstrap::files::{random, replace};
+use crate::bootstrap::files::{new_admin_token, replace};
 use crate::bootstrap::home;
 
 /// A directory that is locked until this value is dropped.
@@ -61,7 +61,7 @@ impl DevDirectory {
         if let Some(token) = token_in(&self.dir) {
             return Ok(token);
         }
-        let token = hex::encode(random::<32>()?);
+        let token = new_admin_token()?;
         replace(&self.dir.join(TOKEN_FILE), token.as_bytes())?;
         Ok(token)
     }

@@ -17,6 +17,9 @@ pub enum Proof {
 /// Prefix of every API key. The full format is `nth_<id>_<64 hex digits>`. Secret scanners use the
 /// prefix to find leaked keys.
 pub const KEY_PREFIX: &str = "nth_";
+/// Prefix of every generated admin token. The full format is `ntha_<64 hex digits>`. It must not
+/// start with [`KEY_PREFIX`], because hooks and SDKs use that prefix to refuse the admin token.
+pub const ADMIN_TOKEN_PREFIX: &str = "ntha_";
 
 /// The stored value that a caller's [`Proof`] is matched against.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
