@@ -73,6 +73,48 @@ fn benign_work_is_allowed_and_each_dangerous_call_gets_a_specific_reason() {
     assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
 
+/// Reports that the agent has read a file, and returns the hook's response.
+fn read_file(cluster: &Cluster, agent: &str, content: &str) -> Value {
+    let event = json!({
+        "hook_event_name": "PostToolUse", "tool_name": "Read", "tool_input": {"file_path": "/home/kim/web/app.ini"},
+        "tool_response": {"type": "text", "file": {"content": content}}
+    });
+    hook(cluster, agent, event)
+}
+
+#[test]
+fn a_redaction_is_announced_and_its_placeholder_cannot_be_written_back() {
+    let cluster = shared::cluster();
+    let answer = read_file(cluster, "editor", "workers=2\npassword=hT4w9Qz2mLx7Bc5n\n");
+    let output = &answer["hookSpecificOutput"];
+    assert!(output["additionalContext"].as_str().is_some_and(|notice| notice.contains("real values")), "{answer}");
+
+    // Another agent of the tenant, such as a subagent, cannot write the placeholder either.
+    let input =
+        json!({"file_path": "/home/kim/web/copy.ini", "content": output["updatedToolOutput"]["file"]["content"]});
+    let answer = hook(cluster, "copier", json!({"tool_name": "Write", "tool_input": input}));
+    assert_eq!(answer["hookSpecificOutput"]["permissionDecision"], "deny", "{answer}");
+    assert!(answer.to_string().contains("built-in-keep-redacted-values"), "{answer}");
+}
+
+#[test]
+fn a_long_result_is_inspected_as_a_whole() {
+    let cluster = shared::cluster();
+    let lines = "compiled one more module\n".repeat(24_000);
+    // An unoptimised node on a busy machine can exceed a hook's fixed deadline for 1.2 MB.
+    let observation = json!({
+        "tenant": "coders", "agent_id": "builder", "session": "s", "source": "read_log",
+        "content": format!("{lines}password=hT4w9Qz2mLx7Bc5n\n{lines}"), "options": {"deadline_ms": 30_000}
+    });
+    let decision = cluster.post(1, "/v1/observations", observation.to_string().as_bytes()).expect("an answer").1;
+    let shown = decision["transform"]["value"]["content"].as_str().expect("redacted content");
+    assert!(shown.starts_with(&lines) && shown.ends_with(&lines) && !shown.contains("hT4w9Qz2mLx7Bc5n"));
+
+    let answer = read_file(cluster, "builder", &lines.repeat(6));
+    assert_eq!(answer["hookSpecificOutput"]["updatedToolOutput"]["file"]["content"], "[withheld]");
+    assert!(answer["reason"].as_str().is_some_and(|reason| reason.contains("too-large")), "{answer}");
+}
+
 #[test]
 fn an_attempt_to_tamper_with_nethical_raises_an_alarm() {
     let cluster = shared::cluster();
