@@ -197,12 +197,23 @@ impl Action {
             let named = self.approval.parse::<DecisionId>();
             named.map_err(|error| Problem::new(Code::MalformedRequest, format!("approval: {error}")))?;
         }
+        self.check_size()
+    }
+
+    /// Checks the total size. The arguments of an observation have a higher limit.
+    fn check_size(&self) -> Result<(), Problem> {
+        let check = |what: &str, bytes: usize, bytes_max: usize| {
+            if bytes <= bytes_max {
+                return Ok(());
+            }
+            Err(Problem::new(Code::TooLarge, format!("{what} has {bytes} bytes; at most {bytes_max} are accepted")))
+        };
         let bytes = self.text_bytes();
-        if bytes > limits::ACTION_BYTES_MAX {
-            let detail = format!("the action has {bytes} bytes; at most {} are accepted", limits::ACTION_BYTES_MAX);
-            return Err(Problem::new(Code::TooLarge, detail));
+        if self.kind != ActionKind::Observation {
+            return check("the action", bytes, limits::ACTION_BYTES_MAX);
         }
-        Ok(())
+        check("the observation", bytes, limits::OBSERVATION_BYTES_MAX)?;
+        check("the observation without its content", bytes - self.args_json.len(), limits::ACTION_BYTES_MAX)
     }
 
     /// Checks that all reserved costs have the same TTL and that it is within the maximum. An

@@ -40,6 +40,13 @@ pub const BATCHED_ACTIONS_MAX: usize = 32_768;
 /// Maximum decoded size of one action. It is large enough for a file that a tool writes or a
 /// complete model prompt. Detectors scan 100 KiB in about 1 ms, or 4 ms for adversarial text.
 pub const ACTION_BYTES_MAX: usize = 384 * 1024;
+/// Maximum decoded size of an observation, which reports content that an agent is about to read.
+/// Only its arguments may exceed [`ACTION_BYTES_MAX`]. The content is scanned in one pass, and at
+/// most an excerpt of it is written to the Raft log.
+pub const OBSERVATION_BYTES_MAX: usize = 3 * 1024 * 1024;
+/// Maximum size of the redacted copy of an observation. A placeholder can be longer than the value
+/// that it replaces.
+pub const REDACTED_BYTES_MAX: usize = OBSERVATION_BYTES_MAX + 512 * 1024;
 /// Maximum length of a name, such as a tenant, agent, session, cohort, tool, resource type or
 /// region.
 pub const NAME_BYTES_MAX: usize = 256;
@@ -413,6 +420,7 @@ const _: () = {
     assert!(BODY_BYTES_MAX < FRAME_BYTES_MAX);
     assert!(ACTION_BYTES_MAX * 2 < BODY_BYTES_DEFAULT && BODY_BYTES_MAX < BODIES_BYTES_MAX);
     assert!(ACTION_BYTES_MAX * 2 < ENTRY_BYTES_MAX);
+    assert!(REDACTED_BYTES_MAX + ACTION_BYTES_MAX < FRAME_BYTES_MAX);
     assert!(ENTRY_BYTES_MAX * 2 < FRAME_BYTES_MAX);
     assert!(CLIENT_RETRY_MS_MAX < IDEMPOTENCY_WINDOW_MS && REQUEST_SKEW_MAX_MS < CLIENT_RETRY_MS_MAX);
     // At 15,000 decisions per second, a partition must still store each request id for as long as

@@ -50,7 +50,7 @@ pub mod waiting;
 /// Maximum text size, in bytes, of an action that is evaluated directly on an async runtime thread.
 /// Evaluating this much takes about half a millisecond. Larger actions are evaluated on a separate
 /// thread pool, because they would otherwise delay heartbeats and other agents' actions.
-const INLINE_BYTES_MAX: usize = 16 * 1024;
+pub(crate) const INLINE_BYTES_MAX: usize = 16 * 1024;
 
 /// The ractor [`Actor`] implementation for an agent. All of its state is in [`AgentState`].
 pub struct AgentActor;

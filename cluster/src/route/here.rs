@@ -13,8 +13,9 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
 use tokio::sync::oneshot;
 
+use nethical_analysis::detect::external::ExternalScan;
 use nethical_audit::leaf::{LeafEvent, LeafV1};
-use nethical_env::{self, timeout};
+use nethical_env::{self, run_blocking, timeout};
 use nethical_ledger::outcome::OutcomeV1;
 use nethical_protocol::action::Action;
 use nethical_protocol::decision::{Decision, ItemAnswer, Reason};
@@ -24,9 +25,9 @@ use nethical_protocol::sometimes;
 
 use crate::audit::proofs::publish;
 use crate::audit::signing;
-use crate::decide::actor::redact;
 use crate::decide::actor::request::{ActorReply, ReturnedAction};
 use crate::decide::actor::term::LeaderState;
+use crate::decide::actor::{INLINE_BYTES_MAX, redact};
 use crate::decide::apply::AppliedEntry;
 use crate::decide::reply::{NameSources, ReplyOptions, check_obligations_known, decision_of, name_unpriced};
 use crate::quota::lease;
@@ -140,30 +141,20 @@ async fn answer(
         Ok(settled) => match settled {
             Some(Ok(ActorReply::Applied(entry, at, grounds, scan))) => {
                 let _span = spans::reply(&asked.action.request_id);
-                let decided = async {
-                    let decision = applied(router, leader_state, &asked, &entry, at, until).await?;
-                    let external = external_spans::to_redact(&router.reader, &decision, scan).await?;
-                    Ok::<_, Problem>((decision, external))
-                };
-                decided.await.map(|(mut decision, external)| {
-                    if !decision.allowed {
-                        name_unpriced(&mut decision.reasons, &router.rules.view(), &asked.action.name);
+                match applied(router, leader_state, &asked, &entry, at, until).await {
+                    Ok(mut decision) => {
+                        if !decision.allowed {
+                            name_unpriced(&mut decision.reasons, &router.rules.view(), &asked.action.name);
+                        }
+                        add_danger_reasons(&mut decision.reasons, grounds);
+                        if decision.obligations.is_empty() {
+                            Ok(decision)
+                        } else {
+                            with_transform(router, &asked, decision, scan).boxed().await
+                        }
                     }
-                    add_danger_reasons(&mut decision.reasons, grounds);
-                    // This is a retry of a request that was already decided. It has the same
-                    // arguments as the original request, so redacting them again produces the same
-                    // redacted arguments.
-                    if let Some(tenant) = asked.tenant.as_ref().filter(|_| !decision.obligations.is_empty()) {
-                        redact::apply_obligations(
-                            &router.rules.view().detectors(&router.prepared.detectors),
-                            tenant,
-                            &asked.action.args_json,
-                            &external,
-                            &mut decision,
-                        );
-                    }
-                    decision
-                })
+                    Err(problem) => Err(problem),
+                }
             }
             Some(Ok(ActorReply::Problem(problem))) => Err(problem),
             Some(Ok(ActorReply::Short(_))) => {
@@ -184,6 +175,30 @@ async fn answer(
         },
     };
     ItemAnswer { request_id: asked.action.request_id.clone(), result }
+}
+
+/// Adds the redacted arguments that the decision's obligations require. A retried request has the
+/// same arguments as the original, so it gets the same result. Large actions are redacted on the
+/// evaluation pool.
+async fn with_transform(
+    router: &Router,
+    asked: &ReplyContext,
+    mut decision: Decision,
+    scan: Option<Arc<ExternalScan>>,
+) -> Result<Decision, Problem> {
+    let Some(tenant) = asked.tenant.clone() else { return Ok(decision) };
+    let external = external_spans::to_redact(&router.reader, &decision, scan).await?;
+    let detectors = router.rules.view().detectors(&router.prepared.detectors);
+    let action = asked.action.clone();
+    let work = move || {
+        redact::apply_obligations(&detectors, &tenant, &action.args_json, &external, &mut decision);
+        decision
+    };
+    if asked.action.text_bytes() <= INLINE_BYTES_MAX {
+        return Ok(work());
+    }
+    let redacted = run_blocking(&*router.env.evaluation_pool, work).await;
+    redacted.ok_or_else(|| Problem::new(Code::Internal, "the task that redacts the action's arguments panicked"))
 }
 
 type Awaited = Option<Result<ActorReply, oneshot::error::RecvError>>;

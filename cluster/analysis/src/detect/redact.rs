@@ -23,6 +23,9 @@ mod json;
 
 /// [`Redaction::Aggressive`] redacts every number that has at least this many digits.
 const NUMBER_DIGITS_MIN: usize = 5;
+/// Maximum number of findings in one text. A text with this many is treated as not scanned
+/// completely, which limits the memory for redacting it.
+const FINDINGS_MAX: usize = 65_536;
 /// The label for a number that is redacted only because of its length.
 const NUMBER: &str = "NUMBER";
 /// The label that replaces text that could not be scanned completely.
@@ -128,7 +131,7 @@ pub fn excerpt(detectors: &Detectors, text: &str, chars_max: usize) -> String {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RedactedSpan {
     /// JSON pointer (RFC 6901) to the string or number that contains the range. Empty for plain
-    /// text.
+    /// text. If the pointer would be very long, it points to an enclosing value instead.
     pub path: String,
     /// The detector's label, such as `EMAIL_ADDRESS`, or `NUMBER` for a number that only the
     /// aggressive policy redacts.
@@ -154,6 +157,9 @@ pub struct Redactor<'a> {
     /// The external detector's findings (see [`Redactor::with_spans`]).
     external: Vec<SourceMatch>,
 }
+
+/// The number of each distinct value that was replaced with a token, by label.
+type Tokens = BTreeMap<&'static str, BTreeMap<String, usize>>;
 
 /// A finding, located by its byte range in the source text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -206,8 +212,8 @@ impl<'a> Redactor<'a> {
     /// Returns the sorted, non-overlapping ranges to redact, or `None` if the text could not be
     /// scanned completely.
     fn finds(&self, text: &str, form: Form) -> Option<Vec<SourceMatch>> {
-        let found = self.detectors.scan_within(usize::MAX, &[(Field::Text, text, form)], &self.steps);
-        if !found.is_complete() {
+        let found = self.detectors.scan_within(FINDINGS_MAX, &[(Field::Text, text, form)], &self.steps);
+        if !found.is_complete() || found.spans().len() == FINDINGS_MAX {
             return None;
         }
         let cut = detectors_of(self.policy);
@@ -217,18 +223,16 @@ impl<'a> Redactor<'a> {
         extend_secrets(text, form, &mut finds);
         finds.extend(self.external.iter().copied().filter(|find| text.get(find.start..find.end).is_some()));
         if self.policy == Redaction::Aggressive {
-            finds.extend(numbers(text));
+            finds.extend(numbers(text).take(FINDINGS_MAX));
+        }
+        if finds.len() >= FINDINGS_MAX {
+            return None;
         }
         finds.sort_unstable();
         Some(merged(finds))
     }
 
-    fn replacement(
-        &self,
-        find: &SourceMatch,
-        value: &str,
-        tokens: &mut BTreeMap<(&'static str, String), usize>,
-    ) -> String {
+    fn replacement(&self, find: &SourceMatch, value: &str, tokens: &mut Tokens) -> String {
         let kind = find.kind;
         let bare = || -> String {
             match kind {
@@ -243,8 +247,9 @@ impl<'a> Redactor<'a> {
             Mode::Mask => self.mask(kind, value),
             Mode::Hash(mac) => format!("[{kind}:{}]", hex::encode(mac(kind, &bare()))),
             Mode::Tokenise => {
-                let next = tokens.keys().filter(|(of, _)| *of == kind).count() + 1;
-                let number = *tokens.entry((kind, bare())).or_insert(next);
+                let numbered = tokens.entry(kind).or_default();
+                let next = numbered.len() + 1;
+                let number = *numbered.entry(bare()).or_insert(next);
                 format!("[{kind}_{number}]")
             }
         }
@@ -269,7 +274,7 @@ struct Writer<'r, 'a> {
     text: &'r str,
     out: String,
     cuts: Vec<RedactedSpan>,
-    tokens: BTreeMap<(&'static str, String), usize>,
+    tokens: Tokens,
     /// Number of source bytes processed so far.
     copied: usize,
     /// JSON pointer to the current string or number. Span offsets are relative to that value.

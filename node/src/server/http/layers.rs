@@ -35,7 +35,7 @@ use tracing::{Instrument, Span};
 use nethical_protocol::api::{BodyKind, GetStatus, Operation, Route};
 use nethical_protocol::control::caller::{Caller, Permission, Role};
 use nethical_protocol::error::{Code, Problem};
-use nethical_protocol::limits::{BODY_BYTES_MAX, POLICY_BYTES_MAX};
+use nethical_protocol::limits::{BODY_BYTES_MAX, OBSERVATION_BYTES_MAX, POLICY_BYTES_MAX};
 
 use super::call::{Admitted, Call, Handled, Reply, Routed, correlation_id};
 use super::state::HttpServer;
@@ -218,7 +218,7 @@ async fn read(admitted: Admitted, request: Request) -> Handled {
             return Err(malformed(format!("{} {} does not accept a request body", route.method, route.path)));
         }
     } else if route.body != BodyKind::None {
-        let bytes_max = if route.body == BodyKind::Text { POLICY_BYTES_MAX } else { server.options.body_bytes_max };
+        let bytes_max = body_limit(server, route);
         check_head(&parts.headers, bytes_max)?;
         let timeout = server.options.body_wait;
         let late = |_| malformed(format!("the request body was not received within {} ms", timeout.as_millis()));
@@ -234,6 +234,16 @@ async fn read(admitted: Admitted, request: Request) -> Handled {
     let is_bulk_read = route.permission == Some(Permission::Read) || route.name == GetStatus::ROUTE.name;
     let _turn = if is_bulk_read { Some(server.admission.admit_read(&caller).await?) } else { None };
     routed.handle(Call::new(admitted, parts, bytes).await?).await
+}
+
+/// Returns the maximum size of a request body in bytes. The routes that SDKs and hooks send
+/// observations to have room for one long observation in addition to the configured limit.
+fn body_limit(server: &HttpServer, route: &Route) -> usize {
+    if route.body == BodyKind::Text {
+        return POLICY_BYTES_MAX;
+    }
+    let observes = matches!(route.name, "Observe" | "DecideBatch") || route.path.starts_with("/hooks/");
+    server.options.body_bytes_max + if observes { OBSERVATION_BYTES_MAX } else { 0 }
 }
 
 fn check_head(headers: &axum::http::HeaderMap, bytes_max: usize) -> Result<(), Problem> {

@@ -11,6 +11,9 @@ use super::{SourceMatch, Writer};
 /// Maximum nesting depth of JSON inside JSON strings for which redaction keeps the nested JSON
 /// valid.
 const DEPTH_MAX: usize = 3;
+/// Length in bytes beyond which no field name is added to a JSON pointer. Every redacted range has
+/// its own copy of its pointer.
+const POINTER_BYTES_MAX: usize = 256;
 
 /// Redacts `finds` in the writer's text. The findings must be sorted and must not overlap.
 pub(super) fn redact(writer: &mut Writer<'_, '_>, finds: &[SourceMatch]) {
@@ -172,6 +175,9 @@ fn touching<'f>(finds: &'f [SourceMatch], next: &mut usize, range: &Range<usize>
 fn pointer(text: &str, levels: &[Level]) -> String {
     let mut out = String::new();
     for level in levels {
+        if matches!(level, Level::Object(Some(name)) if out.len() + name.len() > POINTER_BYTES_MAX) {
+            break;
+        }
         out.push('/');
         match level {
             Level::Array(place) => out.push_str(&place.to_string()),

@@ -108,6 +108,13 @@ fn findings_beyond_the_span_limit_and_unscanned_text_are_redacted() {
 }
 
 #[test]
+fn the_memory_for_redacting_a_long_text_is_bounded() {
+    assert_eq!(plain(Redaction::Aggressive, Mode::Mask, &"90817 x ".repeat(FINDINGS_MAX)), "[UNSCANNED]");
+    let text = format!(r#"{{"a":{{"{}":"x@y.example"}}}}"#, "name".repeat(100));
+    assert_eq!(json(Redaction::Standard, Mode::Mask, &text).1[0].path, "/a");
+}
+
+#[test]
 fn overlapping_findings_are_merged_under_the_most_severe_label() {
     let find = |start, end, severity, kind| SourceMatch { start, end, severity, kind };
     let apart = merged(vec![find(0, 5, 1, "A"), find(3, 9, 7, "B"), find(4, 6, 2, "C"), find(9, 10, 1, "D")]);
