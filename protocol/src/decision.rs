@@ -112,6 +112,10 @@ pub struct Transform {
     /// Number of redacted spans that are omitted from `spans`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub spans_omitted: u64,
+    /// A message for the model that explains the redaction. Show it together with the redacted
+    /// content. Present only for an observation.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub notice: Option<String>,
 }
 
 /// A span of text that was redacted.

@@ -191,7 +191,7 @@ async fn with_transform(
     let detectors = router.rules.view().detectors(&router.prepared.detectors);
     let action = asked.action.clone();
     let work = move || {
-        redact::apply_obligations(&detectors, &tenant, &action.args_json, &external, &mut decision);
+        redact::apply_obligations(&detectors, &tenant, &action, &external, &mut decision);
         decision
     };
     if asked.action.text_bytes() <= INLINE_BYTES_MAX {

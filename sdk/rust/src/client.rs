@@ -21,8 +21,8 @@ use crate::error::ClientError;
 use crate::http::HttpTransport;
 use crate::quic::{Credential, QuicTransport};
 use crate::retry::{Attempt, Policy, ServerPool, SettleAttempt, Transport};
-use crate::ruling::observation::{Source, observations, ruling_for_observation};
-use crate::ruling::result::{readable, source_of};
+use crate::ruling::observation::{Source, observation};
+use crate::ruling::result::{inspected, source_of};
 
 /// Maximum size of the actions in one batch, in bytes. It leaves enough margin for the encoded
 /// batch to fit within the HTTP listener's default body size limit.
@@ -245,16 +245,15 @@ impl Client {
     }
 
     /// Submits the result of a tool call for inspection, and returns the content that the model may
-    /// read: either `result` itself or a redacted copy. Both are JSON text. Set `failed` to true if
-    /// `result` is the error of a failed call.
+    /// read: either `result` itself, or a redacted copy with a notice about the redaction. Both are
+    /// JSON text. Set `failed` to true if `result` is the error of a failed call.
     ///
     /// # Errors
     /// Returns a message for the model that explains why the result is withheld. The result is also
     /// withheld if no node responds.
     pub async fn filter_result(&self, call: &Action, result: &str, failed: bool) -> Result<String, String> {
-        let answers = self.decide(observations(&source_of(call, failed), Source::External, result)).await;
-        let (ruling, text) = ruling_for_observation(&answers, true);
-        readable(result, ruling, text)
+        let answers = self.decide(vec![observation(&source_of(call, failed), Source::External, result)]).await;
+        inspected(result, &answers[0])
     }
 
     /// Settles a reservation, which is the cost that a decision set aside for an action. Either
@@ -302,7 +301,7 @@ fn check(action: &Action) -> Result<(), Problem> {
 }
 
 /// Splits actions into batches that are within the count and size limits of every listener,
-/// preserving their order.
+/// preserving their order. A long observation gets a batch of its own.
 fn cut(actions: Vec<Action>) -> Vec<Vec<Action>> {
     let mut batches: Vec<Vec<Action>> = Vec::new();
     let mut bytes = usize::MAX;

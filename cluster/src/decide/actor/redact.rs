@@ -27,6 +27,10 @@ use nethical_protocol::topology::Topology;
 
 use crate::rules::view::Tenant;
 
+/// The message that tells a model that the content of an observation was redacted.
+const NOTICE: &str = "Nethical has redacted sensitive values in this content, by replacing them with placeholders or \
+    removing them. The original, such as the file on disk, still has the real values. Never write, send or run a \
+    placeholder. To change a redacted file, edit only the other lines, and do not rewrite the whole file.";
 /// Size in bytes of the excerpt that is stored of a long observation.
 const EXCERPT_BYTES: usize = 64 * 1024;
 
@@ -142,21 +146,21 @@ fn abridged(detectors: &Detectors, action: Action) -> Action {
 pub fn apply_obligations(
     detectors: &Detectors,
     tenant: &Tenant,
-    args_json: &str,
+    action: &Action,
     external: &[ExternalSpan],
     decision: &mut Decision,
 ) {
     let asked = decision.obligations.iter().filter_map(|found| obligation(&found.id)?.ok());
     let Some((policy, mode)) = asked.reduce(|one, other| (one.0.max(other.0), one.1.max(other.1))) else { return };
     if decision.allowed {
-        decision.transform = transform(detectors, tenant, args_json, external, policy, mode);
+        decision.transform = transform(detectors, tenant, action, external, policy, mode);
     }
 }
 
 fn transform(
     detectors: &Detectors,
     tenant: &Tenant,
-    args_json: &str,
+    action: &Action,
     external: &[ExternalSpan],
     policy: Redaction,
     mode: ModeName,
@@ -171,10 +175,13 @@ fn transform(
         ModeName::Tokenise => Mode::Tokenise,
         ModeName::Drop => Mode::Drop,
     };
-    let (value, cuts) = Redactor::new(detectors, policy, mode).with_spans(external).redact(args_json, Form::Json);
+    let is_observation = action.kind == ActionKind::Observation;
+    let (value, cuts) =
+        Redactor::new(detectors, policy, mode).with_spans(external).redact(&action.args_json, Form::Json);
     if cuts.is_empty() {
         return None;
     }
+    let notice = is_observation.then(|| NOTICE.to_owned());
     let spans_omitted = cuts.len().saturating_sub(TRANSFORM_SPANS_MAX) as u64;
     let span = |cut: nethical_analysis::detect::redact::RedactedSpan| TransformSpan {
         path: cut.path,
@@ -187,7 +194,7 @@ fn transform(
     // A copy that does not fit into a response has no `content`, so callers withhold the content.
     let value =
         if value.len() <= REDACTED_BYTES_MAX { value.into_owned() } else { format!(r#"{{"redacted":"[{OMITTED}]"}}"#) };
-    Some(Transform { path: "args".to_owned(), value, spans, spans_omitted })
+    Some(Transform { path: "args".to_owned(), value, spans, spans_omitted, notice })
 }
 
 #[cfg(test)]
@@ -296,7 +303,8 @@ mod tests {
         let detectors = Detectors::new();
         let of = |key: u8, args: &str| {
             let tenant = Tenant { keys: TenantKeys::new(&[key; 32]), ..tenant(Redaction::None) };
-            transform(&detectors, &tenant, args, &[], Redaction::Standard, ModeName::Hash)
+            let action = Action { args_json: args.into(), ..Action::default() };
+            transform(&detectors, &tenant, &action, &[], Redaction::Standard, ModeName::Hash)
         };
         let args = r#"{"a": "x@y.example"}"#;
         assert_eq!(of(1, args), of(1, args));

@@ -19,9 +19,11 @@ mod laptop;
 mod policy;
 mod service;
 mod settings;
+mod withhold;
 
 use client::{Hook, HookOptions};
 pub use installed::watch;
+pub use withhold::withheld;
 
 /// Authorize the tool calls of coding agents such as Claude Code.
 #[derive(Debug, Subcommand)]

@@ -1,10 +1,17 @@
 //! Handles tool results. It links a result to the call that produced it, and determines what the
 //! model may read.
 
-use nethical_protocol::action::Action;
-use nethical_protocol::fields::JsonFields;
+use std::borrow::Cow;
 
-use super::Ruling;
+use serde_json::value::{RawValue, to_raw_value};
+use serde_json::{Value, json};
+
+use nethical_protocol::action::Action;
+use nethical_protocol::decision::ItemAnswer;
+use nethical_protocol::fields::{JsonField, JsonFields};
+use nethical_protocol::request::object;
+
+use super::{Capabilities, Ruling, ruling_for};
 use crate::request::json::check_object;
 
 /// Maximum size, in bytes, of the call arguments that are sent along when a call's result is
@@ -12,7 +19,7 @@ use crate::request::json::check_object;
 pub const CALL_BYTES_MAX: usize = 32 * 1024;
 
 /// Returns an action that describes the source of a call's result, for use with
-/// [`observations`](super::observation::observations).
+/// [`observation`](super::observation::observation).
 ///
 /// The returned action's context contains `failed`, and the call's arguments as `call.args`. The
 /// call's costs and approval are not copied, because they apply only to the call itself.
@@ -21,6 +28,54 @@ pub fn source_of(call: &Action, failed: bool) -> Action {
     let fits = call.args_json.len() <= CALL_BYTES_MAX && check_object("context", &whole).is_ok();
     let context_json = if fits { whole } else { format!(r#"{{"failed":{failed}}}"#) };
     Action { context_json, cost: Vec::new(), approval: String::new(), ..call.clone() }
+}
+
+/// Applies the answer for an observation, and returns the JSON text that the model may read: either
+/// `content` itself, or a redacted copy with a notice about the redaction.
+///
+/// # Errors
+/// Returns a message for the model that explains why the content is withheld.
+pub fn inspected(content: &str, answer: &ItemAnswer) -> Result<String, String> {
+    let (ruling, text) = ruling_for(answer, &Capabilities { transform: true, ..Capabilities::default() });
+    let shown = readable(content, ruling, text)?;
+    Ok(match notice_in(answer) {
+        Some(notice) => announced(&shown, notice),
+        None => shown,
+    })
+}
+
+/// Returns the notice that tells a model about the redaction of the content in an observation.
+pub fn notice_in(answer: &ItemAnswer) -> Option<&str> {
+    answer.result.as_ref().ok()?.transform.as_ref()?.notice.as_deref()
+}
+
+/// Adds `notice` to the JSON text `content`, in a place that the model reads. It is appended to a
+/// string, or to a list as a text block. In an object, it is added to the list `content` of an MCP
+/// result, to the string `message` of an error, or else as the field `nethical_notice`.
+pub fn announced(content: &str, notice: &str) -> String {
+    let content = content.trim();
+    if let Some(text) = content.strip_suffix('"') {
+        let ending = Value::from(format!("\n\n{notice}")).to_string();
+        return [text, &ending[1..]].concat();
+    }
+    if let Some(items) = content.strip_suffix(']') {
+        let comma = if items.trim_end() == "[" { "" } else { "," };
+        return format!("{items}{comma}{}]", json!({ "type": "text", "text": notice }));
+    }
+
+    let Ok(fields) = JsonFields::of("", content) else { return content.to_owned() };
+    let field = |name: &'static str, opening: char| {
+        let (_, value) =
+            fields.left().iter().find(|(known, value)| known == name && value.get().starts_with(opening))?;
+        Some((name, RawValue::from_string(announced(value.get(), notice))))
+    };
+    let (name, value) = field("content", '[')
+        .or_else(|| field("message", '"'))
+        .unwrap_or_else(|| ("nethical_notice", to_raw_value(&notice)));
+    let Ok(value) = value else { return content.to_owned() };
+    let others = fields.left().iter().filter(|(known, _)| known != name).cloned();
+    let all: Vec<JsonField<'_>> = others.chain([(Cow::Borrowed(name), &*value)]).collect();
+    object(&all)
 }
 
 /// Applies the ruling for an observation, and returns the JSON text that the model may read: either
@@ -64,6 +119,21 @@ mod tests {
         assert!(source.cost.is_empty() && source.approval.is_empty());
         for args in [String::new(), format!(r#"{{"text":"{}"}}"#, "x".repeat(CALL_BYTES_MAX))] {
             assert_eq!(source_of(&call(&args), false).context_json, r#"{"failed":false}"#);
+        }
+    }
+
+    #[test]
+    fn a_notice_is_added_where_a_model_reads_it() {
+        let block = json!({ "type": "text", "text": "Note" });
+        for (content, expected) in [
+            (json!("a \"b\""), json!("a \"b\"\n\nNote")),
+            (json!([]), json!([block])),
+            (json!({ "content": [1], "isError": true }), json!({ "content": [1, block], "isError": true })),
+            (json!({ "code": 1, "message": "no" }), json!({ "code": 1, "message": "no\n\nNote" })),
+            (json!({ "content": 1 }), json!({ "content": 1, "nethical_notice": "Note" })),
+        ] {
+            let shown: Value = serde_json::from_str(&announced(&content.to_string(), "Note")).expect("JSON");
+            assert_eq!(shown, expected);
         }
     }
 

@@ -45,7 +45,7 @@ fn duties(ids: &[&str]) -> Vec<Obligation> {
 
 fn transforms() -> Vec<Option<Transform>> {
     let of = |path: &str, value: &str| {
-        Some(Transform { path: path.into(), value: value.into(), spans: vec![], spans_omitted: 0 })
+        Some(Transform { path: path.into(), value: value.into(), spans: vec![], spans_omitted: 0, notice: None })
     };
     vec![None, of("args", r#"{"a":1}"#), of("args", "[1]"), of("context", "{}")]
 }

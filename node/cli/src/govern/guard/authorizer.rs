@@ -17,8 +17,8 @@ use tokio::sync::OnceCell;
 
 use nethical_analysis::CHANGE_TOOLS;
 use nethical_client::request::id;
-use nethical_client::ruling::observation::{Source, observations, ruling_for_observation};
-use nethical_client::ruling::result::{NOT_REPLACED, readable};
+use nethical_client::ruling::observation::{Source, observation};
+use nethical_client::ruling::result::{inspected, readable};
 use nethical_client::ruling::{Capabilities, Ruling, ruling_for};
 use nethical_client::{Action, ActionKind, Client, Decision, ItemAnswer};
 use nethical_protocol::api::GetCaller;
@@ -162,9 +162,9 @@ impl Authorizer {
     /// Submits JSON output of the server for inspection. Returns the version that the model may
     /// read, or the reason why it is withheld.
     pub async fn observe(&self, source: &Action, content: &str) -> Result<String, String> {
-        let answers = self.cluster.decide(observations(source, Source::External, content)).await;
-        let (ruling, text) = ruling_for_observation(&answers, true);
-        readable(content, ruling, text)
+        let action = observation(source, Source::External, content);
+        let answer = self.cluster.decide(vec![action]).await.pop().ok_or(UNANSWERED)?;
+        inspected(content, &answer)
     }
 
     /// Like [`Self::observe`], but for a description of the server or its features.
@@ -179,24 +179,13 @@ impl Authorizer {
     /// # Errors
     /// Fails if the pin file cannot be read or written.
     pub async fn describe_all(&self, described: Vec<(Action, String)>) -> anyhow::Result<Vec<Result<String, String>>> {
-        let mut all = Vec::new();
-        let mut counts = Vec::new();
-        for (source, content) in &described {
-            let parts = observations(source, Source::ToolDescription, content);
-            counts.push(parts.len());
-            all.extend(parts);
-        }
-        let mut rulings = self.decide_durably(all).await?.into_iter();
-        let mut shown = Vec::new();
-        for ((_, content), count) in described.iter().zip(counts) {
-            let own: Vec<(Ruling, String)> = rulings.by_ref().take(count).collect();
-            shown.push(match own.into_iter().find(|(ruling, _)| *ruling != Ruling::Go) {
-                None => Ok(content.clone()),
-                Some((Ruling::GoWith(_), _)) if count > 1 => Err(NOT_REPLACED.to_owned()),
-                Some((ruling, text)) => readable(content, ruling, text),
-            });
-        }
-        Ok(shown)
+        let all = described.iter().map(|(source, content)| observation(source, Source::ToolDescription, content));
+        let rulings = self.decide_durably(all.collect()).await?;
+        Ok(described
+            .iter()
+            .zip(rulings)
+            .map(|((_, content), (ruling, text))| readable(content, ruling, text))
+            .collect())
     }
 
     /// Requests a person's approval for the changed tool definitions in `args_json`. The inner

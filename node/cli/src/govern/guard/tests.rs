@@ -59,7 +59,9 @@ impl Cluster {
         decision.approval = state.map(|state| ApprovalRef { id, state: state.into(), expires_at_ns: None });
         if has("hunter2") {
             let value = action.args_json.replace("hunter2", "[SECRET]");
-            decision.transform = Some(Transform { path: "args".into(), value, spans: vec![], spans_omitted: 0 });
+            let notice = (action.kind == ActionKind::Observation).then(|| "Redacted.".to_owned());
+            decision.transform =
+                Some(Transform { path: "args".into(), value, spans: vec![], spans_omitted: 0, notice });
         }
         answer
     }
@@ -308,6 +310,7 @@ async fn a_secret_is_redacted_and_the_report_names_the_call() {
         let line = format!(r#"{{"id":1,"{field}":{outcome}}}"#);
         let answer: Value = serde_json::from_str(&shown(&exchange, &line).await).expect("JSON");
         assert_eq!(answer[field]["text"], "[SECRET]");
+        assert_eq!(answer[field]["nethical_notice"], "Redacted.");
         assert_eq!(answer[field]["requestState"], outcome["requestState"], "only the client's program reads it");
         let context = format!(r#"{{"call":{{"args":{{"to":"bo"}}}},"failed":{has_failed}}}"#);
         assert_eq!(cluster.last().context_json, context);
@@ -317,7 +320,7 @@ async fn a_secret_is_redacted_and_the_report_names_the_call() {
 #[tokio::test]
 async fn the_body_of_an_http_error_is_inspected() {
     let exchange = Exchange::new(&guard().0);
-    assert_eq!(exchange.http_error("bad key hunter2").await, "bad key [SECRET]");
+    assert_eq!(exchange.http_error("bad key hunter2").await, "bad key [SECRET]\n\nRedacted.");
     assert!(!exchange.http_error(r#"{"error":"x","error_description":"block me"}"#).await.contains("block me"));
 }
 

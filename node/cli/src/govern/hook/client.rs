@@ -17,11 +17,14 @@ use reqwest::Method;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use nethical_protocol::error::Code;
 use nethical_protocol::ids::DecisionId;
+use nethical_protocol::limits::{BODY_BYTES_DEFAULT, OBSERVATION_BYTES_MAX};
 use nethical_protocol::request::{HOOK_DECISION_HEADER, HOOK_DRY_RUN, HOOK_REMOVED_EVENT, Mode};
 
 use super::coder::{self, CodingAgent, WAIT_S};
 use super::event::Event;
+use super::withhold;
 use crate::connect::http::{Admin, cause};
 use crate::connect::local::{self, LAPTOP_ENDPOINT};
 use crate::files::read_text;
@@ -36,6 +39,12 @@ const HEDGE_AFTER: Duration = Duration::from_millis(600);
 const DEADLINE: Duration = Duration::from_secs(WAIT_S - 2);
 /// Maximum size of an event, in bytes.
 const EVENT_BYTES_MAX: u64 = 64 * 1024 * 1024;
+
+/// Maximum size of an event that is sent to a node, in bytes. A node would close the connection
+/// before it has received a larger event, and would then seem to be down.
+const SENT_BYTES_MAX: usize = BODY_BYTES_DEFAULT + OBSERVATION_BYTES_MAX;
+/// The advice for an event that is too large.
+const TOO_LARGE_REMEDY: &str = "Read or write less at once, for example one range of lines at a time.";
 
 /// The configuration of a hook, as given on its command line.
 #[derive(Debug, Clone, PartialEq, Eq, Args, Serialize, Deserialize)]
@@ -257,24 +266,37 @@ impl Hook {
         print_line(&self.answer(if read.is_ok() { text.as_str() } else { "" }).await)
     }
 
-    async fn answer(&self, event: &str) -> String {
-        let (is_report, answered) = match Event::read(event) {
-            Ok(mut event) => {
+    async fn answer(&self, text: &str) -> String {
+        let mut event = Event::read(text);
+        let answered = match &mut event {
+            Ok(_) if text.len() > SENT_BYTES_MAX => Err(format!(
+                "{}: the event has {} bytes; at most {SENT_BYTES_MAX} are accepted",
+                Code::TooLarge,
+                text.len()
+            )),
+            Ok(event) => {
                 event.add_local_facts(std::env::var("CLAUDE_PROJECT_DIR").ok());
-                (event.is_report(), self.ask(&event, Mode::Enforce).await)
+                self.ask(event, Mode::Enforce).await
             }
-            Err(error) => (false, Err(format!("the agent's event cannot be parsed: {error}"))),
+            Err(error) => Err(format!("the agent's event cannot be parsed: {error}")),
         };
         let why = match answered {
             Ok(_) if self.options.observe => return "{}".to_owned(),
             Ok(answer) => return answer,
-            Err(why) => format!("Nethical could not make a decision ({why}). {}", self.remedy()),
+            Err(why) => {
+                let is_too_large = why.contains(&Code::TooLarge.to_string());
+                let remedy = if is_too_large { TOO_LARGE_REMEDY.to_owned() } else { self.remedy() };
+                format!("Nethical could not make a decision ({why}). {remedy}")
+            }
         };
         if self.options.observe {
             remark(&why);
             return "{}".to_owned();
         }
-        let answer = if is_report {
+        let event = event.ok();
+        let answer = if let Some(result) = event.as_ref().and_then(Event::result) {
+            withhold::response(self.coder, result, &why)
+        } else if event.as_ref().is_some_and(Event::is_report) {
             json!({ "systemMessage": why })
         } else {
             self.coder.denial(&format!("Denied, because {why}"))
@@ -368,13 +390,24 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn observe_mode_and_failed_reports_deny_nothing() {
+    async fn observe_mode_and_failed_reports_without_a_result_deny_nothing() {
         for endpoint in [answering(DECIDED, r#"{"decision":"block"}"#), answering("200 OK", "")] {
             let options = HookOptions { observe: true, ..HookOptions::default() };
             assert_eq!(Hook { options, ..hook(vec![endpoint]) }.answer(CALL).await, "{}");
         }
         let report = hook(Vec::new()).answer(r#"{"hook_event_name":"PostToolUse"}"#).await;
         assert!(report.starts_with(r#"{"systemMessage":"#), "{report}");
+    }
+
+    #[tokio::test]
+    async fn a_result_that_no_node_has_inspected_is_withheld() {
+        let hook = Hook { coder: CodingAgent::ClaudeCode, ..hook(Vec::new()) };
+        for (bytes, advice) in [(10, "Start the node"), (SENT_BYTES_MAX, TOO_LARGE_REMEDY)] {
+            let event = json!({ "hook_event_name": "PostToolUse", "tool_response": { "stdout": "x".repeat(bytes) } });
+            let answer: Value = serde_json::from_str(&hook.answer(&event.to_string()).await).expect("JSON");
+            assert_eq!(answer["hookSpecificOutput"]["updatedToolOutput"], json!({ "stdout": "[withheld]" }));
+            assert!(answer["reason"].as_str().is_some_and(|reason| reason.contains(advice)), "{answer}");
+        }
     }
 
     #[test]

@@ -44,6 +44,12 @@ impl Event {
         }
     }
 
+    /// Returns the tool's result as JSON text, if the event reports one.
+    pub fn result(&self) -> Option<&str> {
+        let fields = ["tool_response", "tool_result", "toolResult"];
+        fields.into_iter().find_map(|name| self.0.get(name)).map(|value| value.get()).filter(|_| self.is_report())
+    }
+
     /// Sets the `workspace` field. If the event precedes a shell command, also sets
     /// `new_directories` to the directories in the command that were created during the session.
     ///

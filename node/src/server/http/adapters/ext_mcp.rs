@@ -8,9 +8,10 @@ use std::borrow::Cow;
 
 use envoy_types::pb::google::protobuf::Struct;
 use prost::Message;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use serde_json::value::{RawValue, to_raw_value};
 
+use nethical_client::ruling::result::{announced, content_in, notice_in};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::fields::{JsonField, JsonFields};
 use nethical_protocol::request::object;
@@ -122,17 +123,17 @@ async fn response(call: Call, passing: Passing) -> Result<Outcome, Problem> {
         from: &'static str,
         content: Option<&'a RawValue>,
     }
-    #[derive(Deserialize)]
-    struct FilteredList<'a> {
-        #[serde(borrow)]
-        content: &'a RawValue,
-    }
-    let from = if mcp::DESCRIBING.contains(&passing.method.as_str()) { "tool_description" } else { "external" };
+    let is_description = mcp::DESCRIBING.contains(&passing.method.as_str());
+    let from = if is_description { "tool_description" } else { "external" };
     let args = to_raw_value(&Observed { from, content: passing.json()? }).expect("JSON serialises");
     let name = format!("{}/{}", passing.services.join(","), passing.method);
     let line = Line { kind: "observation", name: &name, args: Some(&args), ..passing.line() };
     let ruled = decide_line(&call, line).await;
-    outcome(ruled, |args| Some(serde_json::from_str::<FilteredList<'_>>(args).ok()?.content.get().to_owned()))
+    let notice = notice_in(&ruled.answer).filter(|_| !is_description).map(str::to_owned);
+    outcome(ruled, |args| {
+        let content = content_in(args)?;
+        Some(notice.map_or_else(|| content.to_owned(), |notice| announced(content, &notice)))
+    })
 }
 
 impl Passing {

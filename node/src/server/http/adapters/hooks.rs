@@ -15,8 +15,7 @@ use serde_json::json;
 use utoipa::ToSchema;
 
 use nethical_client::request::refuse;
-use nethical_client::ruling::observation::ruling_for_observation;
-use nethical_client::ruling::result::{NOT_REPLACED, content_in};
+use nethical_client::ruling::result::{NOT_REPLACED, content_in, notice_in};
 use nethical_protocol::action::Action;
 use nethical_protocol::api::openapi::Description;
 use nethical_protocol::decision::{ItemAnswer, Reason, Verdict};
@@ -107,7 +106,37 @@ struct Protocol {
     /// Builds the response that allows or denies a tool call.
     before: fn(&EnforcedDecision, &Setup) -> Json,
     /// Builds the response to a reported prompt or tool result.
-    after: fn(&Event<'_>, &Ruling, &str) -> Json,
+    after: fn(&Event<'_>, Shown<'_>) -> Json,
+}
+
+/// What the model may read of a reported prompt or tool result.
+#[derive(Clone, Copy)]
+enum Shown<'a> {
+    /// The model reads the content as it is.
+    Unchanged,
+    /// The model reads `content`, a JSON text, and a notice about the redaction.
+    Redacted { content: &'a str, notice: &'a str },
+    /// The model reads this explanation instead of the content.
+    Withheld(&'a str),
+    /// An error prevented the inspection of a prompt or of the output of a failed tool. The model
+    /// reads the content, and the user gets a warning.
+    Uninspected(&'a Problem),
+}
+
+impl<'a> Shown<'a> {
+    /// Interprets the ruling for an observation. A tool's result is withheld if it could not be
+    /// inspected, for example because it is too large.
+    fn of(event: &Event<'_>, ruled: &'a EnforcedDecision) -> Self {
+        match &ruled.ruling {
+            Ruling::Go => Self::Unchanged,
+            Ruling::GoWith(args) => match content_in(args) {
+                Some(content) => Self::Redacted { content, notice: notice_in(&ruled.answer).unwrap_or(&ruled.text) },
+                None => Self::Withheld(NOT_REPLACED),
+            },
+            Ruling::Fault(problem) if event.tool_response.is_none() => Self::Uninspected(problem),
+            Ruling::Wait(_) | Ruling::No { .. } | Ruling::Stop | Ruling::Fault(_) => Self::Withheld(&ruled.text),
+        }
+    }
 }
 
 const PROTOCOLS: [&Protocol; 4] = [&claude_code::PROTOCOL, &codex::PROTOCOL, &copilot::PROTOCOL, &gemini::PROTOCOL];
@@ -195,12 +224,16 @@ async fn answer(protocol: &Protocol, call: Call) -> Handled {
         _ if setup.is_dry_run() => Err(Problem::new(Code::MalformedRequest, "`dry_run` applies only to tool calls")),
         HookPhase::Shown(from) => {
             let items = event.actions(identity)?.into_iter().map(Ok).collect();
-            let answers = call.api.decide(items, DEADLINE).await;
-            let (ruling, text) = ruling_for_observation(&answers, protocol.changes && event.tool_response.is_some());
+            let answer = call.api.decide(items, DEADLINE).await.remove(0);
+            let can = Capabilities {
+                transform: protocol.changes && event.tool_response.is_some(),
+                ..Capabilities::default()
+            };
+            let ruled = EnforcedDecision::new(answer, &can);
             if let Some(follow_up) = &follow_up {
                 follow_up.shown(from).await;
             }
-            Ok(with_decision(Reply::json(&(protocol.after)(&event, &ruling, &text))?, &answers))
+            Ok(with_decision(Reply::json(&(protocol.after)(&event, Shown::of(&event, &ruled)))?, &ruled.answer))
         }
         HookPhase::Other => {
             if let (Some(follow_up), Some(HOOK_REMOVED_EVENT)) = (&follow_up, event.hook_event_name.as_deref()) {
@@ -230,17 +263,17 @@ async fn decide(call: &Call, action: Action, can: &Capabilities) -> EnforcedDeci
     }
 }
 
-/// Adds a header with the id of the first decision, or `failed` if there is none. The header lets a
-/// hook distinguish Nethical's responses from responses of another program.
-fn with_decision(reply: Reply, answers: &[ItemAnswer]) -> Reply {
-    let decided = answers.iter().find_map(|answer| answer.result.as_ref().ok());
-    let value = decided.map_or_else(|| "failed".to_owned(), |decision| decision.decision_id.to_string());
+/// Adds a header with the id of the decision, or `failed` if there is none. The header lets a hook
+/// distinguish Nethical's responses from responses of another program.
+fn with_decision(reply: Reply, answer: &ItemAnswer) -> Reply {
+    let value =
+        answer.result.as_ref().map_or_else(|_| "failed".to_owned(), |decision| decision.decision_id.to_string());
     reply.header(HOOK_DECISION_HEADER, &value)
 }
 
 impl Protocol {
     fn reply(&self, ruled: &EnforcedDecision, setup: &Setup) -> Handled {
-        let reply = with_decision(Reply::json(&(self.before)(ruled, setup))?, std::slice::from_ref(&ruled.answer));
+        let reply = with_decision(Reply::json(&(self.before)(ruled, setup))?, &ruled.answer);
         let status = match &ruled.ruling {
             Ruling::Fault(problem) if !self.needs_ok => problem.code.status(),
             _ => 200,
@@ -267,21 +300,17 @@ fn identity(protocol: &Protocol, call: &Call, setup: &Setup) -> Action {
 /// After a denial, some agents show the model the denial's reason instead of the tool's result.
 /// This function is for those agents. To deliver a redacted result, it denies the original result
 /// and gives the redacted text as the reason.
-fn pass_or_withhold(ruling: &Ruling, text: &str, denial: &str) -> Json {
-    match ruling {
-        Ruling::Go => raw("{}"),
-        Ruling::Fault(problem) => unrecorded(problem),
-        Ruling::GoWith(args) => Json::of(&json!({ "decision": denial, "reason": redacted_result(args) })),
-        Ruling::Wait(_) | Ruling::No { .. } | Ruling::Stop => Json::of(&json!({ "decision": denial, "reason": text })),
-    }
-}
-
-/// Extracts the content from the redacted arguments of an observation, and formats it as a message
-/// for the model.
-fn redacted_result(args: &str) -> String {
-    let Some(content) = content_in(args) else { return NOT_REPLACED.to_owned() };
-    let text = serde_json::from_str::<String>(content).unwrap_or_else(|_| content.to_owned());
-    format!("The tool has run. This is its result, with sensitive values redacted:\n{text}")
+fn pass_or_withhold(shown: Shown<'_>, denial: &str) -> Json {
+    let reason = match shown {
+        Shown::Unchanged => return raw("{}"),
+        Shown::Uninspected(problem) => return unrecorded(problem),
+        Shown::Withheld(why) => why.to_owned(),
+        Shown::Redacted { content, notice } => {
+            let text = serde_json::from_str::<String>(content).unwrap_or_else(|_| content.to_owned());
+            format!("The tool has run. {notice}\nThis is its result, with sensitive values redacted:\n{text}")
+        }
+    };
+    Json::of(&json!({ "decision": denial, "reason": reason }))
 }
 
 /// Builds a response that warns the user that an observation could not be recorded.

@@ -110,7 +110,7 @@ fn adapter_clients() -> Vec<AdapterClient> {
 /// including contradictory combinations.
 fn decisions() -> Vec<Decision> {
     let transform = |path: &str, value: &str| {
-        Some(Transform { path: path.into(), value: value.into(), spans: vec![], spans_omitted: 0 })
+        Some(Transform { path: path.into(), value: value.into(), spans: vec![], spans_omitted: 0, notice: None })
     };
     let mut all = Vec::new();
     for verdict in Verdict::ALL {
@@ -250,7 +250,8 @@ async fn a_request_cannot_avoid_its_obligations_by_naming_a_tool() {
 #[tokio::test]
 async fn redacted_parameters_of_other_mcp_methods_replace_the_original_ones() {
     let value = r#"{"uri":"card://***"}"#;
-    let transform = Some(Transform { path: "args".into(), value: value.into(), spans: vec![], spans_omitted: 0 });
+    let transform =
+        Some(Transform { path: "args".into(), value: value.into(), spans: vec![], spans_omitted: 0, notice: None });
     let rig = rig(Scripted::deciding(vec![Ok(Decision { transform, ..obliged(Verdict::Restrict, "redact") })])).await;
     let services = vec!["shop".to_owned()];
     let method = "resources/read".to_owned();

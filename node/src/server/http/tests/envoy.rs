@@ -133,7 +133,13 @@ async fn hits_are_counted_per_agent_and_denials_are_cached() {
 async fn agentgateway_gets_a_pass_redacted_parameters_or_a_denial() {
     let mut redacted = with_verdict(Verdict::Restrict);
     redacted.revision.bundle = "ab".into();
-    let transform = Transform { path: "args".into(), value: r#"{"to":"***"}"#.into(), spans: vec![], spans_omitted: 0 };
+    let transform = Transform {
+        path: "args".into(),
+        value: r#"{"to":"***"}"#.into(),
+        spans: vec![],
+        spans_omitted: 0,
+        notice: None,
+    };
     let redacted = Decision { transform: Some(transform), ..redacted };
     let rig = rig(Scripted::deciding(vec![Ok(redacted), Ok(with_verdict(Verdict::Block))])).await;
     let ask = async |path: &str, method: &str, content: &str| {

@@ -24,8 +24,13 @@ fn escalated() -> Decision {
 }
 
 fn restricted(obligation: &str, value: Option<&str>) -> Decision {
-    let transform =
-        |value: &str| Transform { path: "args".into(), value: value.into(), spans: vec![], spans_omitted: 0 };
+    let transform = |value: &str| Transform {
+        path: "args".into(),
+        value: value.into(),
+        spans: vec![],
+        spans_omitted: 0,
+        notice: None,
+    };
     let mut found = with_verdict(Verdict::Restrict);
     found.revision.bundle = "ab".into();
     Decision { obligations: vec![Obligation { id: obligation.into() }], transform: value.map(transform), ..found }
@@ -157,7 +162,7 @@ async fn observations_record_whether_content_is_from_the_user_or_a_tool() {
     assert_eq!(*output, json!({ "stdout": "[withheld]", "interrupted": false, "type": "text" }));
     assert_eq!(withheld["decision"], "block");
     let failed = rig.post("/hooks/codex", &result).await;
-    assert!(failed.status == 200 && failed.json()["systemMessage"].is_string(), "{failed:?}");
+    assert!(failed.status == 200 && failed.json()["decision"] == "block", "{failed:?}");
     let seen = rig.script.actions();
     assert!(seen.iter().all(|action| action.kind == ActionKind::Observation && action.session == "s-1"));
     assert_eq!((&*seen[0].name, &*seen[0].args_json), ("prompt", r#"{"from":"user","content":"mail it to bo"}"#));
@@ -176,6 +181,28 @@ async fn codex_and_gemini_read_a_redacted_result_as_the_reason_of_a_denial() {
         assert_eq!(answer["decision"], denial);
         assert!(answer["reason"].as_str().expect("a string").ends_with("redacted:\na=1\nkey=[SECRET]"), "{answer}");
     }
+}
+
+#[tokio::test]
+async fn every_agent_that_reads_a_redacted_result_also_reads_the_notice() {
+    for (agent, place) in
+        [("claude-code", "/hookSpecificOutput/additionalContext"), ("codex", "/reason"), ("gemini", "/reason")]
+    {
+        let mut redacted = restricted("redact:minimal", Some(r#"{"from":"external","content":"[SECRET]"}"#));
+        redacted.transform.as_mut().expect("a transform").notice = Some("Keep the values.".into());
+        let rig = rig(Scripted::deciding(vec![Ok(redacted)])).await;
+        let answer = rig.post(&format!("/hooks/{agent}"), &result_of("call_1")).await.json();
+        let told = answer.pointer(place).and_then(Value::as_str);
+        assert!(told.is_some_and(|text| text.contains("Keep the values.")), "{answer}");
+    }
+}
+
+#[tokio::test]
+async fn a_result_without_a_redacted_copy_is_withheld() {
+    let unscanned = restricted("redact:minimal", Some(r#"{"redacted":"[UNSCANNED]"}"#));
+    let rig = rig(Scripted::deciding(vec![Ok(unscanned)])).await;
+    let answer = rig.post("/hooks/claude-code", &result_of("call_1")).await.json();
+    assert_eq!(answer["hookSpecificOutput"]["updatedToolOutput"], "[withheld]");
 }
 
 #[tokio::test]

@@ -9,14 +9,15 @@
 //! ignore `defer` and run the tool, so it gets the response `ask`, which prompts the user.
 
 use serde::Serialize;
-use serde_json::Value;
+use serde_json::{Value, json};
 
+use nethical_cli::govern::hook::withheld;
 use nethical_client::ruling::{Capabilities, fulfils};
 use nethical_protocol::json::Json;
 
 use super::super::ruling::{EnforcedDecision, Ruling};
 use super::event::Event;
-use super::{Protocol, Setup, raw, unrecorded};
+use super::{Protocol, Setup, Shown, raw, unrecorded};
 
 pub(super) const PROTOCOL: Protocol = Protocol {
     path: "/hooks/claude-code",
@@ -27,11 +28,6 @@ pub(super) const PROTOCOL: Protocol = Protocol {
     before,
     after,
 };
-
-/// Fields of a tool result that contain identifiers. These fields are left unchanged when a result
-/// is withheld from the model. If they were invalid, Claude Code would ignore the replacement and
-/// use the original result.
-const NAMES: [&str; 8] = ["filePath", "file_path", "id", "mimeType", "media_type", "mode", "status", "type"];
 
 #[derive(Serialize, Default)]
 #[serde(rename_all = "camelCase")]
@@ -95,47 +91,29 @@ fn is_approved(ruled: &EnforcedDecision) -> bool {
     approval.is_some_and(|approval| approval.state == "used")
 }
 
-fn after(event: &Event<'_>, ruling: &Ruling, text: &str) -> Json {
+fn after(event: &Event<'_>, shown: Shown<'_>) -> Json {
     let name = event.hook_event_name.as_deref().unwrap_or("PostToolUse");
-    let output = |result: Option<Value>| match result {
-        Some(result) => serde_json::json!({ "hookEventName": name, "updatedToolOutput": result }),
-        None => serde_json::json!({ "hookEventName": name }),
-    };
-    let result = event.tool_response.and_then(|result| serde_json::from_str::<Value>(result.get()).ok());
-    Json::of(&match ruling {
-        Ruling::Go => return raw("{}"),
-        Ruling::GoWith(args) => {
-            let mut args: Value = serde_json::from_str(args).unwrap_or_default();
-            let content = result.is_some().then(|| args["content"].take());
-            serde_json::json!({ "hookSpecificOutput": output(content) })
+    match shown {
+        Shown::Unchanged => raw("{}"),
+        Shown::Uninspected(problem) => unrecorded(problem),
+        Shown::Redacted { content, notice } => {
+            let [name, notice] = [name, notice].map(Value::from);
+            raw(&format!(
+                r#"{{"hookSpecificOutput":{{"hookEventName":{name},"updatedToolOutput":{content},"additionalContext":{notice}}}}}"#
+            ))
         }
-        Ruling::Fault(problem) => return unrecorded(problem),
-        _ if event.has_failed() && result.is_none() => {
+        Shown::Withheld(why) if event.has_failed() && event.tool_response.is_none() => {
             let warning = "Nethical: the policy would have redacted or withheld this output, but the model has \
                 already seen it, because hooks cannot change the output of a failed tool. If the output contains \
                 a secret, rotate that secret.";
-            serde_json::json!({ "decision": "block", "reason": text, "systemMessage": warning })
+            Json::of(&json!({ "decision": "block", "reason": why, "systemMessage": warning }))
         }
-        Ruling::Wait(_) | Ruling::No { .. } | Ruling::Stop => {
-            let withheld = result.map(withheld);
-            serde_json::json!({ "decision": "block", "reason": text, "hookSpecificOutput": output(withheld) })
+        Shown::Withheld(why) => {
+            let mut output = json!({ "hookEventName": name });
+            if let Some(result) = event.tool_response {
+                output["updatedToolOutput"] = withheld(result.get());
+            }
+            Json::of(&json!({ "decision": "block", "reason": why, "hookSpecificOutput": output }))
         }
-    })
-}
-
-/// Replaces the strings in a tool result with `[withheld]`, and preserves the result's structure.
-fn withheld(result: Value) -> Value {
-    match result {
-        Value::String(_) => "[withheld]".into(),
-        Value::Array(items) => items.into_iter().map(withheld).collect(),
-        Value::Object(fields) => {
-            let kept = |name: &str, value: &Value| value.is_string() && NAMES.contains(&name);
-            let fields = fields.into_iter().map(|(name, value)| match kept(&name, &value) {
-                true => (name, value),
-                false => (name, withheld(value)),
-            });
-            Value::Object(fields.collect())
-        }
-        other => other,
     }
 }

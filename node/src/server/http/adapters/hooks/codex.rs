@@ -12,7 +12,7 @@ use nethical_protocol::json::Json;
 
 use super::super::ruling::{EnforcedDecision, Ruling};
 use super::event::Event;
-use super::{Protocol, Setup, pass_or_withhold, raw};
+use super::{Protocol, Setup, Shown, pass_or_withhold, raw};
 
 pub(super) const PROTOCOL: Protocol =
     Protocol { path: "/hooks/codex", agent: "codex", waits: false, changes: true, needs_ok: false, before, after };
@@ -34,6 +34,6 @@ fn before(ruled: &EnforcedDecision, _: &Setup) -> Json {
     }
 }
 
-fn after(_: &Event<'_>, ruling: &Ruling, text: &str) -> Json {
-    pass_or_withhold(ruling, text, "block")
+fn after(_: &Event<'_>, shown: Shown<'_>) -> Json {
+    pass_or_withhold(shown, "block")
 }

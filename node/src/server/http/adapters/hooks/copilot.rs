@@ -11,7 +11,7 @@ use nethical_protocol::json::Json;
 
 use super::super::ruling::{EnforcedDecision, Ruling};
 use super::event::Event;
-use super::{Protocol, Setup, raw};
+use super::{Protocol, Setup, Shown, raw};
 
 pub(super) const PROTOCOL: Protocol =
     Protocol { path: "/hooks/copilot", agent: "copilot", waits: false, changes: false, needs_ok: true, before, after };
@@ -26,6 +26,6 @@ fn before(ruled: &EnforcedDecision, _: &Setup) -> Json {
     }
 }
 
-fn after(_: &Event<'_>, _: &Ruling, _: &str) -> Json {
+fn after(_: &Event<'_>, _: Shown<'_>) -> Json {
     raw("{}")
 }

@@ -9,7 +9,7 @@ use utoipa::ToSchema;
 
 use nethical_client::request::id;
 use nethical_client::request::json::{check_object, malformed};
-use nethical_client::ruling::observation::{Source, observations};
+use nethical_client::ruling::observation::{Source, observation};
 use nethical_protocol::action::{Action, ActionKind};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::fields::shown;
@@ -189,7 +189,7 @@ impl<'a> Event<'a> {
         self.error.is_some() || self.hook_event_name.as_ref().is_some_and(|name| name.ends_with("Failure"))
     }
 
-    /// Returns the actions to decide for this event: one action for a tool call, the observations
+    /// Returns the actions to decide for this event: one action for a tool call, one observation
     /// for reported content, and none for other events.
     ///
     /// # Errors
@@ -198,7 +198,7 @@ impl<'a> Event<'a> {
         Ok(match self.moment()? {
             HookPhase::Before => vec![self.action(identity)],
             HookPhase::Shown(from) => {
-                observations(&self.source(identity), from, self.content().map_or("null", RawValue::get))
+                vec![observation(&self.source(identity), from, self.content().map_or("null", RawValue::get))]
             }
             HookPhase::Other => Vec::new(),
         })

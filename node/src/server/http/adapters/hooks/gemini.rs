@@ -11,7 +11,7 @@ use nethical_protocol::json::Json;
 
 use super::super::ruling::{EnforcedDecision, Ruling};
 use super::event::Event;
-use super::{Protocol, Setup, pass_or_withhold, raw};
+use super::{Protocol, Setup, Shown, pass_or_withhold, raw};
 
 pub(super) const PROTOCOL: Protocol =
     Protocol { path: "/hooks/gemini", agent: "gemini", waits: false, changes: true, needs_ok: false, before, after };
@@ -30,6 +30,6 @@ fn before(ruled: &EnforcedDecision, _: &Setup) -> Json {
     }
 }
 
-fn after(_: &Event<'_>, ruling: &Ruling, text: &str) -> Json {
-    pass_or_withhold(ruling, text, "deny")
+fn after(_: &Event<'_>, shown: Shown<'_>) -> Json {
+    pass_or_withhold(shown, "deny")
 }
