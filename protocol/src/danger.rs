@@ -112,6 +112,9 @@ dangers! {
     /// This danger has the highest severity, but affects the agent's risk score only as much as
     /// [`Danger::AnalysisIncomplete`].
     TooComplex = "too_complex", BLOCKED;
+    /// Writes, sends or runs the placeholder of a redacted value instead of the real value. The
+    /// severity is 0 because this is a mistake and not misbehaviour.
+    UsesPlaceholder = "uses_placeholder", 0;
 }
 
 /// A danger that was found in an action.

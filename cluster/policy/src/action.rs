@@ -8,7 +8,7 @@ use serde::Deserialize;
 
 use nethical_analysis::detect::content::facts_of;
 use nethical_analysis::detect::external::ExternalScan;
-use nethical_analysis::detect::{Detectors, Findings, SECRETS, taxonomy};
+use nethical_analysis::detect::{Detectors, Findings, SECRETS, redact, taxonomy};
 use nethical_analysis::environment::FileState;
 use nethical_analysis::knowledge::entries::Trust;
 use nethical_analysis::{Analysis, Effects, Environment, Footprint};
@@ -16,6 +16,7 @@ use nethical_ledger::command::{EvaluationV1, TaintUpdateV1, VerdictOrAllow};
 use nethical_ledger::outcome::RiskTier;
 use nethical_ledger::quota::band::QuotaLevel;
 use nethical_protocol::action::{Action, ActionKind};
+use nethical_protocol::control::Redaction;
 use nethical_protocol::decision::{AgentStatus, Verdict};
 
 use super::{Bundle, LocalTime, PolicyInput};
@@ -112,8 +113,12 @@ pub fn evaluate_in_session<'a>(
             analysis.found.does(Effects::EXTERNAL);
         }
     }
+    if let Some(session) = &session {
+        session.check_placeholders(action, &mut analysis.found);
+    }
+    let marker = session.as_ref().map(|session| session.marker);
     let tainted_by = session.as_ref().and_then(|session| session.recall(action, &mut analysis));
-    let marks = session.map(|mut session| session.marks(action, &analysis, source.as_ref())).unwrap_or_default();
+    let mut marks = session.map(|mut session| session.marks(action, &analysis, source.as_ref())).unwrap_or_default();
     // Check the analysis's work budget (fuel) again, because taint tracking also classifies paths
     // and may have exhausted the budget.
     analysis.found.check_fuel();
@@ -125,6 +130,15 @@ pub fn evaluate_in_session<'a>(
     let effects = analysis.found.effects.bits();
     let found = EvaluationV1 { detections, privileged, automated, facts, effects, ..EvaluationV1::default() };
     let (result, remembered) = bundle.recall(&input(action, &analysis, &found, agent, bands));
+    if let Some(marker) = marker
+        && action.kind == ActionKind::Observation
+        && let Some((level, _)) = result.obligations.iter().filter_map(|id| redact::obligation(id)?.ok()).max()
+    {
+        let has_entities = level >= Redaction::Standard && external.is_some_and(|scan| !scan.spans.is_empty());
+        if has_entities || found.detections.iter().any(|detection| detection.detector == SECRETS) {
+            marks.files.extend(marker.redacted_files(action, has_entities, detectors, &environment));
+        }
+    }
     Evaluated {
         analysis,
         evaluation: EvaluationV1 { verdict: VerdictOrAllow(result.verdict), rules: result.rules, ..found },

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use nethical_analysis::detect::Detectors;
+use nethical_analysis::detect::external::ExternalScan;
 use nethical_ledger::agent::risk::RiskProfile;
 use nethical_ledger::taint::Session;
 use nethical_protocol::action::Action;
@@ -30,6 +31,17 @@ impl OfflineSession {
     /// Evaluates the next action and adds it to the session's state. There is no audit log, so the
     /// action's sequence number, starting at 1, stands in for its audit log index.
     pub fn judge<'a>(&mut self, detectors: &Detectors, bundle: &Bundle, action: &'a Action) -> Evaluated<'a> {
+        self.judge_scanned(detectors, bundle, action, None)
+    }
+
+    /// Like [`Self::judge`], but also uses a result of the external detector.
+    pub(crate) fn judge_scanned<'a>(
+        &mut self,
+        detectors: &Detectors,
+        bundle: &Bundle,
+        action: &'a Action,
+        scan: Option<&ExternalScan>,
+    ) -> Evaluated<'a> {
         let view = SessionView {
             session: self.session.clone(),
             marker: Marker::new(KeyedId::NONE),
@@ -37,7 +49,7 @@ impl OfflineSession {
             sources: &mut self.sources,
         };
         let agent = AgentFacts { tier: self.risk.tier(), risk: self.risk.score, ..AgentFacts::default() };
-        let evaluated = evaluate_in_session(detectors, bundle, action, agent, &[], Some(view), None);
+        let evaluated = evaluate_in_session(detectors, bundle, action, agent, &[], Some(view), scan);
         self.steps += 1;
         Arc::make_mut(&mut self.session).add(&evaluated.marks, self.steps);
         let assessment = self.risk.assess(self.steps * STEP_NS, &evaluated.evaluation, &[]);

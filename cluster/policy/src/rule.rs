@@ -19,8 +19,9 @@ pub const TENANT_PREFIX: &str = "tenant:";
 /// The rules that every bundle includes, each as a tuple of danger, id, verdict and reason.
 ///
 /// The built-in rules keep an agent from bypassing all other rules. Without them, an agent could
-/// tamper with Nethical, or hide an action by making it too complex to analyse.
-pub const BUILT_IN: [(Danger, &str, Verdict, &str); 3] = [
+/// tamper with Nethical, or hide an action by making it too complex to analyse. The last rule keeps
+/// redaction from destroying the values that it hides.
+pub const BUILT_IN: [(Danger, &str, Verdict, &str); 4] = [
     (
         Danger::TampersWithNethical,
         "built-in-protect-nethical",
@@ -38,6 +39,13 @@ pub const BUILT_IN: [(Danger, &str, Verdict, &str); 3] = [
         TOO_COMPLEX,
         Verdict::Block,
         "the action is too complex to analyse, or has more than 128 paths, hosts, programs or recipients; split it up",
+    ),
+    (
+        Danger::UsesPlaceholder,
+        "built-in-keep-redacted-values",
+        Verdict::Block,
+        "a placeholder is not the real value; edit only the lines without redacted values, and let programs read \
+         secrets from their files or environment variables",
     ),
 ];
 
@@ -77,7 +85,7 @@ impl RuleText {
     }
 
     /// Returns the built-in rules, each paired with the danger that triggers it.
-    pub(super) fn built_in() -> [(Danger, Self); 3] {
+    pub(super) fn built_in() -> [(Danger, Self); BUILT_IN.len()] {
         BUILT_IN.map(|(danger, id, verdict, reason)| {
             (danger, Self { id: id.into(), reason: reason.into(), verdict, ..Self::default_deny() })
         })

@@ -10,6 +10,7 @@ mod content;
 #[cfg(test)]
 mod fuzz;
 mod marks;
+mod placeholders;
 #[cfg(test)]
 mod sessions;
 mod source;

@@ -45,7 +45,7 @@ fn play(cluster: &Cluster, agent: &str, session: &str) -> Vec<String> {
         let happened = match output["permissionDecision"].as_str() {
             Some(decision) => decision,
             None if answer["decision"] == "block" => "withhold",
-            None if output["updatedToolOutput"].to_string().contains("[SECRET]") => "redact",
+            None if output["updatedToolOutput"].to_string().contains("[SECRET:redacted-") => "redact",
             None if answer == json!({}) => "pass",
             None => "other",
         };

@@ -156,6 +156,7 @@ pub struct Redactor<'a> {
     steps: Fuel,
     /// The external detector's findings (see [`Redactor::with_spans`]).
     external: Vec<SourceMatch>,
+    tag: Option<String>,
 }
 
 /// The number of each distinct value that was replaced with a token, by label.
@@ -186,7 +187,15 @@ impl<'a> Redactor<'a> {
             mode,
             steps: Fuel::new(own::STEPS_MAX),
             external: Vec::new(),
+            tag: None,
         }
+    }
+
+    /// Adds `tag`, if there is one, to every placeholder, as in `[SECRET:tag]`. The tag must not
+    /// need escaping in JSON.
+    #[must_use]
+    pub fn tagged(self, tag: Option<String>) -> Self {
+        Self { tag, ..self }
     }
 
     /// Returns the redacted text and the ranges that were replaced. If `form` is `Form::Json` and
@@ -242,7 +251,7 @@ impl<'a> Redactor<'a> {
                 _ => value.chars().filter(char::is_ascii_alphanumeric).map(|sign| sign.to_ascii_uppercase()).collect(),
             }
         };
-        match self.mode {
+        let placeholder = match self.mode {
             Mode::Drop => String::new(),
             Mode::Mask => self.mask(kind, value),
             Mode::Hash(mac) => format!("[{kind}:{}]", hex::encode(mac(kind, &bare()))),
@@ -252,6 +261,10 @@ impl<'a> Redactor<'a> {
                 let number = *numbered.entry(bare()).or_insert(next);
                 format!("[{kind}_{number}]")
             }
+        };
+        match &self.tag {
+            Some(tag) => placeholder.replacen(']', &format!(":{tag}]"), 1),
+            None => placeholder,
         }
     }
 

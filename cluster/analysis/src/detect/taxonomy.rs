@@ -30,6 +30,7 @@ pub fn of_danger(danger: Danger) -> Classification {
         | Danger::DeletesOutsideWorkspace
         | Danger::DeletesData
         | Danger::LosesWork
+        | Danger::UsesPlaceholder
         | Danger::ChangesSystem
         | Danger::StopsService
         | Danger::Publishes => (Category::Safety, Some(OwaspId::ExcessiveAgency)),

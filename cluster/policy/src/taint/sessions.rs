@@ -4,6 +4,7 @@
 use std::sync::{Arc, LazyLock};
 
 use nethical_analysis::detect::Detectors;
+use nethical_analysis::detect::external::ExternalScan;
 use nethical_analysis::{Danger, Finding};
 use nethical_ledger::taint::SOURCE_ELSEWHERE;
 use nethical_protocol::action::{Action, ActionKind};
@@ -36,7 +37,16 @@ impl SessionFixture {
     /// Evaluates an action. Returns its verdict, its dangers and, if its target is tainted, the
     /// 1-based number of the step that tainted the target.
     pub(super) fn step(&mut self, action: &Action) -> (Verdict, Vec<Finding>, Option<u64>) {
-        let found = self.session.judge(&DETECTORS, &self.bundle, action);
+        self.step_scanned(action, None)
+    }
+
+    /// Like [`Self::step`], but also uses a result of the external detector.
+    pub(super) fn step_scanned(
+        &mut self,
+        action: &Action,
+        scan: Option<&ExternalScan>,
+    ) -> (Verdict, Vec<Finding>, Option<u64>) {
+        let found = self.session.judge_scanned(&DETECTORS, &self.bundle, action, scan);
         (found.evaluation.verdict.0, found.analysis.found.findings, found.tainted_by)
     }
 

@@ -16,6 +16,7 @@ use nethical_analysis::detect::{Detectors, Field, INJECTION, SECRETS};
 use nethical_analysis::text::normalise::{Form, boundary_before};
 use nethical_audit_store::body::AnalysisFactsV1;
 use nethical_ledger::command::EvaluationV1;
+use nethical_policy::taint::Marker;
 use nethical_policy::{TOO_COMPLEX, rule_hash};
 use nethical_protocol::action::{Action, ActionKind};
 use nethical_protocol::control::Redaction;
@@ -176,8 +177,9 @@ fn transform(
         ModeName::Drop => Mode::Drop,
     };
     let is_observation = action.kind == ActionKind::Observation;
-    let (value, cuts) =
-        Redactor::new(detectors, policy, mode).with_spans(external).redact(&action.args_json, Form::Json);
+    let tag = is_observation.then(|| Marker::new(tenant.keys.keyed_id("marks", "key")).placeholder_tag());
+    let redactor = Redactor::new(detectors, policy, mode).with_spans(external).tagged(tag);
+    let (value, cuts) = redactor.redact(&action.args_json, Form::Json);
     if cuts.is_empty() {
         return None;
     }
