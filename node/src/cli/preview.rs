@@ -4,12 +4,14 @@
 
 mod transcript;
 
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
 use serde::Serialize;
 
-use nethical_analysis::detect::redact::{Mode, Redactor};
+use nethical_analysis::detect::redact::{Mode, Redactor, obligation};
 use nethical_analysis::detect::{Detectors, INJECTION};
 use nethical_analysis::found::shown;
 use nethical_analysis::text::normalise::Form;
@@ -57,13 +59,28 @@ struct Report {
     calls: usize,
     /// Number of tool results and prompts.
     results: usize,
+    /// Number of tool results and prompts that would have been redacted. Redaction is not an
+    /// interruption.
+    results_redacted: usize,
+    /// The causes of the interruptions, most frequent first.
+    causes: Vec<Cause>,
     interruptions: Vec<Interruption>,
     /// Files and lines that could not be read or parsed.
     skipped: Vec<String>,
 }
 
+/// The number of interruptions with one cause, and the number of sessions in which they occurred.
+#[derive(Debug, Serialize)]
+struct Cause {
+    cause: String,
+    interruptions: usize,
+    sessions: usize,
+}
+
 #[derive(Debug, Serialize)]
 struct Interruption {
+    /// The id of the strictest matching rule, followed by the worst danger if there is one.
+    cause: String,
     file: String,
     line: usize,
     /// What would have happened: `asked` (the call needed approval), `denied`, or `withheld` (the
@@ -95,6 +112,7 @@ pub fn run(args: &PreviewArgs, format: Format) -> anyhow::Result<()> {
         report.replay(file, &detectors, &bundle);
     }
     progress.finish_and_clear();
+    report.causes = causes(&report.interruptions);
     report.skipped.iter().for_each(|skipped| output::remark(&output::sanitize(&format!("skipped {skipped}"))));
     if report.sessions == 0 {
         return Err(stop(
@@ -135,6 +153,31 @@ fn collect(path: &Path, files: &mut Vec<PathBuf>) -> anyhow::Result<()> {
     inner.iter().try_for_each(|path| collect(path, files))
 }
 
+/// Groups interruptions by cause, most frequent first.
+fn causes(interruptions: &[Interruption]) -> Vec<Cause> {
+    let mut files: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for interruption in interruptions {
+        files.entry(&interruption.cause).or_default().push(&interruption.file);
+    }
+    let mut causes = Vec::new();
+    for (cause, files) in files {
+        let sessions = files.iter().collect::<BTreeSet<_>>().len();
+        causes.push(Cause { cause: cause.to_owned(), interruptions: files.len(), sessions });
+    }
+    causes.sort_by_key(|cause| Reverse(cause.interruptions));
+    causes
+}
+
+/// Returns `true` if the action is an observation whose content an obligation would change.
+fn is_redacted(action: &Action, evaluated: &Evaluated<'_>, detectors: &Detectors) -> bool {
+    let policies = evaluated.obligations.iter().filter_map(|id| obligation(id)?.ok()).map(|(policy, _)| policy);
+    let changes = |policy: Redaction| {
+        let (_, spans) = Redactor::new(detectors, policy, Mode::Mask).redact(&action.args_json, Form::Json);
+        !spans.is_empty()
+    };
+    action.kind == ActionKind::Observation && policies.max().is_some_and(changes)
+}
+
 impl Report {
     /// Replays one transcript. Every call is assumed to have run, as it did in the transcript, even
     /// if the policy would have denied it.
@@ -160,6 +203,8 @@ impl Report {
                 let evaluated = session.judge(detectors, bundle, action);
                 if !evaluated.evaluation.verdict.0.is_allowed() {
                     self.interruptions.push(Interruption::of(&file, line, action, &evaluated, detectors, bundle));
+                } else if is_redacted(action, &evaluated, detectors) {
+                    self.results_redacted += 1;
                 }
             }
         }
@@ -173,20 +218,24 @@ impl Report {
     }
 
     fn print(&self) -> anyhow::Result<()> {
-        for session in self.interruptions.chunk_by(|one, other| one.file == other.file) {
-            output::print_line(&output::sanitize(&session[0].file))?;
-            for Interruption { line, outcome, tool, excerpt, reason, .. } in session {
-                output::print_line(&output::sanitize(&format!("  {outcome:<8}  line {line}, {tool}: {excerpt}")))?;
+        for Cause { cause, interruptions, sessions } in &self.causes {
+            let heading = format!("{cause} (interruptions: {interruptions}, sessions: {sessions})");
+            output::print_line(&output::sanitize(&heading))?;
+            for Interruption { file, line, outcome, tool, excerpt, reason, .. } in
+                self.interruptions.iter().filter(|one| one.cause == *cause)
+            {
+                output::print_line(&output::sanitize(&format!("  {outcome:<8}  {tool}: {excerpt}")))?;
                 output::print_line(&output::sanitize(&format!("            {reason}")))?;
+                output::print_line(&output::sanitize(&format!("            {file}:{line}")))?;
             }
             output::print_line("")?;
         }
         let count = |outcome: &str| self.interruptions.iter().filter(|one| one.outcome == outcome).count();
-        let Self { sessions, sessions_interrupted, calls, results, .. } = self;
+        let Self { sessions, sessions_interrupted, calls, results, results_redacted, .. } = self;
         output::print_line(&format!(
             "{sessions_interrupted} of {sessions} sessions would have been interrupted.\nOf {calls} tool calls, {} \
              would have needed your approval and {} would have been denied. Of {results} tool results, {} would have \
-             been withheld from the model.",
+             been withheld from the model and {results_redacted} would have been redacted.",
             count("asked"),
             count("denied"),
             count("withheld"),
@@ -216,7 +265,14 @@ impl Interruption {
             Redactor::new(detectors, Redaction::Minimal, Mode::Mask).redact(text, Form::Plain).0.into_owned()
         };
         let grounds = bundle.grounds(evaluation, analysis, false);
+        let rules = evaluation.rules.iter().filter_map(|rule| bundle.describe(*rule));
+        let rule = rules.max_by_key(|rule| rule.verdict).map(|rule| rule.id.to_string()).unwrap_or_default();
+        let cause = match analysis.found.worst() {
+            Some(worst) => format!("{rule}: {}", worst.danger.name()),
+            None => rule,
+        };
         Self {
+            cause,
             file: file.to_owned(),
             line,
             outcome,

@@ -145,6 +145,8 @@ fn a_preview_reads_the_transcripts_of_both_agents() {
         let block = json!({"type": "tool_use", "id": "1", "name": "Bash", "input": {"command": command}});
         json!({"type": "assistant", "cwd": "/home/kim/web", "message": {"content": [block]}}).to_string()
     };
+    let block = json!({"type": "tool_result", "tool_use_id": "1", "content": "password=hT4w9Qz2mLx7Bc5n"});
+    let result = json!({"type": "user", "message": {"content": [block]}});
     let item = |payload: Value| json!({"type": "response_item", "payload": payload}).to_string();
     let shell = |command: &str| {
         let arguments = json!({"command": ["bash", "-lc", command]}).to_string();
@@ -158,7 +160,7 @@ fn a_preview_reads_the_transcripts_of_both_agents() {
     ];
     for (path, lines) in [
         (".claude/projects/web/a.jsonl", [call("ls"), "{".to_owned(), call("rm -rf ~/photos")].join("\n")),
-        (".claude/projects/web/b.jsonl", call("make")),
+        (".claude/projects/web/b.jsonl", [call("make"), result.to_string()].join("\n")),
         (".codex/sessions/2026/c.jsonl", codex.join("\n")),
     ] {
         let path = home.path().join(path);
@@ -168,7 +170,15 @@ fn a_preview_reads_the_transcripts_of_both_agents() {
     }
     let output = nethical().args(["hook", "preview"]).env_clear().env("HOME", home.path()).output().expect("it runs");
     let text = [output.stdout, output.stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned()).concat();
-    for part in ["2 of 3 sessions", "~/photos, which is outside of the workspace", "targets b.example", "a.jsonl:2"] {
+    let cause = "never-delete-outside-workspace: deletes_outside_workspace (interruptions: 1, sessions: 1)";
+    for part in [
+        cause,
+        "1 would have been redacted",
+        "2 of 3 sessions",
+        "~/photos, which is outside of the workspace",
+        "targets b.example",
+        "a.jsonl:2",
+    ] {
         assert!(text.contains(part), "{part}: {text}");
     }
 }
