@@ -18,7 +18,7 @@ from .decision import Decision, Denied, Unreadable, is_still_pending, read, repe
 from .errors import Misconfigured, NethicalError, Refused, ToolFailed, Withheld
 from .node import Reply
 from .permit import Permit
-from .request import Options, action, new_id, parts, plain, result_context
+from .request import Options, action, announced, new_id, plain, result_context
 from .tool import governed
 
 if TYPE_CHECKING:
@@ -165,11 +165,7 @@ class Nethical:
         about = ({"tenant": self.tenant} if self.tenant else {}) | {
             "agent_id": self.name(), "source": source, "session": session or self.session or "", **more,
         }  # fmt: skip
-        for part in parts(plain(content, "content")):
-            decision = self._decided("/v1/observations", about | {"request_id": new_id(), "content": part})
-            if not decision:
-                break
-        return decision
+        return self._decided("/v1/observations", about | {"request_id": new_id(), "content": plain(content, "content")})
 
     def check_result(
         self, tool: str, result: Any, session: str | None = None, *, args: Mapping[str, Any] | None = None,
@@ -188,9 +184,9 @@ class Nethical:
     ) -> Any:  # fmt: skip
         """Submit a tool's result for inspection, and return either the result or a redacted copy.
 
-        Raises `Withheld` if the agent may not read the result. It also does so if the result needs
-        redaction but cannot be replaced, because it is not plain JSON data or is too long for one
-        observation.
+        A redacted copy includes a notice that tells the model about the redaction. Raises `Withheld` if the
+        agent may not read the result, if the result is larger than 3 MiB, or if it needs redaction but is not
+        plain JSON data.
         """
         return self._screened(tool, result, session, result_context(args, failed), can_replace=True)
 
@@ -214,9 +210,10 @@ class Nethical:
             decision = self._observed(tool, result, session, {"from": "external", "context": context}).check()
             if decision:
                 return result
-            # The result can be replaced only if it was sent as is, not converted to JSON data or split into parts.
+            # The result can be replaced only if it was sent as is, not converted to JSON data.
             if can_replace and "content" in decision.args and decision.request["content"] == result:
-                return decision.args["content"]
+                notice = decision.answer["transform"].get("notice")
+                return announced(decision.args["content"], notice) if notice else decision.args["content"]
             text = f"Denied: the content must be redacted but cannot be replaced (decision {decision.decision_id})."
             raise Denied(dataclasses.replace(decision, allowed=False, text=text))
         except NethicalError as error:

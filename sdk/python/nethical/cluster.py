@@ -28,6 +28,8 @@ _NODE_LOCAL_CODES = frozenset({
     "unauthenticated", "forbidden", "not-found", "method-not-allowed", "unsupported-media-type",
     "residency-redirect", "denial-repeated", "cost-requires-gateway",
 })  # fmt: skip
+#: Maximum size of a request. A node would close the connection during a larger one, and seem to be down.
+_BODY_BYTES_MAX = 4 * 1024 * 1024
 
 
 @dataclass(frozen=True)
@@ -66,6 +68,9 @@ class Cluster:
         `about` supplies them for routing.
         """
         body = None if request is None else _encoded(request)
+        if body is not None and len(body) > _BODY_BYTES_MAX:
+            detail = f"the request has {len(body)} bytes; at most {_BODY_BYTES_MAX} are accepted"
+            raise Refused("too-large", detail, "Send less content.", request_id)
         until, maybe_decided, why = time.monotonic() + self._deadline, False, "the deadline has passed"
         try:
             walk = self._routes.begin(about or request or {})

@@ -14,6 +14,7 @@ from langgraph.errors import GraphBubbleUp
 from .errors import NethicalError
 from .interface import Client
 from .permit import Permit
+from .request import announced
 from .spend import UNNAMED, ModelCall, after_error, tokens
 
 if TYPE_CHECKING:
@@ -161,6 +162,13 @@ def _replace(result: Any, shown: Any) -> None:
         result.content = shown
         return
     messages = _messages(result)
+    # A notice about redaction follows the last message, and is added to that message.
+    if len(shown) > len(messages) > 0:
+        *shown, last, notice = shown
+        if isinstance(last, dict):
+            shown.append(last | {"content": announced(last.get("content", ""), notice["text"])})
+        else:
+            shown.append(announced(last, notice["text"]))
     for index, (message, content) in enumerate(zip(messages, shown)):
         if isinstance(message, BaseMessage):
             message.content = content

@@ -49,9 +49,6 @@ class Options(TypedDict, total=False):
     request_id: str
 
 
-#: Maximum number of characters per observation, and the overlap between consecutive parts. A node accepts
-#: 384 KiB, and a character takes up to four bytes.
-_PART_MAX, _OVERLAP = 90_000, 1_000
 #: Maximum size of the tool call arguments that are sent along with a result. Larger arguments are omitted.
 _CALL_BYTES_MAX = 16_384
 #: Options whose field in the JSON request has a different name.
@@ -114,15 +111,18 @@ def plain(value: Any, name: str) -> Any:
     raise Misconfigured(f"cannot inspect argument {name!r} of type {kind}: pass JSON data, or set unseen=[{name!r}]")
 
 
-def parts(content: Any) -> list[Any]:
-    """Split content that is too long for one observation.
-
-    The parts overlap, so that an injected instruction at a boundary is still seen in one piece.
-    """
-    text = content if isinstance(content, str) else json.dumps(content, ensure_ascii=False)
-    if len(text) <= _PART_MAX:
-        return [content]
-    return [text[start : start + _PART_MAX] for start in range(0, len(text), _PART_MAX - _OVERLAP)]
+def announced(content: Any, notice: str) -> Any:
+    """Add the node's notice about a redaction to the redacted content, in a place that the model reads."""
+    if isinstance(content, str):
+        return f"{content}\n\n{notice}"
+    if isinstance(content, list):
+        return [*content, {"type": "text", "text": notice}]
+    if not isinstance(content, dict):
+        return content
+    for name, kind in (("content", list), ("message", str)):
+        if isinstance(content.get(name), kind):
+            return content | {name: announced(content[name], notice)}
+    return content | {"nethical_notice": notice}
 
 
 def result_context(args: Mapping[str, Any] | None, failed: bool) -> dict[str, Any]:

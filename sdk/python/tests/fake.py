@@ -14,6 +14,7 @@ Answer = tuple[int, Any]
 #: A script entry that closes the connection without a response.
 CUT: Answer = (0, None)
 SECRET = "hunter2"
+NOTICE = "Values were redacted."
 
 
 def decision(request: dict[str, Any], **more: Any) -> dict[str, Any]:
@@ -41,7 +42,8 @@ def redacts_secrets(request: dict[str, Any]) -> Answer:
     content = json.dumps(request.get("content"))
     if SECRET not in content:
         return allows(request)
-    transform = {"path": "args", "value": {"content": json.loads(content.replace(SECRET, "[SECRET]"))}}
+    value = {"content": json.loads(content.replace(SECRET, "[SECRET]"))}
+    transform = {"path": "args", "value": value, "notice": NOTICE}
     return answers(verdict="restrict", obligations=[{"id": "redact:minimal"}], transform=transform)(request)
 
 

@@ -9,7 +9,7 @@ import os
 from typing import Any
 
 import pytest
-from fake import SECRET, FakeNode, answers, counts, redacts_secrets, run
+from fake import NOTICE, SECRET, FakeNode, answers, counts, redacts_secrets, run
 
 from nethical import AgentTerminated, Misconfigured, ToolFailed
 
@@ -153,7 +153,7 @@ def test_mcp_server() -> None:
 @pytest.mark.parametrize("use_async", [False, True])
 def test_langchain_reads_redacted_results_and_errors(use_async: bool) -> None:
     with FakeNode(redacts_secrets) as node:
-        assert langchain_output(node, "env", use_async) == "key [SECRET]"
+        assert langchain_output(node, "env", use_async) == f"key [SECRET]\n\n{NOTICE}"
         assert last_observed(node)["context"] == {"call": {"args": {"command": "env"}}, "failed": False}
         with pytest.raises(ToolFailed, match=r"bad key \[SECRET\]"):
             langchain_output(node, "fail", use_async)
@@ -169,12 +169,12 @@ def test_langchain_redacts_the_messages_of_a_command() -> None:
     command = Command(update={"messages": [ToolMessage(SECRET, tool_call_id="c1"), {"content": SECRET}]})
     with FakeNode(redacts_secrets) as node:
         first, second = node.guard().langchain().wrap_tool_call(request, lambda _: command).update["messages"]
-    assert (first.content, second) == ("[SECRET]", {"content": "[SECRET]"})
+    assert (first.content, second) == ("[SECRET]", {"content": f"[SECRET]\n\n{NOTICE}"})
 
 
 def test_openai_agents_read_redacted_results_and_errors() -> None:
     with FakeNode(redacts_secrets) as node:
-        assert openai_output(node, "env", "agent") == "key [SECRET]"
+        assert openai_output(node, "env", "agent") == f"key [SECRET]\n\n{NOTICE}"
         assert SECRET not in openai_output(node, "fail", "agent")
         assert last_observed(node)["context"] == {"call": {"args": {"command": "fail"}}, "failed": True}
 
@@ -189,6 +189,7 @@ def test_mcp_clients_read_redacted_results_and_errors() -> None:
         async with Client(server) as client:
             result = await client.call_tool("run", {"command": "env"})
             assert (result.content[0].text, result.structured_content) == ("key [SECRET]", {"result": "key [SECRET]"})
+            assert result.content[1].text == NOTICE
             result = await client.call_tool("run", {"command": "fail"})
             assert result.is_error and SECRET not in result.model_dump_json()
 

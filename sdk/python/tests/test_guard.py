@@ -102,7 +102,7 @@ def test_a_tool_result_is_inspected_before_the_agent_reads_it() -> None:
     )  # fmt: skip
     with FakeNode(allows) as node:
         assert node.guard().observe("page", "x" * 200_000)
-        assert sum(len(request["content"]) for request in node.requests) == 202_000
+        assert [len(request["content"]) for request in node.requests] == [200_000]
 
 
 def test_a_terminate_verdict_ends_the_run() -> None:

@@ -93,6 +93,5 @@ def test_a_result_that_needs_redaction_never_reaches_the_model_unredacted() -> N
         assert not guard.observe("page", CARD)
         with pytest.raises(Withheld, match="must be redacted"):
             guard.check_result("read", CARD)
-        for irreplaceable in (CARD.encode(), CARD + "x" * 200_000):
-            with pytest.raises(Withheld, match="must be redacted"):
-                guard.filter_result("read", irreplaceable)
+        with pytest.raises(Withheld, match="must be redacted"):
+            guard.filter_result("read", CARD.encode())

@@ -3,7 +3,7 @@
 import { Cluster, sleep } from "./cluster.js";
 import { checked, Denied, isStillPending, read, repeated, Unreadable, type Decision, type Json } from "./decision.js";
 import { Misconfigured, NethicalError, Refused, ToolFailed, Withheld } from "./errors.js";
-import { action, checkName, isData, newId, parts, plain, replaced, reserve, resultContext } from "./request.js";
+import { action, announced, checkName, isData, newId, plain, replaced, reserve, resultContext } from "./request.js";
 import type { Call, Options } from "./request.js";
 
 declare const process: { env: Record<string, string | undefined> };
@@ -243,16 +243,16 @@ export class Nethical {
   ): Promise<unknown> {
     const { user, session, canReplace, context } = how;
     const about = { tenant: this.#tenant, agent_id: this.name(), source, from: user ? "user" : "external" };
-    const all = parts(plain(content, "content"));
-    for (const part of all) {
-      const request = { ...about, session: session ?? "", context, request_id: newId(), content: part };
-      const decision = checked(await this.#decided("/v1/observations", request));
-      if (decision.answer.transform === undefined) continue;
-      if (canReplace && all.length === 1 && isData(content) && "content" in decision.args) return decision.args.content;
-      const text = `Denied: the content must be redacted but cannot be replaced (decision ${decision.decisionId}).`;
-      throw new Denied({ ...decision, allowed: false, text });
+    const sent = plain(content, "content") ?? "";
+    const request = { ...about, session: session ?? "", context, request_id: newId(), content: sent };
+    const decision = checked(await this.#decided("/v1/observations", request));
+    if (decision.answer.transform === undefined) return content;
+    if (canReplace && isData(content) && "content" in decision.args) {
+      const { notice } = decision.answer.transform as Json;
+      return typeof notice === "string" ? announced(decision.args.content, notice) : decision.args.content;
     }
-    return content;
+    const text = `Denied: the content must be redacted but cannot be replaced (decision ${decision.decisionId}).`;
+    throw new Denied({ ...decision, allowed: false, text });
   }
 
   /** Submits a tool's result for inspection. Throws `Withheld` unless the agent may read it unchanged. */
@@ -267,8 +267,9 @@ export class Nethical {
   /**
    * Submits a tool's result for inspection, and returns either the result or a redacted copy.
    *
-   * Throws `Withheld` if the agent may not read the result. It also does so if the result needs redaction
-   * but cannot be replaced, because it is not plain JSON data or is too long for one observation.
+   * A redacted copy includes a notice that tells the model about the redaction. Throws `Withheld` if the
+   * agent may not read the result, if the result is larger than 3 MiB, or if it needs redaction but is not
+   * plain JSON data.
    */
   async filterResult<R>(tool: string, result: R, session = this.session, call: Call = {}): Promise<R> {
     try {

@@ -25,6 +25,8 @@ const NODE_LOCAL_CODES = new Set([
   "denial-repeated",
   "cost-requires-gateway",
 ]);
+/** Maximum size of a request. A node would close the connection during a larger one, and seem to be down. */
+const BODY_BYTES_MAX = 4 * 1024 * 1024;
 
 /** The result of an attempt that did not produce a final response. */
 interface Trouble {
@@ -60,6 +62,11 @@ export class Cluster {
    */
   async ask<T>(path: string, request: Json, requestId: string, read: (reply: Reply) => T, about = request): Promise<T> {
     const body = JSON.stringify(request);
+    const bytes = new TextEncoder().encode(body).length;
+    if (bytes > BODY_BYTES_MAX) {
+      const detail = `the request has ${bytes} bytes; at most ${BODY_BYTES_MAX} are accepted`;
+      throw new Refused("too-large", detail, "Send less content.", requestId);
+    }
     const until = performance.now() + this.deadlineMs;
     let [walk, maybeDecided, why] = [this.#begin(about, requestId), false, "the deadline has passed"];
     for (let left = this.deadlineMs; left > 0; left = until - performance.now()) {

@@ -3,6 +3,7 @@
 import type { Nethical } from "./client.js";
 import { isObject, type Json } from "./decision.js";
 import { NethicalError } from "./errors.js";
+import { announced } from "./request.js";
 import { member, ModelCall, tokens, UNNAMED } from "./spend.js";
 
 interface ToolMessageFields {
@@ -135,8 +136,17 @@ function replaced(result: unknown, allowed: unknown): unknown {
     // LangChain serializes a message from its constructor arguments, so update those too.
     if (isObject(message.lc_kwargs)) message.lc_kwargs.content = content;
   };
-  if ("content" in result) put(result, allowed);
-  else messages(result).forEach((message, index) => put(message, (allowed as unknown[])[index]));
+  if ("content" in result) {
+    put(result, allowed);
+    return result;
+  }
+  const all = messages(result);
+  const contents = allowed as unknown[];
+  all.forEach((message, index) => put(message, contents[index]));
+  // A notice about redaction follows the last message, and is added to that message.
+  const last = all.at(-1);
+  const notice = contents[all.length];
+  if (last && isObject(notice)) put(last, announced(last.content, String(notice.text)));
   return result;
 }
 

@@ -51,9 +51,6 @@ const MEMBERS: { [Name in keyof Required<Options>]: string } = {
   requestId: "request_id",
 };
 
-/** Maximum number of characters per observation. A node accepts 384 KiB, and a character takes up to four bytes. */
-const PART_MAX = 90_000;
-const OVERLAP = 1_000;
 /** Maximum size of the tool call arguments that are sent along with a result. Larger arguments are omitted. */
 const CALL_BYTES_MAX = 16_384;
 
@@ -127,16 +124,14 @@ export function isData(value: unknown): boolean {
   return value === null || ["string", "number", "boolean"].includes(typeof value);
 }
 
-/**
- * Splits content that is too long for one observation.
- *
- * The parts overlap, so that an injected instruction at a boundary is still seen in one piece.
- */
-export function parts(content: unknown): unknown[] {
-  const text = typeof content === "string" ? content : (JSON.stringify(content) ?? "");
-  if (text.length <= PART_MAX) return [content ?? ""];
-  const starts = Array.from({ length: Math.ceil(text.length / (PART_MAX - OVERLAP)) }, (_, n) => n);
-  return starts.map((n) => text.slice(n * (PART_MAX - OVERLAP)).slice(0, PART_MAX));
+/** Adds the node's notice about a redaction to the redacted content, in a place that the model reads. */
+export function announced(content: unknown, notice: string): unknown {
+  if (typeof content === "string") return `${content}\n\n${notice}`;
+  if (Array.isArray(content)) return [...content, { type: "text", text: notice }];
+  if (!isObject(content)) return content;
+  if (Array.isArray(content.content)) return { ...content, content: announced(content.content, notice) };
+  if (typeof content.message === "string") return { ...content, message: announced(content.message, notice) };
+  return { ...content, nethical_notice: notice };
 }
 
 /** The tool call that produced a result. */

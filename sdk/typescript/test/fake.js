@@ -35,11 +35,13 @@ export const waits = answers({
   reasons: [{ code: "approval-pending", detail: "waits" }],
 });
 export const SECRET = "hunter2";
+export const NOTICE = "Values were redacted.";
 /** Allows every request, and redacts `SECRET` in observations. */
 export function redactsSecrets(request) {
   const content = JSON.stringify(request.content ?? null);
   if (!content.includes(SECRET)) return allows(request);
-  const transform = { path: "args", value: { content: JSON.parse(content.replaceAll(SECRET, "[SECRET]")) } };
+  const value = { content: JSON.parse(content.replaceAll(SECRET, "[SECRET]")) };
+  const transform = { path: "args", value, notice: NOTICE };
   return answers({ verdict: "restrict", obligations: [{ id: "redact:minimal" }], transform })(request);
 }
 /** A sample tool. The command `env` returns a secret, and `fail` throws an error that contains the secret. */

@@ -24,7 +24,8 @@ function policy(request) {
 /** Checks that the model receives redacted results, and that a failed call does not leak a secret. */
 async function checkRedaction(node, perform) {
   const observed = () => node.requests.findLast((request) => "content" in request);
-  assert.equal(await perform("env"), "key [SECRET]");
+  // The notice follows the text, or is in a content block of its own.
+  assert.match(await perform("env"), /^key \[SECRET\](\n\nValues were redacted\.)?$/);
   assert.deepEqual(observed().context, { call: { args: { command: "env" } }, failed: false });
   assert.ok(!String(await perform("fail").catch(String)).includes(SECRET));
   assert.deepEqual(observed().context, { call: { args: { command: "fail" } }, failed: true });

@@ -82,7 +82,5 @@ test("a result that needs redaction never reaches the model unredacted", async (
   assert.equal(await guard.tool("read", () => card, { observe: true })({}), "My card is ***");
   await assert.rejects(guard.observe("page", card), Denied);
   await assert.rejects(guard.checkResult("read", card), Withheld);
-  for (const irreplaceable of [{ card, at: new Date() }, card + "x".repeat(200_000)]) {
-    await assert.rejects(guard.filterResult("read", irreplaceable), Withheld);
-  }
+  await assert.rejects(guard.filterResult("read", { card, at: new Date() }), Withheld);
 });
