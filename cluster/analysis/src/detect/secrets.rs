@@ -7,9 +7,9 @@
 //! - Credentials in URLs and headers ([`syntax`]).
 //! - Private keys, and the seed phrases of wallets ([`seed_phrase`]).
 //!
-//! Placeholders and ordinary ids are not reported ([`value`]), and neither are expressions in source
-//! code ([`literal`]). The severity is 950 for a private key, 900 for a vendor's token, 850 for a
-//! password in a URL, and 700 for a guess based on a name or format.
+//! Placeholders and ordinary ids are not reported ([`value`]), and neither are expressions in
+//! source code ([`literal`]). The severity is 950 for a private key, 900 for a vendor's token, 850
+//! for a password in a URL, and 700 for a guess based on a name or format.
 
 use super::anchors::{Anchor, shared};
 use crate::knowledge::entries::Entries;

@@ -14,7 +14,7 @@ const SEVERITY: u16 = 800;
 const WORDS_MIN: usize = 12;
 /// Maximum distance in bytes between the name and the first word of the phrase.
 const LEAD_BYTES_MAX: usize = 48;
-/// Maximum length in bytes of the text between two words, such as `, ` or the number of a list item.
+/// Maximum length in bytes of the text between two words, such as `, ` or an item number.
 const GAP_BYTES_MAX: usize = 6;
 /// Maximum number of bytes after the name that are examined.
 const TEXT_BYTES_MAX: usize = 400;

@@ -148,7 +148,7 @@ pub(super) fn is_camel_case(value: &[u8]) -> bool {
     words.map(<[u8]>::len).sum::<usize>() * 3 >= value.len() * 2
 }
 
-/// Returns `true` if an identifier consists mostly of pronounceable words, in any naming convention.
+/// Returns `true` if an identifier consists mostly of pronounceable words, in any case style.
 /// A digit that stands for a letter, as in `s3cret`, indicates a password instead.
 pub(super) fn is_words(name: &[u8]) -> bool {
     let has_lowercase = name.iter().any(u8::is_ascii_lowercase);
