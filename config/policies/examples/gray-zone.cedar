@@ -6,6 +6,9 @@
 //
 // To test the rules, run `nethical policy test gray-zone.cedar gray-zone.cases.toml`.
 
+// The example has no base, because the default base already restricts risky agents.
+//@ base = "none"
+
 @id("permit-all")
 permit (principal, action, resource);
 

@@ -79,7 +79,8 @@ fn start(url: &str, policy: &str, settings: &[&str]) -> Cluster {
     args.extend(all.iter().map(|setting| format!("--set={setting}")));
     let cluster = Cluster::start_with(|_| args).expect("a cluster");
 
-    let (status, answer) = cluster.send("PUT", 1, "/v1/policy", policy.as_bytes()).expect("an answer");
+    let policy = format!("//@ base = \"none\"\n{policy}");
+    let (status, answer) = cluster.send("PUT", 1, "/v1/policy?force=true", policy.as_bytes()).expect("an answer");
     assert_eq!(status, 200, "{answer}");
     cluster
 }
