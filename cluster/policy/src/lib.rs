@@ -61,6 +61,8 @@ mod measured;
 #[cfg(test)]
 mod properties;
 #[cfg(test)]
+mod shipped;
+#[cfg(test)]
 pub(crate) mod tests;
 
 use std::collections::BTreeMap;
