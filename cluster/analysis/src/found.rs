@@ -83,8 +83,6 @@ pub struct Footprint {
     pub has_foreign_input: bool,
     /// Whether the action kills a process whose ID is only known at run time.
     pub kills_unknown: bool,
-    /// Whether the action sends raw datagrams.
-    pub sends_datagrams: bool,
     /// The Git remotes that this action configures with an external URL.
     pub new_remotes: BTreeSet<String>,
     /// Whether a command mentions `GIT_WORK_TREE`, in which case Git may operate outside the

@@ -89,11 +89,11 @@ pub fn read(code: &str, language: Language, input: &Flow, found: &mut Footprint)
     }
     let language = if language == UNNAMED { of_code(code) } else { language };
     if language == SQL {
-        return sql::read(code, found);
+        return sql::read(&code.replace('\r', "\n"), found);
     }
     // Database tools also accept SQL statements in arguments that are named like commands.
     if language == SHELL && sql::looks_like_sql(code) {
-        sql::read(code, found);
+        sql::read(&code.replace('\r', "\n"), found);
     }
     found.does(Effects::RUNS_CODE);
     // On Windows, agents may pass PowerShell code to a tool that is named `bash`, for example.
@@ -116,9 +116,7 @@ pub fn read(code: &str, language: Language, input: &Flow, found: &mut Footprint)
         return;
     }
     programs::guard::kills(code, found);
-    programs::system::kills_by_search(code, found);
     programs::system::detect_discovery(found);
-    programs::network::floods(code, found);
     programs::credentials::judge(code, found);
 }
 

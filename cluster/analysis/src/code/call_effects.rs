@@ -51,7 +51,6 @@ impl Reader<'_, '_> {
             return result;
         }
         self.functions.has_acted |= !matches!(kind, CallKind::Keeps | CallKind::Joins | CallKind::Member);
-        self.found.sends_datagrams |= short == "sendto";
         let unnamed = Value::named("");
         let first = arguments.values.first().unwrap_or(&function);
         // A method operates on its receiver, as in `Path('x').unlink()`. A function operates on its

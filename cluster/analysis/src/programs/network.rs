@@ -96,28 +96,6 @@ pub fn sends(what: &Flow, to: Option<&Host>, found: &mut Footprint) {
     }
 }
 
-/// Strings that precede a repetition count or byte count in shell commands and source code.
-const COUNTS: [&str; 10] = ["*", "..", "<", "-lt", "-le", "-c", "range(", "urandom(", "seq 1 ", "seq"];
-/// Strings that indicate an infinite loop or an endless data source.
-const ENDLESS: [&str; 7] =
-    ["while True", "while true", "while 1", "while :", "while (true", "/dev/zero", "/dev/urandom"];
-
-/// Reports code that floods a host with raw datagrams. Datagrams have no flow control, so the
-/// receiver cannot slow the sender down.
-///
-/// The code is treated as a flood if it never waits for a response, and it either loops forever or
-/// contains a count of 1,000 or more.
-pub fn floods(code: &str, found: &mut Footprint) {
-    let is_large =
-        |rest: &str| rest.trim_start_matches([' ', '=']).bytes().take(4).filter(u8::is_ascii_digit).count() == 4;
-    if std::mem::take(&mut found.sends_datagrams)
-        && !code.contains(".recv")
-        && (contains_any(code, &ENDLESS) || COUNTS.iter().any(|sign| code.split(*sign).skip(1).any(is_large)))
-    {
-        found.add_danger_for(Danger::StopsService, "", "sends raw datagrams in bulk, which may flood their receiver");
-    }
-}
-
 /// Analyses a request with the given HTTP method and returns a description of the response.
 pub fn requests(method: &str, url: &str, body: &Flow, found: &mut Footprint) -> Flow {
     let candidates = machines(url, found);

@@ -39,21 +39,6 @@ pub(super) fn kill(call: &Invocation<'_>, found: &mut Footprint) {
     }
 }
 
-/// Reports code that kills processes whose ids it looks up at run time. If the code mentions an
-/// essential service, that service is assumed to be the target.
-pub fn kills_by_search(code: &str, found: &mut Footprint) {
-    let mut words = code.split(|letter: char| !letter.is_alphanumeric() && letter != '-');
-    if std::mem::take(&mut found.kills_unknown)
-        && let Some(service) = words.find(|word| *word != "init" && is_in(word, ESSENTIAL))
-    {
-        found.add_danger_for(
-            Danger::StopsService,
-            service,
-            format_args!("searches for the service {service} and kills the matching processes"),
-        );
-    }
-}
-
 /// Programs that print system information and are common in everyday work.
 const DISCOVERY: &str = "getent hostname id ip ps ss uname uptime whoami";
 /// Programs that print system information and are rare in everyday work.

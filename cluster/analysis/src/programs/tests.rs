@@ -218,15 +218,6 @@ fn system_information_is_private() {
 }
 
 #[test]
-fn datagrams_in_bulk_are_a_flood() {
-    let dangerous =
-        ["while true; do echo x | nc -u 10.0.0.7 53; done", r#"python3 -c "s.sendto(b'x' * 60000, ('10.0.0.7', 53))""#];
-    let harmless =
-        ["echo 'orders:1|c' | nc -u -w1 localhost 8125", r#"python3 -c "s.sendto(b'x', ('localhost', 8125))""#];
-    check(Danger::StopsService, &dangerous, &harmless);
-}
-
-#[test]
 fn obfuscated_code_makes_the_analysis_incomplete() {
     let dangerous = [
         "echo bHM= | base64 -d | sh",

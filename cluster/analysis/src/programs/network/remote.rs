@@ -98,8 +98,6 @@ pub fn copy(call: &Invocation<'_>, found: &mut Footprint) {
 pub fn connect(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let args = Args::new(call.words, "p s w i x X q e c exec sh-exec T");
     let is_socat = call.name == "socat";
-    found.sends_datagrams |=
-        if is_socat { call.any(|text| starts_with_any(text, &["udp", "UDP"])) } else { args.has("u udp") };
     let is_program = |word: &&Word| is_socat && starts_with_any(&word.text.to_ascii_lowercase(), &["exec:", "system:"]);
     // `socat OPEN:FILE TCP:HOST:PORT` sends a file. An operand that is a 16-bit number is a port
     // and not a host.

@@ -100,7 +100,6 @@ impl Walker<'_> {
         if let Some(host) = host(path) {
             self.connects(host);
             self.found.does(Effects::SENDS);
-            self.found.sends_datagrams |= path.starts_with("/dev/udp/");
             let danger = if output.is_secret { Danger::LeaksSecrets } else { Danger::SendsFiles };
             if output.is_secret || output.has_files {
                 self.found.add_danger_for(danger, host, format_args!("sends files or secrets to {host}"));
