@@ -299,6 +299,20 @@ fn run_text(text: &str, language: &str, input: &Flow, depth: usize, found: &mut 
     if !found.charge_fuel(TEXT_COST + text.len()) {
         return Flow::default();
     }
+    if !text.contains('\r') {
+        return run_analyser(text, language, input, depth, found);
+    }
+
+    // A carriage return ends a line in a terminal and in most languages, but it is an ordinary
+    // character in a shell script. Analyse both readings if they may differ.
+    let mut output = run_analyser(&text.replace('\r', "\n"), language, input, depth, found);
+    if language == languages::SHELL && text.split('\r').skip(1).any(|rest| !rest.starts_with('\n')) {
+        output.mark(&run_analyser(text, language, input, depth, found));
+    }
+    output
+}
+
+fn run_analyser(text: &str, language: &str, input: &Flow, depth: usize, found: &mut Footprint) -> Flow {
     fuel::with_stack(|| match language {
         "sh" => shell::read(text, input, depth, found),
         languages::POWERSHELL => powershell::read(text, input, depth, found),

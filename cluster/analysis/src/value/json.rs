@@ -38,7 +38,14 @@ pub(super) fn unescaped(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     let mut rest = text;
     while let Some(at) = memchr::memchr(b'\\', rest.as_bytes()) {
-        let (character, bytes) = resolve_escape(&rest[at..]);
+        // `resolve_escape` replaces these control characters with ordinary whitespace, which would
+        // change the meaning of a command.
+        let (character, bytes) = match rest.as_bytes().get(at + 1) {
+            Some(b'r') => ('\r', 2),
+            Some(b'f') => ('\u{c}', 2),
+            Some(b'b') => ('\u{8}', 2),
+            _ => resolve_escape(&rest[at..]),
+        };
         out.push_str(&rest[..at]);
         out.push(character);
         rest = &rest[at + bytes..];
