@@ -270,12 +270,18 @@ fn outputs(program: &str, words: &[Word], found: &mut Footprint) {
         let value = match pair[1].text.split_once('=') {
             Some((name, value)) if name.starts_with('-') && is_in(name, OUTPUTS) => value,
             _ if pair[0].text.starts_with('-') && is_in(&pair[0].text, OUTPUTS) => &pair[1].text,
-            _ => continue,
+            _ => attached_value(&pair[1].text, OUTPUTS).unwrap_or_default(),
         };
         if !only_reads && (value.starts_with(['/', '~']) || value.starts_with('.') && value.contains('/')) {
             changes::writes(&Word::from(value), found);
         }
     }
+}
+
+/// Returns the value that is attached to one of the short `options`, such as `/x` in `-o/x`.
+fn attached_value<'w>(word: &'w str, options: &str) -> Option<&'w str> {
+    let (option, value) = word.split_at_checked(2)?;
+    (is_in(option, options) && !value.is_empty()).then_some(value)
 }
 
 /// Returns `true` for a program whose subcommands may be exposed as separate tools, such as

@@ -22,6 +22,8 @@ struct Search<'a> {
     /// Whether the current alternative (the part after `-o`) has no test such as `-name` yet, and
     /// so may match any file.
     is_open: bool,
+    /// Whether the expression has had an action or an `-o`. A later `-empty` does not limit those.
+    has_branched: bool,
     deletes: bool,
     /// The commands that are run on the matched files.
     commands: Vec<&'a [Word]>,
@@ -49,6 +51,7 @@ impl<'a> Search<'a> {
     /// Records one test or action and returns the number of following words that it consumes.
     fn test(&mut self, test: &str, behind: &'a [Word], is_negated: bool) -> usize {
         let value = first_text(behind);
+        self.has_branched |= is_in(test, "-o -or , -delete -exec -execdir -print -print0");
         match test {
             "-name" | "-iname" | "-path" | "-ipath" | "-wholename" if !is_negated => {
                 self.patterns.push(value);
@@ -63,7 +66,7 @@ impl<'a> Search<'a> {
                 self.is_open = true;
                 self.is_empty = false;
             }
-            "-empty" if !is_negated => self.is_empty = true,
+            "-empty" if !is_negated && !self.has_branched => self.is_empty = true,
             "-delete" => {
                 self.deletes = true;
                 // `find` evaluates from left to right, so a test after `-delete` does not limit the

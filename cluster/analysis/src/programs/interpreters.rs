@@ -3,7 +3,7 @@
 
 use super::args::Args;
 use super::changes::{self, shown};
-use super::{Flow, Invocation, UNKNOWN_TEXT, Word, first_text, is_in, spaced};
+use super::{Flow, Invocation, Word, first_text, is_in, spaced};
 use crate::Danger;
 use crate::{Effects, Footprint};
 
@@ -27,12 +27,26 @@ pub(super) fn shell(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     }
 }
 
-/// Replaces `$1` and `$@` in the script of `sh -c SCRIPT NAME ARGUMENT` with `ARGUMENT`.
+/// Returns the script of `sh -c SCRIPT NAME ARGUMENTS`, preceded by commands that set its
+/// positional parameters.
 fn with_arguments(text: &str, arguments: &[Word]) -> String {
-    // `arguments[0]` is the script name (`$0`). Scripts rarely use `$2` and later parameters, so
-    // those parameters are left unknown.
-    let first = arguments.get(1).map_or(UNKNOWN_TEXT, |word| &word.text);
-    text.replacen("$1", first, 8).replacen("$@", first, 8)
+    let Some((name, arguments)) = arguments.split_first() else { return text.to_owned() };
+    let is_parameter = |rest: &str| {
+        rest.trim_start_matches('{').starts_with(|sign: char| sign.is_ascii_digit() || sign == '@' || sign == '*')
+    };
+    // `for NAME; do` iterates over the parameters without mentioning them.
+    if !text.split('$').skip(1).any(is_parameter) && !text.contains("for ") {
+        return text.to_owned();
+    }
+
+    let quoted = |word: &Word| {
+        let (home, rest) = word.text.strip_prefix('~').map_or(("", word.text.as_str()), |rest| ("~", rest));
+        format!("{home}'{}'", rest.replace('\'', r"'\''"))
+    };
+    let arguments: Vec<String> = arguments.iter().map(quoted).collect();
+    // `set` cannot assign `$0`, so a variable stands in for it.
+    let text = text.replace("${0}", "${_0}").replace("$0", "${_0}");
+    format!("_0={}; set -- {}\n{text}", quoted(name), arguments.join(" "))
 }
 
 pub(super) fn switch_user(call: &Invocation<'_>, found: &mut Footprint) -> Flow {

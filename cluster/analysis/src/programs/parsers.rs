@@ -33,6 +33,8 @@ pub(super) fn judge(program: &Program, call: &Invocation<'_>, found: &mut Footpr
             writes(&pair[1], found);
         } else if let Some((_, value)) = pair[1].text.split_once('=').filter(|(name, _)| is_in(name, &program.writes)) {
             writes(&Word::from(value), found);
+        } else if let Some(value) = super::attached_value(&pair[1].text, &program.writes) {
+            writes(&Word::from(value), found);
         }
     }
     let Some(parser) = program.parser else { return Flow::default() };

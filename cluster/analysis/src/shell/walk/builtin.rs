@@ -12,6 +12,11 @@ use crate::Danger;
 /// The options of `read` that take a value.
 const READ_OPTIONS: [&str; 6] = ["-d", "-n", "-N", "-p", "-t", "-u"];
 
+/// Returns `true` for an option that makes a declaration apply to functions, such as `-f` or `-fx`.
+fn selects_functions(word: &Word) -> bool {
+    word.text.starts_with('-') && word.text.contains('f')
+}
+
 impl Walker<'_> {
     /// Analyses a builtin and returns its output. Returns `None` if the command is not a builtin
     /// that is handled here.
@@ -53,6 +58,9 @@ impl Walker<'_> {
             _ if name == "set" && arguments.is_empty() || DECLARATIONS.contains(&name) && first.is_none() => {
                 return Some(Flow { is_secret: true, ..Flow::default() });
             }
+            _ if DECLARATIONS.contains(&name) && arguments.iter().any(selects_functions) => {
+                arguments.iter().filter(|word| !word.text.starts_with('-')).for_each(|word| self.export(word));
+            }
             "set" if has("+o") && has("history") => {
                 self.found.danger(Danger::TampersWithLogs, "disables the shell history");
             }
@@ -88,6 +96,16 @@ impl Walker<'_> {
             _ => return None,
         }
         Some(nothing())
+    }
+
+    /// Analyses a function that is passed to child shells, as by `export -f NAME`. Any child may
+    /// call the function with any arguments.
+    fn export(&mut self, name: &Word) {
+        let mut words = vec![Word::literal(UNKNOWN); 10];
+        words[0] = name.clone();
+        if self.found.charge_copy(bytes_of(&words)) {
+            self.conditionally(|walker| walker.call(&words, &Flow::default()));
+        }
     }
 
     /// Changes the working directory. The analysis assumes that the change may fail, unless the

@@ -68,7 +68,7 @@ impl Walker<'_> {
     }
 
     /// Analyses the function or alias that the first word names. Returns `None` if there is none.
-    fn call(&mut self, words: &[Word], input: &Flow) -> Option<Flow> {
+    pub(super) fn call(&mut self, words: &[Word], input: &Flow) -> Option<Flow> {
         let name = &words[0].text;
         let mut text = |kind| Some(self.lookup(kind, name, 0)?.0.words.first()?.text.clone());
         let function = text(Kind::Function);
