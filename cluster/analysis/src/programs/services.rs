@@ -43,7 +43,9 @@ const NOOP_FLAGS: &str = "--dry-run --dryrun --dry-run=client --dry-run=server -
     --dry_run -dry-run --check --generate-cli-skeleton";
 /// Options that make an otherwise harmless verb delete data, like `--delete` in
 /// `aws s3 sync --delete`.
-const DELETIONS: &str = "--remove --remove-all --reset-offsets --prune --destroy --purge -purge";
+const DELETIONS: &str = "--delete --delete-after --delete-all --delete-before --delete-data --delete-destination \
+    --delete-during --delete-excluded --delete-offsets --delete-removed --delete-unmatched-destination-objects \
+    --remove --remove-all --reset-offsets --prune --destroy --purge -purge";
 
 /// Substrings of arguments that indicate that the output may contain secrets.
 const SECRETS: [&str; 6] = ["secret", "password", "token", "credential", "item", "kv"];
@@ -150,10 +152,9 @@ fn changes(call: &Invocation<'_>, found: &mut Footprint) {
 /// HTTP method, as in `gh api -X DELETE`.
 fn is_deletion(word: &str) -> bool {
     let (name, value) = word.split_once('=').unwrap_or((word, ""));
-    // `--delete-branch`, as in `gh pr merge --delete-branch`, loses nothing, because the branch's
-    // commits have been merged.
-    let deletes = name.starts_with("--delete") && name != "--delete-branch" && value != "false";
-    deletes || is_in(name, DELETIONS) || word.contains("DELETE")
+    is_in(name, DELETIONS) && value != "false"
+        || word.ends_with("DELETE")
+        || contains_any(word, &["=DELETE", "\"DELETE\""])
 }
 
 /// Returns `true` if the command only changes the client's local settings, as `helm repo remove`
