@@ -1,6 +1,8 @@
 //! Tests the verdicts that the default bundle and the bundle for coding agents give to commands.
 
 mod commands;
+mod credentials;
+mod uploads;
 
 use std::sync::LazyLock;
 
