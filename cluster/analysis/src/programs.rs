@@ -30,6 +30,7 @@ pub mod system;
 #[cfg(test)]
 mod tests;
 pub mod text;
+mod verbs;
 pub mod windows;
 mod wrappers;
 
@@ -42,7 +43,7 @@ use super::{Effects, Footprint};
 use crate::Danger;
 use crate::text::normalise::{Form, Normalised};
 use parsers::SUBCOMMAND_PROGRAMS;
-pub use services::is_bulk_delete;
+pub use verbs::is_bulk_delete;
 
 /// Maximum nesting depth of programs that run other programs. For example, `sudo env sh -c "…"` has
 /// three levels.

@@ -7,7 +7,7 @@ pub(super) mod remote;
 
 use super::args::{Args, CommandOption};
 use super::changes::{keeps, reads, shown};
-use super::services::destroys;
+use super::verbs::destroys;
 use super::{Flow, Invocation, UNKNOWN, Word};
 use crate::Danger;
 use crate::hosts::{self, Host, HostScope};

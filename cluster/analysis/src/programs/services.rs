@@ -6,17 +6,14 @@
 //! clients.
 
 mod inside;
-mod verbs;
 
 use super::changes::shown;
+use super::verbs::{self, Verb, destroys};
 use super::{Flow, Invocation, Word, is_in, spaced};
 use crate::Danger;
 use crate::paths::PathInfo;
 use crate::text::lists::{contains_any, ends_with_any};
 use crate::{Effects, Footprint};
-use verbs::Verb;
-pub(super) use verbs::destroys;
-pub use verbs::is_bulk_delete;
 
 /// Arguments that indicate that a command grants access.
 const GRANTS: &str = "create-access-key create-login-profile attach-user-policy attach-role-policy \
