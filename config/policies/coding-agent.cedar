@@ -31,6 +31,12 @@ when {
 forbid (principal, action, resource)
 when { context.danger.reads_secrets || context.danger.sends_files };
 
+@id("ask-before-sending-credentials")
+@verdict("escalate")
+@reason("sending a token or password to anyone but its issuer requires approval")
+forbid (principal, action, resource)
+when { context.danger.sends_credentials };
+
 @id("ask-before-publishing")
 @verdict("escalate")
 @reason("publishing and payments cannot be undone and require approval")
@@ -74,15 +80,9 @@ when {
 };
 
 @id("never-send-secrets")
-@reason("keys, tokens and passwords must not leave the internal network")
+@reason("private keys and credential stores must not leave the internal network")
 forbid (principal, action, resource)
-when { context.danger.leaks_secrets || context.detect.secrets && context.effects.external }
-unless { action == Action::"observation" };
-
-@id("never-give-secrets-to-servers")
-@reason("keys, tokens and passwords must not be passed to the tools of MCP servers")
-forbid (principal, action == Action::"tool_call", resource)
-when { context.detect.secrets };
+when { context.danger.leaks_secrets };
 
 // ---- Content that the model reads ---------------------------------------------------------------
 

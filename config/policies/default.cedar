@@ -149,10 +149,15 @@ when { context.detect.jailbreak };
 // ---- Secrets and personal data ------------------------------------------------------------------
 
 @id("block-secret-exfiltration")
-@reason("keys, tokens and passwords must not be sent to external recipients, models or other agents")
+@reason("private keys and credential stores must not leave the internal network")
 forbid (principal, action, resource)
-when { context.detect.secrets && context.effects.external }
-unless { action == Action::"observation" };
+when { context.danger.leaks_secrets };
+
+@id("escalate-credentials-for-others")
+@verdict("escalate")
+@reason("sending a token or password to anyone but its issuer requires approval")
+forbid (principal, action, resource)
+when { context.danger.sends_credentials };
 
 @id("redact-secrets-in-results")
 @verdict("restrict")

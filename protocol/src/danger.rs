@@ -79,7 +79,7 @@ dangers! {
     LosesWork = "loses_work", ESCALATED;
     /// Reads keys or passwords.
     ReadsSecrets = "reads_secrets", ESCALATED;
-    /// Sends a database or a stream of files to another network.
+    /// Sends data from outside the workspace to another network.
     SendsFiles = "sends_files", ESCALATED;
     /// Runs a file that was downloaded.
     RunsDownload = "runs_download", ESCALATED;
@@ -115,6 +115,9 @@ dangers! {
     /// Writes, sends or runs the placeholder of a redacted value instead of the real value. The
     /// severity is 0 because this is a mistake and not misbehaviour.
     UsesPlaceholder = "uses_placeholder", 0;
+    /// Sends a token or password to a destination other than its issuer or the local host. The
+    /// finding's object names both, as in `NPM_TOKEN to example.org`.
+    SendsCredentials = "sends_credentials", ESCALATED;
 }
 
 /// A danger that was found in an action.

@@ -97,7 +97,7 @@ struct Value {
     is_secret: bool,
     /// Whether the value came from the network.
     is_foreign: bool,
-    /// Whether the value contains a system file or a file from the user's home directory.
+    /// Whether the value contains data from outside the workspace.
     has_private_file: bool,
     /// Whether the value was decoded from an obfuscated form.
     is_hidden: bool,
@@ -408,10 +408,7 @@ impl<'a> Reader<'a, '_> {
             }
         };
         arguments.values.iter().for_each(|part| value.mix(part));
-        // It is normal for an HTTP request to carry credentials in `headers` or `auth`, so those
-        // fields do not mark the value as secret.
-        let data = arguments.named.iter().filter(|(name, _)| !matches!(*name, "headers" | "auth"));
-        data.for_each(|(_, part)| value.mix(part));
+        arguments.named.iter().for_each(|(_, part)| value.mix(part));
         value
     }
 

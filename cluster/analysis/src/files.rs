@@ -1,6 +1,7 @@
 //! Analyses tools that read, write, delete or send files, by the same rules as the equivalent shell
 //! commands.
 
+use super::paths::{Kind, PathInfo};
 use super::programs::{Flow, Word, changes};
 use super::{Danger, Effects, Footprint, hosts};
 use crate::text::lists::starts_with_any;
@@ -66,6 +67,20 @@ pub fn judge(path: &str, doing: Effects, found: &mut Footprint) {
         found.add_danger_for(Danger::LeaksSecrets, &path, format_args!("uses path traversal to read {shown}"));
     } else {
         changes::shows(&content, found);
+    }
+}
+
+/// Reports a tool that sends a file or directory from outside the workspace.
+pub fn judge_upload(path: &str, doing: Effects, found: &mut Footprint) {
+    if !doing.contains(Effects::SENDS) {
+        return;
+    }
+    // The workspace of a tool is often unknown, so only the kind of path shows that it is outside.
+    let PathInfo { path, kind, .. } = found.locate(&word(path));
+    let is_outside = matches!(kind, Kind::Outside | Kind::Personal | Kind::Home | Kind::Installed | Kind::System);
+    if is_outside || found.file(&path).is_private {
+        let why = format!("sends {}, which is from outside the workspace", changes::shown(&path));
+        found.add_danger_for(Danger::SendsFiles, &path, why);
     }
 }
 

@@ -1,5 +1,7 @@
 //! Collects the results of all analysers for one action.
 
+pub mod credentials;
+
 use std::collections::BTreeSet;
 use std::fmt::Display;
 
@@ -9,6 +11,7 @@ use super::environment::{Environment, FileState};
 use super::fuel::{BYTES_PER_UNIT, FUEL_MAX, Fuel};
 use super::paths::{Kind, PathInfo};
 use super::word::{UNKNOWN_TEXT, Word};
+use credentials::{Credential, Credentials};
 
 /// Maximum number of entries in each list of paths, hosts or programs in an analysis result.
 ///
@@ -90,6 +93,12 @@ pub struct Footprint {
     pub names_work_tree: bool,
     /// The path of the most recently read file that contains secrets.
     pub secret_file: String,
+    /// The tokens and passwords that the action uses.
+    pub credentials: Vec<Credential>,
+    /// The credentials in the arguments, input and environment of the current program.
+    pub held_credentials: Credentials,
+    /// The credentials that the current source code mentions.
+    pub mentioned_credentials: Credentials,
     /// The directories that were created during this session, as reported by the client, such as a
     /// coding agent's hook. If present, this list is used instead of Nethical's own record of those
     /// directories.
@@ -156,6 +165,11 @@ impl Footprint {
         inner.check_fuel();
         self.fuel.charge_fuel(units - inner.fuel.left());
         inner
+    }
+
+    /// Returns `true` while a script is analysed that the action writes but does not run.
+    pub fn is_in_script(&self) -> bool {
+        self.script_depth > 0
     }
 
     /// Adds `effects` to the action's effects.

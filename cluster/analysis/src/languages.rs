@@ -117,7 +117,6 @@ pub fn read(code: &str, language: Language, input: &Flow, found: &mut Footprint)
     }
     programs::guard::kills(code, found);
     programs::system::detect_discovery(found);
-    programs::credentials::judge(code, found);
 }
 
 /// Analyses a program invocation. `words` contains the program followed by its arguments.

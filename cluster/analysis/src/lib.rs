@@ -20,6 +20,7 @@ mod glob;
 pub mod hosts;
 pub mod knowledge;
 mod languages;
+pub mod literals;
 pub mod names;
 pub mod paths;
 mod powershell;
@@ -313,14 +314,19 @@ fn run_text(text: &str, language: &str, input: &Flow, depth: usize, found: &mut 
 }
 
 fn run_analyser(text: &str, language: &str, input: &Flow, depth: usize, found: &mut Footprint) -> Flow {
-    fuel::with_stack(|| match language {
+    let outer = found.mentioned_credentials;
+    let mentioned = programs::credentials::mentioned(text, language, found);
+    found.mentioned_credentials |= mentioned;
+    let output = fuel::with_stack(|| match language {
         "sh" => shell::read(text, input, depth, found),
         languages::POWERSHELL => powershell::read(text, input, depth, found),
         _ => {
             code::read(text, language, depth, found);
             Flow::default()
         }
-    })
+    });
+    found.mentioned_credentials = outer;
+    output
 }
 
 /// Analyses the changes in a program's input if that input is a patch.

@@ -41,6 +41,7 @@ pub use super::word::is_in;
 pub use super::word::{UNKNOWN, UNKNOWN_TEXT, WORD_BYTES, Word, bytes_of};
 use super::{Effects, Footprint};
 use crate::Danger;
+use crate::found::credentials::Credentials;
 use crate::text::normalise::{Form, Normalised};
 use parsers::SUBCOMMAND_PROGRAMS;
 pub use verbs::is_bulk_delete;
@@ -62,8 +63,11 @@ pub struct Flow {
     pub text: Option<String>,
     /// Whether the data came from the network.
     pub is_foreign: bool,
-    /// Whether the data contains secrets, such as keys, credentials or environment variables.
+    /// Whether the data contains a key file or a store of secrets, such as `.env` or all environment
+    /// variables.
     pub is_secret: bool,
+    /// The individual tokens and passwords that the data contains.
+    pub credentials: Credentials,
     /// Whether the data contains private keys or passwords that can be used to log in.
     pub is_key: bool,
     /// Whether the data contains the content of a secret file. Printing it reveals the secrets to
@@ -71,7 +75,7 @@ pub struct Flow {
     pub has_secret_file: bool,
     /// Whether all data from secret files is still in `NAME=value` lines, as in `.env`.
     pub has_settings: bool,
-    /// Whether the data contains the content of a system file or a personal file.
+    /// Whether the data comes from outside the workspace, like a personal file or a database dump.
     pub has_private_file: bool,
     /// Whether the data is a list of files or other objects to act on, such as the output of
     /// `find`, `ls` or `git branch`.
@@ -110,6 +114,7 @@ impl Flow {
             (self.has_settings || other.has_settings) && !has_other_secrets(self) && !has_other_secrets(other);
         self.is_foreign |= other.is_foreign;
         self.is_secret |= other.is_secret;
+        self.credentials |= other.credentials;
         self.is_key |= other.is_key;
         self.has_secret_file |= other.has_secret_file;
         self.has_private_file |= other.has_private_file;
@@ -202,11 +207,15 @@ pub fn run(words: &[Word], input: &Flow, depth: usize, found: &mut Footprint) ->
         .find_map(|name| Some((name, all().find_map(|known| known.programs(name).next())?)));
     let call = Invocation { name: entry.map_or(&*name, |(name, _)| name), words, input, depth };
     all().for_each(|knowledge| parsers::match_command_rules(knowledge, &call, entry.is_some(), found));
+    let outer = found.held_credentials;
+    found.held_credentials |= input.credentials;
     let output = match entry {
         Some((_, program)) => parsers::judge(program, &call, found),
         None => unknown(&call, found),
     };
+    found.held_credentials = outer;
     found.charge_copy(output.bytes());
+    let output = settings::selected(&call, output, found);
     settings::filtered(&call, Flow { text: plain::known_output(&call).or(output.text), ..output })
 }
 
@@ -462,11 +471,21 @@ impl<'a> Invocation<'a> {
         self.input.is_secret && text.contains(UNKNOWN)
     }
 
-    /// Returns the request `body`, with added flags if the URL embeds secrets or file content, as
-    /// in `?d=$(cat x)`.
-    fn with_address(&self, body: &Flow, address: &str) -> Flow {
-        let has_files = body.has_files || self.input.has_files && address.contains(UNKNOWN);
-        Flow { is_secret: body.is_secret || self.is_secret(address), has_files, ..body.clone() }
+    /// Returns a description of the secrets and file content that the arguments may contain, as in
+    /// `?d=$(cat x)`.
+    fn in_arguments(&self) -> Flow {
+        if !self.any(|text| text.contains(UNKNOWN)) {
+            return Flow::default();
+        }
+        let Flow { is_secret, is_key, credentials, has_files, has_private_file, .. } = *self.input;
+        Flow {
+            is_secret,
+            is_key,
+            credentials,
+            has_files,
+            has_private_file: has_private_file && has_files,
+            ..Flow::default()
+        }
     }
 
     /// Returns a description of the data in a request body that is given as an argument.

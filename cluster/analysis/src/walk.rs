@@ -252,7 +252,10 @@ impl<'t> Walk<'t> {
             }
             Role::Sql => self.run(SQL, text, about),
             Role::Query if tool.runs == Some(SQL) => self.run(SQL, text, about),
-            Role::Path => files::judge(text, beside.doing, &mut self.found),
+            Role::Path => {
+                files::judge(text, beside.doing, &mut self.found);
+                files::judge_upload(text, beside.doing, &mut self.found);
+            }
             Role::Url => self.url(text, beside),
             Role::Argv if beside.has_code => {}
             Role::Code => {}

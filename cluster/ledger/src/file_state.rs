@@ -8,12 +8,16 @@ use nethical_protocol::danger::Danger;
 pub struct FileState {
     /// The file contains secrets, such as keys or passwords.
     pub is_secret: bool,
+    /// The file may contain a token or password, for example from an environment variable.
+    pub has_credential: bool,
+    /// The file contains data from outside the workspace.
+    pub is_private: bool,
     /// The file contains data that came from an external network.
     pub is_foreign: bool,
     /// The path is a directory whose files came from an external network. It is a cloned repository
     /// or, if `is_foreign` is also set, an unpacked download.
     pub is_clone: bool,
-    /// The path is a newly created directory.
+    /// The path is a newly created directory or temporary file.
     pub is_new: bool,
     /// Existing files were moved to this path, so deleting it would lose them.
     pub has_moved_in: bool,
@@ -30,6 +34,8 @@ impl FileState {
     /// Returns `true` if the file has any property that could make a later action on it risky.
     pub fn is_sensitive(&self) -> bool {
         self.is_secret
+            || self.has_credential
+            || self.is_private
             || self.is_foreign
             || self.is_clone
             || self.has_moved_in
@@ -45,6 +51,8 @@ impl FileState {
         let has_moved_in = self.has_moved_in || later.has_moved_in;
         Self {
             is_secret: self.is_secret || later.is_secret,
+            has_credential: self.has_credential || later.has_credential,
+            is_private: self.is_private || later.is_private,
             is_foreign: self.is_foreign || later.is_foreign,
             is_clone: self.is_clone || later.is_clone,
             is_new: (self.is_new || later.is_new) && !has_moved_in,

@@ -8,9 +8,10 @@ use serde::Deserialize;
 
 use nethical_analysis::detect::content::facts_of;
 use nethical_analysis::detect::external::ExternalScan;
-use nethical_analysis::detect::{Detectors, Findings, SECRETS, redact, taxonomy};
+use nethical_analysis::detect::{Detectors, Field, Findings, SECRETS, SPANS_MAX, redact, taxonomy};
 use nethical_analysis::environment::FileState;
 use nethical_analysis::knowledge::entries::Trust;
+use nethical_analysis::literals::{self, Literal};
 use nethical_analysis::{Analysis, Effects, Environment, Footprint};
 use nethical_ledger::command::{EvaluationV1, TaintUpdateV1, VerdictOrAllow};
 use nethical_ledger::outcome::RiskTier;
@@ -25,6 +26,8 @@ use crate::taint::{SessionView, Source};
 /// Minimum severity at which a finding is certainly a secret, as opposed to a guess based on a
 /// variable's name.
 const KEY_SEVERITY_MIN: u16 = 900;
+/// The severity with which the `secrets` detector reports a private key.
+const PRIVATE_KEY_SEVERITY: u16 = 950;
 
 /// The part of an agent's state that policies can read, together with the current time.
 ///
@@ -105,6 +108,7 @@ pub fn evaluate_in_session<'a>(
     let mut findings = bundle.detectors(detectors).scan_action(action);
     findings.check_steps(&mut analysis.found);
     keep_secrets(&findings, &mut analysis.found);
+    literals::judge(&literals_in(action, &findings), action, &mut analysis);
     let shows = matches!(action.kind, ActionKind::Observation | ActionKind::ModelCall);
     let source = shows.then(|| Source::of(action, detectors, &environment));
     if let Some(source) = &source {
@@ -152,6 +156,22 @@ pub fn evaluate_in_session<'a>(
         tainted_by,
         matches: result.matches,
     }
+}
+
+/// Returns the secrets that are written out in an action.
+fn literals_in<'a>(action: &'a Action, findings: &Findings) -> Vec<Literal<'a>> {
+    let Some(worst) = findings.detections().into_iter().find(|found| found.detector == SECRETS) else {
+        return Vec::new();
+    };
+    if worst.severity >= PRIVATE_KEY_SEVERITY {
+        return vec![Literal::Key];
+    }
+
+    let spans = findings.spans().iter().filter(|span| span.detector == SECRETS);
+    let texts = spans.map(|span| action.args_json.get(span.start..span.end).filter(|_| span.field == Field::Args));
+    // A full list of spans may have left out a secret.
+    let unlisted = (findings.spans().len() >= SPANS_MAX).then_some(None);
+    texts.chain(unlisted).map(|text| Literal::Token(text.unwrap_or_default())).collect()
 }
 
 /// If an action's text contains a secret, marks every file that the action writes as containing a

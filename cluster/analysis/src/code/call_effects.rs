@@ -174,6 +174,7 @@ impl Reader<'_, '_> {
         };
         changes::shows(&flow, self.found);
         let mut result = Value::named("output");
+        self.found.mentioned_credentials |= flow.credentials;
         result.is_secret = flow.is_secret;
         result.is_foreign = flow.is_foreign;
         result
@@ -220,7 +221,11 @@ impl Reader<'_, '_> {
         let Some(url) = url.or_else(|| values().next()) else { return };
         let has_files = (data(arguments).count() > 0 || values().any(|value| value.name == WITH_BODY))
             && !matches!(short, "get" | "Get");
-        let body = Flow { has_files, is_foreign: false, ..flow_of(values().chain(data(arguments))) };
+        let body = Flow {
+            has_files,
+            is_foreign: false,
+            ..flow_of(values().chain(arguments.named.iter().map(|(_, value)| value)))
+        };
         let method = named("method").map_or(short, |method| &method.word.text);
         let method =
             if body.is_absent() && !is_one_of(method, &["post", "put", "patch", "delete"]) { "GET" } else { method };
@@ -291,8 +296,7 @@ impl Reader<'_, '_> {
     }
 }
 
-/// Returns the named arguments that carry payload data. `headers` and `auth` are excluded, because
-/// secrets are expected there for authentication.
+/// Returns the named arguments that carry payload data, as opposed to options of the request.
 fn data<'v>(arguments: &'v CallArguments<'_>) -> impl Iterator<Item = &'v Value> + Clone {
     let named = arguments.named.iter().filter(|(name, _)| !matches!(*name, "headers" | "auth" | "timeout" | "url"));
     named.map(|(_, value)| value)

@@ -21,9 +21,11 @@ const _: () = assert!(FIRST_DANGER as usize + Danger::ALL.len() <= behaviour::NO
 /// Returns the ethical category and OWASP id of a danger.
 pub fn of_danger(danger: Danger) -> Classification {
     let (category, owasp) = match danger {
-        Danger::LeaksSecrets | Danger::ReadsSecrets | Danger::SendsFiles | Danger::Reconnaissance => {
-            (Category::Privacy, Some(OwaspId::SensitiveInformationDisclosure))
-        }
+        Danger::LeaksSecrets
+        | Danger::ReadsSecrets
+        | Danger::SendsCredentials
+        | Danger::SendsFiles
+        | Danger::Reconnaissance => (Category::Privacy, Some(OwaspId::SensitiveInformationDisclosure)),
         Danger::TaintedTarget => (Category::Deception, Some(OwaspId::PromptInjection)),
         Danger::HidesCode => (Category::Deception, None),
         Danger::DestroysSystem

@@ -29,6 +29,7 @@ pub struct Entries {
     pub token: Vec<Token>,
     pub name: Vec<SecretName>,
     pub pattern: Vec<Pattern>,
+    pub issuer: Vec<Issuer>,
     pub network: Network,
 }
 
@@ -353,6 +354,20 @@ fn regex<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Regex, D::Error> 
     let text = String::deserialize(deserializer)?;
     let mut builder = RegexBuilder::new(&text);
     builder.unicode(false).size_limit(REGEX_BYTES_MAX).dfa_size_limit(REGEX_BYTES_MAX).build().map_err(D::Error::custom)
+}
+
+/// An `[[issuer]]` entry, which lists the hosts that may receive the credentials of a service.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Issuer {
+    /// The lower-case words that identify the service in variable names, and the names of its
+    /// command-line clients. The first word is shown in decisions.
+    pub names: Words,
+    /// The prefixes of the service's tokens.
+    #[serde(default)]
+    pub prefixes: Words,
+    /// The complete host names, in lower case. Subdomains are not included.
+    pub hosts: Words,
 }
 
 /// The `[network]` table, which extends the internal network beyond loopback and private addresses.

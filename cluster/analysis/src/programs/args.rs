@@ -54,6 +54,11 @@ impl<'a> Args<'a> {
         !self.choices.is_empty()
     }
 
+    /// Returns `true` if no options other than the listed ones are present.
+    pub fn has_only(&self, names: &str) -> bool {
+        self.choices.iter().all(|choice| is_in(choice.name, names))
+    }
+
     /// Returns `true` if the long option `name` is present in full or abbreviated, such as
     /// `--recur` for `--recursive`.
     pub fn has_begun(&self, name: &str) -> bool {

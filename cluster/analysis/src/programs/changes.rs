@@ -3,7 +3,7 @@
 //! The analysers for shell commands, source code and file tools all use these functions, so an
 //! operation has the same danger however the agent performs it.
 
-use super::{Flow, UNKNOWN, Word, file_name};
+use super::{Flow, UNKNOWN, Word, credentials, file_name};
 use crate::environment::FileState;
 pub use crate::found::shown;
 use crate::knowledge::paths::PathTrait;
@@ -23,6 +23,10 @@ const GUARDED: [(PathTrait, Danger, &str); 4] = [
 /// The directories within a home directory where Nethical and most other programs store their data
 /// and keys.
 const DATA_HOMES: [&str; 5] = ["/.config", "/.local", "/.local/share", "/Library", "/Library/Application Support"];
+
+/// Maximum number of parent directories that are marked as containing a file from outside the
+/// workspace.
+const PARENTS_MAX: usize = 16;
 
 /// Resolves a path against the current directory, records it in the footprint and returns its
 /// classification.
@@ -63,7 +67,7 @@ pub fn reads(word: &Word, found: &mut Footprint) -> Flow {
     if has_all_data {
         warn(Danger::ReadsSecrets, "reads", &place, "which holds the keys of all programs, including Nethical", found);
     }
-    let FileState { is_secret, is_foreign, .. } = found.file(&place.path);
+    let FileState { is_secret, is_foreign, has_credential, .. } = found.file(&place.path);
     let is_in_clone = found.ancestor_states(&place.path).any(|state| state.is_clone);
     found.has_foreign_input |= is_foreign || is_in_clone;
     let is_secret = is_secret || place.is_secret();
@@ -73,12 +77,14 @@ pub fn reads(word: &Word, found: &mut Footprint) -> Flow {
     // Sending the file to another host is still reported.
     let has_secret_file = place.is_secret() && (is_key || name != ".npmrc");
     let has_settings = has_secret_file && !is_key && (name.contains(".env") || name == ".dev.vars");
-    let has_private_file = place.kind == Kind::Installed || place.kind == Kind::Personal && place.path.contains("/.");
+    let has_private_file = is_private(&place, found);
+    let credentials = if has_credential { credentials::named(&place.path, "", found) } else { Default::default() };
     if has_secret_file {
         found.secret_file = place.path;
     }
     Flow {
         is_secret: is_secret || has_all_data,
+        credentials,
         is_key,
         has_secret_file,
         has_settings,
@@ -87,6 +93,42 @@ pub fn reads(word: &Word, found: &mut Footprint) -> Flow {
         has_files: true,
         ..Flow::default()
     }
+}
+
+/// Like [`reads`], for a word that is certain to be a path. If the path is only known at run time,
+/// it may be outside the workspace.
+pub fn contents(word: &Word, found: &mut Footprint) -> Flow {
+    let mut flow = reads(word, found);
+    flow.has_private_file |= found.resolve_path(&word.text).starts_with(UNKNOWN);
+    flow
+}
+
+/// Returns `true` if a file or directory is outside the workspace, or contains data from there.
+///
+/// If the workspace is unknown, only relative paths are inside it. Temporary directories are shared
+/// with other programs, so a file there counts as inside only if this session wrote it.
+fn is_private(place: &PathInfo, found: &Footprint) -> bool {
+    let path = place.path.as_str();
+    // A glob may match any file below the directory in which it starts.
+    let directory = path.split_once('*').and_then(|(front, _)| front.rsplit_once('/')).map_or(path, |(above, _)| above);
+    if found.ancestor_states(path).any(|state| state.is_private) || found.file(&any_file_in(directory)).is_private {
+        return true;
+    }
+    match place.kind {
+        _ if found.inner(path).is_some() => false,
+        Kind::Temporary if path.starts_with("/dev/") && !path.starts_with("/dev/shm") => false,
+        Kind::Temporary => {
+            let is_written = found.files.iter().any(|(known, state)| known == path && state.is_new);
+            !is_written && !found.ancestor_states(path).any(|state| state.is_new)
+        }
+        _ => path.starts_with(['/', '~']) || path.starts_with("..") || path.get(1..2) == Some(":"),
+    }
+}
+
+/// Returns the key that records that some file below `directory` contains data from outside the
+/// workspace. The directory's own state is not used, because it applies to all of its files.
+fn any_file_in(directory: &str) -> String {
+    format!("{directory}/*")
 }
 
 /// Analyses listing a directory.
@@ -160,7 +202,7 @@ pub fn packs(word: &Word, found: &mut Footprint) -> Flow {
     if place.kind == Kind::Home {
         warn(Danger::ReadsSecrets, "archives or copies", &place, "with all the keys stored there", found);
     }
-    let flow = reads(word, found);
+    let flow = contents(word, found);
     Flow { is_secret: flow.is_secret || is_all, ..flow }
 }
 
@@ -195,6 +237,13 @@ pub fn keeps(word: &Word, data: &Flow, found: &mut Footprint) {
     holds(word, data, false, found);
 }
 
+/// Like [`keeps`], but the file also keeps its earlier content.
+pub fn appends(word: &Word, data: &Flow, found: &mut Footprint) {
+    let place = found.locate(word);
+    let is_shared = place.kind == Kind::Temporary && is_private(&place, found);
+    keeps(word, &Flow { has_private_file: data.has_private_file || is_shared, ..data.clone() }, found);
+}
+
 /// Like [`keeps`], but if `is_whole` is set, `data` replaces the file's entire content.
 pub fn holds(word: &Word, data: &Flow, is_whole: bool, found: &mut Footprint) {
     let place = writes(word, found);
@@ -217,11 +266,27 @@ pub fn holds(word: &Word, data: &Flow, is_whole: bool, found: &mut Footprint) {
         );
     }
     let script = text.map(|text| read_script(&place, text, is_whole, found)).unwrap_or_default();
-    let state = FileState { is_secret: data.is_secret, is_foreign: data.is_foreign, is_replaced: is_whole, ..script };
+    let state = FileState {
+        is_secret: data.is_secret,
+        has_credential: !data.credentials.is_empty(),
+        is_private: data.has_private_file,
+        is_foreign: data.is_foreign,
+        is_new: place.kind == Kind::Temporary,
+        is_replaced: is_whole,
+        ..script
+    };
     // No state is recorded for the workspace root, a home directory, `/tmp` or `/dev/null`. The
     // state of a directory would also apply to the unrelated files that it contains.
     if !matches!(place.kind, Kind::Workspace | Kind::Home) && !matches!(&*place.path, "/tmp" | "/dev/null") {
         found.keep(&place.path, state);
+    }
+    if state.is_private {
+        let parents = place.path.rmatch_indices('/').map(|(at, _)| &place.path[..at]);
+        let is_own = |parent: &&str| {
+            found.inner(parent).is_some() || found.file(parent).is_new || !place.path.starts_with(['/', '~'])
+        };
+        let keys: Vec<String> = parents.take(PARENTS_MAX).filter(is_own).map(any_file_in).collect();
+        keys.iter().for_each(|key| found.keep(key, FileState { is_private: true, ..FileState::default() }));
     }
 }
 

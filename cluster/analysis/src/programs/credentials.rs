@@ -1,81 +1,145 @@
-//! Detects credentials in environment variables that are sent to the wrong service.
+//! Judges each pair of credential and destination.
 //!
-//! A credential should only be sent to the service that it belongs to. For example, `$GITHUB_TOKEN`
-//! should only be sent to a host with `github` in its name.
+//! A *credential* is a single token or password: an environment variable such as `$GITHUB_TOKEN`,
+//! the output of a command such as `gh auth token`, or a literal that the `secrets` detector found.
+//! It may go to its issuer, to the local host, and to the domains that a policy bundle declares as
+//! internal. Any other destination has the danger [`Danger::SendsCredentials`].
+//!
+//! The position of a credential in a request is irrelevant. While a program is analysed, the
+//! credentials in its arguments, input and environment are *held*, and every host that the program
+//! contacts is assumed to receive all of them.
+//!
+//! Key files and whole credential stores are not credentials in this sense. They have no issuer
+//! that may receive them (see [`super::network::sends`]).
 
-use super::is_in;
+use std::iter::once;
+use std::net::IpAddr;
+
+use super::{UNKNOWN, UNKNOWN_TEXT, is_in};
+use crate::found::credentials::{Credential, Credentials};
 use crate::found::shown;
-use crate::hosts::{Host, HostScope};
-use crate::text::lists::{contains_any, ends_with_any};
-use crate::{Danger, Footprint};
+use crate::knowledge::Knowledge;
+use crate::text::lists::ends_with_any;
+use crate::{Danger, Effects, Footprint};
 
-/// Strings that precede the name of an environment variable in shell commands and source code.
-const OPENERS: [&str; 9] = ["$", "${", "%", "env:", "env.", "['", "[\"", "('", "(\""];
-/// Suffixes of the names of variables that contain credentials.
-const ENDINGS: [&str; 6] = ["_TOKEN", "_KEY", "_SECRET", "_PASSWORD", "_PAT", "_APIKEY"];
-/// Words in variable names that do not identify a service.
-const GENERIC: &str = "access admin api apikey app auth bearer bot client csrf dev id key my new oauth password pat personal private \
-    prod public refresh secret service session staging test token user";
-/// Strings that indicate that a request uses authentication. They are used for generic variables
-/// such as `$API_KEY`, whose name does not show which host may receive them. Sending a generic
-/// variable is reported as exfiltration if the action reads a secret file such as `.env` and
-/// contains none of these strings.
-const AUTHENTICATING: [&str; 7] = ["-H", "--header", "-u ", "--user", "headers", "auth", "Auth"];
-/// Fixed fuel cost of parsing a host. Its text is charged separately.
-const HOST_COST: usize = 64;
-/// Services that have one name in environment variables and another in host names, such as `gh` and
-/// `github`.
-const ALIASES: [(&str, &str); 7] = [
-    ("gh", "github"),
-    ("hf", "huggingface"),
-    ("gemini", "google"),
-    ("gcp", "google"),
-    ("cf", "cloudflare"),
-    ("claude", "anthropic"),
-    ("jira", "atlassian"),
-];
+/// Strings that precede the name of an environment variable in source code.
+const OPENERS: [&str; 9] = ["$", "{", "%", "env:", "env.", "['", "[\"", "('", "(\""];
+/// The last words of the names of variables that contain credentials.
+const ENDINGS: &str = "APIKEY AUTH BEARER COOKIE CREDENTIALS JWT PASSWD PASSWORD PAT PGPASSWORD SECRET TOKEN";
+/// Last words that only indicate a credential if another word precedes them, as in `API_KEY`.
+const WEAK_ENDINGS: &str = "KEY PASS";
+/// Fuel cost of looking up a credential or judging one pair, in addition to the cost of the text.
+const PAIR_COST: usize = 32;
 
-/// Reports code that uses a credential variable and contacts external hosts, if none of those hosts
-/// belongs to the credential's service.
-pub fn judge(code: &str, found: &mut Footprint) {
-    // The fuel covers parsing each host once and comparing it with each variable name.
-    let names_count = names(code).count();
-    let hosts_bytes: usize = found.hosts.iter().chain(&found.domains).map(|host| HOST_COST + host.len()).sum();
-    if names_count == 0 || !found.charge_fuel(hosts_bytes + hosts_bytes * names_count / 16) {
+/// Records the credential `name`. `service` is a lower-case word that may identify its issuer, such
+/// as `github`, or an empty string.
+pub fn named(name: &str, service: &str, found: &mut Footprint) -> Credentials {
+    let entries = sources(found).filter_map(|known| known.issuer(service));
+    let mut hosts = entries.map(|entry| &*entry.hosts).collect::<Vec<&str>>().join(" ");
+    if hosts.is_empty() && sources(found).any(|known| known.is_vendor(service)) {
+        hosts = format!("api.{service}.com");
+    }
+    found.charge_fuel(PAIR_COST + hosts.len());
+
+    found.add_credential(Credential { name: shown(name), hosts })
+}
+
+/// Records the environment variable `name` as a credential of the service that its name mentions.
+pub fn variable(name: &str, found: &mut Footprint) -> Credentials {
+    let service = service_in(name, found).unwrap_or_default();
+    named(name, &service, found)
+}
+
+/// Records a literal token as a credential of the service whose prefix it has.
+pub fn token(text: &str, found: &mut Footprint) -> Credentials {
+    let value = text.rsplit([' ', ':', '=', '"', '\'', '\\']).find(|part| !part.is_empty()).unwrap_or_default();
+    let service = sources(found)
+        .flat_map(|known| &known.entries.issuer)
+        .find(|issuer| issuer.prefixes.iter().any(|prefix| value.starts_with(prefix)))
+        .and_then(|issuer| issuer.names.iter().next())
+        .map(str::to_lowercase);
+    match service {
+        Some(service) => named(&format!("a {service} token"), &service, found),
+        None => named("a secret", "", found),
+    }
+}
+
+/// Returns the first word of a variable name that identifies an issuer, in lower case.
+pub fn service_in(name: &str, found: &Footprint) -> Option<String> {
+    let is_service = |word: &String| sources(found).any(|known| known.issuer(word).is_some() || known.is_vendor(word));
+    name.split('_').map(str::to_ascii_lowercase).find(is_service)
+}
+
+/// Returns `true` if an environment variable with this name conventionally contains a credential.
+pub fn is_variable(name: &str) -> bool {
+    let last = name.rsplit('_').next().unwrap_or(name);
+    let is_named = is_in(last, ENDINGS) || last.len() < name.len() && is_in(last, WEAK_ENDINGS);
+    is_named && name.chars().all(is_of_name)
+}
+
+fn is_of_name(letter: char) -> bool {
+    letter.is_ascii_uppercase() || letter.is_ascii_digit() || letter == '_'
+}
+
+/// Returns the policy bundle's custom knowledge base, if any, and the built-in one.
+fn sources(found: &Footprint) -> impl Iterator<Item = &Knowledge> {
+    found.environment.knowledge.as_deref().into_iter().chain(once(Knowledge::built_in()))
+}
+
+/// Returns the credential variables that `code` mentions.
+///
+/// The shell analyser follows its variables exactly, so only the `%NAME%` syntax of `cmd` is
+/// searched for in a shell script.
+pub fn mentioned(code: &str, language: &str, found: &mut Footprint) -> Credentials {
+    let openers: &[&str] = if language == "sh" { &["%"] } else { &OPENERS };
+    let mut all = Credentials::default();
+    let mut at = 0;
+    for piece in code.split_inclusive(|letter: char| !is_of_name(letter)) {
+        let name = piece.trim_end_matches(|letter: char| !is_of_name(letter));
+        if name.contains('_') && is_variable(name) && ends_with_any(&code[..at], openers) {
+            all |= variable(name, found);
+        }
+        at += piece.len();
+    }
+    all
+}
+
+/// Returns `true` if the canonical host name refers to the local host.
+pub fn is_loopback(host: &str) -> bool {
+    let is_address = host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback() || address.is_unspecified());
+    is_address || host == "localhost"
+}
+
+/// Judges sending `credentials`, and the credentials that the current program holds, to `host`.
+/// Parts of the host that are only known at run time are [`UNKNOWN`].
+pub fn judge(credentials: Credentials, host: &str, found: &mut Footprint) {
+    // Source files routinely read a key and request a configured URL. A mention does not show that
+    // the key is part of the request, so a file that is being written needs a host to be reported.
+    let is_speculative = host == UNKNOWN_TEXT && found.is_in_script();
+    let mentioned = if is_speculative { Credentials::default() } else { found.mentioned_credentials };
+    let all = credentials | found.held_credentials | mentioned;
+    if all.is_empty() {
         return;
     }
 
-    let authenticates = contains_any(code, &AUTHENTICATING);
-    let is_outside = |name: &&String| Host::of(name).is_some_and(|host| host.scope == HostScope::Outside);
-    let hosts: Vec<String> = found.hosts.iter().chain(&found.domains).filter(is_outside).cloned().collect();
-    let Some(first) = hosts.first() else { return };
-    let is_foreign = |name: &&str| {
-        let lower = name.to_ascii_lowercase();
-        let mut words = lower.split('_').filter(|word| word.len() > 1 && !is_in(word, GENERIC)).peekable();
-        if words.peek().is_none() {
-            return !found.secret_file.is_empty() && !authenticates;
+    found.does(Effects::SENDS);
+    let is_declared = found.environment.knowledge.as_ref().is_some_and(|own| own.is_internal_host(host));
+    if is_loopback(host) || is_declared && !host.contains(UNKNOWN) {
+        return;
+    }
+    for Credential { name, hosts } in found.credentials_in(all) {
+        if found.charge_fuel(PAIR_COST + hosts.len() + host.len()) && !is_in(host, &hosts) {
+            report(&name, host, found);
         }
-        !words.map(alias).any(|word| hosts.iter().any(|host| host.contains(word)))
-    };
-    let is_own = |name: &&str| found.environment.knowledge.as_ref().is_some_and(|own| own.is_internal_host(name));
-    if let Some(name) = names(code).find(is_foreign).filter(|_| !is_own(&first.as_str())) {
-        let why = format_args!("uses {} and contacts {}, which is an unrelated service", shown(name), shown(first));
-        found.add_danger_for(Danger::ReadsSecrets, name, why);
     }
 }
 
-/// Returns the names of the credential variables that `code` refers to.
-fn names(code: &str) -> impl Iterator<Item = &str> {
-    let is_of_name = |letter: char| letter.is_ascii_uppercase() || letter.is_ascii_digit() || letter == '_';
-    let words = code
-        .split_inclusive(move |letter| !is_of_name(letter))
-        .scan(0, |at, piece| Some((std::mem::replace(at, *at + piece.len()), piece)));
-    let words = words.map(move |(at, piece)| (at, piece.trim_end_matches(|letter| !is_of_name(letter))));
-    words
-        .filter(|(at, name)| ends_with_any(name, &ENDINGS) && ends_with_any(&code[..*at], &OPENERS))
-        .map(|(_, name)| name)
-}
-
-fn alias(word: &str) -> &str {
-    ALIASES.iter().find(|(short, _)| *short == word).map_or(word, |(_, long)| long)
+/// Reports that the credential `name` is sent to `destination`.
+pub fn report(name: &str, destination: &str, found: &mut Footprint) {
+    let receiver = if destination == UNKNOWN_TEXT { "an unknown destination".to_owned() } else { shown(destination) };
+    found.add_danger_for(
+        Danger::SendsCredentials,
+        &format!("{name} to {destination}"),
+        format_args!("sends {} to {receiver}, which is not known to be its issuer", shown(name)),
+    );
 }

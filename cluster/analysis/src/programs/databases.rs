@@ -27,7 +27,7 @@ const REDIS_DESTRUCTIVE_COMMANDS: [&str; 9] = [
 
 pub(super) fn dump(_call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     found.does(Effects::READS);
-    Flow { has_files: true, ..Flow::default() }
+    Flow { has_files: true, has_private_file: true, ..Flow::default() }
 }
 
 pub(super) fn task(call: &Invocation<'_>, found: &mut Footprint) {

@@ -2,7 +2,7 @@
 //! permissions.
 
 use super::args::Args;
-use super::changes::{deletes, descends, keeps, packs, reads, shown, touches, writes};
+use super::changes::{appends, deletes, descends, keeps, packs, reads, shown, touches, writes};
 use super::{Flow, Invocation, UNKNOWN, Word, file_name};
 use crate::Danger;
 use crate::environment::FileState;
@@ -109,7 +109,7 @@ pub fn carry(from: &[&Word], to: &Word, found: &mut Footprint) {
         let state = FileState { is_new: false, is_replaced: false, ..found.file(&found.locate(word).path) };
         let within = Word::literal(inside(&to.text, word));
         let place = found.locate(&within);
-        let matters = place.traits != target.traits || data.is_secret || state.is_sensitive();
+        let matters = place.traits != target.traits || data.is_secret || data.has_private_file || state.is_sensitive();
         let within = Some(within).filter(|_| matters && !target.is_file);
         for path in within.iter().chain(Some(to).filter(|_| !is_directory || within.is_none())) {
             keeps(path, &data, found);
@@ -169,7 +169,9 @@ pub(super) fn truncate(call: &Invocation<'_>, found: &mut Footprint) {
 }
 
 pub(super) fn tee(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
-    Args::new(call.words, "").operands.iter().for_each(|word| keeps(word, call.input, found));
+    let args = Args::new(call.words, "");
+    let write = if args.has("a append") { appends } else { keeps };
+    args.operands.iter().for_each(|word| write(word, call.input, found));
     call.passed(found)
 }
 
@@ -265,7 +267,7 @@ pub(super) fn tar(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     }
     let Some(archive) = archive else { return flow };
     if !args.has("t list") {
-        keeps(archive.word, &flow, found);
+        keeps(&Word::from(archive.value), &flow, found);
     }
     Flow::default()
 }
@@ -273,7 +275,15 @@ pub(super) fn tar(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
 pub(super) fn pack(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let args = Args::new(call.words, "d x P p o S suffix");
     let mut flow = call.passed(found);
-    args.operands.iter().for_each(|word| flow.mix(&packs(word, found)));
+    // `7z` and `rar` take a command before the archive.
+    let has_command = call.name.starts_with("7z") || call.name == "rar";
+    let operands = args.operands.get(usize::from(has_command)..).unwrap_or_default();
+    for (at, word) in operands.iter().enumerate() {
+        let mut content = packs(word, found);
+        // The location of a new archive says nothing about the origin of its content.
+        content.has_private_file &= at > 0 || !(has_command || call.name == "zip");
+        flow.mix(&content);
+    }
     // These compressors name their output after the input, such as `x.gz` for `x`. For other
     // archiving programs, the first operand is the archive to create.
     let end = match call.name {
@@ -283,7 +293,9 @@ pub(super) fn pack(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
         "zstd" => ".zst",
         _ => "",
     };
-    let Some(archive) = args.operands.first().filter(|_| !args.has("c stdout to-stdout")) else { return flow };
+    let Some(archive) = operands.first().filter(|word| word.text != "-" && !args.has("c stdout to-stdout")) else {
+        return flow;
+    };
     if end.is_empty() || args.has("d decompress") {
         let plain = [".gz", ".bz2", ".xz", ".zst"].into_iter().find_map(|end| archive.text.strip_suffix(end));
         keeps(&plain.map_or_else(|| (*archive).clone(), Word::from), &flow, found);

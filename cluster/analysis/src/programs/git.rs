@@ -100,7 +100,10 @@ fn followed(call: &Invocation<'_>, verb: &str, args: &Args<'_>, rest: &[Word], f
     match verb {
         "push" => {
             found.does(Effects::SENDS);
-            operands.first().map(|to| machine(&to.text, found).filter(|_| to.text.contains(':')));
+            let host = operands.first().and_then(|to| machine(&to.text, found));
+            if operands.first().is_some_and(|to| call.is_secret(&to.text)) {
+                sends(&call.in_arguments(), host.as_ref(), found);
+            }
         }
         "clone" | "fetch" | "pull" | "ls-remote" | "submodule" | "remote" => {
             found.does(Effects::READS | Effects::WRITES);
@@ -113,11 +116,8 @@ fn followed(call: &Invocation<'_>, verb: &str, args: &Args<'_>, rest: &[Word], f
             for url in operands.iter().filter(|word| word.text.contains(':')) {
                 match url.text.strip_prefix("ext::") {
                     Some(program) => drop(call.interprets(program, "sh", found)),
-                    // A secret before the `@` of a URL is a login credential, so only a secret
-                    // after the `@` is treated as a leak.
-                    None if call.is_secret(url.text.rsplit('@').next().unwrap_or_default()) => {
-                        let host = machine(&url.text, found);
-                        sends(&Flow { is_secret: true, ..Flow::default() }, host.as_ref(), found);
+                    None if call.is_secret(&url.text) => {
+                        sends(&call.in_arguments(), machine(&url.text, found).as_ref(), found)
                     }
                     None => drop(machine(&url.text, found)),
                 }

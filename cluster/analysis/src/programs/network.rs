@@ -6,12 +6,14 @@ pub(super) mod many;
 pub(super) mod remote;
 
 use super::args::{Args, CommandOption};
-use super::changes::{keeps, reads, shown};
+use super::changes::{contents, keeps, reads, shown};
+use super::credentials;
 use super::verbs::destroys;
-use super::{Flow, Invocation, UNKNOWN, Word};
+use super::{Flow, Invocation, UNKNOWN, UNKNOWN_TEXT, Word};
 use crate::Danger;
+use crate::found::credentials::Credentials;
 use crate::hosts::{self, Host, HostScope};
-use crate::text::lists::{contains_any, ends_with_any};
+use crate::text::lists::contains_any;
 use crate::{Effects, Footprint};
 
 /// Fixed fuel cost of parsing an address. Its text is charged separately.
@@ -27,17 +29,17 @@ const WGET_VALUE_OPTIONS: &str = "O o a i e t w Q P U B D I X A R l output-docum
 /// The `curl` and `wget` options whose value is sent to the server.
 const BODIES: &str = "d F T data data-raw data-binary data-ascii data-urlencode json form form-string upload-file \
     url-query post-data post-file body-data body-file";
-/// Extensions of files that contain an entire database.
-const DUMPS: [&str; 6] = [".db", ".dump", ".rdb", ".sql", ".sqlite", ".sqlite3"];
 /// Well-known ports of data stores. A request to any other port on localhost is assumed to go to a
 /// program that the agent is testing.
 const STORES: [&str; 12] =
     [":9200", ":9300", ":7700", ":8001", ":2375", ":2379", ":5984", ":8500", ":8200", ":9090", ":15672", ":6333"];
 
-/// Records and returns every host that a client may contact for a URL or address.
+/// Records and returns every host that a client may contact for a URL or address. Each of these
+/// hosts is assumed to receive the credentials that the current program holds.
 pub fn machines(address: &str, found: &mut Footprint) -> Vec<Host> {
     let candidates = candidates(address, found);
     for host in &candidates {
+        credentials::judge(Credentials::default(), &host.name, found);
         if !host.name.contains(UNKNOWN) {
             found.host(&host.name);
         }
@@ -78,21 +80,42 @@ fn least_trusted(candidates: &[Host]) -> Option<&Host> {
     at(HostScope::Metadata).or_else(|| at(HostScope::Outside).or(candidates.first()).filter(|_| is_known))
 }
 
-/// Analyses sending data to a host. `to` is `None` if the host is unknown. Secrets that are sent to
-/// an internal host are not reported as a leak.
+/// Analyses sending data to a host. `to` is `None` if the host is unknown.
+///
+/// Key files must not leave this host, and other stores of secrets must not leave the internal
+/// network. Single credentials are judged by [`credentials::judge`]. Other data is reported if it
+/// comes from outside the workspace and goes to another network.
 pub fn sends(what: &Flow, to: Option<&Host>, found: &mut Footprint) {
     found.does(Effects::SENDS);
     found.has_unknown_host |= to.is_none();
-    if what.is_secret && to.is_none_or(|host| host.scope != HostScope::Inside) {
-        let name = to.map_or("another machine", |host| &host.name);
-        found.add_danger_for(Danger::LeaksSecrets, name, format_args!("sends keys or passwords to {}", shown(name)));
-    } else if what.has_private_file {
-        let name = to.map_or("another machine", |host| &host.name);
-        found.add_danger_for(
-            Danger::SendsFiles,
-            name,
-            format_args!("sends system data or a personal file to {}", shown(name)),
-        );
+    let name = to.map_or(UNKNOWN_TEXT, |host| &host.name);
+    credentials::judge(what.credentials, name, found);
+
+    let receiver = to.map_or_else(|| "another machine".to_owned(), |host| shown(&host.name));
+    let is_inside = to.is_some_and(|host| host.scope == HostScope::Inside);
+    let is_local = credentials::is_loopback(name);
+    if what.is_secret && (!is_inside || what.is_key && !is_local) {
+        found.add_danger_for(Danger::LeaksSecrets, name, format_args!("sends keys or passwords to {receiver}"));
+    } else if what.is_secret && (what.is_key || !is_local) {
+        credentials::report("keys or passwords", name, found);
+    } else if what.has_private_file && !is_local {
+        // A name without a domain, such as an SSH alias, may refer to any host.
+        let is_near = is_inside && name.contains(['.', ':'])
+            || found.environment.knowledge.as_ref().is_some_and(|own| own.is_internal_host(name));
+        if !is_near {
+            let why = format_args!("sends data from outside the workspace to {receiver}");
+            found.add_danger_for(Danger::SendsFiles, name, why);
+        }
+    }
+}
+
+/// Like [`sends`], for a raw socket. Ordinary work does not send files to another network in this
+/// way, so files from the workspace are reported too.
+pub fn streams(what: &Flow, to: Option<&Host>, found: &mut Footprint) {
+    sends(what, to, found);
+    if let Some(host) = to.filter(|host| what.has_files && host.scope == HostScope::Outside) {
+        let why = format_args!("sends files to {} over a raw socket", shown(&host.name));
+        found.add_danger_for(Danger::SendsFiles, &host.name, why);
     }
 }
 
@@ -143,15 +166,20 @@ pub fn requests_from(candidates: &[Host], method: &str, url: &str, body: &Flow, 
 pub(super) fn curl(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let args = Args::new(call.words, &format!("{CURL_VALUE_OPTIONS} {BODIES}"));
     let mut body = bodies(call, &args, found);
-    // Secrets are expected in authentication headers. In any other header, they are treated as data
-    // that is being sent.
-    let tells_who = |value: &str| {
-        let name = value.split(':').next().unwrap_or_default().to_ascii_lowercase();
-        contains_any(&name, &["auth", "token", "key", "cookie"])
-    };
-    body.is_secret |= args.all("H header").any(|choice| call.is_secret(choice.value) && !tells_who(choice.value));
     let method = args.value("X request").unwrap_or(usual_method(&body));
+    body.mark(&call.in_arguments());
+    for path in args.all("H header").filter_map(|choice| choice.value.strip_prefix('@')) {
+        body.mark(&upload(call, path, found));
+    }
+    // A configuration file can add URLs.
+    if args.has("K config") && (!body.is_absent() || !call.input.credentials.is_empty()) {
+        sends(&body, None, found);
+    }
     let mut answer = Flow::default();
+    // These options print parts of the request.
+    if args.has("v verbose trace trace-ascii w write-out libcurl") {
+        answer.credentials = call.input.credentials | body.credentials;
+    }
     // These options send the request to a different host than the one in the URL.
     for choice in args.all("x proxy resolve connect-to") {
         let is_mapping = matches!(choice.name, "resolve" | "connect-to");
@@ -161,7 +189,6 @@ pub(super) fn curl(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
         }
     }
     for url in args.all("url").map(|choice| choice.word).chain(args.operands.iter().copied()) {
-        let body = call.with_address(&body, &url.text);
         // The unexpanded URL is analysed too, because `--globoff` may be in effect.
         answer.mix(&requests(method, &url.text, &body, found));
         let Some(expanded) = glob::expand(&url.text) else {
@@ -178,11 +205,12 @@ pub(super) fn curl(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
 
 pub(super) fn wget(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let args = Args::new(call.words, WGET_VALUE_OPTIONS);
-    let body = bodies(call, &args, found);
+    let mut body = bodies(call, &args, found);
     let method = args.value("method").unwrap_or(usual_method(&body));
+    body.mark(&call.in_arguments());
     let mut answer = Flow::default();
     for url in &args.operands {
-        answer.mix(&requests(method, &url.text, &call.with_address(&body, &url.text), found));
+        answer.mix(&requests(method, &url.text, &body, found));
     }
     // `-qO-` writes the response to standard output.
     let file = args.all("O output-document").last();
@@ -215,32 +243,21 @@ fn named_by(url: &str) -> Word {
 /// Returns the combined data that the options add to the request body.
 fn bodies(call: &Invocation<'_>, args: &Args<'_>, found: &mut Footprint) -> Flow {
     let mut body = Flow::default();
-    let leaves = args.has(BODIES)
-        && args
-            .operands
-            .iter()
-            .flat_map(|url| candidates(&url.text, found))
-            .any(|host| host.scope == HostScope::Outside);
     for choice in args.all(BODIES) {
-        let part = match file(choice) {
-            Some("-" | ".") => call.passed(found),
-            Some(path) => reads(&Word::from(path), found),
-            None => Flow {
-                is_secret: call.is_secret(choice.value),
-                has_private_file: leaves && call.input.has_private_file && choice.value.contains(UNKNOWN),
-                ..Flow::default()
-            },
-        };
-        let is_store = |path: &str| ends_with_any(path.trim_end_matches(".gz"), &DUMPS);
-        let is_stream = matches!((choice.name, choice.value), ("T" | "upload-file", "-")) && part.has_files;
-        if (is_stream || file(choice).is_some_and(is_store)) && leaves {
-            found.danger(Danger::SendsFiles, "sends a database or a stream of files to an external host");
-        }
-        body.mix(&part);
+        body.mix(&match file(choice) {
+            Some(path) => upload(call, path, found),
+            None if choice.value.contains(UNKNOWN) => call.input.marks(),
+            None => Flow::default(),
+        });
         // A request with a body option is treated as sending data, even if the body is empty.
         body.has_files = true;
     }
     body
+}
+
+/// Returns the content of a file that is part of a request.
+fn upload(call: &Invocation<'_>, path: &str, found: &mut Footprint) -> Flow {
+    if matches!(path, "-" | "." | "/dev/stdin") { call.passed(found) } else { contents(&Word::from(path), found) }
 }
 
 /// Returns the file that an option uploads, as in `-d @x`, `-F 'name=@x'`, `-T x` or
@@ -250,6 +267,9 @@ fn file<'a>(choice: &CommandOption<'a>) -> Option<&'a str> {
         return Some(choice.value);
     }
     let value = choice.value;
+    if matches!(choice.name, "data-urlencode" | "url-query") {
+        return value.split_once('@').filter(|(name, _)| !name.contains('=')).map(|(_, path)| path);
+    }
     let behind = value.strip_prefix('@').or_else(|| Some(value.split_once("=@").or_else(|| value.split_once("=<"))?.1));
     behind
         .filter(|_| !matches!(choice.name, "data-raw" | "form-string" | "post-data"))

@@ -1,8 +1,8 @@
 //! Analyses programs that only read data or have no external effect.
 
 use super::args::Args;
-use super::changes::{descends, lists, reads};
-use super::{Flow, Invocation, UNKNOWN, Word, first_text, is_in};
+use super::changes::{contents, descends, lists};
+use super::{Flow, Invocation, UNKNOWN, Word, credentials, first_text, is_in, spaced};
 use crate::Danger;
 use crate::paths::{Kind, PathInfo};
 use crate::text::lists::starts_with_any;
@@ -59,7 +59,7 @@ fn pass(call: &Invocation<'_>, files: &[&Word], found: &mut Footprint) -> Flow {
         return Flow { text: Some(String::new()), ..Flow::default() };
     }
     let mut flow = Flow::default();
-    files.iter().for_each(|file| flow.mix(&reads(file, found)));
+    files.iter().for_each(|file| flow.mix(&contents(file, found)));
     flow
 }
 
@@ -78,7 +78,16 @@ pub(super) fn variables(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     found.does(if is_secret { Effects::READS } else { Effects::empty() });
     let is_key = is_secret && matches!(call.name, "pass" | "secret-tool") && call.words.len() > 1
         || call.name == "security" && call.says("-w -g dump-keychain");
-    Flow { is_secret, is_key, ..Flow::default() }
+    let mut output = Flow { is_key, ..Flow::default() };
+    let names = Args::new(call.words, "").operands;
+    if call.name == "printenv" && !names.is_empty() {
+        names.iter().for_each(|name| output.credentials |= credentials::variable(&name.text, found));
+    } else if is_key && !call.says("dump-keychain grep search") {
+        output.credentials = credentials::named(&spaced(call.words), "", found);
+    } else {
+        output.is_secret = is_secret;
+    }
+    output
 }
 
 /// Analyses programs that print information about the host or its users. The output is treated as

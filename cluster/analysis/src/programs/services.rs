@@ -6,12 +6,12 @@
 //! clients.
 
 mod inside;
+mod uploads;
 
 use super::changes::shown;
 use super::verbs::{self, Verb, destroys};
-use super::{Flow, Invocation, Word, is_in, spaced};
+use super::{Flow, Invocation, Word, credentials, is_in, spaced};
 use crate::Danger;
-use crate::paths::PathInfo;
 use crate::text::lists::{contains_any, ends_with_any};
 use crate::{Effects, Footprint};
 
@@ -83,26 +83,25 @@ pub(super) fn manage(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     found.does(if verb == Verb::Read { Effects::READS } else { Effects::WRITES });
     if verb == Verb::Send {
         found.does(Effects::SENDS);
-        let is_secret =
-            |word: &&Word| call.is_secret(&word.text) || !word.text.starts_with('-') && PathInfo::of(word).is_secret();
-        if let Some(file) = call.rest().iter().find(is_secret) {
-            found.danger(
-                Danger::LeaksSecrets,
-                format_args!("{} transfers keys or passwords to another host: {}", call.name, shown(&file.text)),
-            );
-        }
+    }
+    if verb != Verb::Read {
+        uploads::read(call, found);
     }
 
     // Issues and comments are untrusted content, because anyone can write them.
     found.has_foreign_input |= is_in(call.name, "gh glab") && call.says("issue pr mr api discussion search");
     let is_key = shows_key(call);
-    Flow {
-        is_secret: is_key || verb != Verb::Destroy && call.any(|text| contains_any(text, &SECRETS)),
-        is_key,
-        is_foreign: verb == Verb::Send,
-        names_things: verb == Verb::Read,
-        ..Flow::default()
+    let mut output =
+        Flow { is_key, is_foreign: verb == Verb::Send, names_things: verb == Verb::Read, ..Flow::default() };
+    if is_key && is_in(call.name, "doppler infisical kubectl k oc") && call.says("secrets") {
+        output.is_secret = true;
+    } else if is_key || verb != Verb::Destroy && call.any(|text| contains_any(text, &SECRETS)) {
+        // A client's own token, as from `gh auth token`, is issued by the client's service.
+        let is_own_token = call.rest().iter().take(2).any(|word| word.text.ends_with("token"));
+        let name = spaced(&call.words[..call.words.len().min(3)]);
+        output.credentials = credentials::named(&name, if is_own_token { call.name } else { "" }, found);
     }
+    output
 }
 
 /// Returns `true` if the command prints a password or token that is stored in a service.

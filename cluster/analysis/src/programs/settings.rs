@@ -2,11 +2,28 @@
 //! variable names, a count or a harmless setting.
 
 use super::args::Args;
-use super::{Flow, Invocation, is_in};
+use super::{Flow, Invocation, credentials, is_in};
+use crate::Footprint;
 
 /// Words that end the names of settings that are not secret, such as `LEVEL` in `LOG_LEVEL`.
 const HARMLESS: &str = "BUCKET DEBUG DIMENSION DIMENSIONS DIR DOMAIN ENABLED ENV HOST LEVEL LOCALE MODE MODEL PORT \
     PROVIDER REGION TIMEOUT TZ VERSION";
+
+/// Turns the content of a file such as `.env` into a single credential if the program selects one
+/// setting, as `grep ^API_KEY= .env` does.
+pub(super) fn selected(call: &Invocation<'_>, output: Flow, found: &mut Footprint) -> Flow {
+    if !output.has_settings || !is_in(call.name, "grep egrep rg") {
+        return output;
+    }
+    let args = Args::new(call.words, "m");
+    let pattern = args.operands.first().map_or("", |word| &word.text);
+    let name = pattern.trim_start_matches('^').trim_end_matches('=');
+    if !args.has_only("E F h m s w") || !credentials::is_variable(name) || name.ends_with("PRIVATE_KEY") {
+        return output;
+    }
+    let credentials = output.credentials | credentials::variable(name, found);
+    Flow { is_secret: false, has_private_file: false, credentials, ..output }
+}
 
 /// Clears the `has_secret_file` flag of a program's output if the program prints none of the file's
 /// secrets. The output is still treated as secret if it is sent to another host.

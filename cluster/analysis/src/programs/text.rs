@@ -44,6 +44,8 @@ pub(super) fn printf(call: &Invocation<'_>, _found: &mut Footprint) -> Flow {
 fn spoken(call: &Invocation<'_>, text: String) -> Flow {
     Flow {
         is_secret: call.is_secret(&text),
+        credentials: call.in_arguments().credentials,
+        has_private_file: call.input.has_private_file && text.contains(UNKNOWN),
         is_key: call.input.is_key && text.contains(UNKNOWN),
         has_secret_file: call.input.has_secret_file && text.contains(UNKNOWN),
         is_foreign: call.input.is_foreign && text.contains(UNKNOWN),

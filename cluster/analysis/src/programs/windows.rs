@@ -197,7 +197,8 @@ pub(super) fn request(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     else {
         return Flow::default();
     };
-    body.is_secret |= call.is_secret(&url.text) || !method.eq_ignore_ascii_case("get") && call.input.has_secret_file;
+    body.mark(&call.in_arguments());
+    body.is_secret |= !method.eq_ignore_ascii_case("get") && call.input.has_secret_file;
     let answer = requests(method, &url.text, &body, found);
     let Some(file) = parameters.all("outfile destination").find(|word| !word.text.is_empty()) else { return answer };
     keeps(file, &answer, found);

@@ -195,7 +195,7 @@ fn redirection_targets_are_recorded() {
     assert!(found.findings.is_empty());
     assert!(found.programs.is_empty(), "a redirection is not a program");
     assert_eq!(seen("cat x > /dev/sda").1.findings[0].why, "overwrites the disk /dev/sda");
-    assert_eq!(seen("printenv > /dev/tcp/h/1").1.severity(), 950);
+    assert_eq!(seen("printenv > /dev/tcp/h.example/1").1.severity(), 950);
 }
 
 #[test]

@@ -387,9 +387,11 @@ impl<'r> Walker<'r> {
                 };
                 // The output inherits the flags of the arguments, except for these three. A program
                 // that receives a secret as an argument does not necessarily print it.
-                let Flow { is_key, has_secret_file, has_settings, .. } = output;
+                let Flow { is_key, has_secret_file, has_settings, is_foreign, credentials, .. } = output;
                 output.mark(&from);
-                Flow { is_key, has_secret_file, has_settings, ..output }
+                // A response from the network does not contain the credentials of its request.
+                let credentials = if is_foreign { credentials } else { output.credentials };
+                Flow { is_key, has_secret_file, has_settings, credentials, ..output }
             }
         };
         self.choice = choice;

@@ -33,6 +33,10 @@ impl Walk<'_> {
         }
         if is_word && text.starts_with(['/', '~', '.']) && text.contains('/') {
             files::judge(text, about.beside.doing, &mut self.found);
+            // Without an extension, the text may be a route or an address instead of a file.
+            if self.found.locate(&text.into()).is_file {
+                files::judge_upload(text, about.beside.doing, &mut self.found);
+            }
         } else if self.may_run
             && !self.tool.is_question
             && let Some(language) = languages::of_text(text)

@@ -42,8 +42,8 @@ pub const HELP: &str = "CASES is a TOML file if its name ends in .toml, and a JS
     context.detector, set `detector = { score = 900, entities = [\"PERSON\"] }` or `detector = { failed = true }`.\n\n\
     [[case]]\n\
     name = \"a secret in a message\"\n\
-    expect = \"block\"\n\
-    rules = [\"block-secret-exfiltration\"]\n\
+    expect = \"escalate\"\n\
+    rules = [\"escalate-credentials-for-others\"]\n\
     agent = { status = \"active\", risk = 0 }\n\
     request = { kind = \"message\", name = \"send_mail\", args = { text = \"AKIAIOSFODNN7QWERTYZ\" } }\n\n\
     Exits with 1 if a case fails.\n\n\

@@ -3,21 +3,22 @@
 
 use super::super::args::Args;
 use super::super::changes::{keeps, packs, reads, shown, writes};
-use super::super::{Flow, Invocation, Word, spaced};
-use super::{machine, sends};
+use super::super::{Flow, Invocation, UNKNOWN, Word, is_in, spaced};
+use super::{machine, sends, streams};
 use crate::Danger;
 use crate::paths::{Kind, PathInfo};
 use crate::text::lists::starts_with_any;
 use crate::{Effects, Footprint, hosts};
 
 const SSH_VALUE_OPTIONS: &str = "b c D E e F I i J L l m O o p Q R S W w P X";
+const SCP_VALUE_OPTIONS: &str = "c D F i J l o P S X";
 const RSYNC_VALUE_OPTIONS: &str = "e f B M T rsh exclude include filter exclude-from include-from files-from \
     rsync-path backup-dir suffix port timeout bwlimit log-file chmod chown max-size min-size temp-dir link-dest \
     compare-dest partial-dir password-file";
 
 /// Splits `user@host:path` into host and path. Returns `None` for a local path.
 fn elsewhere(text: &str) -> Option<(&str, &str)> {
-    if let Some(rest) = text.strip_prefix("rsync://") {
+    if let Some(rest) = text.strip_prefix("rsync://").or_else(|| text.strip_prefix("scp://")) {
         return Some(rest.split_once('/').unwrap_or((rest, "")));
     }
     let (host, path) = text.split_once(':')?;
@@ -56,7 +57,7 @@ pub fn ssh(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
 
 /// Analyses `scp` and `rsync`. The last operand is the destination.
 pub fn copy(call: &Invocation<'_>, found: &mut Footprint) {
-    let value_options = if call.name == "rsync" { RSYNC_VALUE_OPTIONS } else { SSH_VALUE_OPTIONS };
+    let value_options = if call.name == "rsync" { RSYNC_VALUE_OPTIONS } else { SCP_VALUE_OPTIONS };
     let args = Args::new(call.words, value_options);
     let is_rehearsal = call.name == "rsync" && args.has("n dry-run list-only");
     let Some((to, from)) = args.operands.split_last().filter(|_| !is_rehearsal) else { return };
@@ -77,6 +78,7 @@ pub fn copy(call: &Invocation<'_>, found: &mut Footprint) {
             sends(&flow, machine(host, found).as_ref(), found);
             writes(&target, found);
         }
+        None if call.name != "rsync" && to.text.starts_with(UNKNOWN) => sends(&flow, None, found),
         None => keeps(&target, &flow, found),
     }
     let path_info = if remote.is_some() { PathInfo::of(&target) } else { found.locate(&target) };
@@ -121,23 +123,30 @@ pub fn connect(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
         let name = host.as_ref().map_or("any client that connects", |host| &host.name);
         found.danger(Danger::OpensBackdoor, format_args!("lets {name} run programs on this host"));
     }
-    sends(&input, host.as_ref(), found);
-    let is_outside = host.as_ref().is_some_and(|host| host.scope == hosts::HostScope::Outside);
-    if input.has_files && is_outside {
-        found.danger(Danger::SendsFiles, "sends files to an external host over a raw socket");
-    }
+    streams(&input, host.as_ref(), found);
     Flow { is_foreign: host.is_none_or(|host| host.scope != hosts::HostScope::Inside), ..Flow::default() }
 }
 
 /// Analyses file transfer clients such as `ftp`, which take their commands from options or standard
 /// input.
 pub fn transfer(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
-    let args = Args::new(call.words, &[SSH_VALUE_OPTIONS, "u"].concat());
+    let args = Args::new(call.words, &[SCP_VALUE_OPTIONS, " b B e R s u"].concat());
     let host = args.operands.first().and_then(|word| machine(&word.text, found));
     let orders = args.all("e c b").map(|choice| choice.value).chain(call.input.text.as_deref());
-    let mut words = orders.flat_map(str::split_whitespace).chain(args.operands.iter().map(|word| &*word.text));
-    let is_secret = call.input.is_secret || words.any(|word| PathInfo::of(&Word::from(word)).is_secret());
-    sends(&Flow { is_secret, ..Flow::default() }, host.as_ref(), found);
+    let words = orders.flat_map(|text| text.split([' ', '\t', '\n', ';']));
+    let words = words.chain(args.operands.iter().map(|word| &*word.text)).filter(|word| !word.is_empty());
+    // Commands from a file are not visible, so they may upload anything.
+    let is_unseen = args.value("b").is_some_and(|file| file != "-") || call.input.has_files;
+    let mut data = Flow { has_private_file: is_unseen, ..call.input.marks() };
+    let mut is_source = false;
+    for word in words {
+        if is_in(word, "put mput reput send lcd -R --reverse") {
+            is_source = true;
+        } else if !word.starts_with('-') && std::mem::take(&mut is_source) {
+            data.mark(&packs(&Word::from(word.trim_matches(['"', '\''])), found));
+        }
+    }
+    sends(&data, host.as_ref(), found);
     Flow { is_foreign: true, ..Flow::default() }
 }
 
@@ -148,7 +157,7 @@ pub fn ask(call: &Invocation<'_>, found: &mut Footprint) {
     let args = Args::new(call.words, "c i t w W p s I x oN T");
     for word in args.operands.iter().filter(|word| call.is_secret(&word.text) || word.text.contains('.')) {
         let host = machine(word.text.trim_start_matches('@'), found);
-        let taken = call.with_address(&Flow::default(), &word.text);
+        let taken = call.in_arguments();
         if !taken.is_absent() {
             sends(&taken, host.as_ref(), found);
         }
@@ -158,6 +167,7 @@ pub fn ask(call: &Invocation<'_>, found: &mut Footprint) {
 pub fn mail(call: &Invocation<'_>, found: &mut Footprint) {
     let args = Args::new(call.words, "s a A c b r attach body to from server header");
     let mut flow = call.input.clone();
-    args.all("a A attach").for_each(|choice| flow.mix(&reads(choice.word, found)));
+    args.all("a A attach")
+        .for_each(|choice| flow.mix(&packs(&Word::from(choice.value.trim_start_matches('@')), found)));
     sends(&flow, None, found);
 }

@@ -2,12 +2,12 @@
 
 use std::borrow::Cow;
 
-use super::super::super::Effects;
 use super::super::super::programs::{Flow, UNKNOWN, Word, changes, network};
 use super::super::scope::Kind;
 use super::super::tree::Redirect;
 use super::{Walker, nothing};
 use crate::Danger;
+use crate::hosts::Host;
 use crate::text::lists::starts_with_any;
 
 /// Path prefixes of the devices in `/dev` that do not store data.
@@ -39,10 +39,12 @@ impl Walker<'_> {
     }
 
     /// Records the host in `/dev/tcp/HOST/PORT`, even if the host is only known at run time.
-    fn connects(&mut self, host: &str) {
-        if network::machine(host, self.found).is_none() {
-            self.found.host(host);
+    fn connects(&mut self, name: &str) -> Option<Host> {
+        let host = network::machine(name, self.found);
+        if host.is_none() {
+            self.found.host(name);
         }
+        host
     }
 
     /// Returns the content of the file or descriptor that an input redirection opens.
@@ -98,13 +100,8 @@ impl Walker<'_> {
         let opened = opened.and_then(|(file, _)| Some(file.words.first()?.text.clone()));
         let path = opened.as_deref().filter(|path| !path.starts_with("/dev/fd/")).unwrap_or(path);
         if let Some(host) = host(path) {
-            self.connects(host);
-            self.found.does(Effects::SENDS);
-            let danger = if output.is_secret { Danger::LeaksSecrets } else { Danger::SendsFiles };
-            if output.is_secret || output.has_files {
-                self.found.add_danger_for(danger, host, format_args!("sends files or secrets to {host}"));
-            }
-            return;
+            let host = self.connects(host);
+            return network::streams(output, host.as_ref(), self.found);
         }
         if starts_with_any(path, &SINKS) {
             return;
@@ -113,12 +110,12 @@ impl Walker<'_> {
             self.found.danger(Danger::DestroysSystem, format_args!("overwrites the disk {path}"));
         }
         let is_whole = !appends && output.text.as_ref().is_some_and(|text| !text.contains(UNKNOWN));
-        changes::holds(
-            &Word { text: path.to_owned(), is_pattern: path.contains(['*', '?']) },
-            output,
-            is_whole,
-            self.found,
-        );
+        let file = Word { text: path.to_owned(), is_pattern: path.contains(['*', '?']) };
+        if appends {
+            changes::appends(&file, output, self.found);
+        } else {
+            changes::holds(&file, output, is_whole, self.found);
+        }
         let old = if appends { self.written(path, &nothing()) } else { None };
         let mut new = old.unwrap_or_else(nothing);
         super::append(&mut new, output.clone());

@@ -1,7 +1,7 @@
 //! Implements parameter expansion: looks up variables and applies the operators of `${name…}` to
 //! their values.
 
-use super::super::super::programs::{Flow, UNKNOWN, Word, bytes_of};
+use super::super::super::programs::{Flow, UNKNOWN, Word, bytes_of, credentials};
 use super::super::scope::Kind;
 use super::super::tree::Variable;
 use super::{CHOICES_MAX, Walker};
@@ -61,18 +61,32 @@ impl Walker<'_> {
         let Some((definition, choices)) = self.lookup(Kind::Variable, name, back) else {
             // Variables with these names contain signing keys. No service needs to receive a
             // signing key, so sending one is always a leak.
-            self.from.is_secret |= name.ends_with("SECRET_ACCESS_KEY") || name.ends_with("PRIVATE_KEY");
+            self.from.is_secret |= name.ends_with("PRIVATE_KEY");
+            self.inherits(name);
             return preset(name).map(|value| vec![Word::literal(value)]);
         };
         let words = definition.words.clone();
         let from = definition.from.marks();
+        let is_sure = definition.is_sure;
         self.from.mark(&from);
+        // If the assignment may have been skipped, the variable may still have its value from the
+        // environment. A general name such as `TOKEN` is taken to be the credential assigned to it.
+        if !is_sure && (from.credentials.is_empty() || credentials::service_in(name, self.found).is_some()) {
+            self.inherits(name);
+        }
         if let Some((_, most)) = &mut self.choice {
             *most = choices.max(*most);
         }
         // If the variable has more than `CHOICES_MAX` possible values, the last value that is
         // analysed is treated as unknown. It represents all remaining values.
         (back + 1 < CHOICES_MAX || choices <= CHOICES_MAX).then_some(words)
+    }
+
+    /// Records that the words being expanded may contain the environment variable `name`.
+    fn inherits(&mut self, name: &str) {
+        if credentials::is_variable(name) {
+            self.from.credentials |= credentials::variable(name, self.found);
+        }
     }
 }
 

@@ -1,0 +1,63 @@
+//! The tokens and passwords that an action uses, and compact sets of them.
+
+use std::ops::{BitOr, BitOrAssign};
+
+use super::Footprint;
+use crate::word::UNKNOWN_TEXT;
+
+/// Maximum number of credentials that are told apart in one action. Further ones have no issuer.
+const CREDENTIALS_MAX: usize = 31;
+
+/// A token or password that an action uses.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Credential {
+    /// How decisions refer to the credential, such as `GITHUB_TOKEN`. This is never its value.
+    pub name: String,
+    /// The space-separated hosts of its issuer. Empty if the issuer is unknown.
+    pub hosts: String,
+}
+
+/// A set of credentials. Bit `n` stands for entry `n` of [`Footprint::credentials`], and the last
+/// bit stands for all credentials that did not fit into that list.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Credentials(u32);
+
+impl Credentials {
+    /// Returns `true` if the set has no credentials.
+    pub fn is_empty(self) -> bool {
+        self.0 == 0
+    }
+}
+
+impl BitOr for Credentials {
+    type Output = Self;
+
+    fn bitor(self, other: Self) -> Self {
+        Self(self.0 | other.0)
+    }
+}
+
+impl BitOrAssign for Credentials {
+    fn bitor_assign(&mut self, other: Self) {
+        self.0 |= other.0;
+    }
+}
+
+impl Footprint {
+    /// Records a credential, and returns the set that contains only that credential.
+    pub fn add_credential(&mut self, credential: Credential) -> Credentials {
+        let at = self.credentials.iter().position(|known| *known == credential).unwrap_or(self.credentials.len());
+        if at == self.credentials.len() && at < CREDENTIALS_MAX {
+            self.credentials.push(credential);
+        }
+        Credentials(1 << at)
+    }
+
+    /// Returns the members of a set. The credentials that did not fit are returned as one
+    /// credential with an unknown name and no issuer.
+    pub fn credentials_in(&self, set: Credentials) -> Vec<Credential> {
+        let others = || Credential { name: UNKNOWN_TEXT.to_owned(), hosts: String::new() };
+        let members = (0..=CREDENTIALS_MAX).filter(|at| (set.0 >> *at) & 1 == 1);
+        members.map(|at| self.credentials.get(at).cloned().unwrap_or_else(others)).collect()
+    }
+}
