@@ -2,6 +2,7 @@
 
 mod commands;
 mod credentials;
+mod git;
 mod uploads;
 
 use std::sync::LazyLock;
