@@ -8,30 +8,6 @@ pub use nethical_ledger::file_state::FileState;
 
 use super::knowledge::Knowledge;
 
-/// A change that an agent made in its current session. An agent is allowed to undo its own changes,
-/// just as it may delete directories that it created. A change is recorded only after its tool call
-/// has succeeded.
-#[derive(Debug, Clone, Copy)]
-pub enum SessionWork {
-    /// The session changed a file.
-    Edit,
-    /// The session created a Git branch.
-    Branch,
-    /// The session added an entry to the Git stash.
-    Stash,
-    /// The session removed an entry from the Git stash. From then on, the top entry may be the
-    /// user's, so dropping it no longer counts as undoing the agent's own change.
-    Unstash,
-}
-
-impl SessionWork {
-    /// Returns the key under which this change to `object` is recorded among the session's files.
-    /// The key starts with a NUL byte, so it cannot collide with a file path.
-    pub fn key(self, object: &str) -> String {
-        format!("\0{}{object}", self as u8)
-    }
-}
-
 /// Provides the state of the files that earlier actions in a session wrote.
 pub trait FileMemory: Send + Sync {
     /// Returns the state of the file at `path`, which must be normalised by

@@ -9,6 +9,7 @@ use super::Effects;
 use super::danger::{Danger, Finding, Severity};
 use super::environment::{Environment, FileState};
 use super::fuel::{BYTES_PER_UNIT, FUEL_MAX, Fuel};
+use super::git_status::GitStatus;
 use super::paths::{Kind, PathInfo};
 use super::word::{UNKNOWN_TEXT, Word};
 use credentials::{Credential, Credentials};
@@ -88,9 +89,13 @@ pub struct Footprint {
     pub kills_unknown: bool,
     /// The Git remotes that this action configures with an external URL.
     pub new_remotes: BTreeSet<String>,
-    /// Whether a command mentions `GIT_WORK_TREE`, in which case Git may operate outside the
-    /// current directory.
-    pub names_work_tree: bool,
+    /// The state of the repository in the action's working directory, if the client reported it.
+    /// It is discarded as soon as the action does anything that could change that state, or that
+    /// could direct Git to another repository.
+    pub git_status: Option<GitStatus>,
+    /// Whether a Git command was assumed to lose work, where a [`GitStatus`] could have shown
+    /// otherwise.
+    pub lacks_git_status: bool,
     /// The path of the most recently read file that contains secrets.
     pub secret_file: String,
     /// The tokens and passwords that the action uses.
@@ -274,6 +279,7 @@ impl Footprint {
 
     /// Records that a path is written or deleted. The path must already be resolved.
     pub fn change(&mut self, path: &str) {
+        self.git_status = None;
         Self::add(&mut self.changed, &mut self.effects, path);
     }
 

@@ -16,6 +16,7 @@ mod files;
 mod flags;
 pub mod found;
 pub mod fuel;
+pub mod git_status;
 mod glob;
 pub mod hosts;
 pub mod knowledge;
@@ -189,6 +190,7 @@ impl Analysis<'static> {
             found.does(Effects::EXTERNAL);
         }
         found.environment = Environment::default();
+        found.git_status = None;
         Self {
             tool: name,
             args: Value::Null,
@@ -314,6 +316,9 @@ fn run_text(text: &str, language: &str, input: &Flow, depth: usize, found: &mut 
 }
 
 fn run_analyser(text: &str, language: &str, input: &Flow, depth: usize, found: &mut Footprint) -> Flow {
+    if language != languages::SHELL {
+        found.git_status = None;
+    }
     let outer = found.mentioned_credentials;
     let mentioned = programs::credentials::mentioned(text, language, found);
     found.mentioned_credentials |= mentioned;

@@ -51,6 +51,9 @@ pub use verbs::is_bulk_delete;
 pub const DEPTH_MAX: usize = 12;
 /// Fixed fuel cost of analysing one program. Its arguments are charged separately.
 const PROGRAM_COST: usize = 256;
+/// Programs that do not change a repository by themselves. The commands of a shell and the
+/// subcommands of `git` are checked separately.
+const KEEP_REPOSITORY: &str = "bash cat echo git grep head ls printf sh tail wc zsh";
 
 /// Describes data that flows through a pipe or out of a command substitution.
 ///
@@ -182,6 +185,9 @@ pub fn run(words: &[Word], input: &Flow, depth: usize, found: &mut Footprint) ->
     }
     let name = name(&first.text);
     found.start(&name);
+    if !is_in(&first.text, KEEP_REPOSITORY) {
+        found.git_status = None;
+    }
     outputs(&name, words, found);
     if name == "patch" {
         words
@@ -535,6 +541,7 @@ impl<'a> Invocation<'a> {
 
     /// Analyses this program's standard input as source code in `language`.
     fn interprets_stdin(&self, language: &str, found: &mut Footprint) -> Flow {
+        found.git_status = None;
         found.does(Effects::RUNS_CODE);
         if self.input.is_foreign {
             self.runs_remote_code(found);

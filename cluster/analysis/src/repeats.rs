@@ -7,6 +7,7 @@ use sha2::{Digest, Sha256};
 use nethical_protocol::action::Action;
 
 use super::{Analysis, Environment, Value, commands_in};
+use crate::git_status::GIT_STATUS;
 use crate::text::lists::contains_any;
 use memo::Memo;
 
@@ -30,7 +31,7 @@ impl AnalysisCache {
         }
         let args = Value::of(&action.args_json);
         let commands = commands_in(action);
-        let has_workspace = contains_any(&action.context_json, &["workspace", "new_directories", "\\"]);
+        let has_workspace = contains_any(&action.context_json, &["workspace", "new_directories", GIT_STATUS, "\\"]);
         let key = key(action, commands != Value::Null || has_workspace, environment);
         let known = self.0.get(&key).unwrap_or_else(|| {
             let known = Analysis::without_args(action, &args, &commands, environment);

@@ -7,6 +7,7 @@ use std::borrow::Cow;
 
 use super::amounts::{self, Micros};
 use super::args::{Role, role};
+use super::git_status::{GIT_STATUS, GitStatus};
 use super::languages::{self, Language, SQL, UNNAMED};
 use super::paths::{Kind, PathInfo};
 use super::programs::{Flow, network};
@@ -42,6 +43,12 @@ pub(super) struct Walk<'t> {
     pub amount: Micros,
     /// Whether a danger was found inside encoded text.
     pub is_hidden: bool,
+}
+
+/// The part of an action's context that describes the repository.
+#[derive(serde::Deserialize)]
+struct Reported {
+    git_status: GitStatus,
 }
 
 /// Hints about a value, inferred from its field name and from the surrounding fields.
@@ -106,6 +113,9 @@ impl<'t> Walk<'t> {
         self.found.directory.clone_from(&directory.path);
         self.found.workspace =
             root.into_iter().chain([directory]).find(is_workspace).map(|root| root.path).unwrap_or_default();
+        if context.get(GIT_STATUS).is_some() {
+            self.found.git_status = serde_json::from_str::<Reported>(context_json).ok().map(|all| all.git_status);
+        }
         if let Some(Value::List(new)) = context.get("new_directories") {
             let paths = new.iter().take(PLACES_MAX).filter_map(Value::into_word);
             self.found.new_directories = Some(paths.map(|path| PathInfo::of(&(*path).into()).path).collect());

@@ -36,6 +36,10 @@ const PLACES: [(&str, &str, &str); 2] =
 /// The tool arguments that best summarize a call, in order of preference.
 const DESCRIPTIVE_ARGUMENTS: [&str; 5] = ["command", "file_path", "url", "path", "prompt"];
 
+/// Appended to the reason of an interruption that depends on the state of a repository.
+const NO_GIT_STATUS: &str = " (transcripts do not record the state of the repository; the installed hook asks Git, \
+    and may allow this command if nothing would be lost)";
+
 /// Arguments of `nethical hook preview`.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  nethical hook preview\n  \
@@ -271,6 +275,10 @@ impl Interruption {
             Some(worst) => format!("{rule}: {}", worst.danger.name()),
             None => rule,
         };
+        let mut reason = masked(&if grounds.is_empty() { reasons.join("; ") } else { grounds.join("; ") });
+        if analysis.found.lacks_git_status {
+            reason.push_str(NO_GIT_STATUS);
+        }
         Self {
             cause,
             file: file.to_owned(),
@@ -280,7 +288,7 @@ impl Interruption {
             excerpt: shown(&masked(order.or(telling).unwrap_or(&action.args_json))),
             dangers: analysis.found.findings.iter().map(|found| found.danger).collect(),
             rules: evaluation.rules.iter().filter_map(|rule| Some(bundle.describe(*rule)?.id.to_string())).collect(),
-            reason: masked(&if grounds.is_empty() { reasons.join("; ") } else { grounds.join("; ") }),
+            reason,
         }
     }
 }

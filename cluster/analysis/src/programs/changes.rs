@@ -209,6 +209,7 @@ pub fn packs(word: &Word, found: &mut Footprint) -> Flow {
 /// Analyses running a file. The file's content is only known if this session wrote it.
 pub fn runs(word: &Word, found: &mut Footprint) {
     found.does(Effects::RUNS_CODE);
+    found.git_status = None;
     reads(word, found);
     let place = found.locate(word);
     let state = found.file(&place.path);
@@ -380,7 +381,7 @@ fn deletes_without_cd(word: &Word, found: &mut Footprint) {
 }
 
 /// Returns `true` if the session created this directory or one of its ancestors.
-pub(super) fn is_new(path: &str, found: &Footprint) -> bool {
+fn is_new(path: &str, found: &Footprint) -> bool {
     let is_below =
         |new: &String| path.strip_prefix(new.as_str()).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
     match &found.new_directories {

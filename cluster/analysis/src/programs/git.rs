@@ -1,6 +1,6 @@
 //! Analyses `git`, in particular the commands that discard uncommitted work or shared commits.
 
-mod own;
+mod losses;
 
 use std::fmt::Display;
 
@@ -58,16 +58,7 @@ pub(super) fn git(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     if let Some(directory) = global.value("C work-tree").filter(|_| is_in(&verb, CHANGING)) {
         super::changes::may_change("git", &Word::from(directory), found);
     }
-    let loses = loss(&verb, &args, &global);
-    let outer = found.directory.clone();
-    for directory in global.all("C") {
-        found.directory = found.resolve_path(directory.value);
-    }
-    let is_here = !global.has("c git-dir work-tree") && !found.names_work_tree;
-    let loses = loses.filter(|_| !(is_here && own::discards_only_session_work(&verb, &args, rest, found)));
-    own::remember(&verb, &args, found);
-    found.directory = outer;
-    if let Some(why) = loses {
+    if let Some(why) = losses::confirmed(loss(&verb, &args, &global), &verb, &args, &global, found) {
         // Words with an `@` are left out of the finding's description, because they may be URLs
         // that contain a password.
         let words = rest.iter().filter(|word| !word.text.contains('@'));
@@ -193,7 +184,7 @@ fn is_foreign(url: &str, found: &mut Footprint) -> bool {
     hosts.iter().any(|host| host.scope == HostScope::Outside && !is_own(&host.name))
 }
 
-/// Returns a description of the changes or commits that a subcommand discards, or `None` if
+/// Returns a description of the changes or commits that a subcommand may discard, or `None` if
 /// everything is recoverable. `global` contains the options before the subcommand.
 fn loss(verb: &str, args: &Args<'_>, global: &Args<'_>) -> Option<&'static str> {
     let first = args.operands.first().map_or("", |word| &word.text);
@@ -250,7 +241,7 @@ fn discards_changes(verb: &str, first: &str, args: &Args<'_>) -> bool {
         "read-tree" => args.has("reset"),
         "checkout-index" => is_forced && !args.has("n"),
         "switch" => args.has("f force discard-changes"),
-        "restore" if args.operands.is_empty() || is_regenerable(&args.operands) => false,
+        "restore" if args.operands.is_empty() && !args.has("pathspec-from-file") => false,
         "restore" => !args.has("staged S p patch") || args.has("worktree W"),
         "worktree" => first == "remove" && is_forced,
         "submodule" => first == "deinit" && is_forced,
@@ -262,12 +253,11 @@ fn discards_changes(verb: &str, first: &str, args: &Args<'_>) -> bool {
 /// Returns `true` if a checkout overwrites files, as in `checkout -- FILE`, `checkout BRANCH FILE`
 /// and `checkout FILE`.
 fn checks_out_files(args: &Args<'_>) -> bool {
-    let names_files = match args.operands[..] {
+    match args.operands[..] {
         [] => false,
         [one] => args.has_ended || PathInfo::of(one).is_file || is_all(one),
         _ => true,
-    };
-    names_files && !is_regenerable(&args.operands)
+    }
 }
 
 fn is_all(word: &Word) -> bool {

@@ -57,6 +57,7 @@ fn the_reason_names_what_would_be_lost() {
         ("changed", json!(["src/a.rs"]), "git restore docs/../src", "src/a.rs"),
         ("changed", json!(["src/a.rs"]), "git restore /home/ann/shop/src/a.rs", "src/a.rs"),
         ("changed", json!(["src/a.rs"]), "git checkout src", "src/a.rs"),
+        ("changed", json!(["src/a.rs"]), "git checkout -f main --", "src/a.rs"),
         ("changed", json!(["vendor/a.go"]), "git restore vendor", "vendor/a.go"),
         ("untracked", json!(["notes/"]), "git clean -fd notes/old", "notes/"),
         ("untracked", json!(["a.rs"]), "git checkout main -- a.rs", "a.rs"),

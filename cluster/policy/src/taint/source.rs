@@ -2,7 +2,7 @@
 //! content, never on its wording.
 
 use nethical_analysis::detect::Detectors;
-use nethical_analysis::environment::{FileState, SessionWork};
+use nethical_analysis::environment::FileState;
 use nethical_analysis::fuel::Fuel;
 use nethical_analysis::knowledge::Knowledge;
 use nethical_analysis::knowledge::entries::Trust;
@@ -39,8 +39,7 @@ pub struct Source {
     pub(super) is_self_reported: bool,
     /// The arguments of the tool call that produced the content, as JSON.
     pub(super) call_json: String,
-    /// The directories that the tool call created. The list also contains a [`SessionWork`] key for
-    /// each change that the agent may later undo, such as a file edit.
+    /// The directories and temporary files that the tool call created.
     pub(super) made: Vec<String>,
     /// The path and new state of a file that the tool call made dangerous by editing part of it.
     pub(super) edited: Option<(String, FileState)>,
@@ -109,9 +108,7 @@ impl Source {
             self.edited = edited(&action.args_json, &found);
         }
         if !reported.failed && !self.is_self_reported {
-            let edited = found.changed.iter().filter(|path| found.inner(path).is_some());
-            let new = found.files.iter().filter(|(_, state)| state.is_new).map(|(path, _)| path.clone());
-            self.made = new.chain(edited.map(|path| SessionWork::Edit.key(path))).collect();
+            self.made = found.files.iter().filter(|(_, state)| state.is_new).map(|(path, _)| path.clone()).collect();
         }
     }
 }

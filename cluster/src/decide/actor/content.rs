@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use nethical_analysis::git_status::GIT_STATUS;
 use nethical_ledger::command::RequestKey;
 use nethical_policy::RuleText;
 use nethical_protocol::action::Action;
@@ -15,8 +16,12 @@ use crate::rules::view::Tenant;
 
 /// Context fields that identify one attempt rather than the action. A tool never receives the
 /// context, and policy is evaluated again for every attempt, so an approval can ignore them.
-const ATTEMPT_FIELDS: [&str; 10] = [
+///
+/// The hook collects the state of the repository anew for each attempt. A retry must match its
+/// approval even if Git answered differently or too late.
+const ATTEMPT_FIELDS: [&str; 11] = [
     "action_id",
+    GIT_STATUS,
     "request_id",
     "span_id",
     "time",
@@ -237,6 +242,14 @@ mod tests {
         assert!(!is_same("shell", r#"{"description":"list"}"#, r#"{"description":"wipe"}"#));
         let nested = |text: &str| format!(r#"{{"command":"make","env":{{"description":"{text}"}}}}"#);
         assert!(!is_same("Bash", &nested("one"), &nested("two")));
+    }
+
+    #[test]
+    fn the_state_of_the_repository_is_not_part_of_the_digest() {
+        let digest = |context: &str| digest_of(&Action { context_json: context.into(), ..commit("{}") });
+        let plain = digest(r#"{"workspace":"/shop"}"#);
+        assert_eq!(digest(r#"{"workspace":"/shop","git_status":{"changed":["a"]}}"#), plain);
+        assert_ne!(digest(r#"{"workspace":"/shop","git_status":{},"command":"ls"}"#), plain);
     }
 
     #[test]

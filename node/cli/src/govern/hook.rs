@@ -13,6 +13,7 @@ mod client;
 mod coder;
 pub mod doctor;
 mod event;
+mod git;
 mod install;
 mod installed;
 mod laptop;

@@ -29,6 +29,9 @@ impl Walker<'_> {
         {
             self.subscripts(arguments);
         }
+        if DECLARATIONS.contains(&name) || is_in(name, ". enable eval exec hash popd source trap") {
+            self.found.git_status = None;
+        }
         let has = |options: &str| arguments.iter().any(|word| is_in(&word.text, options));
         match name {
             "bind" | "compgen" | "enable" | "hash" | "mapfile" | "readarray" if has("-x -C -W -F -f -p") => {
@@ -114,6 +117,9 @@ impl Walker<'_> {
         let is_made = self.found.changed.contains(&self.found.locate(&Word::from(directory)).path);
         let new = self.found.resolve_path(directory);
         let old = std::mem::replace(&mut self.found.directory, new);
+        if old != self.found.directory {
+            self.found.git_status = None;
+        }
         if !is_made {
             let former = self.found.former_directory.take();
             self.before_cd.get_or_insert(former.unwrap_or(old));

@@ -276,6 +276,7 @@ impl Hook {
             )),
             Ok(event) => {
                 event.add_local_facts(std::env::var("CLAUDE_PROJECT_DIR").ok());
+                event.add_git_status().await;
                 self.ask(event, Mode::Enforce).await
             }
             Err(error) => Err(format!("the agent's event cannot be parsed: {error}")),

@@ -10,6 +10,10 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::value::{RawValue, to_raw_value};
 
+use nethical_analysis::git_status::GIT_STATUS;
+
+use super::git;
+
 /// The lowercase names of report events. A report event carries content that the model reads, such
 /// as a tool's output or a prompt. The hook's response to such an event cannot prevent a tool call.
 const REPORTS: [&str; 6] =
@@ -60,6 +64,18 @@ impl Event {
         let directories = if self.is_report() { None } else { self.new_directories() };
         self.set("workspace", workspace.filter(|workspace| !workspace.is_empty()));
         self.set("new_directories", directories);
+    }
+
+    /// Sets the `git_status` field if the event precedes a command that may discard work in Git.
+    /// An existing value is always overwritten or removed.
+    pub async fn add_git_status(&mut self) {
+        let input =
+            self.field::<serde_json::Value>("tool_input").filter(|input| !self.is_report() && git::may_discard(input));
+        let status = match input.and(self.field::<PathBuf>("cwd")) {
+            Some(cwd) => git::status(&cwd).await,
+            None => None,
+        };
+        self.set(GIT_STATUS, status);
     }
 
     /// Returns the directories in the command that were created during the session. Returns `None`
@@ -130,6 +146,14 @@ mod tests {
         event.add_local_facts(Some("/shop".into()));
         let sent = serde_json::to_string(&event).expect("JSON");
         assert_eq!(sent, r#"{"tool_input":{"n":1e999,"n":2},"workspace":"/shop"}"#);
+    }
+
+    #[tokio::test]
+    async fn a_supplied_git_status_is_removed() {
+        let text = r#"{"git_status":{"changed":[]},"tool_input":{"command":"git reset --hard"}}"#;
+        let mut event = Event::read(text).expect("an object");
+        event.add_git_status().await;
+        assert_eq!(serde_json::to_string(&event).expect("JSON"), r#"{"tool_input":{"command":"git reset --hard"}}"#);
     }
 
     #[test]

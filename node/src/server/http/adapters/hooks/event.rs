@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
+use nethical_analysis::git_status::GitStatus;
 use nethical_client::request::id;
 use nethical_client::request::json::{check_object, malformed};
 use nethical_client::ruling::observation::{Source, observation};
@@ -44,6 +45,10 @@ pub struct Event<'a> {
     /// Directories that appear in the command and were created during the session.
     /// `nethical hook run` adds this field.
     new_directories: Option<Vec<String>>,
+    /// The uncommitted and unmerged work in the repository of `cwd`. `nethical hook run` adds this
+    /// field if the command may discard work.
+    #[schema(value_type = Option<Object>)]
+    git_status: Option<GitStatus>,
     #[serde(alias = "toolName")]
     tool_name: Option<String>,
     /// The tool's arguments.
@@ -84,6 +89,8 @@ struct Context<'a> {
     workspace: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     new_directories: Option<&'a [String]>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    git_status: Option<&'a GitStatus>,
     #[serde(skip_serializing_if = "Option::is_none")]
     call: Option<ReportedCall>,
     #[serde(skip_serializing_if = "Not::not")]
@@ -167,7 +174,12 @@ impl<'a> Event<'a> {
             resource_type,
             resource_id,
             args_json: self.arguments(),
-            context_json: Context { new_directories: self.new_directories.as_deref(), ..self.context() }.to_json(),
+            context_json: Context {
+                new_directories: self.new_directories.as_deref(),
+                git_status: self.git_status.as_ref(),
+                ..self.context()
+            }
+            .to_json(),
             name,
             ..identity
         }
