@@ -187,6 +187,11 @@ mod tests {
     }
 
     #[test]
+    fn a_path_that_leaves_the_home_directory_keeps_its_parent_steps() {
+        assert_eq!(PathInfo::of(&Word::from("~/a/../../bob/notes")).path, "~/../bob/notes");
+    }
+
+    #[test]
     fn paths_are_classified_by_their_text() {
         for (kind_wanted, paths) in [
             (
