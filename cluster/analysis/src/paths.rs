@@ -163,7 +163,7 @@ fn written(root: Root, above: usize, parts: &[&str]) -> String {
     let start: Cow<'_, str> = match root {
         Root::Top => "/".into(),
         Root::Drive => "C:/".into(),
-        Root::Home => "~/".into(),
+        Root::Home => format!("~/{}", "../".repeat(above.min(8))).into(),
         Root::Unknown => format!("{UNKNOWN}/").into(),
         Root::Here if parts.is_empty() && above == 0 => ".".into(),
         Root::Here => "../".repeat(above.min(8)).into(),
