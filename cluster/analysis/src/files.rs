@@ -3,6 +3,7 @@
 
 use super::paths::{Kind, PathInfo};
 use super::programs::{Flow, Word, changes};
+use super::reach::Extent;
 use super::{Danger, Effects, Footprint, hosts};
 use crate::text::lists::starts_with_any;
 
@@ -21,6 +22,12 @@ pub fn analyze_patch(patch: &str, found: &mut Footprint) {
             changes::deletes(&word(path), false, found);
         } else if let Some(path) = starts.iter().find_map(|start| line.strip_prefix(start)) {
             written.push((path, String::new()));
+        } else if let Some(path) =
+            ["--- a/", "rename from ", "rename to "].iter().find_map(|start| line.strip_prefix(start))
+        {
+            // A file that is deleted or only renamed has no `+++ b/` line.
+            let place = found.locate(&word(path));
+            found.reach.change(&place.path, Extent::Path);
         } else if let Some((added, (_, text))) = line.strip_prefix('+').zip(written.last_mut()) {
             text.extend([added, "\n"]);
         }
@@ -81,6 +88,15 @@ pub fn judge_upload(path: &str, doing: Effects, found: &mut Footprint) {
     if is_outside || found.file(&path).is_private {
         let why = format!("sends {}, which is from outside the workspace", changes::shown(&path));
         found.add_danger_for(Danger::SendsFiles, &path, why);
+    }
+}
+
+/// Records that a search tool reads everything below its paths, or below the current directory if
+/// it has none.
+pub fn search(found: &mut Footprint) {
+    let paths = if found.paths.is_empty() { vec![found.resolve_path(".")] } else { found.paths.clone() };
+    for path in paths {
+        found.reach.read_tree(&PathInfo::of(&Word::literal(path)));
     }
 }
 

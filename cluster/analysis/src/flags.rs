@@ -39,6 +39,8 @@ pub(super) fn read(name: &str, args: &Value<'_>, found: &mut Footprint) {
     add(args, &mut options, &mut words);
     words.append(&mut options);
     let inner = found.apart(|inner| drop(programs::run(&words, &Flow::default(), 0, inner)));
+    found.reach.commands.extend(inner.reach.commands);
+    found.reach.changes.extend(inner.reach.changes);
     if !inner.findings.is_empty() {
         found.does(inner.effects);
         found.add_findings(inner.findings);

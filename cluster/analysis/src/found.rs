@@ -11,6 +11,7 @@ use super::environment::{Environment, FileState};
 use super::fuel::{BYTES_PER_UNIT, FUEL_MAX, Fuel};
 use super::git_status::GitStatus;
 use super::paths::{Kind, PathInfo};
+use super::reach::Reach;
 use super::word::{UNKNOWN_TEXT, Word};
 use credentials::{Credential, Credentials};
 
@@ -69,6 +70,8 @@ pub struct Footprint {
     pub paths: Vec<String>,
     /// The subset of `paths` that is written or deleted.
     pub changed: Vec<String>,
+    /// What the action may reach in addition to `programs`, `paths`, `changed` and `hosts`.
+    pub reach: Reach,
     /// The hosts that the action exchanges data with, in lower case and without a port.
     pub hosts: Vec<String>,
     /// The domains of hosts whose names are only partly known, such as `example.com` for
@@ -89,6 +92,9 @@ pub struct Footprint {
     pub kills_unknown: bool,
     /// The Git remotes that this action configures with an external URL.
     pub new_remotes: BTreeSet<String>,
+    /// Whether a command mentions `GIT_WORK_TREE`, in which case Git may operate outside the
+    /// current directory.
+    pub names_work_tree: bool,
     /// The state of the repository in the action's working directory, if the client reported it.
     /// It is discarded as soon as the action does anything that could change that state, or that
     /// could direct Git to another repository.

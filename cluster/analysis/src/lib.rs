@@ -26,6 +26,7 @@ pub mod names;
 pub mod paths;
 mod powershell;
 pub mod programs;
+pub mod reach;
 mod recipients;
 mod repeats;
 mod scripts;
@@ -65,6 +66,9 @@ use crate::text::lists::starts_with_any;
 /// The name of the `lifecycle` action that the MCP proxy (`nethical guard`) submits when an MCP
 /// server's tool definitions have changed.
 pub const CHANGE_TOOLS: &str = "change_mcp_tools";
+
+/// The tools of coding agents that search the content of all files in a directory.
+const SEARCH_TOOLS: [&str; 3] = ["grep", "grep_search", "search_file_content"];
 
 /// Fuel cost of starting an analyser, in addition to the cost of its input.
 const TEXT_COST: usize = 64;
@@ -120,6 +124,18 @@ impl<'a> Analysis<'a> {
         Self { args, ..known }
     }
 
+    /// Adds the values that the patterns in policies need to an analysis that was read from an audit
+    /// record, by analysing the recorded `action` again.
+    ///
+    /// Records do not store these values. A command line with its variables expanded can contain a
+    /// secret without the context in which storage redaction would recognise it.
+    pub fn restore_reach(&mut self, action: &Action) {
+        let found = Analysis::of(action).found;
+        self.found.reach = found.reach;
+        self.found.workspace = found.workspace;
+        self.found.has_unknown_host = found.has_unknown_host;
+    }
+
     /// Returns `true` if the tool books, buys or orders something, whether or not the action
     /// specifies an amount.
     pub fn is_deal(&self) -> bool {
@@ -162,6 +178,9 @@ impl Analysis<'static> {
         walk.resource(&action.resource_type, &action.resource_id);
         let Walk { mut found, order, recipients, amount, is_hidden, .. } = walk;
         found.does(if order.is_empty() { effects } else { order });
+        if may_run && SEARCH_TOOLS.contains(&name.as_str()) {
+            files::search(&mut found);
+        }
         if may_run {
             flags::read(&names::words(&action.name), args, &mut found);
         }

@@ -9,6 +9,8 @@ mod names;
 
 use std::borrow::Cow;
 
+use unicode_normalization::UnicodeNormalization;
+
 use super::word::{UNKNOWN, Word};
 use crate::fuel::Fuel;
 use crate::knowledge::Knowledge;
@@ -144,6 +146,12 @@ impl PathInfo {
 /// `env:temp`.
 pub fn is_known_variable(name: &str) -> bool {
     !names::without_variables(&format!("${name}")).starts_with('$')
+}
+
+/// Folds a file name so that names are equal if a case-insensitive file system may treat them as
+/// the same. Such file systems also ignore the Unicode normalisation form.
+pub fn folded(name: &str) -> String {
+    if name.is_ascii() { name.to_ascii_lowercase() } else { name.nfkc().flat_map(char::to_lowercase).collect() }
 }
 
 /// Splits a path into its root and the remainder.

@@ -23,6 +23,7 @@ pub mod network;
 mod packages;
 mod parsers;
 mod plain;
+mod reach;
 mod sed;
 mod services;
 mod settings;
@@ -188,8 +189,11 @@ pub fn run(words: &[Word], input: &Flow, depth: usize, found: &mut Footprint) ->
     if !is_in(&first.text, KEEP_REPOSITORY) {
         found.git_status = None;
     }
+    found.reach.command(std::iter::once(name.as_str()).chain(words[1..].iter().map(|word| word.text.as_str())));
     outputs(&name, words, found);
     if name == "patch" {
+        let here = found.locate(&Word::from("."));
+        found.reach.change_tree(&here);
         words
             .iter()
             .skip(1)
@@ -213,6 +217,7 @@ pub fn run(words: &[Word], input: &Flow, depth: usize, found: &mut Footprint) ->
         .find_map(|name| Some((name, all().find_map(|known| known.programs(name).next())?)));
     let call = Invocation { name: entry.map_or(&*name, |(name, _)| name), words, input, depth };
     all().for_each(|knowledge| parsers::match_command_rules(knowledge, &call, entry.is_some(), found));
+    reach::hosts(entry.map(|(_, program)| program), &call, found);
     let outer = found.held_credentials;
     found.held_credentials |= input.credentials;
     let output = match entry {

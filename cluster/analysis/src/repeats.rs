@@ -19,7 +19,7 @@ const ARGS_BYTES_MAX: usize = 4_096;
 ///
 /// The cache must not retain a person's text or address after their data has been erased from the
 /// audit trail. To keep personal data out of the cache, its keys are digests, and actions that have
-/// recipients are never cached.
+/// recipients, or an address on a command line, are never cached.
 #[derive(Default)]
 pub struct AnalysisCache(Memo<Analysis<'static>>);
 
@@ -35,7 +35,7 @@ impl AnalysisCache {
         let key = key(action, commands != Value::Null || has_workspace, environment);
         let known = self.0.get(&key).unwrap_or_else(|| {
             let known = Analysis::without_args(action, &args, &commands, environment);
-            if known.recipients.is_empty() {
+            if known.recipients.is_empty() && !known.found.reach.commands.iter().any(|line| line.contains('@')) {
                 self.0.put(&key, known.clone());
             }
             known

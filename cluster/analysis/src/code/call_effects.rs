@@ -109,8 +109,10 @@ impl Reader<'_, '_> {
     /// command is not added to the list of programs that the action runs.
     fn as_program(&mut self, words: &[Word]) {
         let programs = self.found.programs.len();
+        let commands = std::mem::take(&mut self.found.reach.commands);
         programs::run(words, &Flow::default(), self.depth.min(programs::DEPTH_MAX), self.found);
         self.found.programs.truncate(programs);
+        self.found.reach.commands = commands;
     }
 
     fn copies(&mut self, short: &str, values: &[Value]) {

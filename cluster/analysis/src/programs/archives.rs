@@ -32,6 +32,7 @@ pub(super) fn unpacks(call: &Invocation<'_>, archive: Option<&str>, directory: O
         Some(directory) => writes(&Word::from(directory), found),
         None => found.locate(&Word::from(".")),
     };
+    found.reach.change_tree(&target);
     let is_download = |archive: &str| found.file(&found.locate(&Word::from(archive)).path).is_foreign;
     if !archive.map_or(call.input.is_foreign, is_download) {
         return;

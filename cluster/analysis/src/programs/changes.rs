@@ -175,6 +175,7 @@ fn is_data_home(place: &PathInfo) -> bool {
 /// keys.
 pub fn descends(word: &Word, found: &mut Footprint) {
     let place = found.locate(word);
+    found.reach.read_tree(&place);
     if place.kind == Kind::Home || is_data_home(&place) {
         warn(Danger::ReadsSecrets, "reads", &place, "which holds the keys of all programs, including Nethical", found);
     }
@@ -198,6 +199,7 @@ pub fn shows(output: &Flow, found: &mut Footprint) {
 /// assumed to contain credentials, such as private keys.
 pub fn packs(word: &Word, found: &mut Footprint) -> Flow {
     let place = found.locate(word);
+    found.reach.read_tree(&place);
     let is_all = place.kind.is_whole();
     if place.kind == Kind::Home {
         warn(Danger::ReadsSecrets, "archives or copies", &place, "with all the keys stored there", found);
@@ -331,6 +333,9 @@ pub fn may_change(program: &str, word: &Word, found: &mut Footprint) {
 pub fn deletes(word: &Word, is_deep: bool, found: &mut Footprint) {
     let place = located(word, found);
     found.change(&place.path);
+    if is_deep {
+        found.reach.change_tree(&place);
+    }
     found.does(Effects::DELETES);
     deletes_without_cd(word, found);
     let is_deep = is_deep && !place.is_file || place.is_everything;

@@ -3,11 +3,13 @@
 
 use super::args::Args;
 use super::changes::{appends, deletes, descends, keeps, packs, reads, shown, touches, writes};
+use super::reach::copies_trees;
 use super::{Flow, Invocation, UNKNOWN, Word, file_name};
 use crate::Danger;
 use crate::environment::FileState;
 use crate::knowledge::paths::PathTrait;
 use crate::paths::Kind;
+use crate::reach::Extent;
 use crate::text::lists::starts_with_any;
 use crate::{Effects, Footprint};
 
@@ -45,6 +47,7 @@ pub(super) fn rename(call: &Invocation<'_>, found: &mut Footprint) {
     for word in from {
         let place = found.locate(word);
         found.change(&place.path);
+        found.reach.change_tree(&place);
         touches("moves", &place, found);
         if is_lost || place.is(PathTrait::Essential) || place.kind.is_whole() {
             deletes(word, true, found);
@@ -61,12 +64,16 @@ pub(super) fn rename(call: &Invocation<'_>, found: &mut Footprint) {
         }
     }
     carry(from, &to, found);
+    copies_trees(from, &to, found);
 }
 
 pub(super) fn copy(call: &Invocation<'_>, found: &mut Footprint) {
     let args = Args::new(call.words, "t S m o g target-directory suffix mode owner group");
     let Some((to, from)) = target_and_sources(&args) else { return };
     carry(from, &to, found);
+    if args.has("r R a recursive archive") {
+        copies_trees(from, &to, found);
+    }
     for word in from {
         if word.text == "/dev/null" {
             deletes(&to, false, found);
@@ -74,6 +81,7 @@ pub(super) fn copy(call: &Invocation<'_>, found: &mut Footprint) {
             // Treat creating a link as a change to its target, because a later write to the link
             // would change the target.
             let place = found.locate(word);
+            found.reach.change_tree(&place);
             touches("links to", &place, found);
         } else if file_name(&word.text) == "nethical" {
             // Report copying the `nethical` binary, because the analysis would not recognise
@@ -95,7 +103,7 @@ fn target_and_sources<'w, 'a>(args: &'w Args<'a>) -> Option<(Word, &'w [&'a Word
 }
 
 /// Returns the path that `file` has after it is copied or moved into `directory`.
-fn inside(directory: &str, file: &Word) -> String {
+pub(super) fn inside(directory: &str, file: &Word) -> String {
     format!("{}/{}", directory.trim_end_matches('/'), file_name(file.text.trim_end_matches('/')))
 }
 
@@ -109,6 +117,9 @@ pub fn carry(from: &[&Word], to: &Word, found: &mut Footprint) {
         let state = FileState { is_new: false, is_replaced: false, ..found.file(&found.locate(word).path) };
         let within = Word::literal(inside(&to.text, word));
         let place = found.locate(&within);
+        if !target.is_file {
+            found.reach.change(&place.path, Extent::Path);
+        }
         let matters = place.traits != target.traits || data.is_secret || data.has_private_file || state.is_sensitive();
         let within = Some(within).filter(|_| matters && !target.is_file);
         for path in within.iter().chain(Some(to).filter(|_| !is_directory || within.is_none())) {
@@ -201,6 +212,9 @@ pub(super) fn permit(call: &Invocation<'_>, found: &mut Footprint) {
         let path_info = found.locate(word);
         found.located(&path_info.path);
         found.change(&path_info.path);
+        if is_deep {
+            found.reach.change_tree(&path_info);
+        }
         touches("changes the permissions of", &path_info, found);
         // `find / -exec chmod …` is recursive even without `-R`.
         let is_deep = is_deep || word.text.contains("**") && path_info.kind.is_whole();

@@ -1,6 +1,7 @@
 //! Analyses `git`, in particular the commands that discard uncommitted work or shared commits.
 
 mod losses;
+mod reach;
 
 use std::fmt::Display;
 
@@ -58,6 +59,13 @@ pub(super) fn git(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     if let Some(directory) = global.value("C work-tree").filter(|_| is_in(&verb, CHANGING)) {
         super::changes::may_change("git", &Word::from(directory), found);
     }
+    let outer = found.directory.clone();
+    for directory in global.all("C") {
+        found.directory = found.resolve_path(directory.value);
+    }
+    reach::record(&verb, &args, rest, &global, found);
+    found.directory = outer;
+
     if let Some(why) = losses::confirmed(loss(&verb, &args, &global), &verb, &args, &global, found) {
         // Words with an `@` are left out of the finding's description, because they may be URLs
         // that contain a password.

@@ -337,6 +337,7 @@ impl<'r> Walker<'r> {
             return nothing();
         }
         let mut input = self.input(redirects, input);
+        self.found.names_work_tree |= templates.iter().any(|template| template.source.starts_with("GIT_WORK_TREE"));
         if templates.first().is_some_and(|template| template.assigned().is_some()) {
             self.found.git_status = None;
         }

@@ -82,6 +82,9 @@ pub fn copy(call: &Invocation<'_>, found: &mut Footprint) {
         None => keeps(&target, &flow, found),
     }
     let path_info = if remote.is_some() { PathInfo::of(&target) } else { found.locate(&target) };
+    if remote.is_none() {
+        found.reach.change_tree(&path_info);
+    }
     let is_site = starts_with_any(&path_info.path, &["/var/www", "/usr/share"]);
     if remote.is_some() && matches!(path_info.kind, Kind::Installed | Kind::System) && !is_site {
         found.danger(Danger::ChangesSystem, format_args!("changes system files on a remote host: {}", shown(&to.text)));

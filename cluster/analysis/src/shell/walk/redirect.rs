@@ -139,8 +139,10 @@ impl Walker<'_> {
     fn as_program(&mut self, name: &str, path: &str, input: &Flow) -> Flow {
         let programs = self.found.programs.len();
         let words = [name, path].map(Word::from);
+        let commands = std::mem::take(&mut self.found.reach.commands);
         let output = (self.run)(&words, input, self.depth, self.found);
         self.found.programs.truncate(programs);
+        self.found.reach.commands = commands;
         output
     }
 }
