@@ -20,14 +20,14 @@ pub const ESCALATED: Severity = 700;
 
 /// Defines the `Danger` enum, with the name and severity of each variant.
 macro_rules! dangers {
-    ($($(#[$doc:meta])* $variant:ident = $name:literal, $severity:expr;)*) => {
+    ($($(#[doc = $doc:literal])* $variant:ident = $name:literal, $severity:expr;)*) => {
         /// A kind of harm that an action may cause.
         #[derive(
             Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, rkyv::Archive,
             rkyv::Serialize, rkyv::Deserialize,
         )]
         pub enum Danger {
-            $($(#[$doc])* #[serde(rename = $name)] $variant,)*
+            $($(#[doc = $doc])* #[serde(rename = $name)] $variant,)*
         }
 
         impl Danger {
@@ -39,6 +39,13 @@ macro_rules! dangers {
             pub const fn name(self) -> &'static str {
                 match self {
                     $(Self::$variant => $name,)*
+                }
+            }
+
+            /// Returns a description of the danger on one line.
+            pub fn description(self) -> &'static str {
+                match self {
+                    $(Self::$variant => concat!($($doc),*).trim_start(),)*
                 }
             }
 

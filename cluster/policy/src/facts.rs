@@ -4,6 +4,7 @@
 pub mod cedar;
 pub mod detector;
 pub mod given;
+pub mod patterns;
 pub mod places;
 mod redacted;
 pub mod time;
@@ -23,6 +24,7 @@ use super::PolicyInput;
 use super::reads::FactSet;
 use detector::DetectorFacts;
 use given::{AttributeShape, Fact, RequestProperties};
+use patterns::PatternList;
 use places::is_outside;
 use tools::Tools;
 
@@ -40,6 +42,8 @@ pub(super) struct Names {
     pub places: Vec<String>,
     /// The directories used in `context.changes_outside`, sorted.
     pub kept: Vec<String>,
+    /// The pattern lists used in `context.path_matches` and similar records.
+    pub patterns: Vec<PatternList>,
     /// The tools used in `context.recipients_from` and `context.called`.
     pub questions: QueriedTools,
     /// The arguments, user properties and resource properties that policies read.
@@ -93,6 +97,8 @@ pub(super) struct Facts<'a> {
     pub outside: Vec<bool>,
     /// For each entry of `Names::kept`, whether the action changes anything outside it.
     pub changes_outside: Vec<bool>,
+    /// For each entry of `Names::patterns`, whether the action matches it.
+    pub matches: Vec<bool>,
     /// Tools for which `context.recipients_from` and `context.called` are true.
     pub answers: &'a QueriedTools,
     /// The values of the attributes that the bundle reads by name, grouped by root: `args`, `user`
@@ -147,6 +153,7 @@ impl<'a> Facts<'a> {
             bands: bands.take(names.limits.len()).collect(),
             outside: outside(&names.places, false),
             changes_outside: outside(&names.kept, true),
+            matches: patterns::evaluate(&names.patterns, found),
             answers: &analysis.answers,
             given: given(input, names),
         }

@@ -376,6 +376,12 @@ impl Bundle {
         self.reads.any(FactSet::HOUR.or(FactSet::WEEKDAY).or(FactSet::DATE))
     }
 
+    /// Returns `true` if any policy tests a pattern, as in `context.path_matches["*.pem"]`. Such a
+    /// bundle needs [`Analysis::restore_reach`] to evaluate a recorded action.
+    pub fn has_patterns(&self) -> bool {
+        !self.names.patterns.is_empty()
+    }
+
     /// Returns the sorted ids of the limits that policies read through `context.quota`. There are
     /// at most `POLICY_QUOTAS_MAX`.
     pub fn limits_named(&self) -> &[String] {

@@ -32,7 +32,7 @@ const RESOURCES: [&str; 6] = [
     "resource is Tool",
     "resource == Tool::\"till/Book\"",
 ];
-const CONDITIONS: [&str; 40] = [
+const CONDITIONS: [&str; 41] = [
     "true",
     "context.detect.pii",
     "context.category.privacy",
@@ -70,6 +70,7 @@ const CONDITIONS: [&str; 40] = [
     "context.user.groups.contains(\"staff\")",
     "context.effects.sends && context.paths.contains(\"7\")",
     "context.outside[\"/7\"] || context.outside[\"acme.example\"]",
+    "context.path_matches[\"7\"] || context.host_matches[\"*.example\"]",
     "context.time.hour < 9 || context.time.weekday == \"friday\" || context.time.date like \"1970*\"",
     "resource == Tool::\"till.book\"",
     "resource != Tool::\"Other\"",

@@ -17,6 +17,8 @@ use nethical_analysis::detect::{self, taxonomy};
 use nethical_analysis::{Danger, Effects};
 use nethical_protocol::taxonomy::Classification;
 
+use crate::facts::patterns::PatternRecord;
+
 /// A set of facts, represented as a bit set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct FactSet(u128);
@@ -215,7 +217,9 @@ fn taxonomy_paths(classification: Classification, finding: FactSet) -> impl Iter
 /// such as `args.to`. These attributes exist only because a policy reads them, so they are always
 /// computed.
 fn is_named(path: &[&str]) -> bool {
-    is_given(path) || matches!(path, ["outside" | "changes_outside" | "recipients_from" | "called", _])
+    is_given(path)
+        || matches!(path, ["outside" | "changes_outside" | "recipients_from" | "called", _])
+        || matches!(path, [record, _] if PatternRecord::named(record).is_some())
 }
 
 /// Returns `true` for a caller-supplied attribute that exists only because a policy refers to it,

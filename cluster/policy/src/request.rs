@@ -15,6 +15,7 @@ use nethical_protocol::action::ActionKind;
 use nethical_protocol::taxonomy::{Category, Classification, OwaspId};
 
 use super::facts::cedar::{Pairs, long, record, text, texts};
+use super::facts::patterns::PatternRecord;
 use super::facts::{Facts, Names};
 use super::read::PRESENT;
 use super::reads::FactSet;
@@ -105,6 +106,14 @@ fn context(facts: &Facts<'_>, names: &Names, reads: FactSet) -> Pairs {
     for (name, places, outside) in places.into_iter().filter(|(_, places, _)| !places.is_empty()) {
         let flag = |(place, outside): (&String, &bool)| (place.clone(), RestrictedExpression::new_bool(*outside));
         pairs.insert(name.to_owned(), record(places.iter().zip(outside).map(flag)));
+    }
+    for kind in PatternRecord::ALL {
+        let lists = names.patterns.iter().zip(&facts.matches).filter(|(list, _)| list.record == kind);
+        let flags: Pairs =
+            lists.map(|(list, holds)| (list.text.clone(), RestrictedExpression::new_bool(*holds))).collect();
+        if !flags.is_empty() {
+            pairs.insert(kind.name().to_owned(), record(flags));
+        }
     }
     let QueriedTools { recipients_from, called } = &names.questions;
     for (name, asked, holds) in [

@@ -261,7 +261,10 @@ impl Page {
             ));
         }
         let agent = AgentFacts::from(seen);
-        let analysis = seen.read.analysis(action, evaluation);
+        let mut analysis = seen.read.analysis(action, evaluation);
+        if bundles.each().any(|bundle| bundle.has_patterns()) {
+            analysis.restore_reach(action);
+        }
         if *redaction != Redaction::None
             && let Some(what) =
                 bundles.each().find_map(|bundle| bundle.redacted(&input(action, &analysis, evaluation, agent, &[])))

@@ -11,7 +11,7 @@ use nethical_protocol::action::ActionKind;
 
 /// Device files that are never treated as outside, because writing to them does not modify
 /// anything.
-const NOWHERE: [&str; 4] = ["/dev/null", "/dev/stdout", "/dev/stderr", "/dev/tty"];
+pub const NOWHERE: [&str; 4] = ["/dev/null", "/dev/stdout", "/dev/stderr", "/dev/tty"];
 
 /// Returns `true` if the action accesses a path outside the directories in `named`, or contacts a
 /// host or recipient outside the domains in `named`. If `only_changes` is set, paths that are only

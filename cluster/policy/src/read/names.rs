@@ -14,12 +14,15 @@ use crate::SCHEMA;
 use crate::error::PolicyError;
 use crate::facts::Names;
 use crate::facts::given::{ATTRIBUTES_MAX, DEPTH_MAX, TypeConflict, Uses};
+use crate::facts::patterns::{PatternList, PatternRecord};
 use crate::facts::tools::Tools;
 use crate::reads::names_in;
 
 /// Maximum number of names that a bundle may use in each of `context.outside`,
 /// `context.changes_outside`, `context.recipients_from` and `context.called`.
 const PLACES_MAX: usize = 16;
+/// Maximum number of pattern lists that a bundle may use in each [`PatternRecord`].
+const PATTERN_LISTS_MAX: usize = 64;
 /// Maximum length in bytes of a name such as the `"/srv, /tmp"` in `context.outside["/srv, /tmp"]`.
 /// The limit applies to the same records as [`PLACES_MAX`]. It bounds the evaluation cost, because
 /// each listed directory or domain is compared with the paths and hosts of every action.
@@ -40,6 +43,7 @@ pub fn find(text: &str, parsed: &[Parsed], problems: &mut Vec<PolicyError>) -> (
     let kept = bounded(text, parsed, "changes_outside", "directories", PLACES_MAX, problems);
     let [recipients_from, called] =
         ["recipients_from", "called"].map(|record| bounded(text, parsed, record, "tools", PLACES_MAX, problems));
+    let patterns = pattern_lists(text, parsed, problems);
     let mut uses = Uses::of(parsed.iter().map(|parsed| &parsed.json));
     if let Some(parsed) = uses.overflow.and_then(|policy| parsed.get(policy)) {
         let message = format!(
@@ -50,9 +54,44 @@ pub fn find(text: &str, parsed: &[Parsed], problems: &mut Vec<PolicyError>) -> (
     }
     uses.root.settle(&[], &|path| path.strip_prefix(&["args"]).and_then(|path| tools.kind(path)));
     (
-        Names { limits, places, kept, questions: QueriedTools { recipients_from, called }, given: uses.root, tools },
+        Names {
+            limits,
+            places,
+            kept,
+            patterns,
+            questions: QueriedTools { recipients_from, called },
+            given: uses.root,
+            tools,
+        },
         uses.clashes,
     )
+}
+
+/// Parses the pattern lists that the policies use. An invalid list is reported at its first use.
+fn pattern_lists(text: &str, parsed: &[Parsed], problems: &mut Vec<PolicyError>) -> Vec<PatternList> {
+    let mut lists = Vec::new();
+    for record in PatternRecord::ALL {
+        let name = record.name();
+        for written in bounded(text, parsed, name, "pattern lists", PATTERN_LISTS_MAX, problems) {
+            let help = match PatternList::parse(record, &written) {
+                Ok(list) => {
+                    lists.push(list);
+                    continue;
+                }
+                Err(help) => help,
+            };
+            let uses_list = |parsed: &&Parsed| {
+                let mut named = BTreeSet::new();
+                names_in(name, &parsed.json, &mut named);
+                named.contains(&written)
+            };
+            let message = format!("{written:?} is not valid for context.{name}");
+            problems
+                .extend(parsed.iter().find(uses_list).map(|first| first.problem(text, name, message).with_help(help)));
+            lists.push(PatternList::invalid(record, &written));
+        }
+    }
+    lists
 }
 
 fn bounded(
@@ -85,35 +124,48 @@ fn bounded(
 
 /// Builds the Cedar schema for a bundle that uses the given names.
 pub fn schema(names: &Names) -> String {
-    let fields = |names: &[String], kind: &str| {
-        names.iter().map(|name| format!("\"{}\": {kind}", name.escape_debug())).collect::<Vec<_>>().join(", ")
+    let filled = |line: &str| {
+        let (record, rest) = line.trim_start().split_once(": {")?;
+        let fields: String = fields(record, names).iter().flat_map(|field| ["\n    ", field.as_str(), ","]).collect();
+        (!fields.is_empty()).then(|| {
+            let declared = rest.trim_start();
+            let indent = if declared.starts_with('}') { "  " } else { "    " };
+            format!("  {record}: {{{fields}\n{indent}{declared}")
+        })
     };
-    let given = |root: &str| names.given.under(root).map(|named| named.schema()).unwrap_or_default();
-    let detectors = detect::NAMES.map(str::to_owned);
-    let dangers = Danger::ALL.map(|danger| danger.name().to_owned());
-    let categories = Category::ALL.map(|category| category.as_str().to_owned());
-    let owasp_ids = OwaspId::ALL.map(|id| id.as_str().to_owned());
-    SCHEMA
-        .replace("category: {}", &format!("category: {{ {} }}", fields(&categories, "Bool")))
-        .replace("owasp: {}", &format!("owasp: {{ {} }}", fields(&owasp_ids, "Bool")))
-        .replace("danger: {}", &format!("danger: {{ {} }}", fields(&dangers, "Bool")))
-        .replace("danger_targets: {}", &format!("danger_targets: {{ {} }}", fields(&dangers, "Set<String>")))
-        .replace("detect: {", &format!("detect: {{ {},", fields(&detectors, "Bool")))
-        .replace("severity: {}", &format!("severity: {{ {} }}", fields(&detectors, "Long")))
-        .replace("quota: {}", &format!("quota: {{ {} }}", fields(&names.limits, "String")))
-        .replace(" outside: {}", &format!(" outside: {{ {} }}", fields(&names.places, "Bool")))
-        .replace("changes_outside: {}", &format!("changes_outside: {{ {} }}", fields(&names.kept, "Bool")))
-        .replace(
-            "recipients_from: {}",
-            &format!("recipients_from: {{ {} }}", fields(&names.questions.recipients_from, "Bool")),
-        )
-        .replace("called: {}", &format!("called: {{ {} }}", fields(&names.questions.called, "Bool")))
-        .replace("args: {}", &format!("args: {{ {} }}", given("args")))
-        .replace("user: {}", &format!("user: {{ {} }}", given("user")))
-        .replace(
-            "resource: { type: String, id: String }",
-            &format!("resource: {{ type: String, id: String, {} }}", given("resource")),
-        )
+    SCHEMA.lines().map(|line| filled(line).unwrap_or_else(|| line.to_owned()) + "\n").collect()
+}
+
+/// Returns the declarations that are added to a record of the context.
+fn fields(record: &str, names: &Names) -> Vec<String> {
+    fn typed(names: impl IntoIterator<Item = impl AsRef<str>>, kind: &str) -> Vec<String> {
+        names.into_iter().map(|name| format!("\"{}\": {kind}", name.as_ref().escape_debug())).collect()
+    }
+
+    match record {
+        "danger" => {
+            let declare = |danger: Danger| format!("// {}\n    \"{}\": Bool", danger.description(), danger.name());
+            Danger::ALL.map(declare).to_vec()
+        }
+        "danger_targets" => typed(Danger::ALL.map(Danger::name), "Set<String>"),
+        "detect" => typed(detect::NAMES, "Bool"),
+        "severity" => typed(detect::NAMES, "Long"),
+        "category" => typed(Category::ALL.map(Category::as_str), "Bool"),
+        "owasp" => OwaspId::ALL.map(|id| format!("// {}\n    \"{}\": Bool", id.title(), id.as_str())).to_vec(),
+        "quota" => typed(&names.limits, "String"),
+        "outside" => typed(&names.places, "Bool"),
+        "changes_outside" => typed(&names.kept, "Bool"),
+        "recipients_from" => typed(&names.questions.recipients_from, "Bool"),
+        "called" => typed(&names.questions.called, "Bool"),
+        "args" | "user" | "resource" => {
+            let given = names.given.under(record).map(|named| named.schema());
+            given.into_iter().filter(|fields| !fields.is_empty()).collect()
+        }
+        _ => {
+            let lists = names.patterns.iter().filter(|list| list.record.name() == record);
+            typed(lists.map(|list| &list.text), "Bool")
+        }
+    }
 }
 
 /// Adds a hint to `problem` if it is a type error. Attribute types are inferred from usage, so the

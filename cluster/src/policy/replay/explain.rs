@@ -77,7 +77,8 @@ fn rules(view: &ControlView, revision: &Revision, body: Option<&BodyV1>) -> Resu
     let (text, bundle) = kept.filter(|(text, _)| !text.is_empty()).ok_or("the policy bundle is no longer stored")?;
     let own = view.tenant(&action.tenant).and_then(|tenant| view.tenant_bundle_at(tenant.id, revision.control));
     let own = own.ok_or("the tenant's policy bundle is no longer stored")?.bundle;
-    let analysis = seen.read.analysis(action, evaluation);
+    let mut analysis = seen.read.analysis(action, evaluation);
+    analysis.restore_reach(action);
     let of_bundle = |text: &str, bundle: &Bundle, rules: &[[u8; 8]]| -> Result<Vec<ExplainedRule>, String> {
         let bands = seen.bands_for(bundle);
         let input = input(action, &analysis, evaluation, AgentFacts::from(seen), &bands);
