@@ -264,8 +264,58 @@ mod tests {
     }
 
     #[test]
+    fn a_plausible_rule_that_would_miss_its_target_is_refused_with_the_fix() {
+        for (condition, says) in [
+            (r#"context.paths.contains("Cargo.toml")"#, r#"context.path_matches["Cargo.toml"]"#),
+            (r#"context.paths.containsAny(["/etc/hosts", "*.pem"])"#, r#"context.path_matches["*.pem"]"#),
+            (r#"["~/notes"].containsAll(context.paths)"#, r#"context.path_matches["~/notes"]"#),
+            (r#"context.paths == ["/srv/data/"]"#, "context.path_matches"),
+            (r#"context.danger_targets.deletes_data.contains("notes.txt")"#, "context.changes_path"),
+            (r#"context.danger_targets.sends_files.contains("*.example")"#, "context.host_matches"),
+            (r#"context.hosts.contains("*.live.example")"#, r#"context.host_matches["*.live.example"]"#),
+            (r#"context.hosts.contains("https://live.example:8443/v1")"#, r#""live.example""#),
+            (r#"context.programs.contains("git reset --hard")"#, r#"context.command_matches["git reset --hard"]"#),
+            (r#"context.programs.contains("just release")"#, "context.command_matches"),
+            (r#"context.programs.contains("Terraform")"#, "lower case"),
+            (r#"context.recipients.contains("*@rival.example")"#, "context.outside"),
+            (r#"context.outside["*.acme.example"]"#, "subdomains"),
+            (r#"context.outside["/srv, src/"]"#, "subdomains"),
+            (r#"context.time.date == "2026-24-12""#, "2026-12-24"),
+            (r#"context.args.file_pth like "*.pem""#, "did you mean `file_path`?"),
+            (r#"context.args.commnad like "*deploy*""#, "did you mean `command`?"),
+        ] {
+            let problems = Bundle::validate(&rule(&format!("when {{ {condition} }}"))).err().unwrap_or_default();
+            assert!(problems.iter().any(|one| one.help.contains(says)), "{condition}: {problems:?}");
+        }
+    }
+
+    #[test]
+    fn a_pattern_match_must_not_allow_an_action() {
+        let is_valid = |effect: &str, conditions: &str| {
+            let conditions = conditions.replace("MATCH", r#"context.changes_path["src/"]"#);
+            Bundle::validate(&format!("@id(\"a\") {effect}(principal, action, resource) {conditions};")).is_ok()
+        };
+        for (conditions, forbids_matches) in [
+            ("when { context.automated && MATCH }", true),
+            ("when { MATCH == true }", true),
+            ("unless { !MATCH }", true),
+            ("unless { context.automated || MATCH }", false),
+            ("when { !MATCH }", false),
+            ("when { MATCH == false }", false),
+        ] {
+            assert_eq!(is_valid("forbid", conditions), forbids_matches, "{conditions}");
+            assert_eq!(is_valid("permit", conditions), !forbids_matches, "{conditions}");
+        }
+        assert!(!is_valid("forbid", "when { if MATCH then context.automated else context.privileged }"));
+    }
+
+    #[test]
     fn satisfiable_conditions_are_accepted() {
         for conditions in [
+            r#"when { context.paths.contains("/etc/hosts") || context.hosts.containsAny(["a.example", "::1"]) }"#,
+            r#"when { context.programs.containsAny(["make", "terraform destroy"]) }"#,
+            r#"when { context.danger_targets.deletes_data.containsAny(["/srv/shop/dist", "orders"]) }"#,
+            r#"when { context.args.filePath == "a" || context.args.commands == "b" || context.args.context == "c" }"#,
             "when { context.time.hour >= 22 || context.time.hour < 6 }",
             "unless { context.time.hour >= 9 && context.time.hour < 17 }",
             "when { context.args.amount >= 5 && context.args.amount <= 5 && context.args.debt < 0 }",
