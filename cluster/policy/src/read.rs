@@ -7,8 +7,10 @@
 
 mod cost;
 mod guards;
+mod members;
 mod mistakes;
 mod names;
+mod polarity;
 mod prepare;
 mod size;
 mod text;

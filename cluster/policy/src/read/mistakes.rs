@@ -8,21 +8,26 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cedar_policy::{Policy, PolicySet, Schema, ValidationMode, ValidationWarning, Validator};
+use jiff::civil::Date;
 use serde_json::{Value as Json, json};
 
 use nethical_protocol::action::ActionKind;
 use nethical_protocol::wildcard;
 
 use super::guards::{self, Comparison};
-use super::{Parsed, names};
+use super::{Parsed, members, names, polarity, tools};
 use crate::TENANT_PREFIX;
 use crate::error::PolicyError;
 use crate::facts::Names;
 use crate::reads::{children, path_of};
 
+/// Refers the reader of an error to working rules.
+const COOKBOOK: &str = "for examples, see /docs/how-to/policy-cookbook.html on any node";
+
 /// Runs the lints on all policies and returns the errors.
 pub fn find(text: &str, parsed: &[Parsed], names: &Names) -> Vec<PolicyError> {
     let mut problems = impossible_tests(text, parsed, names);
+    problems.extend(tools::find_typos(text, parsed, &names.tools));
     for one in parsed {
         if one.id().starts_with(TENANT_PREFIX) {
             let message = format!(
@@ -31,6 +36,7 @@ pub fn find(text: &str, parsed: &[Parsed], names: &Names) -> Vec<PolicyError> {
             );
             problems.push(one.problem(text, "", message));
         }
+        problems.extend(polarity::check(text, one));
         let mut together = Vec::new();
         let mut found = BTreeSet::<String>::new();
         for condition in one.json["conditions"].as_array().into_iter().flatten() {
@@ -123,17 +129,18 @@ fn never_holds(text: &str, parsed: &Parsed, test: &Json) -> PolicyError {
 /// Finds set elements, `like` patterns and dates that the compared attribute can never match.
 fn unknown_values(text: &str, parsed: &Parsed, part: &Json) -> Vec<PolicyError> {
     let mut problems = Vec::new();
-    for operands in ["containsAny", "containsAll"].into_iter().filter_map(|operator| part.get(operator)) {
+    for operands in ["containsAny", "containsAll", "==", "!="].into_iter().filter_map(|operator| part.get(operator)) {
         for (side, set) in [(&operands["left"], &operands["right"]), (&operands["right"], &operands["left"])] {
             let Some(path) = path_of(side) else { continue };
             for item in set["Set"].as_array().into_iter().flatten() {
                 let found = Comparison { path: path.clone(), operator: "contains", value: item["Value"].clone() };
-                problems.extend(guards::fault(text, parsed, &found));
+                problems.extend(guards::fault(text, parsed, &found).or_else(|| unknown_member(text, parsed, &found)));
             }
         }
     }
     let mut comparisons = Vec::new();
     guards::compared(part, &mut comparisons);
+    problems.extend(comparisons.iter().filter_map(|found| unknown_member(text, parsed, found)));
     for Comparison { path, operator, value } in comparisons {
         let Some(word) = value.as_str() else { continue };
         let help = match guards::words(&path) {
@@ -151,10 +158,18 @@ fn unknown_values(text: &str, parsed: &Parsed, part: &Json) -> Vec<PolicyError> 
     problems
 }
 
-/// Returns `true` if `text` has the form `YYYY-MM-DD`.
+/// Returns an error if the comparison looks for a path, host or program in a form that the attribute
+/// does not have.
+fn unknown_member(text: &str, parsed: &Parsed, found: &Comparison<'_>) -> Option<PolicyError> {
+    let value = &found.value;
+    let help = members::hint(&found.path, value.as_str()?)?;
+    let message = format!("{value} will not match as intended in context.{}", found.path.join("."));
+    Some(parsed.problem(text, &value.to_string(), message).with_help(format!("{help}; {COOKBOOK}")))
+}
+
+/// Returns `true` if `text` is a valid date in the form `YYYY-MM-DD`.
 fn is_date(text: &str) -> bool {
-    let fits = |(at, byte): (usize, u8)| if at == 4 || at == 7 { byte == b'-' } else { byte.is_ascii_digit() };
-    text.len() == 10 && text.bytes().enumerate().all(fits)
+    text.parse::<Date>().is_ok_and(|date| date.to_string() == text)
 }
 
 /// Collects the subexpressions that must have a particular value for `expression` to evaluate to
@@ -313,6 +328,7 @@ mod tests {
     fn satisfiable_conditions_are_accepted() {
         for conditions in [
             r#"when { context.paths.contains("/etc/hosts") || context.hosts.containsAny(["a.example", "::1"]) }"#,
+            r#"when { context.args.file_hash == "a" || context.args.prescription == "b" }"#,
             r#"when { context.programs.containsAny(["make", "terraform destroy"]) }"#,
             r#"when { context.danger_targets.deletes_data.containsAny(["/srv/shop/dist", "orders"]) }"#,
             r#"when { context.args.filePath == "a" || context.args.commands == "b" || context.args.context == "c" }"#,

@@ -4,13 +4,57 @@
 use std::collections::BTreeSet;
 
 use nethical_analysis::names;
-use nethical_protocol::fields::{is_typo, nearest};
+use nethical_protocol::fields::{edit_distance, is_typo, letters, nearest};
 
 use super::Parsed;
 use crate::error::PolicyError;
 use crate::facts::given::{AttributeShape, CENTS, Kind};
 use crate::facts::tools::{Arg, ArgType, ToolSignature, Tools, found as argument};
-use crate::reads::paths_in;
+use crate::reads::{names_in, paths_in};
+
+/// Arguments of the built-in tools of coding agents.
+const CODING_ARGUMENTS: [&str; 8] =
+    ["command", "content", "description", "file_path", "new_string", "notebook_path", "old_string", "pattern"];
+/// Ordinary argument names that are one letter away from one of [`CODING_ARGUMENTS`].
+const SIMILAR_WORDS: [&str; 3] = ["consent", "contest", "context"];
+/// Minimum length of a known argument's name for a similar name to count as a typo. Short names,
+/// such as `data` and `date`, are often similar by chance.
+const TYPO_BYTES_MIN: usize = 6;
+
+/// Reports arguments that are probably misspellings of an argument of an imported tool or of a
+/// coding agent's tool. A misspelt argument would always be empty.
+pub fn find_typos(text: &str, parsed: &[Parsed], tools: &Tools) -> Vec<PolicyError> {
+    let singular = |word: &str| letters(word.trim_end_matches('s')).collect::<String>();
+    let mut known = BTreeSet::from(CODING_ARGUMENTS);
+    for tool in tools.iter() {
+        known.extend(tool.args.keys().map(String::as_str));
+    }
+    // The names that are correct or have already been checked.
+    let mut seen: BTreeSet<String> = known.iter().copied().chain(SIMILAR_WORDS).map(singular).collect();
+
+    let mut problems = Vec::new();
+    for policy in parsed {
+        let mut named = BTreeSet::new();
+        names_in("args", &policy.json, &mut named);
+        for name in &named {
+            let stem = name.strip_suffix(CENTS).unwrap_or(name);
+            if !seen.insert(singular(stem)) || known.contains(name.as_str()) {
+                continue;
+            }
+            let is_meant = |word: &&&str| {
+                let is_near = || word.len().abs_diff(stem.len()) <= 2 && edit_distance(stem, word) == 1;
+                word.len() >= TYPO_BYTES_MIN && is_near() && is_typo(stem, word)
+            };
+            let Some(meant) = known.iter().find(is_meant) else { continue };
+            let message = format!("`{name}` looks like a misspelt argument");
+            let help = format!(
+                "did you mean `{meant}`? If the name is correct, declare its tool with `nethical policy tool import`"
+            );
+            problems.push(policy.problem(text, name, message).with_help(help));
+        }
+    }
+    problems
+}
 
 /// Checks one policy for tool names that are probably misspelled, arguments that the tool does not
 /// have, and arguments that are used with the wrong type.
