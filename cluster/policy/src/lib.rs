@@ -86,7 +86,7 @@ pub use error::PolicyError;
 pub use explain::{Explained, explain};
 pub use facts::time::{LocalTime, is_zone};
 pub use facts::tools;
-pub use read::STACK_BYTES;
+pub use read::{STACK_BYTES, schema};
 pub use rule::{BUILT_IN, DEFAULT_DENY, RuleText, TENANT_PREFIX, TOO_COMPLEX, rule_hash};
 pub use tenant::DecidingBundles;
 

@@ -131,6 +131,16 @@ pub(super) fn read(text: &str, checks: Checks, mut each: impl FnMut(Statement)) 
     with_stack(|| read_deep(text, checks, &mut each))
 }
 
+/// Returns the schema in Cedar's schema syntax. If `bundle` is given, the schema also declares the
+/// arguments, patterns and other names that the bundle uses, so that Cedar's tools can check it.
+///
+/// # Errors
+/// Returns the bundle's errors if it is invalid.
+pub fn schema(bundle: Option<&str>) -> Result<String, Vec<PolicyError>> {
+    let named = bundle.map(|text| read(text, Checks::Types, drop)).transpose()?;
+    Ok(names::schema(&named.unwrap_or_default()))
+}
+
 fn read_deep(text: &str, checks: Checks, each: &mut dyn FnMut(Statement)) -> Result<Names, Vec<PolicyError>> {
     if text.len() > POLICY_BYTES_MAX {
         let message = format!("the policy bundle has {} bytes; at most {POLICY_BYTES_MAX} are accepted", text.len());

@@ -105,6 +105,24 @@ fn the_schema_is_sound() {
 }
 
 #[test]
+fn cedar_accepts_the_printed_schema_and_validates_a_bundle_against_it() {
+    let plain = schema(None).expect("there is no bundle to refuse");
+    assert!(Schema::from_cedarschema_str(&plain).is_ok());
+    for danger in Danger::ALL {
+        assert!(plain.contains(&format!("// {}\n    \"{}\": Bool", danger.description(), danger.name())));
+    }
+
+    // The directory's name looks like a line of the schema.
+    let text = r#"@id("a") forbid(principal, action, resource)
+        when { context.changes_path["*.lock"] || context.outside["/args: {}"] || context.args.count > 3 };"#;
+    let printed = schema(Some(text)).expect("a valid bundle");
+    let (filled, _) = Schema::from_cedarschema_str(&printed).expect("a schema");
+    let policies: cedar_policy::PolicySet = text.parse().expect("policies");
+    let validator = cedar_policy::Validator::new(filled);
+    assert!(validator.validate(&policies, cedar_policy::ValidationMode::Strict).validation_passed());
+}
+
+#[test]
 fn policies_can_read_every_declared_detector() {
     for name in detect::NAMES {
         let condition = format!("context.detect.{name} && context.severity.{name} > 0");

@@ -18,6 +18,7 @@ pub mod diff;
 pub mod explain;
 pub mod layer;
 pub mod replay;
+pub mod schema;
 pub mod tool;
 pub mod validate;
 
@@ -28,6 +29,11 @@ pub enum PolicyCommand {
     #[command(after_help = "Exits with 1 if the policy file has errors.\n\n\
             Examples:\n  nethical policy validate airline.cedar\n  nethical policy validate airline.cedar -o json")]
     Validate(validate::ValidateArgs),
+    /// Print the Cedar schema: every attribute that a policy can read.
+    #[command(after_help = "The output is in Cedar's schema syntax. To check a policy file with Cedar's own tools, \
+        pass the file, so that the schema declares the tool arguments and patterns that it uses.\n\n\
+        Examples:\n  nethical policy schema\n  nethical policy schema airline.cedar > airline.cedarschema")]
+    Schema(schema::SchemaArgs),
     /// Show the rules that differ between two policy versions.
     #[command(after_help = "Rules with the same @id annotation are compared with each other. Changes to whitespace \
         and comments are ignored.\n\n\
@@ -105,6 +111,7 @@ pub fn read(path: &Path) -> anyhow::Result<String> {
 pub async fn run(command: PolicyCommand, format: Format) -> anyhow::Result<()> {
     match command {
         PolicyCommand::Validate(args) => validate::run(&args, format),
+        PolicyCommand::Schema(args) => schema::run(&args, format),
         PolicyCommand::Diff(args) => diff::run(args, format).await,
         PolicyCommand::Test(args) => cases::run(&args, format),
         PolicyCommand::Put(args) => bundles::put(args, format).await,
