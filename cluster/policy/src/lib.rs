@@ -57,6 +57,8 @@ mod tenant;
 mod thresholds;
 
 #[cfg(test)]
+mod cookbook;
+#[cfg(test)]
 mod measured;
 #[cfg(test)]
 mod properties;
