@@ -2,13 +2,16 @@
 //! default policy and against the local node that the command sets up.
 
 use std::io::Write;
-use std::path::Path;
-use std::process::{Command, Output, Stdio};
+use std::net::TcpListener;
+use std::os::unix::fs::MetadataExt;
+use std::os::unix::process::ExitStatusExt;
+use std::path::{Path, PathBuf};
+use std::process::{Command, ExitStatus, Output, Stdio};
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use nethical_tests::cluster::{Cluster, nethical, pause};
+use nethical_tests::cluster::{Cluster, binary, pause};
 use nethical_tests::turn::ClusterPermit;
 
 const README: &str = include_str!("../../../README.md");
@@ -22,6 +25,9 @@ const AGENTS: [(&str, &str, &str, [&str; 3]); 4] = [
     ("copilot", ".copilot/hooks/nethical.json", "PreToolUse", ["bash", "view", "edit"]),
 ];
 
+const BINARY: &str = ".local/share/nethical/bin/nethical";
+const PROFILE: &str = ".config/nethical/profile.json";
+
 /// A simulated user who has a temporary home directory and no service manager.
 struct User(tempfile::TempDir);
 
@@ -34,18 +40,43 @@ impl User {
         self.0.path()
     }
 
-    fn start(&self, command: &mut Command, input: &str) -> Output {
-        command.env_clear().env("HOME", self.home()).env("PATH", self.home());
-        // `CLAUDECODE` tells the CLI that a coding agent is running it. The CLI then refuses
-        // changes immediately instead of waiting for confirmation on a terminal.
-        command.env("CLAUDECODE", "1").stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        let mut child = command.spawn().expect("it starts");
-        child.stdin.take().expect("piped").write_all(input.as_bytes()).expect("written");
-        child.wait_with_output().expect("it ends")
+    fn shell(&self, script: &str) -> Command {
+        let mut shell = Command::new("/bin/sh");
+        shell.args(["-c", script]).env_clear().env("HOME", self.home()).env("PATH", self.home());
+        shell.current_dir(self.home()).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        shell
+    }
+
+    /// Runs `program` with the arguments in `line`, and with `variables` added to its environment.
+    ///
+    /// A coding agent may be running these tests, and the CLI would find it among its ancestors.
+    /// The program therefore starts only after its parent shell has exited.
+    fn run_with(&self, program: &Path, variables: &[(&str, &str)], line: &str) -> Output {
+        let mut shell = self.shell(r#"exec 3<&0; (read -r _ <&3; "$0" "$@" 3<&-; echo $? >status) &"#);
+        let mut child = shell.arg(program).args(line.split(' ')).envs(variables.iter().copied()).spawn().expect("sh");
+        let gate = child.stdin.take();
+        child.wait().expect("the parent exits");
+        drop(gate);
+        let output = child.wait_with_output().expect("it ends");
+        let code: i32 = self.read("status").trim().parse().expect("an exit code");
+        Output { status: ExitStatus::from_raw(code << 8), ..output }
     }
 
     fn run(&self, line: &str) -> Output {
-        self.start(nethical().args(line.split(' ')), "")
+        self.run_with(binary(), &[], line)
+    }
+
+    /// Runs a command as a coding agent would.
+    fn run_as_agent(&self, line: &str) -> Output {
+        self.run_with(binary(), &[("CLAUDECODE", "1")], line)
+    }
+
+    fn read(&self, file: &str) -> String {
+        std::fs::read_to_string(self.home().join(file)).unwrap_or_else(|error| panic!("{file}: {error}"))
+    }
+
+    fn profile(&self) -> Value {
+        serde_json::from_str(&self.read(PROFILE)).expect("JSON")
     }
 
     fn succeed(&self, line: &str) -> String {
@@ -57,14 +88,20 @@ impl User {
     /// Runs the hook that a settings file configures for `event`, in the same way as the coding
     /// agent would.
     fn hook(&self, settings: &str, event: &str, tool: &str, input: Value) -> Value {
-        let settings = std::fs::read_to_string(self.home().join(settings)).expect("the agent's settings");
+        self.hook_with(&[], settings, event, tool, input)
+    }
+
+    fn hook_with(&self, variables: &[(&str, &str)], settings: &str, event: &str, tool: &str, input: Value) -> Value {
+        let settings = self.read(settings);
         let entry = serde_json::from_str::<Value>(&settings).expect("JSON")["hooks"][event][0].take();
         let command = entry["bash"].as_str().or(entry["hooks"][0]["command"].as_str()).expect("a command");
         let event = json!({
             "hook_event_name": event, "session_id": "s", "cwd": "/home/dev/shop",
             "tool_name": tool, "tool_input": input, "tool_use_id": "call_1",
         });
-        let output = self.start(Command::new("/bin/sh").args(["-c", command]), &event.to_string());
+        let mut child = self.shell(command).envs(variables.iter().copied()).spawn().expect("it starts");
+        child.stdin.take().expect("piped").write_all(event.to_string().as_bytes()).expect("written");
+        let output = child.wait_with_output().expect("it ends");
         serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{output:?}"))
     }
 }
@@ -122,9 +159,100 @@ fn a_result_closes_its_approval_even_if_it_reaches_another_node() {
 }
 
 #[test]
-#[ignore = "slow: waits for an alarm, and needs the port of the laptop node"]
+fn the_hook_command_is_constant_and_only_a_person_can_weaken_the_hook() {
+    let user = User::new();
+    let settings = AGENTS[1].1;
+    let install = "hook install codex --endpoint http://127.0.0.1:1";
+    user.succeed(&format!("{install},http://127.0.0.1:2 --observe --agent ann --tenant shop"));
+    let installed = user.read(settings);
+    user.succeed(install);
+    assert_eq!(user.read(settings), installed);
+    assert!(installed.contains(BINARY), "{installed}");
+    assert_eq!(user.profile()["hooks"][0]["options"]["agent"], "ann");
+
+    let profile = user.profile();
+    for line in [
+        "hook uninstall",
+        "hook uninstall --purge",
+        "hook install codex --observe",
+        "hook install codex --obligation sandbox",
+        "hook install gemini --endpoint http://127.0.0.1:3",
+        "hook install gemini --tenant lenient",
+    ] {
+        assert_eq!(user.run_as_agent(line).status.code(), Some(3), "{line}");
+    }
+    let empty = tempfile::tempdir().expect("a directory");
+    let empty = empty.path().to_str().expect("UTF-8");
+    let elsewhere = [("CLAUDECODE", "1"), ("XDG_CONFIG_HOME", empty), ("XDG_DATA_HOME", empty)];
+    assert_eq!(user.run_with(binary(), &elsewhere, &format!("{install} --observe")).status.code(), Some(3));
+    assert_eq!((user.read(settings), user.profile()), (installed, profile));
+    assert!(user.run_as_agent("hook install gemini").status.success(), "an agent may add a hook");
+
+    user.succeed("hook uninstall --purge");
+    for file in [settings, ".config/nethical", ".local/share/nethical"] {
+        assert!(!user.home().join(file).exists(), "{file}");
+    }
+}
+
+#[test]
+fn environment_variables_cannot_redirect_an_installed_hook() {
+    let user = User::new();
+    let other = User::new();
+    user.succeed("hook install claude-code --endpoint http://127.0.0.1:1");
+    other.succeed("hook install claude-code --endpoint http://127.0.0.1:2 --observe");
+    let config = other.home().join(".config");
+    let variables = [
+        ("HOME", other.home().to_str().expect("UTF-8")),
+        ("XDG_CONFIG_HOME", config.to_str().expect("UTF-8")),
+        ("NETHICAL_ENDPOINT", "http://127.0.0.1:2"),
+    ];
+
+    let answer = user.hook_with(&variables, AGENTS[0].1, "PreToolUse", "Bash", json!({ "command": "ls" })).to_string();
+
+    assert!(answer.contains("\"deny\"") && answer.contains("127.0.0.1:1: "), "{answer}");
+}
+
+#[test]
+#[ignore = "slow: starts a local node several times"]
+fn slow_an_installation_survives_an_upgrade_and_a_taken_port() {
+    let _turn = ClusterPermit::take();
+    let user = User::new();
+    let allows_ls = || user.hook(AGENTS[0].1, "PreToolUse", "Bash", json!({ "command": "ls" })) == json!({});
+    let inode = |path: PathBuf| std::fs::metadata(path).expect("there").ino();
+    let pid = || user.read(".local/share/nethical/laptop/pid");
+
+    // Trailing bytes make a different binary that behaves the same.
+    let build = user.home().join("build");
+    let mut copy = user.shell(r#"/bin/cp "$0" build && echo old >>build"#);
+    assert!(copy.arg(binary()).output().expect("sh").status.success());
+    assert!(user.run_with(&build, &[], "hook install claude-code").status.success());
+    std::fs::remove_file(&build).expect("removed");
+    assert!(allows_ls());
+
+    user.succeed("hook install");
+    let upgraded = pid();
+    assert_eq!(inode(format!("/proc/{upgraded}/exe").into()), inode(user.home().join(BINARY)));
+    user.succeed("hook install");
+    assert_eq!(pid(), upgraded, "the same binary does not restart the node");
+    user.succeed("doctor");
+
+    let endpoint = user.profile()["endpoints"][0].take();
+    user.succeed("hook uninstall");
+    let address = endpoint.as_str().expect("a URL").trim_start_matches("http://");
+    let _squatter = TcpListener::bind(address).expect("the node has released its port");
+    user.succeed("hook install claude-code");
+    assert_ne!(user.profile()["endpoints"][0], endpoint);
+    assert!(allows_ls());
+
+    user.succeed("hook install codex");
+    let report = user.run("doctor");
+    assert_eq!(report.status.code(), Some(10));
+    assert!(String::from_utf8_lossy(&report.stdout).contains("Codex would run ungoverned"), "{report:?}");
+}
+
+#[test]
+#[ignore = "slow: waits for an alarm"]
 fn slow_one_command_sets_up_a_node_that_the_agent_can_query_but_not_administer() {
-    assert!(std::net::TcpStream::connect("127.0.0.1:8601").is_err(), "stop your own laptop node for this test");
     let _turn = ClusterPermit::take();
     let user = User::new();
     let settings = AGENTS[0].1;
@@ -148,7 +276,7 @@ fn slow_one_command_sets_up_a_node_that_the_agent_can_query_but_not_administer()
 
     assert_eq!(push("PreToolUse"), "ask");
     let id = approvals("pending")[0]["id"].as_str().expect("an id").to_owned();
-    assert_eq!(user.run(&format!("approval approve {id} --approver ann")).status.code(), Some(3));
+    assert_eq!(user.run_as_agent(&format!("approval approve {id} --approver ann")).status.code(), Some(3));
     push("PostToolUse");
     assert_eq!(approvals("closed")[0]["id"], id.as_str());
     assert_eq!(push("PreToolUse"), "ask", "a forged result grants nothing");
