@@ -2,9 +2,13 @@
 //! trust.
 
 use anyhow::{anyhow, ensure};
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use itertools::Itertools;
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject as _;
 
+use crate::connect::profile::Profile;
 use crate::files::read_text;
 
 /// Parses all certificates in a PEM string, in order. Fails if the string is malformed or contains
@@ -21,20 +25,36 @@ pub fn load_certificates(pem: &str) -> anyhow::Result<Vec<CertificateDer<'static
 const CA_VARIABLE: &str = "NETHICAL_CA";
 /// The path of a `nethical dev` cluster's CA certificate, relative to the directory in which the
 /// cluster was started.
-const CA_DEFAULT: &str = "nethical-data/ca/ca.pem";
+pub(super) const CA_DEFAULT: &str = "nethical-data/ca/ca.pem";
 
 /// Returns the root certificates in the operating system's trust store.
 pub fn of_machine() -> Vec<CertificateDer<'static>> {
     rustls_native_certs::load_native_certs().certs
 }
 
-/// Returns the CA certificates that are trusted for `https://` endpoints.
+/// Returns the certificates in the file that `$NETHICAL_CA` names, in PEM format, or `None` if the
+/// variable is not set. Other contents of the file, such as a private key, are left out.
+pub fn given_pem() -> anyhow::Result<Option<String>> {
+    let Some(path) = std::env::var_os(CA_VARIABLE) else { return Ok(None) };
+    let certificates = in_file(path.as_ref())?;
+    let blocks = certificates.iter().map(|certificate| {
+        let lines = certificate.chunks(48).map(|chunk| BASE64_STANDARD.encode(chunk)).join("\n");
+        format!("-----BEGIN CERTIFICATE-----\n{lines}\n-----END CERTIFICATE-----\n")
+    });
+    Ok(Some(blocks.collect()))
+}
+
+/// Returns the CA certificates that are trusted for `endpoints`.
 ///
-/// If `$NETHICAL_CA` is set, only the certificates in that file are trusted. Otherwise the system
-/// trust store is used, plus the CA of a development cluster in the current directory.
-pub fn trusted() -> anyhow::Result<Vec<CertificateDer<'static>>> {
+/// If `$NETHICAL_CA` is set, only the certificates in that file are trusted. Otherwise, the CA of
+/// the profile is trusted for the profile's endpoints. In all other cases, the system trust store
+/// is used, plus the CA of a development cluster in the current directory.
+pub fn trusted(endpoints: &[String]) -> anyhow::Result<Vec<CertificateDer<'static>>> {
     if let Some(path) = std::env::var_os(CA_VARIABLE) {
         return in_file(path.as_ref());
+    }
+    if let Some(pem) = Profile::covering(endpoints).and_then(|profile| profile.ca) {
+        return load_certificates(&pem);
     }
     let mut trusted = of_machine();
     if let Ok(text) = std::fs::read_to_string(CA_DEFAULT) {

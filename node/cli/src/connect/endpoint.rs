@@ -10,15 +10,15 @@ use crate::connect::{http, local};
 /// not given.
 const ENDPOINT_VARIABLE: &str = "NETHICAL_ENDPOINT";
 /// The `--endpoint` value that selects the cluster on this machine. See
-/// [`local::default_endpoint`].
-const ENDPOINT_DEFAULT: &str = "local";
+/// [`local::default_endpoints`].
+pub const ENDPOINT_DEFAULT: &str = "local";
 
 /// The endpoint and credential flags of administrative commands.
 #[derive(Debug, Clone, Args)]
 pub struct EndpointArgs {
     /// URL of the HTTP API of any node in the cluster. For https://, set $NETHICAL_CA to the CA
     /// certificate file. The value `local` selects the running `nethical dev` cluster. If none is
-    /// running, it selects the node that `nethical hook install` started.
+    /// running, it selects the cluster in the profile that `nethical hook install` saved.
     #[arg(long, env = ENDPOINT_VARIABLE, default_value = ENDPOINT_DEFAULT, value_name = "URL")]
     pub endpoint: String,
     /// API key (`nth_…`) or admin token.
@@ -78,7 +78,7 @@ impl EndpointArgs {
     /// value, so that creating the client fails with a helpful message.
     fn http_listeners(&self) -> Vec<&str> {
         if self.is_default() {
-            return vec![local::default_endpoint()];
+            return local::default_endpoints().iter().map(String::as_str).collect();
         }
         let servers: Vec<&str> =
             self.endpoint.split(',').map(str::trim).filter(|server| !server.starts_with("quic://")).collect();

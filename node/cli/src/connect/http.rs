@@ -12,6 +12,7 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use bytes::Bytes;
 use reqwest::{Method, RequestBuilder, Response, StatusCode, Url};
+use rustls_pki_types::CertificateDer;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -52,6 +53,16 @@ impl Admin {
     /// Creates a client like [`Admin::new`]. If `ca` is given, the client trusts only the CA
     /// certificates in that file.
     pub fn with_ca(endpoint: &str, token: Option<String>, ca: Option<&Path>) -> anyhow::Result<Self> {
+        Self::with_roots(endpoint, token, || ca.map_or_else(|| trusted(&[endpoint.to_owned()]), in_file))
+    }
+
+    /// Creates a client that trusts only the CA certificates that `roots` returns. `roots` is called
+    /// only for an `https://` endpoint.
+    pub fn with_roots(
+        endpoint: &str,
+        token: Option<String>,
+        roots: impl FnOnce() -> anyhow::Result<Vec<CertificateDer<'static>>>,
+    ) -> anyhow::Result<Self> {
         let text = if endpoint.contains("://") { endpoint.to_owned() } else { format!("http://{endpoint}") };
         let base: Url = text.parse().map_err(|error| {
             stop(Exit::Usage, format!("invalid endpoint {endpoint:?} ({error}); example: http://127.0.0.1:8001"))
@@ -59,7 +70,7 @@ impl Admin {
         if !["http", "https"].contains(&base.scheme()) || base.host_str().is_none() {
             return Err(stop(Exit::Usage, format!("{endpoint:?}: expected http://host:port or https://host:port")));
         }
-        let authorities = if base.scheme() == "https" { ca.map_or_else(trusted, in_file)? } else { Vec::new() };
+        let authorities = if base.scheme() == "https" { roots()? } else { Vec::new() };
         let tls = config_with_roots(&authorities, None).map_err(|why| stop(Exit::Usage, why))?;
         let client = reqwest::Client::builder()
             .tls_backend_preconfigured(tls)

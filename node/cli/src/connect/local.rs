@@ -5,28 +5,25 @@
 //! Each admin token is stored only in its cluster's data directory. The index file `clusters.json`,
 //! which is next to the stored logins, lists only the directories and their endpoints.
 
-use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
-use std::sync::Once;
-use std::time::Duration;
+use std::sync::OnceLock;
 
 use anyhow::Context;
 use serde::{Deserialize, Serialize};
 
+use crate::connect::layout::{Layout, config_directory};
+use crate::connect::listener::is_listening;
+use crate::connect::profile::{self, Profile};
 use crate::connect::{person, session};
 use crate::files::replace_durably;
-use crate::output::{Exit, remark, stop};
+use crate::output::remark;
 
 /// The HTTP endpoint of the first node of `nethical dev`.
 pub const DEV_ENDPOINT: &str = "http://127.0.0.1:8001";
-/// The HTTP endpoint of the laptop node, the single node that `nethical hook install` creates.
-pub const LAPTOP_ENDPOINT: &str = "http://127.0.0.1:8601";
 /// The name of the file in a cluster's directory that contains the admin token.
 pub const TOKEN_FILE: &str = "admin-token";
 /// The name of the index file that lists the development clusters.
 const FILE: &str = "clusters.json";
-/// The timeout for connecting to a loopback address.
-const CONNECT_WAIT: Duration = Duration::from_millis(200);
 
 /// A development cluster started by `nethical dev`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -40,57 +37,42 @@ pub struct DevelopmentCluster {
     is_agents_own: bool,
 }
 
-/// Returns the laptop node's directory, which is inside the platform's standard directory for
-/// application data.
-///
-/// # Errors
-/// Fails with exit code 2 if neither `$XDG_DATA_HOME` nor `$HOME` is set.
-pub fn laptop_directory() -> anyhow::Result<PathBuf> {
-    let usual = if cfg!(target_os = "macos") { "Library/Application Support" } else { ".local/share" };
-    let given = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
-    let directory = given("XDG_DATA_HOME").or_else(|| given("HOME").map(|home| home.join(usual)));
-    let hint = "cannot find the data directory: set HOME or XDG_DATA_HOME";
-    Ok(directory.ok_or_else(|| stop(Exit::Usage, hint))?.join("nethical").join("laptop"))
+/// Returns the endpoints to use when the user specifies none. These are the profile's endpoints,
+/// unless there is no profile or `nethical dev` is running. The result is never empty.
+pub fn default_endpoints() -> &'static [String] {
+    static ENDPOINTS: OnceLock<Vec<String>> = OnceLock::new();
+    ENDPOINTS.get_or_init(|| {
+        let profile = Profile::current().unwrap_or_else(|error| {
+            remark(&format!("warning: {error:#}"));
+            None
+        });
+        if let Some(profile) = profile.filter(|profile| !profile.endpoints.is_empty()) {
+            if development_cluster(DEV_ENDPOINT).is_none() || !is_listening(DEV_ENDPOINT) {
+                return profile.endpoints;
+            }
+            if !profile.covers(&[DEV_ENDPOINT.to_owned()]) {
+                remark(&format!(
+                    "connecting to the `nethical dev` cluster; to use the cluster of your hooks, add --endpoint {}",
+                    profile.endpoints.join(",")
+                ));
+            }
+        }
+        vec![DEV_ENDPOINT.to_owned()]
+    })
 }
 
-/// Returns `true` if the laptop node has been created, whether or not it is running.
-pub fn has_laptop_node() -> bool {
-    laptop_directory().is_ok_and(|directory| directory.join(TOKEN_FILE).exists())
-}
-
-/// Returns `true` if any process accepts TCP connections at `endpoint`, which has the form
-/// `http://IP:PORT`.
-pub fn is_listening(endpoint: &str) -> bool {
-    let address = endpoint.trim_start_matches("http://").parse::<SocketAddr>();
-    address.is_ok_and(|address| TcpStream::connect_timeout(&address, CONNECT_WAIT).is_ok())
-}
-
-/// Returns the endpoint to use when the user specifies none. This is the laptop node if it exists
-/// and `nethical dev` is not running. Otherwise it is the `nethical dev` endpoint.
-pub fn default_endpoint() -> &'static str {
-    static NOTICE_PRINTED: Once = Once::new();
-    match (has_laptop_node(), running_development_cluster()) {
-        (true, None) => return LAPTOP_ENDPOINT,
-        (true, Some(_)) => NOTICE_PRINTED.call_once(|| {
-            remark(&format!(
-                "connecting to the `nethical dev` cluster; to use the node that `nethical hook install` started, add \
-                --endpoint {LAPTOP_ENDPOINT}"
-            ))
-        }),
-        (false, _) => {}
-    }
-    DEV_ENDPOINT
-}
-
-/// Returns the user's development cluster on the default ports, if it is running.
-pub fn running_development_cluster() -> Option<DevelopmentCluster> {
-    development_cluster(DEV_ENDPOINT).filter(|_| is_listening(DEV_ENDPOINT))
+/// Returns the installation whose laptop node has the endpoint `server`, with its profile.
+pub fn laptop_at(server: &str) -> Option<(Layout, Profile)> {
+    Layout::installed().into_iter().find_map(|layout| {
+        let profile: Profile = profile::read(&layout.profile).ok()??;
+        (profile.node_uid.is_some() && profile.covers(&[server.to_owned()])).then_some((layout, profile))
+    })
 }
 
 /// Returns the development clusters whose directories still exist. A corrupt index file is treated
 /// as empty, because it is rewritten the next time a cluster starts.
 fn load() -> Vec<DevelopmentCluster> {
-    let text = session::directory().ok().and_then(|directory| std::fs::read_to_string(directory.join(FILE)).ok());
+    let text = config_directory().ok().and_then(|directory| std::fs::read_to_string(directory.join(FILE)).ok());
     let mut clusters: Vec<DevelopmentCluster> = serde_json::from_str(&text.unwrap_or_default()).unwrap_or_default();
     clusters.retain(|cluster| cluster.data.join(TOKEN_FILE).exists());
     clusters
@@ -114,7 +96,7 @@ fn numeric(server: &str) -> String {
 pub fn remember(data: &Path, servers: Vec<String>) -> anyhow::Result<()> {
     let _lock = session::lock()?;
     let new = DevelopmentCluster { data: data.to_owned(), servers, is_agents_own: person::coding_agent().is_some() };
-    let path = session::directory()?.join(FILE);
+    let path = config_directory()?.join(FILE);
     let text = serde_json::to_string_pretty(&with(load(), new))?;
     replace_durably(&path, text.as_bytes(), 0o600).with_context(|| format!("writing {}", path.display()))
 }
@@ -140,16 +122,28 @@ pub fn token_in(data: &Path) -> Option<String> {
 ///
 /// `change` describes the request if it modifies state. If a coding agent runs the command, such a
 /// request gets no credential. The only exception is a development cluster that only coding agents
-/// have started. Before using the laptop node's admin token for a change, this function also asks
-/// the user to confirm on the terminal. If it withholds the credential, it prints the reason, and
-/// the node then refuses the request.
+/// have started. Before using the admin token of the user's own laptop node for a change, this
+/// function also asks the user to confirm on the terminal. If it withholds the credential, it prints
+/// the reason, and the node then refuses the request.
 pub async fn stored_credential(server: &str, change: Option<&str>) -> Option<String> {
-    let (token, is_agents_own, needs_confirmation) = match session::token_for(server).await {
-        Some(token) => (token, false, false),
-        None if numeric(server) == LAPTOP_ENDPOINT && has_laptop_node() => {
-            (token_in(&laptop_directory().ok()?)?, false, true)
+    let laptop = laptop_at(server);
+    if let Some((_, profile)) = &laptop
+        && let Err(error) = profile.require_own_listener()
+    {
+        remark(&format!("{error}; run `nethical doctor`"));
+        return None;
+    }
+
+    let (token, is_agents_own, needs_confirmation) = match (session::token_for(server).await, laptop) {
+        (Some(token), _) => (token, false, false),
+        (None, Some((layout, _))) => {
+            let token = token_in(&layout.node);
+            if token.is_none() && layout.is_system {
+                remark("only root can administer the system installation's node; run this command with sudo");
+            }
+            (token?, false, !layout.is_system)
         }
-        None => {
+        (None, None) => {
             let cluster = development_cluster(server)?;
             (token_in(&cluster.data)?, cluster.is_agents_own, false)
         }

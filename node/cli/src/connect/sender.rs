@@ -13,6 +13,7 @@ use anyhow::Context;
 use clap::{Args, ValueEnum};
 use futures::future::BoxFuture;
 use itertools::Itertools;
+use rustls_pki_types::CertificateDer;
 
 use nethical_client::{Builder, Client};
 use nethical_protocol::action::Action;
@@ -24,9 +25,10 @@ use nethical_protocol::fields::is_typo;
 use nethical_protocol::limits;
 use nethical_protocol::status::ClusterStatus;
 
-use crate::connect::certificates;
+use crate::connect::certificates::{self, CA_DEFAULT};
 use crate::connect::http::Admin;
-use crate::connect::session;
+use crate::connect::profile::Profile;
+use crate::connect::{local, session};
 use crate::output::{self, Exit, ExitError, remark, stop};
 
 /// The TLS server name that every node certificate contains.
@@ -66,21 +68,16 @@ pub enum Protocol {
 #[derive(Debug, Clone, Args)]
 pub struct TargetArgs {
     /// URLs of the nodes to connect to, in order of preference: http://…, https://… or
-    /// quic://host:port. May be repeated.
-    #[arg(
-        long,
-        env = "NETHICAL_ENDPOINT",
-        value_delimiter = ',',
-        default_value = "http://127.0.0.1:8001",
-        value_name = "URL"
-    )]
+    /// quic://host:port. May be repeated. Default: the running `nethical dev` cluster, or else the
+    /// cluster in the profile that `nethical hook install` saved.
+    #[arg(long, env = "NETHICAL_ENDPOINT", value_delimiter = ',', value_name = "URL")]
     pub endpoint: Vec<String>,
     /// Protocol for submitting actions. If you choose quic and --endpoint is an http:// URL, the
     /// command asks that node for its QUIC address. With a quic:// URL, you can omit this flag.
     #[arg(long, value_enum)]
     pub protocol: Option<Protocol>,
     /// PEM file with the cluster's CA certificate, used for QUIC and HTTPS.
-    #[arg(long, env = "NETHICAL_CA", default_value = "nethical-data/ca/ca.pem", value_name = "FILE")]
+    #[arg(long, env = "NETHICAL_CA", default_value = CA_DEFAULT, value_name = "FILE")]
     pub ca: PathBuf,
     /// API key (`nth_…`) or admin token.
     #[arg(long, env = "NETHICAL_TOKEN", hide_env_values = true, value_name = "TOKEN")]
@@ -91,25 +88,35 @@ pub struct TargetArgs {
 }
 
 impl TargetArgs {
+    fn endpoints(&self) -> &[String] {
+        if self.endpoint.is_empty() { local::default_endpoints() } else { &self.endpoint }
+    }
+
+    /// Returns the CA certificates in `--ca`. If the flag has its default value, the profile's CA
+    /// takes precedence for the profile's endpoints.
+    fn roots(&self) -> anyhow::Result<Vec<CertificateDer<'static>>> {
+        match Profile::covering(self.endpoints()).filter(|_| self.ca == Path::new(CA_DEFAULT)) {
+            Some(Profile { ca: Some(pem), .. }) => certificates::load_certificates(&pem),
+            Some(_) if self.protocol() == Protocol::Http => Ok(certificates::of_machine()),
+            _ => certificates::load_certificates(&read_ca(&self.ca)?),
+        }
+    }
+
     /// Returns the protocol in use.
     pub fn protocol(&self) -> Protocol {
-        let quic = self.endpoint.iter().any(|endpoint| endpoint.starts_with("quic://"));
+        let quic = self.endpoints().iter().any(|endpoint| endpoint.starts_with("quic://"));
         self.protocol.unwrap_or(if quic { Protocol::Quic } else { Protocol::Http })
     }
 
     /// Returns an administrative client for the first HTTP endpoint, or `None` if all endpoints use
     /// QUIC.
     pub fn admin(&self) -> anyhow::Result<Option<Admin>> {
-        let first = self.endpoint.iter().find(|endpoint| !endpoint.starts_with("quic://"));
+        let first = self.endpoints().iter().find(|endpoint| !endpoint.starts_with("quic://"));
         first.map(|endpoint| self.admin_for(endpoint)).transpose()
     }
 
     fn admin_for(&self, endpoint: &str) -> anyhow::Result<Admin> {
-        if endpoint.starts_with("https://") {
-            // Unlike `Admin::with_ca`, this suggests --ca if the file is missing.
-            read_ca(&self.ca)?;
-        }
-        Admin::with_ca(endpoint, self.token.clone(), Some(self.ca.as_path()))
+        Admin::with_roots(endpoint, self.token.clone(), || self.roots())
     }
 
     /// Creates the tenants in `tenants` that do not exist yet, so that a first run works without
@@ -183,16 +190,22 @@ impl TargetArgs {
 
     /// Returns a configured client builder and the endpoints for the selected protocol.
     async fn builder(&self) -> anyhow::Result<(Builder, Vec<String>)> {
-        let token = match (&self.token, self.admin()?) {
+        let mut token = match (&self.token, self.admin()?) {
             (None, Some(admin)) => Box::pin(session::token_for(&admin.origin())).await,
             (given, _) => given.clone(),
         };
+        if token.is_none()
+            && let Some(profile) = Profile::covering(self.endpoints())
+        {
+            profile.require_own_listener()?;
+            token = profile.credential()?;
+        }
         let mut builder = token.into_iter().fold(Client::builder(), Builder::key);
         let is_quic = self.protocol() == Protocol::Quic;
-        if is_quic || self.endpoint.iter().any(|endpoint| endpoint.starts_with("https://")) {
-            builder = builder.root_certificates(SERVER_NAME, certificates::load_certificates(&read_ca(&self.ca)?)?);
+        if is_quic || self.endpoints().iter().any(|endpoint| endpoint.starts_with("https://")) {
+            builder = builder.root_certificates(SERVER_NAME, self.roots()?);
         }
-        let mut endpoints = self.endpoint.clone();
+        let mut endpoints = self.endpoints().to_vec();
         if is_quic {
             builder = builder.protocol(nethical_client::Protocol::Quic);
             endpoints = self.quic_servers().await?;
@@ -204,7 +217,7 @@ impl TargetArgs {
     /// endpoint, the address is read from the node's status.
     async fn quic_servers(&self) -> anyhow::Result<Vec<String>> {
         let mut servers = Vec::new();
-        for endpoint in &self.endpoint {
+        for endpoint in self.endpoints() {
             if let Some(server) = endpoint.strip_prefix("quic://") {
                 servers.push(resolve(server.trim_end_matches('/')).await?);
                 continue;

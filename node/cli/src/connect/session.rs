@@ -15,9 +15,10 @@ use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use oauth2::TokenResponse;
 use serde::{Deserialize, Serialize};
 
+use crate::connect::layout::config_directory;
 use crate::connect::provider::{Provider, Tokens};
 use crate::files::{read_text_if_exists, replace_durably};
-use crate::output::{Exit, remark, stop};
+use crate::output::remark;
 use crate::when::now_ns;
 
 /// The name of the file that stores the logins.
@@ -68,16 +69,8 @@ impl Login {
     }
 }
 
-/// Returns the configuration directory of the CLI.
-pub fn directory() -> anyhow::Result<PathBuf> {
-    let given = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
-    let directory = given("XDG_CONFIG_HOME").or_else(|| given("HOME").map(|home| home.join(".config")));
-    let hint = "cannot find the configuration directory: set HOME or XDG_CONFIG_HOME";
-    Ok(directory.ok_or_else(|| stop(Exit::Usage, hint))?.join("nethical"))
-}
-
 fn load() -> anyhow::Result<Vec<Login>> {
-    let path = directory()?.join(FILE);
+    let path = config_directory()?.join(FILE);
     let Some(text) = read_text_if_exists(&path)? else { return Ok(Vec::new()) };
     serde_json::from_str(&text).with_context(|| format!("{} is corrupt; delete it and log in again", path.display()))
 }
@@ -87,16 +80,16 @@ fn load() -> anyhow::Result<Vec<Login>> {
 fn change<T>(change: impl FnOnce(&mut Vec<Login>) -> T) -> anyhow::Result<T> {
     let mut logins = load()?;
     let changed = change(&mut logins);
-    let path = directory()?.join(FILE);
+    let path = config_directory()?.join(FILE);
     let text = serde_json::to_string_pretty(&logins)?;
     replace_durably(&path, text.as_bytes(), 0o600).with_context(|| format!("writing {}", path.display()))?;
     Ok(changed)
 }
 
-/// Takes an exclusive lock on the files in [`directory`], creating the directory if necessary.
+/// Takes an exclusive lock on the files in [`config_directory`], creating the directory if necessary.
 /// Blocks until the lock is available. Dropping the returned file releases the lock.
 pub fn lock() -> anyhow::Result<File> {
-    let directory = directory()?;
+    let directory = config_directory()?;
     let made = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&directory);
     made.with_context(|| format!("creating {}", directory.display()))?;
     let path = directory.join("logins.lock");
@@ -117,7 +110,7 @@ pub fn save(login: Login) -> anyhow::Result<PathBuf> {
         logins.retain(|other| !other.servers.is_empty());
         logins.push(login);
     })?;
-    Ok(directory()?.join(FILE))
+    Ok(config_directory()?.join(FILE))
 }
 
 /// Removes and returns the stored login for a node.

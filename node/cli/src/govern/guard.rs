@@ -18,6 +18,8 @@ use tokio::process::{Child, Command};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{Mutex, mpsc};
 
+use crate::connect::local::DEV_ENDPOINT;
+use crate::connect::profile::Profile;
 use crate::output::{Exit, remark, stop};
 
 mod authorizer;
@@ -80,16 +82,11 @@ pub struct GuardArgs {
     #[arg(long, value_name = "FILE")]
     save_tools: Option<PathBuf>,
     /// HTTP URLs of the Nethical nodes to request decisions from, in order of preference. May be
-    /// repeated.
-    #[arg(
-        long,
-        env = "NETHICAL_ENDPOINT",
-        value_delimiter = ',',
-        default_value = "http://127.0.0.1:8001",
-        value_name = "URL"
-    )]
+    /// repeated. Default: the cluster in the profile that `nethical hook install` saved, or else
+    /// `nethical dev`.
+    #[arg(long, env = "NETHICAL_ENDPOINT", value_delimiter = ',', value_name = "URL")]
     endpoint: Vec<String>,
-    /// API key of the agent (`nth_…`).
+    /// API key of the agent (`nth_…`). Default: the API key in the profile.
     #[arg(long, env = KEY_VARIABLE, hide_env_values = true, value_name = "KEY")]
     token: Option<String>,
     /// HTTP URL of a running MCP server. The guard proxies that server instead of starting one with
@@ -105,6 +102,33 @@ pub struct GuardArgs {
 }
 
 impl GuardArgs {
+    /// Fills in the connection settings that neither a flag nor a variable has set, by the rules in
+    /// docs/reference/profile.md.
+    fn complete(&mut self, profile: Option<&Profile>) -> anyhow::Result<()> {
+        self.token = self.token.take().filter(|token| !token.is_empty());
+        let applies = |profile: &&Profile| {
+            if !self.endpoint.is_empty() {
+                return profile.covers(&self.endpoint);
+            }
+            // A stored key is valid for only one tenant.
+            self.token.is_some() || profile.key.is_none() || self.tenant.is_none() || self.tenant == profile.tenant
+        };
+        if let Some(profile) = profile.filter(applies) {
+            profile.refuse_foreign_listener()?;
+            if self.endpoint.is_empty() {
+                self.endpoint.clone_from(&profile.endpoints);
+            }
+            if self.token.is_none() {
+                self.token = profile.credential()?;
+                self.tenant = self.tenant.take().or_else(|| profile.tenant.clone());
+            }
+        }
+        if self.endpoint.is_empty() {
+            self.endpoint.push(DEV_ENDPOINT.to_owned());
+        }
+        Ok(())
+    }
+
     fn server(&self) -> String {
         let program = self.command.first().map(Path::new).and_then(Path::file_stem);
         let host = self.upstream.as_ref().and_then(Url::host_str).map(str::to_owned);
@@ -139,13 +163,15 @@ pub fn run(args: GuardArgs) -> anyhow::Result<()> {
     }
 }
 
-async fn guard(args: GuardArgs) -> anyhow::Result<u8> {
+async fn guard(mut args: GuardArgs) -> anyhow::Result<u8> {
+    let profile = Profile::current()?;
+    args.complete(profile.as_ref())?;
     let authorizer = Arc::new(Authorizer::new(&args)?);
     if let Some(upstream) = args.upstream {
         return http::serve(authorizer, args.listen, upstream).await;
     }
     let exchange = Exchange::new(&authorizer);
-    let mut server = start(&args.command)?;
+    let mut server = start(&args.command, profile.and_then(|profile| profile.token_variable))?;
     let to_server = server.stdin.take().context("opening the MCP server's standard input")?;
     let from_server = BufReader::new(server.stdout.take().context("opening the MCP server's standard output")?);
     let client = Mutex::new(stream(std::io::stdout())?);
@@ -175,7 +201,8 @@ fn stream(standard: impl AsFd) -> anyhow::Result<File> {
     Ok(File::from_std(standard.as_fd().try_clone_to_owned()?.into()))
 }
 
-fn start(command: &[String]) -> anyhow::Result<Child> {
+/// Starts the MCP server. `token_variable` is a further variable to remove from its environment.
+fn start(command: &[String], token_variable: Option<String>) -> anyhow::Result<Child> {
     let (program, rest) = command.split_first().context(
         "no server command was given; put the command that starts the \
         MCP server after --",
@@ -185,6 +212,9 @@ fn start(command: &[String]) -> anyhow::Result<Child> {
     rustix::process::set_dumpable_behavior(rustix::process::DumpableBehavior::NotDumpable)?;
     let mut server = Command::new(program);
     server.args(rest).env_remove(KEY_VARIABLE);
+    if let Some(name) = token_variable {
+        server.env_remove(name);
+    }
     server.stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true);
     server.spawn().map_err(|error| {
         stop(

@@ -14,7 +14,7 @@ use nethical_protocol::topology::presets::residency_text;
 
 use crate::connect::endpoint::EndpointArgs;
 use crate::connect::http::{self, Admin};
-use crate::connect::local::LAPTOP_ENDPOINT;
+use crate::connect::local;
 use crate::member::{POLL_INTERVAL, rebalance, watch};
 use crate::output::{self, Exit, Format, numbers, or_dash, stop, text_or_dash};
 use crate::when;
@@ -133,7 +133,7 @@ async fn fetch_status(endpoint: &EndpointArgs) -> anyhow::Result<(Admin, Cluster
 fn silence(tried: &[(String, String)]) -> String {
     let servers = tried.iter().map(|(server, _)| server).join(" or at ");
     let reasons = tried.iter().map(|(server, why)| format!("{server}: {why}")).join("\n");
-    let next = if servers == LAPTOP_ENDPOINT { "doctor" } else { "status --endpoint http://HOST:8000" };
+    let next = if local::laptop_at(&servers).is_some() { "doctor" } else { "status --endpoint http://HOST:8000" };
     format!("no response at {servers}: the state of the cluster is unknown\n{reasons}\nnext: nethical {next}")
 }
 

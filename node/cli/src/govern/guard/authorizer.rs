@@ -30,8 +30,8 @@ use super::pins::{Pins, digest};
 use super::schemas::Schemas;
 use crate::connect::certificates::trusted;
 use crate::connect::http::Admin;
+use crate::connect::layout::config_directory;
 use crate::connect::sender::Decider;
-use crate::connect::session::directory;
 use crate::govern::is_key_or_jwt;
 use crate::output::{Exit, stop};
 
@@ -97,9 +97,9 @@ impl Authorizer {
         let client = Client::builder().endpoints(origins).deadline(DEADLINE).attempt_deadline(ATTEMPT);
         let client = args.token.iter().fold(client, |client, key| client.key(key));
         let has_tls = args.endpoint.iter().any(|server| server.starts_with("https://"));
-        let client = if has_tls { client.root_certificates("localhost", trusted()?) } else { client };
+        let client = if has_tls { client.root_certificates("localhost", trusted(&args.endpoint)?) } else { client };
         let client = client.build().map_err(|error| stop(Exit::Usage, format!("{error}; use http://host:port")))?;
-        let pins = args.pins(&directory()?.join("pins"));
+        let pins = args.pins(&config_directory()?.join("pins"));
         Ok(Self { servers, ..Self::with(Arc::new(client), args, pins) })
     }
 

@@ -93,6 +93,32 @@ fn started(cluster: &Arc<Cluster>, command: &str) -> Arc<Authorizer> {
 }
 
 #[test]
+fn the_key_in_the_profile_is_sent_only_to_the_endpoints_in_the_profile() {
+    let profile = crate::connect::profile::Profile {
+        endpoints: vec!["http://n1:1".to_owned()],
+        tenant: Some("coding".to_owned()),
+        key: Some("nth_saved".to_owned()),
+        ..Default::default()
+    };
+    for (endpoints, tenant, used, has_key) in [
+        ("", None, "http://n1:1", true),
+        ("http://n1:1", Some("coding"), "http://n1:1", true),
+        ("http://n2:1", None, "http://n2:1", false),
+        ("http://n1:1,http://n2:1", None, "http://n1:1,http://n2:1", false),
+        ("", Some("shop"), "http://127.0.0.1:8001", false),
+    ] {
+        let mut args = Line::parse_from(["guard", "--", "books"]).guard;
+        args.endpoint = endpoints.split_terminator(',').map(str::to_owned).collect();
+        args.tenant = tenant.map(str::to_owned);
+        args.token = None;
+
+        args.complete(Some(&profile)).expect("completed");
+
+        assert_eq!((args.endpoint.join(",").as_str(), args.token.is_some()), (used, has_key), "{endpoints}");
+    }
+}
+
+#[test]
 fn the_admin_token_is_rejected() {
     let admin_token = "5f".repeat(32);
     let args = Line::parse_from(["guard", "--token", admin_token.as_str(), "--", "books"]).guard;

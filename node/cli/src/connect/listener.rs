@@ -1,0 +1,58 @@
+//! Finds out whether a loopback port is in use, and by which user.
+//!
+//! Any local user can bind the port of a stopped node. Clients therefore check who owns the
+//! listening socket before they send a credential to it or trust its response.
+
+use std::fs::File;
+use std::io::{BufRead, BufReader};
+use std::net::{SocketAddr, SocketAddrV4, TcpStream};
+use std::time::Duration;
+
+/// The timeout for connecting to a loopback address.
+const CONNECT_WAIT: Duration = Duration::from_millis(200);
+/// The value of `TCP_LISTEN` in the `st` column of `/proc/net/tcp`.
+const LISTEN: &str = "0A";
+
+/// Returns `true` if any process accepts TCP connections at `endpoint`, which has the form
+/// `http://IP:PORT`.
+pub fn is_listening(endpoint: &str) -> bool {
+    let address = endpoint.trim_start_matches("http://").parse::<SocketAddr>();
+    address.is_ok_and(|address| TcpStream::connect_timeout(&address, CONNECT_WAIT).is_ok())
+}
+
+/// Returns `true` if the user `uid` listens at `endpoint`, which has the form `http://IPV4:PORT`.
+///
+/// Only Linux reveals the owner of a socket. On other systems, any listener counts.
+pub fn is_owned_by(endpoint: &str, uid: u32) -> bool {
+    if !cfg!(target_os = "linux") {
+        return is_listening(endpoint);
+    }
+    let Ok(address) = endpoint.trim_start_matches("http://").parse::<SocketAddrV4>() else { return false };
+    let Ok(table) = File::open("/proc/net/tcp") else { return false };
+
+    // The columns are described in the kernel's Documentation/networking/proc_net_tcp.rst.
+    let local = format!("{:08X}:{:04X}", u32::from_ne_bytes(address.ip().octets()), address.port());
+    let uid = uid.to_string();
+    BufReader::new(table).lines().map_while(Result::ok).any(|line| {
+        let columns: Vec<&str> = line.split_whitespace().collect();
+        columns.len() > 7 && columns[1] == local && columns[3] == LISTEN && columns[7] == uid
+    })
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use std::net::TcpListener;
+
+    use super::*;
+
+    #[test]
+    fn a_port_belongs_only_to_the_user_who_listens_on_it() {
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
+        let endpoint = format!("http://{}", listener.local_addr().expect("bound"));
+        let uid = rustix::process::geteuid().as_raw();
+
+        assert!(is_owned_by(&endpoint, uid));
+        assert!(!is_owned_by(&endpoint, uid + 1));
+        assert!(!is_owned_by("http://127.0.0.1:1", uid), "nothing listens there");
+    }
+}

@@ -1,0 +1,131 @@
+//! The connection profile: the cluster that this machine's agents use, and how they authenticate.
+//!
+//! `nethical hook install` writes the profile. The CLI, the hooks, the MCP guard and the Python and
+//! TypeScript SDKs read it. Its format is documented in docs/reference/profile.md.
+
+use std::path::Path;
+
+use anyhow::{Context, anyhow, ensure};
+use reqwest::Url;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::connect::layout::Layout;
+use crate::connect::listener;
+use crate::files::read_text_if_exists;
+
+/// The connection settings in a profile. Agents may be able to read them, so they never include a
+/// credential that can do more than request decisions.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Profile {
+    /// The nodes, as `scheme://host:port`, in order of preference.
+    pub endpoints: Vec<String>,
+    /// The CA certificates for `https://` endpoints, in PEM format. If unset, the operating
+    /// system's trust store is used.
+    pub ca: Option<String>,
+    /// The tenant of the agents.
+    pub tenant: Option<String>,
+    /// An API key with the role `agent`.
+    pub key: Option<String>,
+    /// The environment variable that holds the API key. It takes precedence over `key`.
+    pub token_variable: Option<String>,
+    /// If the endpoint is the laptop node, the id of the user that the node runs as.
+    pub node_uid: Option<u32>,
+}
+
+impl Profile {
+    /// Reads the profile that applies to this process, if there is one.
+    ///
+    /// # Errors
+    /// Fails if the file is unreadable or corrupt.
+    pub fn current() -> anyhow::Result<Option<Self>> {
+        Layout::installed().first().map_or(Ok(None), |layout| read(&layout.profile))
+    }
+
+    /// Like [`Profile::current`], but returns the profile only if it lists all of `endpoints`. An
+    /// unreadable profile counts as missing.
+    pub fn covering(endpoints: &[String]) -> Option<Self> {
+        Self::current().ok().flatten().filter(|profile| profile.covers(endpoints))
+    }
+
+    /// Returns `true` if the profile lists all of `endpoints`. The profile's credential and CA
+    /// apply to no other endpoint.
+    pub fn covers(&self, endpoints: &[String]) -> bool {
+        let is_listed =
+            |wanted: Url| self.endpoints.iter().filter_map(|own| url(own)).any(|own| own.origin() == wanted.origin());
+        !endpoints.is_empty() && endpoints.iter().all(|endpoint| url(endpoint).is_some_and(is_listed))
+    }
+
+    /// Returns the API key, or `None` if the profile specifies none.
+    ///
+    /// # Errors
+    /// Fails if the profile names a variable that is not set.
+    pub fn credential(&self) -> anyhow::Result<Option<String>> {
+        match &self.token_variable {
+            Some(name) => std::env::var(name).map(Some).map_err(|_| anyhow!("${name} is not set to an API key")),
+            None => Ok(self.key.clone()),
+        }
+    }
+
+    /// Checks that the listener at the laptop node's endpoint belongs to the node's user. Profiles
+    /// of other clusters always pass.
+    ///
+    /// # Errors
+    /// Fails if the node is not running, or if another user has taken its port.
+    pub fn require_own_listener(&self) -> anyhow::Result<()> {
+        let Some(uid) = self.node_uid else { return Ok(()) };
+        for endpoint in self.endpoints.iter().filter(|endpoint| !listener::is_owned_by(endpoint, uid)) {
+            ensure!(listener::is_listening(endpoint), "the local node is not running");
+            // Check again, because the node may have started in the meantime.
+            ensure!(listener::is_owned_by(endpoint, uid), "another user's program has taken the local node's port");
+        }
+        Ok(())
+    }
+
+    /// Like [`Profile::require_own_listener`], but passes if nothing listens. This suits clients
+    /// that may start before the node does.
+    ///
+    /// # Errors
+    /// Fails if another user has taken the node's port.
+    pub fn refuse_foreign_listener(&self) -> anyhow::Result<()> {
+        if self.node_uid.is_some() && self.endpoints.iter().any(|endpoint| listener::is_listening(endpoint)) {
+            self.require_own_listener().context("run `nethical hook install` to move the node to a free port")?;
+        }
+        Ok(())
+    }
+}
+
+/// Reads the profile at `path` as a `T`, which selects the fields of interest. Returns `None` if
+/// there is no such file.
+///
+/// # Errors
+/// Fails if the file is unreadable or corrupt.
+pub fn read<T: DeserializeOwned>(path: &Path) -> anyhow::Result<Option<T>> {
+    let Some(text) = read_text_if_exists(path)? else { return Ok(None) };
+    let corrupt = || format!("the profile {} is corrupt; delete it and run `nethical hook install`", path.display());
+    serde_json::from_str(&text).map(Some).with_context(corrupt)
+}
+
+fn url(endpoint: &str) -> Option<Url> {
+    let endpoint = endpoint.trim();
+    if endpoint.contains("://") { endpoint.parse().ok() } else { format!("http://{endpoint}").parse().ok() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_profile_covers_only_its_own_endpoints() {
+        let endpoints = vec!["https://n1:443".to_owned(), "http://127.0.0.1:8601".to_owned()];
+        let profile = Profile { endpoints, ..Profile::default() };
+        let covers = |list: &str| profile.covers(&list.split(',').map(str::to_owned).collect::<Vec<_>>());
+
+        assert!(covers("https://N1/") && covers("127.0.0.1:8601,https://n1:443"));
+        for other in ["http://n1:443", "https://n1:444", "https://n1@n2", "https://n1,https://n2", "localhost:8601", ""]
+        {
+            assert!(!covers(other), "{other}");
+        }
+        assert!(!profile.covers(&[]));
+    }
+}
