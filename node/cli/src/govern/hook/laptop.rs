@@ -3,11 +3,11 @@
 //!
 //! ```text
 //! DIR/admin-token, ca/, node-1/    created by `nethical init`
-//! DIR/hook-<agent>.key             the hook's API key, which can only request decisions
 //! DIR/pid, log                     process id and log, if there is no service manager
 //! ```
 
-use std::path::{Path, PathBuf};
+use std::os::unix::fs::{MetadataExt, lchown};
+use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
@@ -18,21 +18,21 @@ use nethical_protocol::api::{CreateKey, GetCaller, KeySpec, ListTenants, PutTena
 use nethical_protocol::control::TenantSpec;
 use nethical_protocol::control::caller::Role;
 
-use super::{installed, policy, service};
+use super::ports::Ports;
+use super::service::{CONFIG, Service};
+use super::{policy, system};
 use crate::connect::http::Admin;
-use crate::connect::local::{self, LAPTOP_ENDPOINT};
-use crate::files::{read_text, read_text_if_exists, replace_durably, with_suffix};
+use crate::connect::layout::Layout;
+use crate::connect::{listener, local};
+use crate::files::{read_text, replace_durably, with_suffix};
 use crate::output::{Exit, remark, require_acknowledged, stop};
 
 /// The default tenant for coding agents.
 pub const TENANT: &str = "coding";
-/// Path of the node's configuration file, relative to the laptop node's directory.
-const CONFIG: &str = "node-1/config.toml";
-/// Maps each default port of `nethical init` to the port that the laptop node uses instead, to
-/// avoid conflicts with other clusters.
-const PORTS: [(u16, u16); 3] = [(8000, 8601), (9000, 9601), (9100, 9701)];
-/// Timeout for the node to start or stop.
+/// Timeout for the node to become ready.
 const WAIT: Duration = Duration::from_secs(30);
+/// How long to wait for a stopped node's process to release its ports.
+const RELEASE_WAIT: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A handle to the running laptop node, authenticated as its administrator.
@@ -41,40 +41,26 @@ pub struct Laptop {
 }
 
 impl Laptop {
-    /// Creates the node if it does not exist, starts it with `binary` if it is not running, and
-    /// waits until it is ready.
+    /// Creates the node if it does not exist, and waits until it is ready. The node is restarted if
+    /// `is_upgrade` is set, or if it does not already run as the installation requires. It moves to
+    /// other ports if another program has taken one of its own.
     ///
     /// # Errors
-    /// Fails if another program is using the node's port, or if the node does not become ready.
-    pub async fn start(binary: &Path) -> anyhow::Result<Self> {
-        let directory = local::laptop_directory()?;
-        let is_running = local::is_listening(LAPTOP_ENDPOINT);
-        if !local::has_laptop_node() {
-            ensure!(
-                !is_running,
-                "another program is listening on {LAPTOP_ENDPOINT}; stop it, or specify a node with --endpoint"
-            );
-            create(&directory, binary)?;
+    /// Fails if no ports are free, or if the node does not become ready.
+    pub async fn start(layout: &Layout, is_upgrade: bool) -> anyhow::Result<Self> {
+        let directory = layout.node.clone();
+        let uid = user_id(layout)?;
+        if !directory.exists() {
+            create(layout)?;
             remark(&format!("the node's data and keys are in {}", directory.display()));
         }
-        if !is_running {
-            let config = directory.join(CONFIG);
-            let hooks = installed::list_path()?;
-            let config = config.display().to_string();
-            let hooks = hooks.display().to_string();
-            let arguments = ["node".to_owned(), "--config".to_owned(), config, "--watch-hooks".to_owned(), hooks];
-            service::start(&directory, &binary.to_string_lossy(), &arguments)?;
+        let service = Service::of(layout)?;
+        if is_upgrade || !service.is_current() || !listener::is_owned_by(&ports(layout)?.endpoint(), uid) {
+            service.stop().await?;
+            move_if_taken(layout).await?;
+            service.start(&service.wanted())?;
         }
-        let admin = Admin::new(LAPTOP_ENDPOINT, local::token_in(&directory))?;
-        let probe = admin.clone().anonymous();
-        let deadline = Instant::now() + WAIT;
-        while !matches!(probe.request(Method::GET, &["readyz"], &[]).within(WAIT).answer().await, Ok((200, _))) {
-            if Instant::now() > deadline {
-                let log = service::log_place(&directory);
-                return Err(stop(Exit::Unhealthy, format!("the node at {LAPTOP_ENDPOINT} is not ready; see {log}")));
-            }
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
+        let admin = wait_until_ready(layout).await?;
         policy::prepare_cluster(&admin).await?;
         Ok(Self { admin })
     }
@@ -89,78 +75,114 @@ impl Laptop {
         Ok(())
     }
 
-    /// Ensures that the file at [`token_file`] contains an API key that can only request decisions,
-    /// and only for this agent.
-    pub async fn prepare_key(&self, tenant: &str, agent: &str) -> anyhow::Result<()> {
-        let file = token_file(agent)?;
-        if let Some(key) = read_text_if_exists(&file)?
+    /// Returns the node's HTTP endpoint.
+    pub fn endpoint(&self) -> String {
+        self.admin.origin()
+    }
+
+    /// Returns an API key that can only request decisions, and only in `tenant`. This is the `saved`
+    /// key if it is still such a key, and otherwise a new one.
+    pub async fn prepare_key(&self, tenant: &str, saved: Option<String>) -> anyhow::Result<String> {
+        if let Some(key) = saved
             && let Ok(caller) = self.admin.with_token(&key).call(GetCaller {}).await
             && (caller.role, caller.tenant.as_deref()) == (Role::Agent, Some(tenant))
-            && caller.agents == [agent]
         {
-            return Ok(());
+            return Ok(key);
         }
         let body = KeySpec {
             groups: Vec::new(),
-            name: format!("hook-{}", file_name(agent)),
+            name: "local-agents".to_owned(),
             role: Role::Agent,
             tenant: tenant.to_owned(),
-            agents: vec![agent.to_owned()],
+            agents: vec!["*".to_owned()],
             home: None,
             ttl_s: 0,
             certificate: None,
         };
         let made = self.admin.call(CreateKey { body }).await?;
         require_acknowledged(&made.ack)?;
-        let key = made.key.context("the node did not return an API key")?;
-        replace_durably(&file, key.as_bytes(), 0o600).with_context(|| format!("writing {}", file.display()))
+        made.key.context("the node did not return an API key")
     }
 }
 
-/// Returns the path of the file that contains the API key of an agent's hook.
-pub fn token_file(agent: &str) -> anyhow::Result<PathBuf> {
-    Ok(local::laptop_directory()?.join(format!("hook-{}.key", file_name(agent))))
+/// Returns the id of the user that the node runs as. Creates the system installation's user if it
+/// does not exist.
+pub fn user_id(layout: &Layout) -> anyhow::Result<u32> {
+    if layout.is_system { system::create_user() } else { Ok(rustix::process::geteuid().as_raw()) }
 }
 
-/// Stops the node and removes its service. The node's directory is not deleted, because it contains
-/// the audit trail.
-pub async fn shut_down() -> anyhow::Result<()> {
-    let directory = local::laptop_directory()?;
+/// Waits until the node is ready, and returns a client with its admin token.
+///
+/// # Errors
+/// Fails with exit code 10 if the node is not ready within [`WAIT`].
+pub async fn wait_until_ready(layout: &Layout) -> anyhow::Result<Admin> {
+    let endpoint = ports(layout)?.endpoint();
+    let uid = user_id(layout)?;
+    let admin = Admin::new(&endpoint, local::token_in(&layout.node))?;
+    let probe = admin.clone().anonymous();
     let deadline = Instant::now() + WAIT;
-    service::stop(&directory)?;
-    while local::is_listening(LAPTOP_ENDPOINT) {
-        ensure!(Instant::now() < deadline, "a node is still running at {LAPTOP_ENDPOINT}");
+    while Instant::now() < deadline {
+        if listener::is_owned_by(&endpoint, uid)
+            && matches!(probe.request(Method::GET, &["readyz"], &[]).within(WAIT).answer().await, Ok((200, _)))
+        {
+            return Ok(admin);
+        }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
-    remark(&format!("the node is stopped; its audit trail and keys stay in {}", directory.display()));
+    let log = Service::of(layout)?.log_place();
+    Err(stop(Exit::Unhealthy, format!("the node at {endpoint} is not ready; see {log}")))
+}
+
+fn ports(layout: &Layout) -> anyhow::Result<Ports> {
+    let path = layout.node.join(CONFIG);
+    Ports::in_config(&read_text(&path)?).with_context(|| format!("reading the node's ports from {}", path.display()))
+}
+
+/// Assigns other ports to the stopped node if one of its ports is in use.
+async fn move_if_taken(layout: &Layout) -> anyhow::Result<()> {
+    let old = ports(layout)?;
+    let deadline = Instant::now() + RELEASE_WAIT;
+    while Instant::now() < deadline {
+        if old.are_free() {
+            return Ok(());
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+
+    let new = Ports::find_free(layout)?;
+    let path = layout.node.join(CONFIG);
+    let owner = std::fs::metadata(&path)?;
+    let written = replace_durably(&path, old.replace(&read_text(&path)?, new).as_bytes(), 0o600);
+    written
+        .and_then(|()| lchown(&path, Some(owner.uid()), Some(owner.gid())))
+        .with_context(|| format!("writing {}", path.display()))?;
+    remark(&format!("another program uses a port of the node, so the node has moved to {}", new.endpoint()));
     Ok(())
 }
 
-fn file_name(name: &str) -> String {
-    name.replace(|letter: char| !letter.is_alphanumeric() && letter != '-', "_")
-}
-
-/// Bootstraps the node in a temporary directory and then renames it, so that `directory` is never
+/// Bootstraps the node in a temporary directory and then renames it, so that its directory is never
 /// left incomplete.
-fn create(directory: &Path, binary: &Path) -> anyhow::Result<()> {
+fn create(layout: &Layout) -> anyhow::Result<()> {
+    let directory: &Path = &layout.node;
     let draft = with_suffix(directory, ".draft");
     if draft.exists() {
         std::fs::remove_dir_all(&draft).with_context(|| format!("removing {}", draft.display()))?;
     }
-    let mut init = Command::new(binary);
+    let mut init = Command::new(&layout.binary);
     init.arg("init").arg(&draft).args(["--name=laptop", "--region=local", "--host=127.0.0.1", "--partitions=1"]);
     let output = init.output().context("running `nethical init`")?;
     ensure!(output.status.success(), "`nethical init` failed: {}", String::from_utf8_lossy(&output.stderr));
     let path = draft.join(CONFIG);
     let token = local::token_in(&draft).context("`nethical init` did not create an admin token")?;
-    replace_durably(&path, for_laptop(&read_text(&path)?, &token).as_bytes(), 0o600)?;
+    let config = for_laptop(&read_text(&path)?, &token, Ports::find_free(layout)?)?;
+    replace_durably(&path, config.as_bytes(), 0o600)?;
     std::fs::rename(&draft, directory).with_context(|| format!("creating {}", directory.display()))
 }
 
-/// Rewrites a configuration to use the laptop node's ports. It also sets `listener.developer_token`
+/// Rewrites a configuration to use `ports`. It also sets `listener.developer_token`
 /// to `token`, the admin token. The holder of a developer token may approve or deny actions under
 /// any approver name.
-fn for_laptop(config: &str, token: &str) -> String {
+fn for_laptop(config: &str, token: &str, ports: Ports) -> anyhow::Result<String> {
     let config = config.replace("[listener]\n", &format!("[listener]\ndeveloper_token = \"{token}\"\n"));
-    PORTS.iter().fold(config, |config, (from, to)| config.replace(&format!(":{from}\""), &format!(":{to}\"")))
+    Ok(Ports::in_config(&config)?.replace(&config, ports))
 }

@@ -1,138 +1,261 @@
-//! Runs the laptop node, the local node that `nethical hook install` sets up. The node runs as a
-//! user service under systemd or launchd, or as a detached process if neither is available.
+//! Runs the laptop node, the local node that `nethical hook install` sets up.
+//!
+//! A user's node runs as a user service under systemd or launchd, or as a detached process if
+//! neither is available. The system installation's node runs as a systemd system service.
 
-use std::fs::OpenOptions;
+use std::fs::{self, OpenOptions};
+use std::os::unix::fs::MetadataExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use itertools::Itertools;
 use rustix::process::{Pid, Signal, getuid, kill_process};
 
-use crate::connect::session;
+use crate::connect::layout::{Layout, SYSTEM_NAME};
+use crate::files::replace_durably;
 use crate::output::remark;
 
-/// Name of the systemd unit.
-const UNIT: &str = "nethical.service";
+/// Path of the node's configuration file, relative to the laptop node's directory.
+pub const CONFIG: &str = "node-1/config.toml";
 /// Label of the launchd job.
 const LABEL: &str = "local.nethical.node";
 /// The environment variable and value that limit the node's thread count, so that it uses few
 /// resources on a machine with many cores.
 const THREADS: (&str, &str) = ("TOKIO_WORKER_THREADS", "2");
 const HAS_LAUNCHD: bool = cfg!(target_os = "macos");
+/// Timeout for the node to stop.
+const STOP_WAIT: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Returns the path of the systemd unit file or launchd property list.
-fn definition_path() -> anyhow::Result<PathBuf> {
-    if HAS_LAUNCHD {
-        let home = std::env::var_os("HOME").context("HOME is not set")?;
-        return Ok(Path::new(&home).join("Library/LaunchAgents").join(format!("{LABEL}.plist")));
+/// The service that runs an installation's node. Its *definition* is a systemd unit file or a
+/// launchd property list.
+pub struct Service<'a> {
+    layout: &'a Layout,
+    /// Name of the systemd unit.
+    unit: String,
+    /// Path of the definition.
+    pub path: PathBuf,
+}
+
+impl<'a> Service<'a> {
+    /// Returns the service of an installation, whether or not it is installed.
+    pub fn of(layout: &'a Layout) -> anyhow::Result<Self> {
+        let unit = format!("{}.service", if layout.is_system { SYSTEM_NAME } else { "nethical" });
+        let path = if layout.is_system {
+            Path::new("/etc/systemd/system").join(&unit)
+        } else if HAS_LAUNCHD {
+            let home = std::env::var_os("HOME").context("HOME is not set")?;
+            Path::new(&home).join("Library/LaunchAgents").join(format!("{LABEL}.plist"))
+        } else {
+            let config = layout.profile.ancestors().nth(2).context("finding the configuration directory")?;
+            config.join("systemd/user").join(&unit)
+        };
+        Ok(Self { layout, unit, path })
     }
-    Ok(session::directory()?.with_file_name("systemd").join("user").join(UNIT))
-}
 
-/// Returns `true` if the service is installed, so that the node starts when the user logs in.
-pub fn is_installed() -> bool {
-    definition_path().is_ok_and(|path| path.exists())
-}
-
-/// Returns the location of the node's log for use in messages: a `journalctl` command, or a file in
-/// `directory`.
-pub fn log_place(directory: &Path) -> String {
-    match is_installed() && !HAS_LAUNCHD {
-        true => format!("`journalctl --user -u {UNIT}`"),
-        false => directory.join("log").display().to_string(),
-    }
-}
-
-/// Starts the node in `directory` by running `binary` with `arguments`. Does not wait for the node
-/// to become ready.
-///
-/// # Errors
-/// Fails if the node can be started neither as a service nor as a detached process.
-pub fn start(directory: &Path, binary: &str, arguments: &[String]) -> anyhow::Result<()> {
-    let path = definition_path()?;
-    let log = directory.join("log");
-    let words: Vec<&str> = std::iter::once(binary).chain(arguments.iter().map(String::as_str)).collect();
-    let text = if HAS_LAUNCHD { property_list(&words, &log.to_string_lossy()) } else { unit(&words) };
-    let made = path.parent().map_or(Ok(()), std::fs::create_dir_all);
-    if made.and_then(|()| std::fs::write(&path, text)).is_ok() && enable(&path) {
-        remark(&format!("the node runs as a user service: {}", path.display()));
-        return Ok(());
-    }
-    // No service manager accepted the definition. Remove it, so that `is_installed` does not report
-    // a service.
-    let _ = std::fs::remove_file(&path);
-    let log = OpenOptions::new().create(true).append(true).open(&log).context("opening the node's log")?;
-    let mut command = Command::new(binary);
-    command.args(arguments).env_clear().env(THREADS.0, THREADS.1).current_dir(directory).process_group(0);
-    command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
-    let pid = command.spawn().context("starting the node")?.id();
-    std::fs::write(directory.join("pid"), pid.to_string()).context("writing the node's process id")?;
-    remark("no user service manager (systemd or launchd) is available, so the node will not survive a reboot");
-    Ok(())
-}
-
-/// Stops the node in `directory`, and removes its service.
-///
-/// # Errors
-/// Fails if the service definition cannot be removed.
-pub fn stop(directory: &Path) -> anyhow::Result<()> {
-    if is_installed() {
-        let is_stopped = if HAS_LAUNCHD { unload() } else { systemctl(&["disable", "--now", UNIT]) };
-        if !is_stopped {
-            remark("the service manager failed to stop the node");
+    /// Returns the definition that this version of Nethical installs.
+    pub fn wanted(&self) -> String {
+        let command = self.command();
+        let words: Vec<&str> = command.iter().map(String::as_str).collect();
+        if HAS_LAUNCHD {
+            property_list(&words, &self.layout.node.join("log").to_string_lossy())
+        } else {
+            unit(&words, self.layout.is_system)
         }
-        let path = definition_path()?;
-        std::fs::remove_file(&path).with_context(|| format!("removing {}", path.display()))?;
     }
-    let pid = std::fs::read_to_string(directory.join("pid")).unwrap_or_default();
-    if let Some(pid) = pid.trim().parse::<i32>().ok().filter(|pid| runs_from(*pid, directory)).and_then(Pid::from_raw) {
-        // This can only fail if the process has just exited, which is the desired result.
-        let _ = kill_process(pid, Signal::TERM);
+
+    /// Returns the installed definition, if there is one.
+    pub fn saved(&self) -> Option<String> {
+        fs::read_to_string(&self.path).ok()
     }
-    Ok(())
-}
 
-/// Returns `true` if the command line of process `pid` contains a path inside `directory`. Process
-/// ids are reused, so the id alone does not identify the node.
-fn runs_from(pid: i32, directory: &Path) -> bool {
-    let line = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-    String::from_utf8_lossy(&line).split('\0').any(|word| Path::new(word).starts_with(directory))
-}
-
-/// Asks the service manager to start the service now and at every login. Returns `false` if that
-/// fails, for example because there is no service manager.
-fn enable(definition: &Path) -> bool {
-    if HAS_LAUNCHD {
-        unload();
-        let domain = format!("gui/{}", getuid().as_raw());
-        return succeeds("launchctl", &["bootstrap", &domain, &definition.to_string_lossy()]);
+    /// Returns `true` if the service manager starts the node at every login or boot.
+    pub fn is_enabled(&self) -> bool {
+        self.path.exists() && (HAS_LAUNCHD || self.systemctl(&["is-enabled", &self.unit]).is_some())
     }
-    systemctl(&["daemon-reload"]) && systemctl(&["enable", UNIT]) && systemctl(&["restart", UNIT])
+
+    /// Returns `true` if the node runs, and restarting it would change neither its binary nor how it
+    /// is started.
+    pub fn is_current(&self) -> bool {
+        let is_defined = match self.saved() {
+            Some(text) => text == self.wanted() && self.is_enabled(),
+            None => !HAS_LAUNCHD && self.systemctl(&["show-environment"]).is_none(),
+        };
+        is_defined && self.pid().is_some() && !self.runs_other_binary()
+    }
+
+    /// Returns `true` if the node's process is known not to run the installed binary. Only Linux
+    /// reveals this, and only to the node's user and to root.
+    pub fn runs_other_binary(&self) -> bool {
+        let identity = |path: &Path| fs::metadata(path).ok().map(|file| (file.dev(), file.ino()));
+        let running = self.pid().and_then(|pid| identity(Path::new(&format!("/proc/{pid}/exe"))));
+        running.is_some() && running != identity(&self.layout.binary)
+    }
+
+    /// Returns the id of the node's process, if it is running.
+    pub fn pid(&self) -> Option<i32> {
+        let managed = || {
+            let text = if HAS_LAUNCHD {
+                let job = output_of("launchctl", &["print", &launchd_target()])?;
+                job.lines().find_map(|line| line.trim().strip_prefix("pid = "))?.to_owned()
+            } else {
+                self.property("MainPID")?
+            };
+            text.parse::<i32>().ok().filter(|pid| *pid > 0)
+        };
+        self.detached_pid().or_else(|| self.path.exists().then(managed).flatten())
+    }
+
+    /// Returns the location of the node's log for use in messages: a `journalctl` command or a file.
+    pub fn log_place(&self) -> String {
+        if HAS_LAUNCHD || !self.path.exists() {
+            return self.layout.node.join("log").display().to_string();
+        }
+        format!("`journalctl {}-u {}`", if self.layout.is_system { "" } else { "--user " }, self.unit)
+    }
+
+    /// Installs `definition` and starts the node, which must be stopped. Does not wait for the node
+    /// to become ready.
+    ///
+    /// # Errors
+    /// Fails if the node can be started neither as a service nor as a detached process.
+    pub fn start(&self, definition: &str) -> anyhow::Result<()> {
+        let needs_manager = self.layout.is_system || self.path.exists();
+        let made = self.path.parent().map_or(Ok(()), fs::create_dir_all);
+        if made.and_then(|()| replace_durably(&self.path, definition.as_bytes(), 0o644)).is_ok() && self.enable() {
+            remark(&format!("the node runs as a service: {}", self.path.display()));
+            return Ok(());
+        }
+        ensure!(!needs_manager, "the service manager did not start {}; see {}", self.path.display(), self.log_place());
+
+        // No service manager accepted the definition. Remove it, so that it is not mistaken for an
+        // installed service.
+        let _ = fs::remove_file(&self.path);
+        let directory = &self.layout.node;
+        let log = OpenOptions::new().create(true).append(true).open(directory.join("log"));
+        let log = log.context("opening the node's log")?;
+        let mut command = Command::new(&self.layout.binary);
+        command.args(self.command().into_iter().skip(1)).env_clear().env(THREADS.0, THREADS.1);
+        command.current_dir(directory).process_group(0).stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
+        let pid = command.spawn().context("starting the node")?.id();
+        fs::write(directory.join("pid"), pid.to_string()).context("writing the node's process id")?;
+        remark("no user service manager (systemd or launchd) is available, so the node will not survive a reboot");
+        Ok(())
+    }
+
+    /// Stops the node, and waits until it has exited.
+    ///
+    /// # Errors
+    /// Fails if the node is still running after [`STOP_WAIT`].
+    pub async fn stop(&self) -> anyhow::Result<()> {
+        // Failures are ignored here, because the loop below checks the result.
+        if self.path.exists() && HAS_LAUNCHD {
+            output_of("launchctl", &["bootout", &launchd_target()]);
+        } else if self.path.exists() {
+            self.systemctl(&["stop", &self.unit]);
+        }
+        if let Some(pid) = self.detached_pid().and_then(Pid::from_raw) {
+            let _ = kill_process(pid, Signal::TERM);
+        }
+
+        let deadline = Instant::now() + STOP_WAIT;
+        while let Some(pid) = self.pid() {
+            ensure!(Instant::now() < deadline, "the node (process {pid}) did not stop; see {}", self.log_place());
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        Ok(())
+    }
+
+    /// Stops the node, and removes its service.
+    pub async fn remove(&self) -> anyhow::Result<()> {
+        self.stop().await?;
+        if self.path.exists() {
+            self.systemctl(&["disable", &self.unit]);
+            fs::remove_file(&self.path).with_context(|| format!("removing {}", self.path.display()))?;
+            self.systemctl(&["daemon-reload"]);
+        }
+        Ok(())
+    }
+
+    fn command(&self) -> Vec<String> {
+        let Layout { binary, profile, node, .. } = self.layout;
+        let word = |path: &Path| path.to_string_lossy().into_owned();
+        let config = word(&node.join(CONFIG));
+        vec![word(binary), "node".into(), "--config".into(), config, "--watch-hooks".into(), word(profile)]
+    }
+
+    /// Returns the id of the node's process if it runs without a service manager. Process ids are
+    /// reused, so the process must also have a path inside the node's directory as an argument.
+    fn detached_pid(&self) -> Option<i32> {
+        let directory = &self.layout.node;
+        let pid = fs::read_to_string(directory.join("pid")).ok()?.trim().parse::<i32>().ok()?;
+        let line = fs::read(format!("/proc/{pid}/cmdline")).ok()?;
+        String::from_utf8_lossy(&line).split('\0').any(|word| Path::new(word).starts_with(directory)).then_some(pid)
+    }
+
+    /// Asks the service manager to start the service now and at every login or boot. Returns `false`
+    /// if that fails, for example because there is no service manager.
+    fn enable(&self) -> bool {
+        if HAS_LAUNCHD {
+            let domain = format!("gui/{}", getuid().as_raw());
+            return output_of("launchctl", &["bootstrap", &domain, &self.path.to_string_lossy()]).is_some();
+        }
+        // Under a different `HOME`, the user's service manager does not see this definition, and the
+        // unit's name refers to the user's real node.
+        let is_own = |path: String| fs::canonicalize(path).ok() == fs::canonicalize(&self.path).ok();
+        self.systemctl(&["daemon-reload"]).is_some()
+            && self.property("FragmentPath").is_some_and(is_own)
+            && self.systemctl(&["enable", &self.unit]).is_some()
+            && self.systemctl(&["restart", &self.unit]).is_some()
+    }
+
+    fn property(&self, name: &str) -> Option<String> {
+        self.systemctl(&["show", "--value", "--property", name, &self.unit])
+    }
+
+    fn systemctl(&self, arguments: &[&str]) -> Option<String> {
+        let scope = if self.layout.is_system { "--system" } else { "--user" };
+        let mut command = Command::new("systemctl");
+        // `su` and `cron` do not set the variable by which `systemctl` finds the user's manager.
+        if self.path.exists() && std::env::var_os("XDG_RUNTIME_DIR").is_none() {
+            command.env("XDG_RUNTIME_DIR", format!("/run/user/{}", getuid().as_raw()));
+        }
+        stdout_of(command.arg(scope).args(arguments))
+    }
 }
 
-fn unload() -> bool {
-    succeeds("launchctl", &["bootout", &format!("gui/{}/{LABEL}", getuid().as_raw())])
+fn launchd_target() -> String {
+    format!("gui/{}/{LABEL}", getuid().as_raw())
 }
 
-fn systemctl(arguments: &[&str]) -> bool {
-    succeeds("systemctl", &[&["--user"][..], arguments].concat())
+/// Runs a program. Returns its trimmed standard output if it succeeds.
+pub fn output_of(program: &str, arguments: &[&str]) -> Option<String> {
+    stdout_of(Command::new(program).args(arguments))
 }
 
-fn succeeds(program: &str, arguments: &[&str]) -> bool {
-    Command::new(program).args(arguments).output().is_ok_and(|output| output.status.success())
+fn stdout_of(command: &mut Command) -> Option<String> {
+    let output = command.output().ok()?;
+    output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }
 
 /// Generates the systemd unit file (see systemd.service(5)).
-fn unit(words: &[&str]) -> String {
+fn unit(words: &[&str], is_system: bool) -> String {
     let escaped = |word: &&str| word.replace('\\', r"\\").replace('"', "\\\"").replace('%', "%%").replace('$', "$$");
     let command = words.iter().map(|word| format!("\"{}\"", escaped(word))).join(" ");
     let (name, value) = THREADS;
+    // `StateDirectory` also makes the node's user the owner of the files that root has created.
+    let isolation = format!(
+        "User={SYSTEM_NAME}\nStateDirectory={SYSTEM_NAME}\nStateDirectoryMode=0700\nUMask=0077\n\
+         NoNewPrivileges=true\nProtectSystem=strict\nProtectHome=true\nPrivateTmp=true\n"
+    );
+    let (isolation, target) = if is_system { (isolation.as_str(), "multi-user") } else { ("", "default") };
     format!(
-        "[Unit]\nDescription=Nethical authorization node for coding agents\n\n\
-         [Service]\nExecStart={command}\nEnvironment={name}={value}\nRestart=always\nRestartSec=2\n\n\
-         [Install]\nWantedBy=default.target\n"
+        "[Unit]\nDescription=Nethical authorization node for coding agents\nStartLimitIntervalSec=0\n\n\
+         [Service]\nExecStart={command}\nEnvironment={name}={value}\nRestart=always\nRestartSec=2\n{isolation}\n\
+         [Install]\nWantedBy={target}.target\n"
     )
 }
 
@@ -159,7 +282,8 @@ mod tests {
     #[test]
     fn paths_are_escaped_for_systemd_and_launchd() {
         let words = ["/a b/100%$&<\"", "node"];
-        assert!(unit(&words).contains("\nExecStart=\"/a b/100%%$$&<\\\"\" \"node\"\n"), "{}", unit(&words));
+        let text = unit(&words, false);
+        assert!(text.contains("\nExecStart=\"/a b/100%%$$&<\\\"\" \"node\"\n"), "{text}");
         let array = "<array><string>/a b/100%$&amp;&lt;&quot;</string><string>node</string></array>";
         assert!(property_list(&words, "log").contains(array));
     }
