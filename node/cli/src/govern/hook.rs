@@ -1,16 +1,22 @@
 //! `nethical hook`: installs and runs the hook for coding agents. The hook is a command in the
 //! agent's settings, and it requests a decision from the cluster before each tool call.
 
+use std::path::PathBuf;
+
 use clap::{Args, Subcommand};
 
 use nethical_protocol::request::Mode;
 
 use crate::connect::endpoint::EndpointArgs;
 use crate::connect::http::Admin;
+use crate::connect::layout::Layout;
 use crate::output::{Exit, Format, stop};
 
+mod binary;
 mod client;
 mod coder;
+mod codex;
+mod connection;
 pub mod doctor;
 mod event;
 mod git;
@@ -18,11 +24,16 @@ mod install;
 mod installed;
 mod laptop;
 mod policy;
+mod ports;
 mod service;
 mod settings;
+mod system;
 mod withhold;
 
 use client::{Hook, HookOptions};
+use coder::CodingAgent;
+use connection::ConnectionArgs;
+use installed::Installation;
 pub use installed::watch;
 pub use withhold::withheld;
 
@@ -31,14 +42,16 @@ pub use withhold::withheld;
 pub enum HookCommand {
     /// Install a hook that checks each tool call of your coding agents.
     #[command(
-        after_help = "The hook gets its decisions from --endpoint, or else from a running `nethical dev` cluster. If \
-        there is neither, the command starts a local node as a user service. On that node, it activates the policy for \
-        coding agents, and creates the tenant `coding` and an API key that can only request decisions. Finally, the \
-        command checks the hook with a test tool call.\n\n\
-        The hook is added to the coding agent's settings file. The file's other settings are preserved, and a backup \
-        is saved next to the settings file. It is safe to run the command again: it restarts the local node if the \
-        node is down, and moves your own rules to the newest version of the shipped rules.\n\n\
+        after_help = "The command copies this binary to a stable path, saves the connection in the profile, and adds \
+        the hook to the coding agent's settings file. The file's other settings are preserved, and a backup is saved \
+        next to it. Finally, the command checks the hook with a test tool call.\n\n\
+        Unless you have chosen a cluster with --endpoint, the command starts a local node as a service. On that node, \
+        it activates the policy for coding agents, and creates the tenant `coding` and an API key that can only \
+        request decisions.\n\n\
+        Run the command again to upgrade or repair the installation. It keeps the saved connection and options, \
+        except for --observe, and moves your own rules to the newest version of the shipped rules.\n\n\
         Examples:\n  nethical hook install\n  \
+        sudo nethical hook install --system\n  \
         nethical hook install claude-code --observe\n  \
         nethical hook install codex --endpoint https://n1:8000,https://n2:8000 --token-variable NETHICAL_TOKEN\n  \
         nethical hook install claude-code --headless --settings .claude/settings.json"
@@ -46,9 +59,9 @@ pub enum HookCommand {
     Install(install::InstallArgs),
     /// Remove Nethical's hook from the settings of coding agents.
     #[command(after_help = "Removing the last hook also stops the node that `nethical hook install` started. The \
-        node's data is not deleted.\n\n\
-        Example:\n  nethical hook uninstall claude-code")]
-    Uninstall(install::PlaceArgs),
+        node's data is deleted only with --purge.\n\n\
+        Examples:\n  nethical hook uninstall claude-code\n  nethical hook uninstall --purge")]
+    Uninstall(install::UninstallArgs),
     /// Show whether the hook would let an agent run a shell command.
     #[command(
         after_help = "The shell command is not executed, and the request is a dry run: it is not recorded, creates \
@@ -63,14 +76,34 @@ pub enum HookCommand {
         decision, the tool call is denied.\n\n\
         Example:\n  nethical hook run codex --endpoint http://127.0.0.1:8001,http://127.0.0.1:8002 < event.json"
     )]
-    Run(Hook),
+    Run(HookArgs),
+}
+
+/// See `nethical hook run --help`.
+#[derive(Debug, Args)]
+pub struct HookArgs {
+    /// Coding agent that calls the hook.
+    #[arg(value_enum, value_name = "CODING_AGENT")]
+    coder: CodingAgent,
+    /// Profile that contains the hook's connection and options. Default: the profile that
+    /// `nethical hook install` saved.
+    #[arg(long, value_name = "FILE")]
+    profile: Option<PathBuf>,
+    /// Use the options of the hook that is installed in this settings file. Default: the coding
+    /// agent's first hook in the profile.
+    #[arg(long, value_name = "FILE")]
+    settings: Option<PathBuf>,
+    #[command(flatten)]
+    connection: ConnectionArgs,
+    #[command(flatten)]
+    options: HookOptions,
 }
 
 /// See `nethical hook test --help`.
 #[derive(Debug, Args)]
 pub struct TestArgs {
     #[command(flatten)]
-    hook: Hook,
+    hook: HookArgs,
     /// Shell command to request a decision for.
     #[arg(long, default_value = "echo hello", value_name = "TEXT")]
     command: String,
@@ -82,7 +115,7 @@ pub fn run(command: HookCommand, format: Format) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let ended = match command {
         HookCommand::Install(args) => runtime.block_on(install::install(args, format)),
-        HookCommand::Uninstall(place) => runtime.block_on(install::uninstall(place, format)),
+        HookCommand::Uninstall(args) => runtime.block_on(install::uninstall(args, format)),
         HookCommand::Test(args) => runtime.block_on(test(args, format)),
         HookCommand::Run(hook) => runtime.block_on(completed(hook)?.run()),
     };
@@ -91,23 +124,30 @@ pub fn run(command: HookCommand, format: Format) -> anyhow::Result<()> {
     ended
 }
 
-/// Fills in the endpoints of `hook` if none were given. If a hook is already installed for this
-/// coding agent, its endpoints are used. Otherwise, the default endpoints of the other `nethical`
-/// commands are used.
-fn completed(hook: Hook) -> anyhow::Result<Hook> {
-    if !hook.endpoints.is_empty() {
-        return Ok(hook);
+/// Combines the flags with the profile. If neither has endpoints, the default endpoints of the other
+/// `nethical` commands are used. With `--profile`, there is no such fallback.
+fn completed(args: HookArgs) -> anyhow::Result<Hook> {
+    let HookArgs { coder, profile, settings, mut connection, options } = args;
+    let path = profile.clone().or_else(|| Layout::installed().into_iter().next().map(|layout| layout.profile));
+    let saved = path.as_deref().map(Installation::load).transpose()?.unwrap_or_default();
+    let settings = settings.map(std::path::absolute).transpose()?;
+    let installed = match &settings {
+        Some(settings) => saved.find(coder, settings),
+        None => saved.hooks.iter().find(|one| one.coder == coder),
+    };
+
+    let has_no_options = options == HookOptions::default() && connection.endpoints.is_empty();
+    let mut hook = saved.hook(coder, installed.filter(|_| has_no_options).map_or(&options, |one| &one.options));
+    hook.profile = connection.apply(hook.profile)?;
+    if hook.profile.endpoints.is_empty() {
+        if let Some(path) = profile {
+            let message = format!("the profile {} is missing; run `{}`", path.display(), hook.install_command());
+            return Err(stop(Exit::Usage, message));
+        }
+        connection.endpoints = EndpointArgs::given(None, None).servers()?.iter().map(Admin::origin).collect();
+        hook.profile = connection.apply(hook.profile)?;
     }
-    if let Some(known) = installed::load()?.into_iter().find(|one| one.hook.coder == hook.coder) {
-        let options = if hook.options == HookOptions::default() { known.hook.options } else { hook.options };
-        return Ok(Hook {
-            options,
-            endpoints: known.hook.endpoints,
-            token_file: known.hook.token_file,
-            coder: hook.coder,
-        });
-    }
-    Ok(Hook { endpoints: EndpointArgs::given(None, None).servers()?.iter().map(Admin::origin).collect(), ..hook })
+    Ok(hook)
 }
 
 /// Requests a decision for a shell command in the same way as the installed hook, and prints the

@@ -2,12 +2,10 @@
 //! decision for the event, and denies the tool call if it gets no decision (fails closed).
 //!
 //! The hook must start quickly, so it uses a single thread and loads CA certificates only for
-//! `https://` endpoints. The endpoints on its command line take precedence over
-//! `NETHICAL_ENDPOINT`, because the project that the agent works on could set that variable to
-//! redirect the hook.
+//! `https://` endpoints. It takes its configuration from the profile and never from the environment,
+//! because the project that the agent works on can set environment variables.
 
 use std::io::Read;
-use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
@@ -25,9 +23,10 @@ use nethical_protocol::request::{HOOK_DECISION_HEADER, HOOK_DRY_RUN, HOOK_REMOVE
 use super::coder::{self, CodingAgent, WAIT_S};
 use super::event::Event;
 use super::withhold;
+use crate::connect::certificates::{load_certificates, of_machine};
 use crate::connect::http::{Admin, cause};
-use crate::connect::local::{self, LAPTOP_ENDPOINT};
-use crate::files::read_text;
+use crate::connect::local;
+use crate::connect::profile::Profile;
 use crate::govern::is_key_or_jwt;
 use crate::output::{print_line, remark};
 
@@ -39,6 +38,8 @@ const HEDGE_AFTER: Duration = Duration::from_millis(600);
 const DEADLINE: Duration = Duration::from_secs(WAIT_S - 2);
 /// Maximum size of an event, in bytes.
 const EVENT_BYTES_MAX: u64 = 64 * 1024 * 1024;
+/// The start of the message that the hook gives if it has no decision.
+pub const NO_DECISION: &str = "Nethical could not make a decision";
 
 /// Maximum size of an event that is sent to a node, in bytes. A node would close the connection
 /// before it has received a larger event, and would then seem to be down.
@@ -46,35 +47,27 @@ const SENT_BYTES_MAX: usize = BODY_BYTES_DEFAULT + OBSERVATION_BYTES_MAX;
 /// The advice for an event that is too large.
 const TOO_LARGE_REMEDY: &str = "Read or write less at once, for example one range of lines at a time.";
 
-/// The configuration of a hook, as given on its command line.
-#[derive(Debug, Clone, PartialEq, Eq, Args, Serialize, Deserialize)]
+/// The configuration of a hook.
+#[derive(Debug, Clone)]
 pub struct Hook {
-    /// Coding agent that calls the hook.
-    #[arg(value_enum, value_name = "CODING_AGENT")]
-    #[serde(rename = "coding_agent")]
+    /// The coding agent that calls the hook.
     pub coder: CodingAgent,
-    /// Comma-separated HTTP URLs of the Nethical nodes to request decisions from, tried in order.
-    /// If omitted, the configuration saved by `nethical hook install` is used.
-    #[arg(long = "endpoint", value_name = "URLS", value_delimiter = ',')]
-    pub endpoints: Vec<String>,
-    /// File that contains the hook's API key.
-    #[arg(long, value_name = "FILE")]
-    pub token_file: Option<PathBuf>,
-    #[command(flatten)]
+    /// The cluster to request decisions from.
+    pub profile: Profile,
+    /// The options for this coding agent.
     pub options: HookOptions,
+    /// Whether the hook belongs to the system installation.
+    pub is_system: bool,
 }
 
-/// The user-configurable options of a hook.
+/// The options of one hook. The profile stores them in `hooks[].options`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Args, Serialize, Deserialize)]
+#[serde(default)]
 pub struct HookOptions {
     /// Agent name under which tool calls are authorized and recorded. Default: the name of the
     /// coding agent.
     #[arg(long, value_name = "NAME")]
     pub agent: Option<String>,
-    /// Tenant of the agent. Default: the tenant of the API key (`coding` on the local node), or
-    /// else `default`.
-    #[arg(long)]
-    pub tenant: Option<String>,
     /// Record every tool call, but never deny or modify one.
     #[arg(long)]
     pub observe: bool,
@@ -87,29 +80,15 @@ pub struct HookOptions {
     /// repeated.
     #[arg(long = "obligation", value_name = "OBLIGATION")]
     pub obligations: Vec<String>,
-    /// Environment variable from which the hook reads its API key. Set the variable in the coding
-    /// agent's environment. Create an API key with `nethical key create`.
-    #[arg(long, value_name = "NAME")]
-    pub token_variable: Option<String>,
 }
 
 impl HookOptions {
-    /// Formats the options as shell-quoted flags, each preceded by a space.
-    fn words(&self) -> String {
-        let named = [("agent", &self.agent), ("tenant", &self.tenant), ("token-variable", &self.token_variable)];
-        let named = named.into_iter().filter_map(|(name, value)| Some((name, value.as_ref()?)));
-        let valued = named.chain(self.obligations.iter().map(|obligation| ("obligation", obligation)));
-        let valued = valued.map(|(name, value)| format!(" --{name}={}", quoted(value)));
-        let flags = [(" --observe", self.observe), (" --headless", self.headless)];
-        valued.chain(flags.into_iter().filter(|(_, is_set)| *is_set).map(|(flag, _)| flag.to_owned())).collect()
-    }
-
-    fn query(&self) -> Vec<(&'static str, String)> {
+    fn query(&self, profile: &Profile) -> Vec<(&'static str, String)> {
         let obligations = (!self.obligations.is_empty()).then(|| self.obligations.join(","));
         let headless = self.headless.then(|| "1".to_owned());
         let all = [
             ("agent", self.agent.clone()),
-            ("tenant", self.tenant.clone()),
+            ("tenant", profile.tenant.clone()),
             ("obligations", obligations),
             ("headless", headless),
         ];
@@ -118,33 +97,17 @@ impl HookOptions {
 }
 
 impl Hook {
-    /// Returns the shell command that runs this hook with the program at `binary`.
-    pub fn command(&self, binary: &Path) -> String {
-        let path = |path: &Path| quoted(&path.to_string_lossy());
-        let key = self.token_file.as_deref().map(|file| format!(" --token-file {}", path(file))).unwrap_or_default();
-        let route = self.coder.route();
-        let endpoints = quoted(&self.endpoints.join(","));
-        format!("{} hook run {route} --endpoint {endpoints}{key}{}", path(binary), self.options.words())
-    }
-
-    /// Returns `true` if the hook's only endpoint is the laptop node, the local node that
-    /// `nethical hook install` sets up.
-    pub fn asks_laptop_node(&self) -> bool {
-        self.endpoints == [LAPTOP_ENDPOINT]
-    }
-
-    /// Returns the command that reinstalls this hook. If the hook uses the local single-node
-    /// cluster (the laptop node), the command also starts that node.
+    /// Returns the command that repairs this hook and restarts its laptop node, if it has one.
     pub fn install_command(&self) -> String {
-        let endpoint = format!(" --endpoint {}", quoted(&self.endpoints.join(",")));
-        let endpoint = if self.asks_laptop_node() { "" } else { endpoint.as_str() };
-        format!("nethical hook install {}{endpoint}{}", self.coder.route(), self.options.words())
+        let (sudo, system) = if self.is_system { ("sudo ", " --system") } else { ("", "") };
+        let observe = if self.options.observe { " --observe" } else { "" };
+        format!("{sudo}nethical hook install {}{system}{observe}", self.coder.route())
     }
 
     /// Returns a sentence that tells the user how to start the hook's node.
     pub fn remedy(&self) -> String {
-        let command = match self.endpoints.first().and_then(|first| local::development_cluster(first)) {
-            _ if self.asks_laptop_node() => self.install_command(),
+        let command = match self.profile.endpoints.first().and_then(|first| local::development_cluster(first)) {
+            _ if self.profile.node_uid.is_some() => self.install_command(),
             Some(cluster) => format!("nethical dev --data {}", quoted(&cluster.data.to_string_lossy())),
             None => "nethical node --config FILE".to_owned(),
         };
@@ -155,15 +118,20 @@ impl Hook {
     /// the user's credential.
     ///
     /// # Errors
-    /// Fails if the endpoint is malformed, or if the API key cannot be read from its variable or
-    /// file.
+    /// Fails if the endpoint is malformed, if the API key is missing or could be the admin token,
+    /// or if the laptop node is not the program that listens on its port.
     pub fn connect(&self, endpoint: &str) -> anyhow::Result<Admin> {
-        let key = match (&self.options.token_variable, &self.token_file) {
-            (Some(name), _) => key_from_variable(name)?,
-            (None, Some(file)) => require_key(read_text(file)?, &file.display().to_string())?,
-            (None, None) => return Ok(Admin::new(endpoint, None)?.anonymous()),
-        };
-        Admin::new(endpoint, Some(key))
+        self.profile.require_own_listener()?;
+        let roots = || self.profile.ca.as_deref().map_or_else(|| Ok(of_machine()), load_certificates);
+        let node = Admin::with_roots(endpoint, None, roots)?.anonymous();
+        let Some(key) = self.profile.credential()? else { return Ok(node) };
+        anyhow::ensure!(
+            is_key_or_jwt(&key),
+            "{} is not an API key or a JWT. Do not use the admin token, which would let the agent approve its own \
+             actions. Use a key from `nethical key create NAME --role agent --agent AGENT --tenant TENANT`",
+            self.profile.token_variable.as_ref().map_or("the key in the profile".to_owned(), |name| format!("${name}"))
+        );
+        Ok(node.with_token(&key))
     }
 
     /// Sends the event to the nodes, and returns the first response that reports a decision. The
@@ -172,7 +140,7 @@ impl Hook {
     /// # Errors
     /// If no node returns a decision, returns a message that lists the failure of each node.
     pub async fn ask(&self, event: &Event, mode: Mode) -> Result<String, String> {
-        let mut waiting = self.endpoints.iter();
+        let mut waiting = self.profile.endpoints.iter();
         let mut asked = FuturesUnordered::new();
         let mut failures = Vec::new();
         let deadline = tokio::time::Instant::now() + DEADLINE;
@@ -195,7 +163,7 @@ impl Hook {
 
     async fn ask_one(&self, endpoint: &str, event: &Event, mode: Mode) -> Result<String, String> {
         let node = self.connect(endpoint).map_err(|error| format!("{error:#}"))?;
-        let mut query = self.options.query();
+        let mut query = self.options.query(&self.profile);
         if mode == Mode::DryRun {
             query.push(("dry_run", "1".to_owned()));
         }
@@ -246,8 +214,9 @@ impl Hook {
     /// node then raises an alarm.
     pub async fn report_removal(&self) {
         let event = json!({ "hook_event_name": HOOK_REMOVED_EVENT });
-        for node in self.endpoints.iter().filter_map(|endpoint| self.connect(endpoint).ok()) {
-            let request = node.request(Method::POST, &["hooks", self.coder.route()], &self.options.query());
+        for node in self.profile.endpoints.iter().filter_map(|endpoint| self.connect(endpoint).ok()) {
+            let request =
+                node.request(Method::POST, &["hooks", self.coder.route()], &self.options.query(&self.profile));
             if request.body(&event).within(HEDGE_AFTER).answer().await.is_ok() {
                 return;
             }
@@ -274,6 +243,10 @@ impl Hook {
                 Code::TooLarge,
                 text.len()
             )),
+            Ok(event) if event.test_command().is_some() => {
+                let answer = self.try_command(&event.test_command().unwrap_or_default(), Mode::DryRun).await;
+                answer.map(|answer| answer.to_string())
+            }
             Ok(event) => {
                 event.add_local_facts(std::env::var("CLAUDE_PROJECT_DIR").ok());
                 event.add_git_status().await;
@@ -287,7 +260,7 @@ impl Hook {
             Err(why) => {
                 let is_too_large = why.contains(&Code::TooLarge.to_string());
                 let remedy = if is_too_large { TOO_LARGE_REMEDY.to_owned() } else { self.remedy() };
-                format!("Nethical could not make a decision ({why}). {remedy}")
+                format!("{NO_DECISION} ({why}). {remedy}")
             }
         };
         if self.options.observe {
@@ -304,23 +277,6 @@ impl Hook {
         };
         answer.to_string()
     }
-}
-
-/// Reads an API key or a JWT from an environment variable.
-fn key_from_variable(name: &str) -> anyhow::Result<String> {
-    let value = std::env::var(name).map_err(|_| anyhow::anyhow!("${name} is not set to an API key"))?;
-    require_key(value, &format!("${name}"))
-}
-
-/// Returns `value` if it is an API key or a JWT. Any other value is rejected, because it could be
-/// the admin token. `source` names the variable or file in the error.
-fn require_key(value: String, source: &str) -> anyhow::Result<String> {
-    anyhow::ensure!(
-        is_key_or_jwt(&value),
-        "{source} is not an API key or a JWT. Do not use the admin token, which would let the agent approve its own \
-         actions. Use a key from `nethical key create NAME --role agent --agent AGENT --tenant TENANT`"
-    );
-    Ok(value)
 }
 
 /// Quotes a word for a POSIX shell if necessary.
@@ -361,7 +317,8 @@ mod tests {
     }
 
     fn hook(endpoints: Vec<String>) -> Hook {
-        Hook { coder: CodingAgent::Codex, endpoints, token_file: None, options: HookOptions::default() }
+        let profile = Profile { endpoints, ..Profile::default() };
+        Hook { coder: CodingAgent::Codex, profile, options: HookOptions::default(), is_system: false }
     }
 
     #[tokio::test]
@@ -415,30 +372,29 @@ mod tests {
     fn a_variable_that_could_hold_the_admin_token_is_rejected() {
         // Any value that is not an API key or a JWT could be the admin token. `PATH` serves as the
         // example because it is always set.
-        let options = HookOptions { token_variable: Some("PATH".into()), ..HookOptions::default() };
-        let hook = Hook { options, ..hook(Vec::new()) };
+        let profile = Profile { token_variable: Some("PATH".into()), ..Profile::default() };
+        let hook = Hook { profile, ..hook(Vec::new()) };
         let Err(error) = hook.connect("http://127.0.0.1:1") else { panic!("the variable was accepted") };
         assert!(error.to_string().contains("nethical key create"), "{error}");
     }
 
     #[test]
-    fn a_token_file_that_could_hold_the_admin_token_is_rejected() {
-        let file = tempfile::NamedTempFile::new().expect("a file");
-        let hook = Hook { token_file: Some(file.path().to_owned()), ..hook(Vec::new()) };
-        for (token, is_accepted) in [("0123456789abcdef\n", false), ("nth_0123\n", true)] {
-            std::fs::write(file.path(), token).expect("writable");
-            assert_eq!(hook.connect("http://127.0.0.1:1").is_ok(), is_accepted, "{token}");
+    fn a_saved_key_that_could_be_the_admin_token_is_rejected() {
+        for (key, is_accepted) in [("0123456789abcdef", false), ("nth_0123", true)] {
+            let hook = Hook { profile: Profile { key: Some(key.into()), ..Profile::default() }, ..hook(Vec::new()) };
+            assert_eq!(hook.connect("http://127.0.0.1:1").is_ok(), is_accepted, "{key}");
         }
     }
 
-    #[test]
-    fn a_shell_reads_each_value_of_the_command_as_one_word() {
-        let options = HookOptions { agent: Some("ann's $x".into()), observe: true, ..HookOptions::default() };
-        let command =
-            Hook { options, ..hook(vec!["http://a:1".into(), "http://b:2".into()]) }.command("/a b/n".as_ref());
-        let endpoints = "http://a:1,http://b:2";
-        let words = ["/a b/n", "hook", "run", "codex", "--endpoint", endpoints, "--agent=ann's $x", "--observe"];
-        assert_eq!(shlex::split(&command).expect("valid shell syntax"), words);
-        assert!(command.contains("'$x'"), "the variable is not expanded: {command}");
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn a_verdict_from_another_users_listener_is_not_trusted() {
+        let uid = rustix::process::geteuid().as_raw();
+        for (node_uid, expected) in [(uid, "{}"), (uid + 1, "another user's program")] {
+            let mut hook = hook(vec![answering(DECIDED, "{}")]);
+            hook.profile.node_uid = Some(node_uid);
+            let answer = hook.answer(CALL).await;
+            assert!(answer.contains(expected), "{answer}");
+        }
     }
 }

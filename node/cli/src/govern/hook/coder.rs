@@ -47,21 +47,18 @@ impl CodingAgent {
         Ok(directory.ok_or_else(|| stop(Exit::Usage, "HOME is not set; specify the file with --settings"))?.join(file))
     }
 
-    /// Returns the path of the machine-wide settings file, which overrides user and project
-    /// settings.
+    /// Returns the path of the machine-wide settings file on Linux, which overrides user and
+    /// project settings.
     ///
     /// # Errors
     /// Fails with exit code 2 if managed settings are not supported for this agent.
     pub fn managed_settings(self) -> anyhow::Result<PathBuf> {
-        Ok(PathBuf::from(match (self, cfg!(target_os = "macos")) {
-            (Self::ClaudeCode, false) => "/etc/claude-code/managed-settings.json",
-            (Self::ClaudeCode, true) => "/Library/Application Support/ClaudeCode/managed-settings.json",
-            (Self::Gemini, false) => "/etc/gemini-cli/settings.json",
-            (Self::Gemini, true) => "/Library/Application Support/GeminiCli/settings.json",
-            (Self::Codex | Self::Copilot, _) => {
-                return Err(stop(Exit::Usage, "--managed supports only claude-code and gemini"));
-            }
-        }))
+        match self {
+            Self::ClaudeCode => Ok("/etc/claude-code/managed-settings.json".into()),
+            Self::Codex => Ok("/etc/codex/hooks.json".into()),
+            Self::Gemini => Ok("/etc/gemini-cli/settings.json".into()),
+            Self::Copilot => Err(stop(Exit::Usage, "--system supports only claude-code, codex and gemini")),
+        }
     }
 
     /// Returns `true` if the agent appears to be installed: its settings directory exists, or its
@@ -85,13 +82,13 @@ impl CodingAgent {
     /// Returns the entries to add under `hooks` in the settings file, each with its event name. The
     /// first entry requests a decision before a tool call. The other entries send tool output and
     /// prompts to the cluster, which inspects them. All entries run the shell command `command`.
-    pub fn entries(self, command: &str, only_observes: bool) -> Vec<(&'static str, Value)> {
+    pub fn entries(self, command: &str) -> Vec<(&'static str, Value)> {
         let events: &[&'static str] = match self {
             Self::ClaudeCode => &["PreToolUse", "PostToolUse", "PostToolUseFailure", "UserPromptSubmit"],
             Self::Codex | Self::Copilot => &["PreToolUse", "PostToolUse", "UserPromptSubmit"],
             Self::Gemini => &["BeforeTool", "AfterTool", "BeforeAgent"],
         };
-        let entry = |(at, event): (usize, &&'static str)| (*event, self.entry(command, at == 0 && !only_observes));
+        let entry = |(at, event): (usize, &&'static str)| (*event, self.entry(command, at == 0));
         events.iter().enumerate().map(entry).collect()
     }
 
@@ -167,23 +164,23 @@ mod tests {
 
     /// Runs the hook entry at index `at` with a binary that does not exist, and returns whether the
     /// entry denies the tool call.
-    fn stops_without_program(coder: CodingAgent, only_observes: bool, at: usize) -> bool {
-        let (_, entry) = &coder.entries("/missing/nethical", only_observes)[at];
+    fn stops_without_program(coder: CodingAgent, at: usize) -> bool {
+        let (_, entry) = &coder.entries("/missing/nethical")[at];
         let command = entry["bash"].as_str().or(entry["hooks"][0]["command"].as_str()).expect("a command");
         let output = std::process::Command::new("sh").args(["-c", command]).output().expect("a shell");
         output.status.code() == Some(2) || String::from_utf8_lossy(&output.stdout).contains(r#""deny""#)
     }
 
     #[test]
-    fn a_missing_binary_denies_tool_calls_unless_the_entry_only_observes() {
+    fn a_missing_binary_denies_tool_calls_but_does_not_block_reports() {
         for &coder in CodingAgent::value_variants() {
-            assert!(stops_without_program(coder, false, 0), "{coder:?}");
-            assert!(!stops_without_program(coder, false, 1) && !stops_without_program(coder, true, 0), "{coder:?}");
+            assert!(stops_without_program(coder, 0), "{coder:?}");
+            assert!(!stops_without_program(coder, 1), "{coder:?}");
         }
     }
 
     #[test]
     fn claude_code_reports_the_output_of_tools_that_fail() {
-        assert!(CodingAgent::ClaudeCode.entries("x", false).iter().any(|(event, _)| *event == "PostToolUseFailure"));
+        assert!(CodingAgent::ClaudeCode.entries("x").iter().any(|(event, _)| *event == "PostToolUseFailure"));
     }
 }

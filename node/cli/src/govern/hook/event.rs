@@ -25,6 +25,9 @@ const CONTENTS: [&str; 5] = ["tool_response", "tool_result", "toolResult", "erro
 const DIRECTORIES_MAX: usize = 16;
 /// Maximum number of words in a command that are looked up as paths on disk.
 const WORDS_MAX: usize = 256;
+/// The top-level field in which `nethical doctor` passes a shell command to an installed hook. Only
+/// the coding agent's own code sets top-level fields, so a model cannot mark its calls as tests.
+pub const TEST_FIELD: &str = "nethical_test_command";
 
 /// A hook event: a JSON object whose values are left unparsed.
 #[derive(Debug, Serialize)]
@@ -52,6 +55,11 @@ impl Event {
     pub fn result(&self) -> Option<&str> {
         let fields = ["tool_response", "tool_result", "toolResult"];
         fields.into_iter().find_map(|name| self.0.get(name)).map(|value| value.get()).filter(|_| self.is_report())
+    }
+
+    /// Returns the shell command to test, if `nethical doctor` sent this event.
+    pub fn test_command(&self) -> Option<String> {
+        self.field(TEST_FIELD)
     }
 
     /// Sets the `workspace` field. If the event precedes a shell command, also sets
@@ -154,6 +162,13 @@ mod tests {
         let mut event = Event::read(text).expect("an object");
         event.add_git_status().await;
         assert_eq!(serde_json::to_string(&event).expect("JSON"), r#"{"tool_input":{"command":"git reset --hard"}}"#);
+    }
+
+    #[test]
+    fn tool_arguments_cannot_mark_a_call_as_a_test() {
+        let command = |text: &str| Event::read(text).expect("an object").test_command();
+        assert_eq!(command(r#"{"nethical_test_command":"ls"}"#).as_deref(), Some("ls"));
+        assert_eq!(command(r#"{"tool_input":{"command":"rm x","nethical_test_command":"ls"}}"#), None);
     }
 
     #[test]

@@ -1,6 +1,8 @@
-//! Tracks the hooks that `nethical hook install` has installed for this user, and detects when a
-//! hook is removed from its agent's settings.
+//! Reads and writes the profile together with its list of installed hooks, and detects when a hook
+//! is removed from its agent's settings.
 
+use std::fs::{DirBuilder, File, OpenOptions};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -8,29 +10,94 @@ use anyhow::Context;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::client::Hook;
+use super::client::{Hook, HookOptions, quoted};
+use super::coder::CodingAgent;
 use super::settings;
-use crate::connect::session;
-use crate::files::{read_text_if_exists, replace_durably};
+use crate::connect::layout::Layout;
+use crate::connect::profile::{self, Profile};
+use crate::files::replace_durably;
 
 /// Interval between checks of the settings files.
 const WATCH_INTERVAL: Duration = Duration::from_secs(5);
 
+/// The complete contents of a profile file.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct Installation {
+    /// The connection that all hooks share.
+    #[serde(flatten)]
+    pub profile: Profile,
+    /// The installed hooks, one for each settings file.
+    #[serde(default)]
+    pub hooks: Vec<Installed>,
+    /// Whether this was read from the system installation's profile.
+    #[serde(skip)]
+    is_system: bool,
+}
+
 /// A hook that is installed in a settings file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Installed {
+    /// The coding agent that reads the settings file.
+    #[serde(rename = "coding_agent")]
+    pub coder: CodingAgent,
     /// Absolute path of the settings file.
     pub settings: PathBuf,
-    /// Path of the `nethical` binary that the agent runs.
-    pub binary: PathBuf,
-    /// The hook's configuration.
-    pub hook: Hook,
+    /// The shell command that the agent runs.
+    pub command: String,
+    /// The options of this hook.
+    pub options: HookOptions,
+}
+
+impl Installation {
+    /// Reads the profile at `path`. The result is empty if there is no such file.
+    ///
+    /// # Errors
+    /// Fails if the file is unreadable or corrupt.
+    pub fn load(path: &Path) -> anyhow::Result<Self> {
+        let found = profile::read::<Self>(path)?.unwrap_or_default();
+        Ok(Self { is_system: path == Layout::system().profile, ..found })
+    }
+
+    /// Replaces the profile atomically. The caller must hold the [`lock`].
+    pub fn save(&self, layout: &Layout) -> anyhow::Result<()> {
+        let text = serde_json::to_string_pretty(self)? + "\n";
+        let mode = if layout.is_system { 0o644 } else { 0o600 };
+        let path = &layout.profile;
+        replace_durably(path, text.as_bytes(), mode).with_context(|| format!("writing {}", path.display()))
+    }
+
+    /// Returns the hook of `coder` in the file `settings`.
+    pub fn find(&self, coder: CodingAgent, settings: &Path) -> Option<&Installed> {
+        self.hooks.iter().find(|one| one.coder == coder && one.settings == settings)
+    }
+
+    /// Returns a client for `coder` that uses this installation's connection.
+    pub fn hook(&self, coder: CodingAgent, options: &HookOptions) -> Hook {
+        Hook { coder, profile: self.profile.clone(), options: options.clone(), is_system: self.is_system }
+    }
 }
 
 impl Installed {
+    /// Describes a hook in the file `settings`.
+    ///
+    /// The command contains only paths that never change, because Codex stops running a hook whose
+    /// command has changed. It names the profile explicitly, so that variables such as `HOME`, which
+    /// a project's settings can set, do not affect the hook.
+    pub fn new(layout: &Layout, coder: CodingAgent, settings: PathBuf, options: HookOptions) -> Self {
+        let word = |path: &Path| quoted(&path.to_string_lossy());
+        let command = format!(
+            "{} hook run {} --profile {} --settings {}",
+            word(&layout.binary),
+            coder.route(),
+            word(&layout.profile),
+            word(&settings)
+        );
+        Self { coder, settings, command, options }
+    }
+
     /// Returns the entries that this hook needs in the settings file, each with its event name.
     pub fn entries(&self) -> Vec<(&'static str, Value)> {
-        self.hook.coder.entries(&self.hook.command(&self.binary), self.hook.options.observe)
+        self.coder.entries(&self.command)
     }
 
     /// Returns `true` if the settings file still runs this hook for all of its events and for every
@@ -40,37 +107,26 @@ impl Installed {
     }
 }
 
-/// Returns the path of the file that lists the installed hooks.
-pub fn list_path() -> anyhow::Result<PathBuf> {
-    Ok(session::directory()?.join("hooks.json"))
+/// Returns the path of the file that [`lock`] locks.
+pub fn lock_path(layout: &Layout) -> PathBuf {
+    layout.profile.with_extension("lock")
 }
 
-/// Reads the list of installed hooks.
-pub fn load() -> anyhow::Result<Vec<Installed>> {
-    load_from(&list_path()?)
+/// Waits for an exclusive lock on an installation, creating the profile's directory if necessary.
+/// Dropping the returned file releases the lock.
+pub fn lock(layout: &Layout) -> anyhow::Result<File> {
+    let path = lock_path(layout);
+    let take = || -> std::io::Result<File> {
+        let mode = if layout.is_system { 0o755 } else { 0o700 };
+        DirBuilder::new().recursive(true).mode(mode).create(path.parent().unwrap_or(&path))?;
+        let file = OpenOptions::new().create(true).append(true).mode(0o600).open(&path)?;
+        file.lock()?;
+        Ok(file)
+    };
+    take().with_context(|| format!("locking {}", path.display()))
 }
 
-fn load_from(path: &Path) -> anyhow::Result<Vec<Installed>> {
-    let Some(text) = read_text_if_exists(path)? else { return Ok(Vec::new()) };
-    serde_json::from_str(&text).with_context(|| {
-        format!(
-            "the list of installed hooks in {} is corrupt; remove it and run `nethical hook install` again",
-            path.display()
-        )
-    })
-}
-
-/// Updates the list of installed hooks, holding a lock that excludes other commands.
-pub fn change(change: impl FnOnce(&mut Vec<Installed>)) -> anyhow::Result<()> {
-    let _lock = session::lock()?;
-    let path = list_path()?;
-    let mut all = load_from(&path)?;
-    change(&mut all);
-    let text = serde_json::to_string_pretty(&all)?;
-    replace_durably(&path, text.as_bytes(), 0o600).with_context(|| format!("writing {}", path.display()))
-}
-
-/// Starts a thread that watches the hooks listed in the file at `path`. For as long as a hook is
+/// Starts a thread that watches the hooks listed in the profile at `path`. For as long as a hook is
 /// missing from its settings file, the thread reports it to the cluster. The thread runs until the
 /// process exits.
 ///
@@ -86,13 +142,30 @@ async fn keep_watching(path: &Path) {
     let mut before: Vec<Installed> = Vec::new();
     loop {
         tokio::time::sleep(WATCH_INTERVAL).await;
-        let mut gone = load_from(path).unwrap_or_default();
-        gone.retain(|one| !one.is_currently_active());
+        let installation = Installation::load(path).unwrap_or_default();
+        let gone: Vec<Installed> =
+            installation.hooks.iter().filter(|one| !one.is_currently_active()).cloned().collect();
         // Report a hook only if it is missing in two consecutive checks, because one check may read
         // the file while it is being written.
         for one in gone.iter().filter(|one| before.contains(one)) {
-            one.hook.report_removal().await;
+            installation.hook(one.coder, &one.options).report_removal().await;
         }
         before = gone;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_command_has_no_options_and_a_shell_reads_each_path_as_one_word() {
+        let layout = Layout { binary: "/a b/n".into(), profile: "/ann's/$p".into(), ..Layout::system() };
+        let options = HookOptions { agent: Some("ann".into()), observe: true, ..HookOptions::default() };
+
+        let command = Installed::new(&layout, CodingAgent::Codex, "/s;t".into(), options).command;
+
+        let words = ["/a b/n", "hook", "run", "codex", "--profile", "/ann's/$p", "--settings", "/s;t"];
+        assert_eq!(shlex::split(&command).expect("valid shell syntax"), words);
     }
 }

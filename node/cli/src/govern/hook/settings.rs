@@ -38,9 +38,19 @@ pub fn changed(text: &str, route: &str, wanted: &[(&str, Value)], version: Optio
     if let (true, Some(hooks)) = (hooks.properties().is_empty(), whole.get("hooks")) {
         hooks.remove();
     }
-    let is_same = before == root.to_serde_value();
+    let is_same = unordered(before) == unordered(root.to_serde_value());
     let new = root.to_string();
     Ok(if is_same { text.to_owned() } else { format!("{}\n", new.trim_end()) })
+}
+
+/// Sorts the entries of each event, so that settings can be compared regardless of their order. An
+/// unchanged hook must keep its position, because Codex records its trust by position.
+fn unordered(mut settings: Option<Value>) -> Option<Value> {
+    let events = settings.as_mut().and_then(|settings| settings.get_mut("hooks")).and_then(Value::as_object_mut);
+    for entries in events.into_iter().flat_map(|events| events.values_mut()).filter_map(Value::as_array_mut) {
+        entries.sort_by_cached_key(|entry| commands(entry).collect::<String>());
+    }
+    settings
 }
 
 /// Returns `true` if the settings run the commands of all entries in `wanted`, for all tools.
@@ -55,7 +65,8 @@ pub fn runs(text: &str, wanted: &[(&str, Value)]) -> bool {
     settings["disableAllHooks"] != true && wanted.iter().all(|(event, own)| has(event, own))
 }
 
-fn commands(entry: &Value) -> impl Iterator<Item = &str> {
+/// Returns the shell commands of a hook entry.
+pub fn commands(entry: &Value) -> impl Iterator<Item = &str> {
     let inner = entry["hooks"].as_array().into_iter().flatten().map(|hook| &hook["command"]);
     inner.chain([&entry["bash"]]).filter_map(Value::as_str)
 }
@@ -81,7 +92,7 @@ fn strip(entries: &CstArray, route: &str) -> bool {
 /// Returns `true` if an entry runs `nethical hook run` for `route`, or contains a URL with the path
 /// `/hooks/<route>`. A local script that happens to be in a directory named `hooks` does not match.
 fn asks_at(entry: &CstNode, route: &str) -> bool {
-    let command = format!(" hook run {route} --endpoint ");
+    let command = format!(" hook run {route} --");
     let path = format!("/hooks/{route}");
     let texts = entry.to_serde_value().unwrap_or_default().to_string();
     let mut addresses = texts.split([' ', '"', '\'', '\\']).filter_map(|word| word.parse::<Url>().ok());
@@ -144,6 +155,13 @@ mod tests {
         let gone = changed(&first, "codex", &[], None).expect("settings");
         let value = |text: &str| CstRootNode::parse(text, &ParseOptions::default()).expect("JSON").to_serde_value();
         assert_eq!(value(&gone), value(OLD));
+    }
+
+    #[test]
+    fn reinstalling_keeps_the_position_of_an_unchanged_hook() {
+        let own = json!({ "hooks": [{ "command": "n hook run codex --profile p" }] });
+        let text = json!({ "hooks": { "PreToolUse": [own, { "hooks": [{ "command": "lint" }] }] } }).to_string();
+        assert_eq!(changed(&text, "codex", &[("PreToolUse", own)], None).as_deref(), Ok(text.as_str()));
     }
 
     #[test]
