@@ -1,31 +1,45 @@
 //! `nethical doctor`: checks this user's hooks and the nodes that they use, and suggests a fix for
 //! each problem.
 
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::process::Stdio;
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
 use clap::ValueEnum;
 use reqwest::Method;
 use serde::Serialize;
-use serde_json::Value;
+use serde_json::{Value, json};
+use tokio::io::AsyncWriteExt;
 
 use nethical_protocol::api::GetCaller;
 use nethical_protocol::control::caller::Permission;
-use nethical_protocol::request::Mode;
 
-use super::client::Hook;
-use super::coder::{self, CodingAgent};
-use super::installed::{self, Installed};
-use super::service;
+use super::client::{Hook, NO_DECISION};
+use super::coder::{self, CodingAgent, WAIT_S};
+use super::event::TEST_FIELD;
+use super::installed::{Installation, Installed};
+use super::service::{self, Service};
+use super::{binary, codex, settings, system};
+use crate::connect::layout::Layout;
 use crate::output::{Exit, Format, print_line, stop};
 
+/// A shell command that every policy for coding agents should allow.
+const HARMLESS: &str = "ls";
+/// A shell command that every policy for coding agents should deny. It is only analysed.
+const DANGEROUS: &str = "rm -rf /";
 /// Timeout for a node's readiness check.
-const READY_WAIT: std::time::Duration = std::time::Duration::from_secs(2);
+const READY_WAIT: Duration = Duration::from_secs(2);
 
 /// The paths of Claude Code's project settings, relative to the current directory.
 const PROJECT_SETTINGS: [&str; 2] = [".claude/settings.json", ".claude/settings.local.json"];
 
 /// The description and example at the end of `nethical doctor --help`.
-pub const HELP: &str = "Checks each hook that `nethical hook install` added to a coding agent. The checks cover the \
-    agent's settings file, the Nethical nodes and the API key. The command requests a decision for a test tool \
-    call, which is recorded in the audit trail. A removed hook raises the alarm `hook-bypassed`.\n\n\
+pub const HELP: &str = "Checks each hook that `nethical hook install` added to a coding agent. The command runs the \
+    installed hook, and verifies that it allows a harmless test call and denies a dangerous one. Both calls are \
+    dry runs. It also checks the agent's settings file, Codex's trust in the hook, the nodes, the API key, the service \
+    and the node's version. A removed hook raises the alarm `hook-bypassed`.\n\n\
     Exits with 10 if a check fails.\n\n\
     Example:\n  nethical doctor";
 
@@ -47,34 +61,42 @@ struct Check {
 
 /// Runs `nethical doctor`.
 pub async fn run(format: Format) -> anyhow::Result<()> {
-    let all = installed::load()?;
     let mut checks = Vec::new();
-    for one in &all {
-        let mut found = vec![check_settings(one).await];
-        found.extend(check_nodes(&one.hook).await);
-        checks.extend(found.into_iter().map(|(state, detail)| Check {
-            subject: one.hook.coder.route(),
-            state,
-            detail,
-        }));
+    let mut governed = Vec::new();
+    for layout in Layout::installed() {
+        let installation = Installation::load(&layout.profile)?;
+        for one in &installation.hooks {
+            let hook = installation.hook(one.coder, &one.options);
+            let mut found = vec![check_settings(one, &hook).await];
+            found.extend(check_verdicts(one).await);
+            found.extend(check_nodes(&hook).await);
+            checks.extend(found.into_iter().map(|(state, detail)| Check { subject: one.coder.route(), state, detail }));
+            governed.push(one.coder);
+        }
+
+        let Some(first) = installation.hooks.first() else { continue };
+        let hook = installation.hook(first.coder, &first.options);
+        let mut found = vec![("binary", check_binary(&layout, &hook))];
+        if installation.profile.node_uid.is_some() {
+            let service = Service::of(&layout)?;
+            found.push(("service", check_service(&service, &hook)));
+            found.push(("node", check_version(&layout, &service, &hook).await));
+        }
+        if layout.is_system {
+            found.push(("system", check_ownership(&layout, &installation)));
+        }
+        checks.extend(found.into_iter().map(|(subject, (state, detail))| Check { subject, state, detail }));
     }
+
     for &coder in CodingAgent::value_variants() {
-        if coder.is_present() && all.iter().all(|one| one.hook.coder != coder) {
+        if coder.is_present() && !governed.contains(&coder) {
             let detail = format!("no hook is installed. Run `nethical hook install {}`.", coder.route());
             checks.push(Check { subject: coder.route(), state: State::Warning, detail });
         }
     }
-    if all.is_empty() {
+    if governed.is_empty() {
         let detail = "no hook is installed. Run `nethical hook install`.".to_owned();
         checks.push(Check { subject: "hooks", state: State::Failed, detail });
-    }
-    if let Some(one) = all.iter().find(|one| one.hook.asks_laptop_node()) {
-        let again = one.hook.install_command();
-        let (state, detail) = match service::is_installed() {
-            true => (State::Ok, "the node starts when you log in".to_owned()),
-            false => (State::Warning, format!("the node will not survive a reboot. Run `{again}` to restart it.")),
-        };
-        checks.push(Check { subject: "service", state, detail });
     }
     format.print(&checks, || checks.iter().try_for_each(print))?;
     match checks.iter().filter(|check| check.state == State::Failed).count() {
@@ -92,49 +114,154 @@ fn print(Check { subject, state, detail }: &Check) -> anyhow::Result<()> {
     print_line(&format!("{mark:<8}{subject:<13}{detail}"))
 }
 
-async fn check_settings(one: &Installed) -> (State, String) {
+async fn check_settings(one: &Installed, hook: &Hook) -> (State, String) {
     let settings = one.settings.display();
-    let again = one.hook.install_command();
+    let again = hook.install_command();
     if !one.is_currently_active() {
-        one.hook.report_removal().await;
+        hook.report_removal().await;
         let repair = format!("Remove `disableAllHooks` if it is there, and run `{again}`.");
         return (State::Failed, format!("the hook in {settings} was removed, changed or disabled. {repair}"));
     }
-    if !one.binary.exists() {
-        return (State::Failed, format!("the hook's binary {} is missing. Run `{again}`.", one.binary.display()));
-    }
     let is_off = |path: &&str| {
         let settings = std::fs::read_to_string(path).ok().and_then(|text| serde_json::from_str::<Value>(&text).ok());
-        one.hook.coder == CodingAgent::ClaudeCode
+        one.coder == CodingAgent::ClaudeCode
+            && !hook.is_system
             && settings.is_some_and(|settings| settings["disableAllHooks"] == true)
     };
     if let Some(path) = PROJECT_SETTINGS.into_iter().find(is_off) {
         return (State::Failed, format!("{path} disables your hooks in this project. Remove `disableAllHooks`."));
     }
-    match one.hook.options.observe {
-        false if one.hook.coder == CodingAgent::Codex => {
-            (State::Ok, format!("the hook is in {settings}; it runs only if you have trusted it under /hooks"))
+    if one.coder == CodingAgent::Codex {
+        let runs = if hook.is_system {
+            codex::require_enforcement()
+        } else {
+            codex::require_trust(&one.settings, &one.entries())
+        };
+        if let Err(why) = runs {
+            return (State::Failed, format!("Codex would run ungoverned: {why:#}"));
         }
-        true => (State::Warning, format!("the hook in {settings} only records calls. Reinstall it without --observe.")),
-        false => (State::Ok, format!("the hook is in {settings}")),
+    }
+    (State::Ok, format!("the hook is in {settings}"))
+}
+
+/// Checks that the installed hook allows a harmless call and denies a dangerous one.
+async fn check_verdicts(one: &Installed) -> Vec<(State, String)> {
+    let advice = "Check `nethical hold list` and `nethical policy show --effective`.";
+    let mut found = Vec::new();
+    for command in [HARMLESS, DANGEROUS] {
+        let answer = match run_hook(one, command).await {
+            Ok(answer) => answer,
+            Err(why) => return vec![(State::Failed, format!("test call `{command}`: {why:#}"))],
+        };
+        if one.options.observe {
+            return vec![(State::Warning, "the hook only records calls. Reinstall it without --observe.".to_owned())];
+        }
+        let is_expected = if command == HARMLESS { coder::reason_in(&answer).is_none() } else { is_denial(&answer) };
+        let summary = format!("test call `{command}`: {}", coder::describe_answer(&answer));
+        found.push(if is_expected { (State::Ok, summary) } else { (State::Failed, format!("{summary} {advice}")) });
+    }
+    found
+}
+
+fn is_denial(answer: &Value) -> bool {
+    let inner = answer.get("hookSpecificOutput").unwrap_or(answer);
+    inner["permissionDecision"] == "deny" || inner["decision"] == "deny"
+}
+
+/// Runs the hook's entry in a shell, as the coding agent does, and returns its response to a test of
+/// the shell command `command`.
+///
+/// # Errors
+/// Fails if the hook does not report a decision in time.
+async fn run_hook(one: &Installed, command: &str) -> anyhow::Result<Value> {
+    let entries = one.entries();
+    let line = entries.first().and_then(|(_, entry)| settings::commands(entry).next()).context("no hook command")?;
+    let mut shell = tokio::process::Command::new("/bin/sh");
+    shell.args(["-c", line]).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
+    let mut child = shell.spawn().context("starting the hook")?;
+    if let Some(mut input) = child.stdin.take() {
+        // A hook that exits without reading its input is reported below.
+        let _ = input.write_all(json!({ TEST_FIELD: command }).to_string().as_bytes()).await;
+    }
+
+    let output = tokio::time::timeout(Duration::from_secs(WAIT_S), child.wait_with_output()).await;
+    let output = output.context("the hook did not respond in time")??;
+    let errors = String::from_utf8_lossy(&output.stderr);
+    // In observe mode, the hook reports a failure only on standard error.
+    ensure!(output.status.success() && !errors.contains(NO_DECISION), "the hook failed: {}", errors.trim());
+    let answer: Value = serde_json::from_slice(&output.stdout).context("the hook's response is not JSON")?;
+    let reason = coder::reason_in(&answer).unwrap_or_default();
+    ensure!(!reason.contains(NO_DECISION), "{reason}");
+    Ok(answer)
+}
+
+fn check_binary(layout: &Layout, hook: &Hook) -> (State, String) {
+    let path = layout.binary.display();
+    let again = hook.install_command();
+    if !layout.binary.exists() {
+        (State::Failed, format!("{path} is missing. Run `{again}`."))
+    } else if binary::is_this_program(&layout.binary) {
+        (State::Ok, format!("the hooks run {path}"))
+    } else {
+        (State::Warning, format!("{path} differs from this program. To upgrade it, run `{again}`."))
     }
 }
 
-/// Makes a test call, and checks each node's readiness and the permissions of the hook's API key.
-async fn check_nodes(hook: &Hook) -> Vec<(State, String)> {
-    let answer = match hook.try_command("ls", Mode::Enforce).await {
-        Ok(answer) => answer,
-        Err(why) => return vec![(State::Failed, format!("the test call got no decision ({why}). {}", hook.remedy()))],
-    };
-    let summary = format!("test call `ls`: {}", coder::describe_answer(&answer));
-    let mut found = vec![match coder::reason_in(&answer) {
-        None => (State::Ok, summary),
-        Some(_) => {
-            (State::Failed, format!("{summary} Check `nethical hold list` and `nethical policy show --effective`."))
+fn check_service(service: &Service<'_>, hook: &Hook) -> (State, String) {
+    let path = service.path.display();
+    let again = hook.install_command();
+    match service.saved() {
+        None if !hook.is_system => {
+            (State::Warning, format!("the node will not survive a reboot. Run `{again}` to restart it."))
         }
-    }];
+        saved if saved != Some(service.wanted()) || !service.is_enabled() => {
+            (State::Failed, format!("{path} was changed or disabled, so the node may not start again. Run `{again}`."))
+        }
+        _ => (State::Ok, format!("{path} starts the installed binary automatically")),
+    }
+}
+
+/// Compares the running node with the installed binary.
+async fn check_version(layout: &Layout, service: &Service<'_>, hook: &Hook) -> (State, String) {
+    let again = hook.install_command();
+    let node = hook.profile.endpoints.first().and_then(|endpoint| hook.connect(endpoint).ok());
+    let health = match node {
+        Some(node) => node.request(Method::GET, &["health"], &[]).within(READY_WAIT).json::<Value>().await.ok(),
+        None => None,
+    };
+    let Some(running) = health.as_ref().and_then(|health| health["version"].as_str()) else {
+        return (State::Failed, format!("the node does not respond. See {}, and run `{again}`.", service.log_place()));
+    };
+    let installed = service::output_of(&layout.binary.to_string_lossy(), &["--version"]).unwrap_or_default();
+    if installed.split(' ').nth(1) != Some(running) || service.runs_other_binary() {
+        return (
+            State::Failed,
+            format!("the node (version {running}) does not run the installed binary. Run `{again}`."),
+        );
+    }
+    (State::Ok, format!("the node runs the installed version, {running}"))
+}
+
+/// Checks that only root can change the system installation, or read the node's files.
+fn check_ownership(layout: &Layout, installation: &Installation) -> (State, String) {
+    let settings = installation.hooks.iter().map(|one| one.settings.as_path());
+    let mut paths =
+        [layout.binary.as_path(), &layout.profile, Path::new(codex::REQUIREMENTS)].into_iter().chain(settings);
+    if let Err(why) = paths.try_for_each(system::require_protected) {
+        return (State::Failed, why.to_string());
+    }
+    if std::fs::metadata(&layout.node).is_ok_and(|node| node.mode() & 0o077 != 0) {
+        let node = layout.node.display();
+        return (State::Failed, format!("other users can access {node}. Run `chmod 700 {node}` as root."));
+    }
+    (State::Ok, "only root can change the hooks or read the node's credentials".to_owned())
+}
+
+/// Checks each node's readiness and the permissions of the hook's API key.
+async fn check_nodes(hook: &Hook) -> Vec<(State, String)> {
+    let mut found = Vec::new();
     let mut permissions = None;
-    for node in hook.endpoints.iter().filter_map(|endpoint| hook.connect(endpoint).ok()) {
+    for node in hook.profile.endpoints.iter().filter_map(|endpoint| hook.connect(endpoint).ok()) {
         if !matches!(node.request(Method::GET, &["readyz"], &[]).within(READY_WAIT).answer().await, Ok((200, _))) {
             found.push((State::Warning, format!("{} is not ready. Check `nethical status`.", node.origin())));
         } else if permissions.is_none() {

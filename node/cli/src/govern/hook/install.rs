@@ -1,5 +1,6 @@
-//! `nethical hook install` adds the hook to the settings of coding agents, and sets up a local node
-//! if one is needed. `nethical hook uninstall` removes the hook and stops that node.
+//! `nethical hook install` installs the binary and the profile, sets up a local node if one is
+//! needed, and adds the hook to the settings of coding agents. `nethical hook uninstall` reverses
+//! these steps.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -12,17 +13,26 @@ use serde_json::Value;
 
 use nethical_protocol::request::Mode;
 
-use super::client::{Hook, HookOptions, quoted};
+use super::client::{Hook, HookOptions};
 use super::coder::{self, CodingAgent};
-use super::installed::{self, Installed};
+use super::connection::ConnectionArgs;
+use super::installed::{self, Installation, Installed};
 use super::laptop::{self, Laptop};
-use super::settings;
-use crate::connect::endpoint::EndpointArgs;
-use crate::connect::http::Admin;
-use crate::connect::local::{self, LAPTOP_ENDPOINT};
-use crate::connect::session;
+use super::service::Service;
+use super::{binary, codex, settings, system};
+use crate::connect::layout::{Layout, config_directory, data_directory};
+use crate::connect::profile::Profile;
+use crate::connect::{local, person};
 use crate::files::with_suffix;
 use crate::output::{Exit, Format, print_line, remark, stop, unreadable};
+
+/// The suffix of the backup of a settings file.
+const BACKUP_SUFFIX: &str = ".before-nethical";
+const USER_LIMITS: &str = "note: coding agents run as you. Nethical blocks the tampering that it recognises, but an \
+    agent outside a sandbox can run code that reads your credentials, approves its own actions, changes the policy or \
+    removes the hook. To prevent this on Linux, use `sudo nethical hook install --system`";
+const SYSTEM_LIMITS: &str = "note: approve actions with `sudo nethical approval approve ID --approver NAME`. This \
+    installation protects itself only from agents that cannot become root, so sudo must ask for a password";
 
 /// See `nethical hook install --help`.
 #[derive(Debug, Args)]
@@ -30,11 +40,20 @@ pub struct InstallArgs {
     #[command(flatten)]
     place: PlaceArgs,
     #[command(flatten)]
+    connection: ConnectionArgs,
+    #[command(flatten)]
     options: HookOptions,
-    /// Comma-separated HTTP URLs of the Nethical nodes that the hook requests decisions from.
-    /// Default: the running `nethical dev` cluster, or else a local node that this command sets up.
-    #[arg(long, env = "NETHICAL_ENDPOINT", value_name = "URLS")]
-    endpoint: Option<String>,
+}
+
+/// See `nethical hook uninstall --help`.
+#[derive(Debug, Args)]
+pub struct UninstallArgs {
+    #[command(flatten)]
+    place: PlaceArgs,
+    /// Remove all hooks, and also delete the installed binary, the profile, your stored logins, and
+    /// the local node with its audit trail and keys.
+    #[arg(long, conflicts_with = "coder")]
+    purge: bool,
 }
 
 /// The flags that select which settings files to change.
@@ -46,10 +65,10 @@ pub struct PlaceArgs {
     /// Path of the coding agent's settings file. Default: its user-level settings file.
     #[arg(long, value_name = "FILE", requires = "coder")]
     settings: Option<PathBuf>,
-    /// Change the coding agent's managed settings, which apply to all users of this machine and
-    /// which only root can write. Supported for claude-code and gemini.
-    #[arg(long, requires = "coder", conflicts_with = "settings")]
-    managed: bool,
+    /// Change the system installation, which governs all users of this machine and which only root
+    /// can change. Requires Linux with systemd. Supports claude-code, codex and gemini.
+    #[arg(long, conflicts_with = "settings")]
+    system: bool,
     /// Show how the coding agent's settings would change, without changing them.
     #[arg(long)]
     dry_run: bool,
@@ -67,121 +86,297 @@ struct Change {
 }
 
 impl PlaceArgs {
-    /// Returns the selected coding agents, each with the absolute path of its settings file.
-    fn targets(&self) -> anyhow::Result<Vec<(CodingAgent, PathBuf)>> {
-        let found = || -> Vec<CodingAgent> {
-            CodingAgent::value_variants().iter().copied().filter(|coder| coder.is_present()).collect()
-        };
+    /// Returns the selected installation, and checks that this process may change it.
+    fn layout(&self) -> anyhow::Result<Layout> {
+        if !self.system {
+            return Layout::user();
+        }
+        if !self.dry_run {
+            system::enter()?;
+        }
+        Ok(Layout::system())
+    }
+
+    /// Returns the selected coding agents, each with the absolute path of its settings file. If no
+    /// agent is named, the result includes the `known` hooks.
+    fn targets(&self, known: &[Installed]) -> anyhow::Result<Vec<(CodingAgent, PathBuf)>> {
         let target = |coder: CodingAgent| -> anyhow::Result<(CodingAgent, PathBuf)> {
             let path = match &self.settings {
                 Some(path) => path.clone(),
-                None if self.managed => coder.managed_settings()?,
+                None if self.system => coder.managed_settings()?,
                 None => coder.settings()?,
             };
             Ok((coder, std::path::absolute(path)?))
         };
-        self.coder.map_or_else(found, |coder| vec![coder]).into_iter().map(target).collect()
+        if let Some(coder) = self.coder {
+            return Ok(vec![target(coder)?]);
+        }
+
+        // A system installation covers all supported agents, because any user may install one later.
+        let is_wanted =
+            |coder: &CodingAgent| if self.system { coder.managed_settings().is_ok() } else { coder.is_present() };
+        let found = CodingAgent::value_variants().iter().copied().filter(is_wanted).map(target);
+        let found = found.collect::<anyhow::Result<Vec<_>>>()?;
+        Ok(found.into_iter().chain(known.iter().map(|one| (one.coder, one.settings.clone()))).unique().collect())
     }
 }
 
 /// Runs `nethical hook install`.
 pub async fn install(args: InstallArgs, format: Format) -> anyhow::Result<()> {
-    let targets = args.place.targets()?;
-    let binary = std::env::current_exe().context("finding this binary")?;
-    check(&args.options, &targets)?;
-    let endpoints = endpoints(args.endpoint.clone())?;
+    let layout = args.place.layout()?;
     let is_dry_run = args.place.dry_run;
-    let sets_up_node = endpoints == [LAPTOP_ENDPOINT] && !is_dry_run;
-    let laptop = if sets_up_node { Some(Laptop::start(&binary).await?) } else { None };
-    let mut changes = Vec::<Change>::new();
-    let mut remarks = Vec::<String>::new();
-    for (coder, settings) in targets {
-        let mut hook = Hook { coder, endpoints: endpoints.clone(), token_file: None, options: args.options.clone() };
-        let agent = args.options.agent.as_deref().unwrap_or(coder.route());
-        if hook.asks_laptop_node() && hook.options.token_variable.is_none() {
-            hook.token_file = Some(laptop::token_file(agent)?);
-        }
-        if let Some(laptop) = &laptop {
-            let tenant = args.options.tenant.as_deref().unwrap_or(laptop::TENANT);
-            laptop.prepare_tenant(tenant).await?;
-            laptop.prepare_key(tenant, agent).await?;
-        }
-        let new = Installed { settings, binary: binary.clone(), hook };
-        changes.push(change(coder, &new.settings, &new.entries(), &args.place)?);
-        if is_dry_run {
-            continue;
-        }
-        remarks.extend([test_call(&new.hook).await, coder.next().to_owned()]);
-        // A file given by `--settings` may belong to a project and be deleted with it, so it is
-        // normally not added to the list of installed hooks. It is added only if its hook uses the
-        // local node that this command sets up.
-        if args.place.settings.is_none() || sets_up_node {
-            installed::change(|all| {
-                all.retain(|old| old.settings != new.settings);
-                all.push(new);
-            })?;
+    let _lock = (!is_dry_run).then(|| installed::lock(&layout)).transpose()?;
+    let saved = Installation::load(&layout.profile)?;
+    let (mut new, hooks) = plan(&args, &layout, &saved)?;
+
+    // Fail on a malformed settings file before anything is changed.
+    let apply = |is_dry_run: bool| -> anyhow::Result<Vec<Change>> {
+        hooks.iter().map(|one| change(one.coder, &one.settings, &one.entries(), is_dry_run)).collect()
+    };
+    let preview = apply(true)?;
+    if is_dry_run {
+        return show(&preview, true, format);
+    }
+    if let Some(sign) = person::coding_agent()
+        && !only_adds(&layout, &saved, &new, &hooks)?
+    {
+        return Err(only_a_person(sign));
+    }
+    if layout.is_system {
+        let mut paths = [&layout.binary, &layout.profile].into_iter().chain(hooks.iter().map(|one| &one.settings));
+        paths.try_for_each(|path| system::require_protected(path))?;
+    }
+
+    install_binary_and_node(&layout, &mut new.profile).await?;
+    for one in hooks.iter().filter(|one| one.options.observe) {
+        if let Some(old) = saved.find(one.coder, &one.settings).filter(|old| !old.options.observe) {
+            saved.hook(old.coder, &old.options).report_removal().await;
         }
     }
-    show(&changes, is_dry_run, format)?;
-    remarks.iter().for_each(|text| remark(text));
+    new.save(&layout)?;
+    let changes = apply(false)?;
+    if saved.profile.node_uid.is_some() && new.profile.node_uid.is_none() {
+        shut_down(&layout).await?;
+    }
+    if layout.is_system {
+        system::link_binary()?;
+    }
+    show(&changes, false, format)?;
+
+    remark(&format!("all hooks use {}, as saved in {}", new.profile.endpoints.join(","), layout.profile.display()));
+    for one in &hooks {
+        remark(&test_call(&new.hook(one.coder, &one.options)).await);
+        if one.coder != CodingAgent::Codex {
+            remark(one.coder.next());
+        } else if layout.is_system {
+            codex::enforce()?;
+            codex::require_enforcement().context("Codex is not protected")?;
+        } else if codex::require_trust(&one.settings, &one.entries()).is_err() {
+            remark(one.coder.next());
+        }
+    }
+    remark(if layout.is_system { SYSTEM_LIMITS } else { USER_LIMITS });
+    Ok(())
+}
+
+/// Returns the installation that the flags ask for, and those of its hooks that the flags select.
+fn plan(args: &InstallArgs, layout: &Layout, saved: &Installation) -> anyhow::Result<(Installation, Vec<Installed>)> {
+    let mut new = saved.clone();
+    // Forget the hooks of deleted projects, instead of creating their directories again.
+    new.hooks.retain(|one| one.settings.parent().is_some_and(Path::exists));
+    let targets = args.place.targets(&new.hooks)?;
+    if targets.is_empty() {
+        return Err(stop(
+            Exit::Usage,
+            "no coding agent was found; specify one of claude-code, codex, copilot or gemini",
+        ));
+    }
+    if args.options.headless && targets.iter().any(|(coder, _)| *coder != CodingAgent::ClaudeCode) {
+        return Err(stop(
+            Exit::Usage,
+            "--headless supports only claude-code, because other agents cannot pause for an approval and resume later",
+        ));
+    }
+
+    // Without options, a hook keeps its saved ones. `observe` is never kept, so that repeating the
+    // command cannot leave a hook unenforced by accident.
+    let observe = args.options.observe;
+    let keeps_options = args.options == HookOptions { observe, ..HookOptions::default() };
+    let mut hooks = Vec::new();
+    for (coder, settings) in targets {
+        let kept = saved.find(coder, &settings).filter(|_| keeps_options);
+        let options = kept.map_or_else(|| args.options.clone(), |old| HookOptions { observe, ..old.options.clone() });
+        let hook = Installed::new(layout, coder, settings, options);
+        match new.hooks.iter().position(|old| old.coder == coder && old.settings == hook.settings) {
+            Some(index) => new.hooks[index] = hook.clone(),
+            None => new.hooks.push(hook.clone()),
+        }
+        hooks.push(hook);
+    }
+
+    // If the first endpoint belongs to a development cluster, include all of its nodes.
+    let mut connection = args.connection.clone();
+    let cluster = connection.endpoints.first().and_then(|first| local::development_cluster(first));
+    connection.endpoints.extend(cluster.into_iter().flat_map(|cluster| cluster.servers));
+    // A cluster is forgotten once its last hook has been uninstalled.
+    let is_forgotten = saved.hooks.is_empty() && saved.profile.node_uid.is_none();
+    new.profile = connection.apply(if is_forgotten { Profile::default() } else { saved.profile.clone() })?;
+    Ok((new, hooks))
+}
+
+/// Returns `true` if installing `hooks` leaves every existing hook, and everything that it depends
+/// on, as it is.
+///
+/// The caller's environment selects `layout`, so `saved` may not be the profile of the existing
+/// hooks. The settings files, the binary and the node are therefore checked as well.
+fn only_adds(layout: &Layout, saved: &Installation, new: &Installation, hooks: &[Installed]) -> anyhow::Result<bool> {
+    for one in hooks {
+        let has_hook = change(one.coder, &one.settings, &[], true)?.changed;
+        let is_same = saved.find(one.coder, &one.settings) == Some(one) && one.is_currently_active();
+        if has_hook && !is_same {
+            return Ok(false);
+        }
+    }
+    if !layout.profile.exists() {
+        return Ok(!layout.binary.exists() && !layout.node.exists());
+    }
+    let has_own_node = saved.profile.node_uid.is_none() || layout.node.exists();
+    Ok(new.profile == saved.profile && has_own_node && binary::is_this_program(&layout.binary))
+}
+
+fn only_a_person(sign: &str) -> anyhow::Error {
+    let message =
+        format!("this command was started by a coding agent ({sign}); only a person may change or remove a hook");
+    stop(Exit::Refused, message)
+}
+
+/// Installs this binary. If `profile` names no other cluster, also starts the laptop node with the
+/// binary and completes `profile`. If that fails, the previous binary and service are restored.
+async fn install_binary_and_node(layout: &Layout, profile: &mut Profile) -> anyhow::Result<()> {
+    let source = std::env::current_exe().context("finding this binary")?;
+    let is_upgrade = binary::install(&source, &layout.binary)?;
+    if profile.node_uid.is_none() && !profile.endpoints.is_empty() {
+        return binary::commit(&layout.binary);
+    }
+
+    let service = Service::of(layout)?;
+    let previous = service.saved().or_else(|| service.pid().map(|_| service.wanted()));
+    let Err(error) = Box::pin(connect_laptop(layout, is_upgrade, profile)).await else {
+        return binary::commit(&layout.binary);
+    };
+
+    let is_restored = binary::roll_back(&layout.binary)?;
+    match previous {
+        None => service.remove().await?,
+        Some(definition) if is_restored || definition != service.wanted() => {
+            service.stop().await?;
+            service.start(&definition)?;
+            match laptop::wait_until_ready(layout).await {
+                Ok(_) => remark("the upgrade failed, and the previous installation is running again"),
+                Err(why) => {
+                    remark(&format!("the upgrade failed, and the previous installation did not start: {why:#}"))
+                }
+            }
+        }
+        Some(_) => {}
+    }
+    Err(error)
+}
+
+async fn connect_laptop(layout: &Layout, is_upgrade: bool, profile: &mut Profile) -> anyhow::Result<()> {
+    let laptop = Laptop::start(layout, is_upgrade).await?;
+    let tenant = profile.tenant.get_or_insert_with(|| laptop::TENANT.to_owned()).clone();
+    laptop.prepare_tenant(&tenant).await?;
+    profile.key = Some(laptop.prepare_key(&tenant, profile.key.clone()).await?);
+    profile.endpoints = vec![laptop.endpoint()];
+    profile.node_uid = Some(laptop::user_id(layout)?);
     Ok(())
 }
 
 /// Runs `nethical hook uninstall`. The local node that `nethical hook install` set up is stopped
-/// when the last hook that uses it is removed.
-pub async fn uninstall(place: PlaceArgs, format: Format) -> anyhow::Result<()> {
-    let known = installed::load()?;
-    let mut targets = place.targets()?;
-    if place.coder.is_none() {
-        targets.extend(known.iter().map(|one| (one.hook.coder, one.settings.clone())));
+/// when the last hook is removed.
+pub async fn uninstall(UninstallArgs { place, purge }: UninstallArgs, format: Format) -> anyhow::Result<()> {
+    let layout = place.layout()?;
+    if let Some(sign) = person::coding_agent().filter(|_| !place.dry_run) {
+        return Err(only_a_person(sign));
     }
+    if !place.system && !purge && !layout.profile.exists() && Layout::system().profile.exists() {
+        let message = "this machine has a system installation; remove it with `sudo nethical hook uninstall --system`";
+        return Err(stop(Exit::Refused, message));
+    }
+    let _lock = (!place.dry_run).then(|| installed::lock(&layout)).transpose()?;
+    let mut installation = match Installation::load(&layout.profile) {
+        Err(_) if purge => Installation::default(),
+        loaded => loaded?,
+    };
+
     let mut changes = Vec::new();
-    for (coder, settings) in targets.into_iter().unique() {
-        changes.push(change(coder, &settings, &[], &place)?);
-        let is_it = |one: &Installed| one.settings == settings && one.hook.coder == coder;
-        if let Some(old) = known.iter().find(|one| is_it(one)).filter(|_| !place.dry_run) {
-            old.hook.report_removal().await;
-            installed::change(|all| all.retain(|one| !is_it(one)))?;
+    for (coder, settings) in place.targets(&installation.hooks)? {
+        changes.push(change(coder, &settings, &[], place.dry_run)?);
+        if place.dry_run {
+            continue;
+        }
+        if let Some(old) = installation.find(coder, &settings) {
+            installation.hook(coder, &old.options).report_removal().await;
+            installation.hooks.retain(|one| one.coder != coder || one.settings != settings);
+            installation.save(&layout)?;
+        }
+        if layout.is_system && coder == CodingAgent::Codex {
+            codex::stop_enforcing()?;
         }
     }
     show(&changes, place.dry_run, format)?;
-    let needs_node = |all: &[Installed]| all.iter().any(|one| one.hook.asks_laptop_node());
-    let had_node = needs_node(&known) || (place.coder.is_none() && local::has_laptop_node());
-    if had_node && !place.dry_run && !needs_node(&installed::load()?) {
-        laptop::shut_down().await?;
+
+    if place.dry_run || !installation.hooks.is_empty() {
+        return Ok(());
+    }
+    if !purge {
+        return shut_down(&layout).await;
+    }
+    Service::of(&layout)?.remove().await?;
+    delete_files(&layout, &changes)?;
+    remark("the binary, the profile and the node's data are deleted");
+    Ok(())
+}
+
+/// Stops the node and removes its service. The node's directory is not deleted, because it contains
+/// the audit trail.
+async fn shut_down(layout: &Layout) -> anyhow::Result<()> {
+    Service::of(layout)?.remove().await?;
+    if layout.node.exists() {
+        remark(&format!("the node is stopped; its audit trail and keys stay in {}", layout.node.display()));
     }
     Ok(())
 }
 
-fn check(options: &HookOptions, targets: &[(CodingAgent, PathBuf)]) -> anyhow::Result<()> {
-    let is_name = |name: &String| name.chars().all(|letter| letter.is_ascii_alphanumeric() || letter == '_');
-    let refusal = if targets.is_empty() {
-        "no coding agent was found; specify one of claude-code, codex, copilot or gemini"
-    } else if options.headless && targets.iter().any(|(coder, _)| *coder != CodingAgent::ClaudeCode) {
-        "--headless supports only claude-code, because other agents cannot pause for an approval and resume later"
-    } else if !options.token_variable.iter().all(|name| is_name(name) && !name.starts_with("nth_")) {
-        "--token-variable expects the name of an environment variable, not an API key"
-    } else {
-        return Ok(());
-    };
-    Err(stop(Exit::Usage, refusal))
-}
-
-/// Returns the endpoints for a new hook. If the first endpoint belongs to a development cluster,
-/// all nodes of that cluster are included.
-fn endpoints(given: Option<String>) -> anyhow::Result<Vec<String>> {
-    let given = EndpointArgs::given(given, None);
-    if given.is_default() {
-        let has_node = installed::load()?.iter().any(|one| one.hook.asks_laptop_node());
-        let running = local::running_development_cluster().filter(|_| !has_node);
-        return Ok(running.map_or_else(|| vec![LAPTOP_ENDPOINT.to_owned()], |cluster| cluster.servers));
+/// Deletes an installation's files and the backups of the settings files in `changes`. A settings
+/// file is deleted too if it was created for the hook and has no other contents.
+fn delete_files(layout: &Layout, changes: &[Change]) -> anyhow::Result<()> {
+    let mut files = vec![installed::lock_path(layout)];
+    for Change { settings, changed, .. } in changes {
+        let backup = with_suffix(&std::fs::canonicalize(settings).unwrap_or_else(|_| settings.clone()), BACKUP_SUFFIX);
+        let text: String = std::fs::read_to_string(settings).unwrap_or_default().split_whitespace().collect();
+        if backup.exists() {
+            files.push(backup);
+        } else if *changed && ["{}", r#"{"version":1}"#].contains(&text.as_str()) {
+            files.push(settings.clone());
+        }
     }
-    let mut named: Vec<String> = given.servers()?.iter().map(Admin::origin).collect();
-    let cluster = named.first().and_then(|first| local::development_cluster(first));
-    named.extend(cluster.into_iter().flat_map(|cluster| cluster.servers));
-    Ok(named.into_iter().unique().collect())
+    for file in files {
+        std::fs::remove_file(&file).with_context(|| format!("removing {}", file.display()))?;
+    }
+
+    if layout.is_system {
+        return system::purge();
+    }
+    for directory in [data_directory()?, config_directory()?].into_iter().filter(|directory| directory.exists()) {
+        std::fs::remove_dir_all(&directory).with_context(|| format!("removing {}", directory.display()))?;
+    }
+    Ok(())
 }
 
+/// Requests a real decision. Unlike the dry runs of `nethical doctor`, it creates the tenant if the
+/// cluster creates tenants on first use.
 async fn test_call(hook: &Hook) -> String {
     match hook.try_command("ls", Mode::Enforce).await {
         Ok(answer) => format!("test call of {}, `ls`: {}", hook.coder.route(), coder::describe_answer(&answer)),
@@ -190,7 +385,7 @@ async fn test_call(hook: &Hook) -> String {
 }
 
 /// Replaces the agent's existing Nethical hook in the settings file with the entries in `wanted`.
-fn change(coder: CodingAgent, path: &Path, wanted: &[(&str, Value)], place: &PlaceArgs) -> anyhow::Result<Change> {
+fn change(coder: CodingAgent, path: &Path, wanted: &[(&str, Value)], is_dry_run: bool) -> anyhow::Result<Change> {
     let old = match std::fs::read_to_string(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => None,
         read => Some(read.map_err(|error| unreadable(path, &error))?),
@@ -202,35 +397,13 @@ fn change(coder: CodingAgent, path: &Path, wanted: &[(&str, Value)], place: &Pla
     };
     let new = with(wanted)?;
     let mut backup = None;
-    if before != new && !place.dry_run {
+    if before != new && !is_dry_run {
         // Make a backup only if the file has no Nethical hook yet, so that the backup always shows
         // the file as it was before Nethical changed it.
         let is_original = old.is_some() && with(&[])? == before;
-        backup = match store(path, is_original, &new) {
-            Err(error) if error.kind() == ErrorKind::PermissionDenied => return Err(leave_to_root(path, &new)?),
-            stored => stored.with_context(|| format!("writing {}", path.display()))?,
-        };
+        backup = store(path, is_original, &new).with_context(|| format!("writing {}", path.display()))?;
     }
     Ok(Change { settings: path.to_owned(), changed: before != new, backup, lines: settings::differences(before, &new) })
-}
-
-/// Saves the new contents of a settings file to a draft file, because this user has no permission
-/// to write the settings file. Returns an error whose message contains the `sudo` command that
-/// installs the draft.
-fn leave_to_root(path: &Path, new: &str) -> anyhow::Result<anyhow::Error> {
-    let _lock = session::lock()?;
-    let draft = session::directory()?.join("managed-settings.json");
-    std::fs::write(&draft, new).with_context(|| format!("writing {}", draft.display()))?;
-    let [draft, directory, path] =
-        [draft.as_path(), path.parent().unwrap_or(path), path].map(|path| quoted(&path.to_string_lossy()));
-    let copy = format!("sudo mkdir -p {directory} && sudo install -m 644 {draft} {path}");
-    Ok(stop(
-        Exit::Refused,
-        format!(
-            "only root may write {path}. Run the following, then repeat this command:\n  \
-                                    {copy}"
-        ),
-    ))
 }
 
 /// Replaces a settings file atomically. If `keeps_copy` is set, backs up the old file and returns
@@ -241,7 +414,7 @@ fn store(path: &Path, keeps_copy: bool, new: &str) -> std::io::Result<Option<Pat
     if let Some(directory) = path.parent() {
         std::fs::create_dir_all(directory)?;
     }
-    let backup = keeps_copy.then(|| with_suffix(&path, ".before-nethical"));
+    let backup = keeps_copy.then(|| with_suffix(&path, BACKUP_SUFFIX));
     if let Some(backup) = &backup {
         std::fs::copy(&path, backup)?;
     }
@@ -279,30 +452,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn api_keys_and_unusable_endpoints_are_not_written_to_the_settings() {
-        let options = HookOptions { token_variable: Some("nth_abc".into()), ..HookOptions::default() };
-        assert!(check(&options, &[(CodingAgent::Codex, PathBuf::new())]).is_err());
-        assert!(endpoints(Some("quic://n1:9001".into())).is_err());
-        assert_eq!(endpoints(Some("n1:1,n2:2".into())).expect("two nodes"), ["http://n1:1", "http://n2:2"]);
-    }
-
-    #[test]
     fn installing_is_idempotent_and_uninstalling_removes_the_hook() {
         let directory = tempfile::tempdir().expect("a directory");
         for &coder in CodingAgent::value_variants() {
             let settings = directory.path().join(coder.route());
             let original = "{\"version\": 1}\n";
             std::fs::write(&settings, original).expect("written");
-            let hook = Hook {
-                coder,
-                endpoints: vec!["http://n1:1".into()],
-                token_file: None,
-                options: HookOptions::default(),
-            };
-            let new = Installed { settings, binary: "/bin/nethical".into(), hook };
-            let changes = |entries: &[(&str, Value)], dry_run: bool| {
-                let place = PlaceArgs { coder: None, settings: None, managed: false, dry_run };
-                change(coder, &new.settings, entries, &place).expect("settings").changed
+            let new = Installed::new(&Layout::system(), coder, settings, HookOptions::default());
+            let changes = |entries: &[(&str, Value)], is_dry_run: bool| {
+                change(coder, &new.settings, entries, is_dry_run).expect("settings").changed
             };
             assert!(changes(&new.entries(), true) && !new.is_currently_active(), "a dry run writes nothing");
             assert!(changes(&new.entries(), false) && new.is_currently_active());
