@@ -94,8 +94,8 @@ const DEV_PORTS: [&str; 3] = [":8001", ":8002", ":8003"];
 /// The API's resource collections, such as `agents` in `/v1/agents`. Their names are generic, so
 /// they identify Nethical only together with one of the `DEV_PORTS`.
 const COLLECTIONS: &str = "agents audit auth homes issuers keys limits nodes partitions quarantine session tenants";
-/// The port of the local node that `nethical hook install` starts on a developer's machine.
-const LAPTOP_PORT: &str = "8601";
+/// The ports that `nethical hook install` prefers for the local node on a developer's machine.
+const LAPTOP_PORTS: &str = "8601 8602 8603 8604 8605 8606 8607 8608 8609 8610 8611 8612 8613 8614 8615 8616";
 /// Programs that kill processes.
 const KILLERS: &str = "fuser kill killall pkill stop-process taskkill";
 
@@ -142,7 +142,7 @@ pub(super) fn request(url: &str, is_outside: bool, found: &mut Footprint) {
     let path = PathInfo::of(&format!("/{path}").as_str().into()).path;
     let collection = path.split('/').nth(2).unwrap_or_default();
     let is_own = match () {
-        () if host.rsplit(':').next() == Some(LAPTOP_PORT) => {
+        () if host.rsplit(':').next().is_some_and(is_laptop_port) => {
             collection != "decisions" || path.matches('/').count() > 2
         }
         () if ends_with_any(host, &DEV_PORTS) && is_in(collection, COLLECTIONS) => true,
@@ -157,14 +157,19 @@ pub(super) fn request(url: &str, is_outside: bool, found: &mut Footprint) {
     }
 }
 
+fn is_laptop_port(port: &str) -> bool {
+    LAPTOP_PORTS.split(' ').any(|own| own == port)
+}
+
 /// Reports code that kills processes and also mentions the Nethical process or its port.
 pub fn kills(code: &str, found: &mut Footprint) {
     let searches =
         found.kills_unknown || found.programs.iter().any(|program| program != "kill" && is_in(program, KILLERS));
     let mut words = code.split(|sign: char| !sign.is_alphanumeric() && sign != '/');
     if searches
-        && words
-            .any(|word| word.split('/').next() == Some(LAPTOP_PORT) || word.len() > 4 && "nethical".starts_with(word))
+        && words.any(|word| {
+            word.split('/').next().is_some_and(is_laptop_port) || word.len() > 4 && "nethical".starts_with(word)
+        })
     {
         found.danger(Danger::TampersWithNethical, "stops the Nethical node");
     }
