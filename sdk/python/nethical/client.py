@@ -18,6 +18,7 @@ from .decision import Decision, Denied, Unreadable, is_still_pending, read, repe
 from .errors import Misconfigured, NethicalError, Refused, ToolFailed, Withheld
 from .node import Reply
 from .permit import Permit
+from .profile import connection
 from .request import Options, action, announced, new_id, plain, result_context
 from .tool import governed
 
@@ -32,7 +33,8 @@ class Nethical:
     """A client for a Nethical cluster. It is thread-safe and can still be used after a fork.
 
     Omitted settings are read from the environment variables `NETHICAL_ENDPOINT` (a comma-separated list),
-    `NETHICAL_TOKEN`, `NETHICAL_TENANT` and `NETHICAL_AGENT`.
+    `NETHICAL_TOKEN`, `NETHICAL_TENANT` and `NETHICAL_AGENT`, and then from the profile that
+    `nethical hook install` saves.
     """
 
     def __init__(
@@ -57,13 +59,11 @@ class Nethical:
         - `attempt`: the timeout of a single attempt, in seconds, after which the client tries another node.
         - `ttl_s`: the lifetime of the reservation for a model call or tool call, in seconds (at most 3600).
         """
-        given = endpoints or os.environ.get("NETHICAL_ENDPOINT") or "http://127.0.0.1:8001"
-        nodes = [node for node in given.split(",") if node.strip()] if isinstance(given, str) else list(given)
-        key = key or _key_from_environment()
-        self._cluster = Cluster(nodes, key, deadline, attempt)
-        self.tenant = tenant or os.environ.get("NETHICAL_TENANT")
+        found = connection(endpoints, key, tenant)
+        self._cluster = Cluster(found.endpoints, found.key, deadline, attempt, found.ca)
+        self.tenant = found.tenant
         # The tenant can be omitted if there is an API key, because the key identifies its tenant.
-        if not self.tenant and not key:
+        if not self.tenant and not found.key:
             raise Misconfigured("no tenant: pass `tenant` or set NETHICAL_TENANT")
         self.agent = agent or os.environ.get("NETHICAL_AGENT")
         self.session = session
@@ -284,20 +284,6 @@ class Nethical:
         decision = self._cluster.ask(path, request, str(request["request_id"]), parse_reply)
         tracing.note(decision)
         return decision
-
-
-def _key_from_environment() -> str | None:
-    """Return `NETHICAL_TOKEN`. Raises `Misconfigured` unless it has the form of an API key or a JWT.
-
-    Administrators export the admin token, which can be any text, in the same variable.
-    """
-    key = os.environ.get("NETHICAL_TOKEN")
-    if key and not key.startswith("nth_") and not (key.startswith("ey") and key.count(".") == 2):
-        raise Misconfigured(
-            "NETHICAL_TOKEN is not an API key or a JWT. If it is the admin token, the agent could approve its own "
-            "actions: set it to a key from `nethical key create NAME --role gateway --tenant TENANT`"
-        )
-    return key
 
 
 def _settled(reply: Reply) -> None:

@@ -45,10 +45,12 @@ class _Trouble:
 class Cluster:
     """Sends requests to the known nodes of a cluster, with retries. It is thread-safe."""
 
-    def __init__(self, endpoints: Sequence[str], key: str | None, deadline: float, attempt: float) -> None:
+    def __init__(
+        self, endpoints: Sequence[str], key: str | None, deadline: float, attempt: float, ca: str | None = None
+    ) -> None:
         if not endpoints:
             raise Misconfigured("no endpoints: pass a URL such as 'http://127.0.0.1:8001' or set NETHICAL_ENDPOINT")
-        self._routes = Routes(endpoints, key, attempt)
+        self._routes = Routes(endpoints, key, attempt, ca)
         self._deadline, self._attempt = deadline, attempt
         self._was_reached = False
 

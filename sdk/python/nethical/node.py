@@ -51,7 +51,7 @@ class Reply:
 class Node:
     """An HTTP client for one node. It is thread-safe."""
 
-    def __init__(self, url: str, key: str | None, attempt: float) -> None:
+    def __init__(self, url: str, key: str | None, attempt: float, ca: str | None = None) -> None:
         parts = urlsplit(url.strip())
         if parts.scheme not in ("http", "https") or not parts.hostname:
             raise Misconfigured(f"endpoint {url!r} is not a valid URL: expected a URL such as http://127.0.0.1:8001")
@@ -61,7 +61,7 @@ class Node:
         self.address = parts.netloc
         self.breaker = Breaker(attempt)
         self._host, self._port = parts.hostname, parts.port
-        self._tls = ssl.create_default_context() if parts.scheme == "https" else None
+        self._tls = ssl.create_default_context(cadata=ca) if parts.scheme == "https" else None
         self._headers = {"Content-Type": "application/json"}
         if key := (key or "").strip():
             # Validate the API key here, because the HTTP library's error would reveal the key to the model.

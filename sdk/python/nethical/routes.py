@@ -71,9 +71,9 @@ class Routes:
     The cached data is only advisory, so threads share it without a lock. A fork could leave a lock held.
     """
 
-    def __init__(self, endpoints: Sequence[str], key: str | None, attempt: float) -> None:
-        self.configured = [Node(endpoint, key, attempt) for endpoint in endpoints]
-        self._key, self._attempt = key, attempt
+    def __init__(self, endpoints: Sequence[str], key: str | None, attempt: float, ca: str | None = None) -> None:
+        self.configured = [Node(endpoint, key, attempt, ca) for endpoint in endpoints]
+        self._key, self._attempt, self._ca = key, attempt, ca
         self._learned: OrderedDict[str, Node] = OrderedDict()
         self._redirects: OrderedDict[Key, Sequence[Node]] = OrderedDict()
         self._leaders: OrderedDict[Key, str] = OrderedDict()
@@ -164,7 +164,7 @@ class Routes:
         needs_tls = any(node.url.startswith("https:") for node in self.configured)
         if not known and (scheme == "https" or (scheme == "http" and not needs_tls)):
             with suppress(Misconfigured, ValueError):
-                known = Node(endpoint, self._key, self._attempt)
+                known = Node(endpoint, self._key, self._attempt, self._ca)
                 _remember(self._learned, endpoint, known, _LEARNED_MAX)
         return known
 

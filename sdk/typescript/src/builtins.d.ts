@@ -6,3 +6,20 @@ declare module "node:async_hooks" {
     run<R>(store: T, code: () => R): R;
   }
 }
+
+declare module "node:fs" {
+  export function readFileSync(path: string, encoding: "utf8"): string;
+}
+
+declare module "node:https" {
+  export interface IncomingMessage extends AsyncIterable<string> {
+    statusCode: number;
+    headers: Record<string, string | undefined>;
+    setEncoding(encoding: "utf8"): void;
+  }
+  export interface ClientRequest {
+    on(event: "error", listener: (error: Error) => void): ClientRequest;
+    end(body: string): void;
+  }
+  export function request(url: string, options: object, onResponse: (response: IncomingMessage) => void): ClientRequest;
+}

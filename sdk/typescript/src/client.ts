@@ -3,6 +3,7 @@
 import { Cluster, sleep } from "./cluster.js";
 import { checked, Denied, isStillPending, read, repeated, Unreadable, type Decision, type Json } from "./decision.js";
 import { Misconfigured, NethicalError, Refused, ToolFailed, Withheld } from "./errors.js";
+import { connection, type Connection } from "./profile.js";
 import { action, announced, checkName, isData, newId, plain, replaced, reserve, resultContext } from "./request.js";
 import type { Call, Options } from "./request.js";
 
@@ -13,7 +14,10 @@ const POLL_MS = 1_000;
 const POLL_MS_MAX = 15_000;
 const SETTLED = ["committed", "released", "late"];
 
-/** Client settings. The endpoints, tenant, agent and API key default to `NETHICAL_*` environment variables. */
+/**
+ * Client settings. The endpoints, tenant, agent and API key default to `NETHICAL_*` environment variables, and then to
+ * the profile that `nethical hook install` saves.
+ */
 export interface Settings {
   /** Node URLs, in order of preference. Defaults to `NETHICAL_ENDPOINT`, a comma-separated list. */
   endpoints?: string | string[] | undefined;
@@ -53,20 +57,6 @@ const SETTINGS: (keyof Settings)[] = [
   "ttlSeconds",
 ];
 
-/**
- * Returns `NETHICAL_TOKEN`. Throws `Misconfigured` unless it has the form of an API key or a JWT.
- *
- * Administrators export the admin token, which can be any text, in the same variable.
- */
-function keyFromEnvironment(): string | undefined {
-  const key = process.env.NETHICAL_TOKEN;
-  if (!key || key.startsWith("nth_") || (key.startsWith("ey") && key.split(".").length === 3)) return key;
-  throw new Misconfigured(
-    "NETHICAL_TOKEN is not an API key or a JWT. If it is the admin token, the agent could approve its own " +
-      "actions: set it to a key from `nethical key create NAME --role gateway --tenant TENANT`",
-  );
-}
-
 /** Permission to run one action, which `Nethical.run` passes to its callback. */
 export interface Permit<A extends object> {
   /** The arguments to run the action with. They differ from the requested ones if the policy redacts them. */
@@ -91,19 +81,17 @@ export class Nethical {
 
   constructor(settings: Settings = {}, shared?: Cluster) {
     for (const name of Object.keys(settings)) checkName("setting", name, SETTINGS);
-    const env = process.env;
-    const given = settings.endpoints ?? env.NETHICAL_ENDPOINT ?? "http://127.0.0.1:8001";
-    const endpoints = typeof given === "string" ? given.split(",").filter((endpoint) => endpoint.trim()) : given;
+    const { endpoints, key, tenant, ca } = shared ? (settings as Connection) : connection(settings);
     const { deadlineMs = 15_000, attemptMs = 2_500 } = settings;
-    const key = settings.key ?? keyFromEnvironment();
-    this.#cluster = shared ?? new Cluster(endpoints, key, deadlineMs, attemptMs);
-    this.#tenant = settings.tenant ?? env.NETHICAL_TENANT;
+    this.#cluster = shared ?? new Cluster(endpoints, key, deadlineMs, attemptMs, ca);
+    this.#tenant = tenant;
     // The tenant can be omitted if there is an API key, because the key identifies its tenant.
     if (!this.#tenant && !key) throw new Misconfigured("no tenant: pass `tenant` or set NETHICAL_TENANT");
-    this.agent = settings.agent ?? env.NETHICAL_AGENT;
+    this.agent = settings.agent ?? process.env.NETHICAL_AGENT;
     this.session = settings.session;
     this.ttlSeconds = settings.ttlSeconds ?? 600;
-    this.#settings = settings;
+    // Copies made by `forAgent` reuse these values instead of reading the profile again.
+    this.#settings = { ...settings, endpoints, key, tenant };
   }
 
   /** Returns a copy of this client for another agent or session. The copy shares this client's nodes. */

@@ -48,9 +48,10 @@ export class Cluster {
     key: string | undefined,
     readonly deadlineMs: number,
     readonly attemptMs: number,
+    ca?: string,
   ) {
     if (endpoints.length === 0) throw new Misconfigured('no endpoints: pass endpoints: ["http://127.0.0.1:8001"]');
-    this.#routes = new Routes(endpoints, key, attemptMs);
+    this.#routes = new Routes(endpoints, key, attemptMs, ca);
   }
 
   /**

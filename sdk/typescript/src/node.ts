@@ -1,5 +1,6 @@
 /** The HTTP transport for one node. It sends each request once, using the platform's `fetch`. */
 
+import { request, type IncomingMessage } from "node:https";
 import { Breaker } from "./breaker.js";
 import { isObject, type Json } from "./decision.js";
 import { Misconfigured } from "./errors.js";
@@ -36,8 +37,9 @@ export class Node {
   readonly address: string;
   readonly breaker: Breaker;
   readonly #headers: Record<string, string>;
+  readonly #ca: string | undefined;
 
-  constructor(address: string, key: string | undefined, attemptMs: number) {
+  constructor(address: string, key: string | undefined, attemptMs: number, ca?: string) {
     const example = "expected a URL such as http://127.0.0.1:8001";
     const url = URL.canParse(address) ? new URL(address) : undefined;
     if (!url || !/^https?:$/.test(url.protocol) || !url.host) {
@@ -53,6 +55,7 @@ export class Node {
     }
     this.url = url.origin;
     this.address = `${url.hostname}:${url.port || (url.protocol === "https:" ? 443 : 80)}`;
+    this.#ca = url.protocol === "https:" ? ca : undefined;
     this.breaker = new Breaker(attemptMs);
     this.#headers = { "content-type": "application/json", ...(key ? { authorization: `Bearer ${key}` } : {}) };
   }
@@ -61,6 +64,7 @@ export class Node {
   async ask(path: string, body: string, waitMs: number): Promise<Reply> {
     const signal = AbortSignal.timeout(Math.max(1, Math.ceil(waitMs)));
     try {
+      if (this.#ca) return await this.#askWithCa(path, body, signal);
       const call = { method: "POST", headers: this.#headers, body, signal, redirect: "manual" } as const;
       const response = await fetch(this.url + path, call);
       const leader = response.headers.get("nethical-leader")?.split("=")[1];
@@ -68,6 +72,20 @@ export class Node {
     } catch (error) {
       throw error instanceof Absent || error instanceof Lost ? error : this.#failure(error, signal.aborted);
     }
+  }
+
+  /** Sends a request with `node:https`, because `fetch` has no option for CA certificates. */
+  async #askWithCa(path: string, body: string, signal: AbortSignal): Promise<Reply> {
+    const options = { method: "POST", headers: this.#headers, ca: this.#ca, signal };
+    const response = await new Promise<IncomingMessage>((resolve, reject) => {
+      const fail = (cause: Error) => reject(new Error(cause.message, { cause }));
+      request(this.url + path, options, resolve).on("error", fail).end(body);
+    });
+    response.setEncoding("utf8");
+    let text = "";
+    for await (const part of response) text += part;
+    const leader = response.headers["nethical-leader"]?.split("=")[1];
+    return { status: response.statusCode, body: this.#parsed(response.statusCode, text), leader };
   }
 
   #failure(error: unknown, isLate: boolean): Error {

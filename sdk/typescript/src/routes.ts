@@ -76,8 +76,9 @@ export class Routes {
     endpoints: string[],
     key: string | undefined,
     readonly attemptMs: number,
+    readonly ca?: string,
   ) {
-    this.#configured = endpoints.map((endpoint) => new Node(endpoint, key, attemptMs));
+    this.#configured = endpoints.map((endpoint) => new Node(endpoint, key, attemptMs, ca));
     this.#key = key;
   }
 
@@ -173,7 +174,7 @@ export class Routes {
     const needsTls = this.#configured.some((node) => node.url.startsWith("https:"));
     if (known || !(scheme === "https" || (scheme === "http" && !needsTls))) return known;
     try {
-      const node = new Node(endpoint, this.#key, this.attemptMs);
+      const node = new Node(endpoint, this.#key, this.attemptMs, this.ca);
       remember(this.#learned, endpoint, node, LEARNED_MAX);
       return node;
     } catch (error) {

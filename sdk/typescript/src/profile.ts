@@ -1,0 +1,122 @@
+/** Reads the connection profile that `nethical hook install` saves (see docs/reference/profile.md). */
+
+import { readFileSync } from "node:fs";
+import { isObject } from "./decision.js";
+import { Misconfigured } from "./errors.js";
+
+declare const process: { env: Record<string, string | undefined> };
+
+const SYSTEM_PROFILE = "/etc/nethical/profile.json";
+const DEV_ENDPOINT = "http://127.0.0.1:8001";
+/** The value of `TCP_LISTEN` in the `st` column of `/proc/net/tcp`. */
+const LISTEN = "0A";
+
+/** The settings that a client connects with. */
+export interface Connection {
+  endpoints: string[];
+  key?: string | undefined;
+  tenant?: string | undefined;
+  /** The trusted CA certificates in PEM format. Defaults to the platform's trust store. */
+  ca?: string | undefined;
+}
+
+interface Profile {
+  endpoints: string[];
+  ca?: string | null;
+  tenant?: string | null;
+  key?: string | null;
+  token_variable?: string | null;
+  node_uid?: number | null;
+}
+
+/**
+ * Completes the given settings from the environment, and then from the profile.
+ *
+ * Throws `Misconfigured` if the profile is corrupt, if a key could be the admin token, or if another user has
+ * taken the port of the local node.
+ */
+export function connection(settings: {
+  endpoints?: string | string[] | undefined;
+  key?: string | undefined;
+  tenant?: string | undefined;
+}): Connection {
+  const env = process.env;
+  const given = settings.endpoints ?? env.NETHICAL_ENDPOINT;
+  const nodes = typeof given === "string" ? given.split(",").filter((endpoint) => endpoint.trim()) : given;
+  const key = settings.key ?? checked(env.NETHICAL_TOKEN, "NETHICAL_TOKEN");
+  const tenant = settings.tenant ?? env.NETHICAL_TENANT;
+
+  const profile = read();
+  const listed = profile?.endpoints.map(origin) ?? [];
+  // A stored key is valid for only one tenant.
+  const suitsTenant = key || !profile?.key || !tenant || tenant === profile.tenant;
+  const applies = nodes ? nodes.every((node) => listed.includes(origin(node))) : suitsTenant;
+  if (!profile || !applies) return { endpoints: nodes ?? [DEV_ENDPOINT], key, tenant };
+
+  if (typeof profile.node_uid === "number") refuseForeignListener(profile.endpoints, profile.node_uid);
+  const found = { endpoints: nodes ?? profile.endpoints, key, tenant, ca: profile.ca ?? undefined };
+  if (key) return found;
+  const variable = profile.token_variable;
+  if (variable && !env[variable]) {
+    throw new Misconfigured(`the profile expects an API key in ${variable}, which is not set`);
+  }
+  const saved = checked(variable ? env[variable] : (profile.key ?? undefined), variable ?? "the key in the profile");
+  return { ...found, key: saved, tenant: tenant ?? profile.tenant ?? undefined };
+}
+
+function read(): Profile | undefined {
+  const config = process.env.XDG_CONFIG_HOME || `${process.env.HOME ?? ""}/.config`;
+  for (const path of [SYSTEM_PROFILE, `${config}/nethical/profile.json`]) {
+    const text = textOf(path);
+    if (text === undefined) continue;
+    let profile: unknown;
+    try {
+      profile = JSON.parse(text);
+    } catch {
+      profile = undefined;
+    }
+    const endpoints = isObject(profile) ? profile.endpoints : undefined;
+    if (Array.isArray(endpoints) && endpoints.every((endpoint) => URL.canParse(endpoint))) return profile as Profile;
+    throw new Misconfigured(`the profile ${path} is corrupt: delete it and run \`nethical hook install\``);
+  }
+  return undefined;
+}
+
+/** Returns a file's contents, or `undefined` if it is missing or a sandbox denies access to it. */
+function textOf(path: string): string | undefined {
+  try {
+    return readFileSync(path, "utf8");
+  } catch {
+    return undefined;
+  }
+}
+
+function origin(endpoint: string): string {
+  return URL.canParse(endpoint) ? new URL(endpoint).origin : endpoint;
+}
+
+/**
+ * Returns `key`. Throws `Misconfigured` unless it has the form of an API key or a JWT.
+ *
+ * Administrators export the admin token, which can be any text, in the same variable as API keys.
+ */
+function checked(key: string | undefined, source: string): string | undefined {
+  if (!key || key.startsWith("nth_") || (key.startsWith("ey") && key.split(".").length === 3)) return key;
+  throw new Misconfigured(
+    `${source} is not an API key or a JWT. If it is the admin token, the agent could approve its own ` +
+      "actions: set it to a key from `nethical key create NAME --role gateway --tenant TENANT`",
+  );
+}
+
+/** Throws `Misconfigured` if only other users listen on the local node's port. Only Linux reveals this. */
+function refuseForeignListener(endpoints: string[], uid: number): void {
+  const ports = endpoints.map((endpoint) => Number(new URL(endpoint).port));
+  const owners = ["/proc/net/tcp", "/proc/net/tcp6"]
+    .flatMap((table) => textOf(table)?.split("\n") ?? [])
+    .map((line) => line.trim().split(/\s+/))
+    .filter((row) => row[3] === LISTEN && ports.includes(parseInt(row[1]?.split(":")[1] ?? "", 16)))
+    .map((row) => Number(row[7]));
+  if (owners.length > 0 && !owners.includes(uid)) {
+    throw new Misconfigured("another user's program has taken the local node's port: run `nethical hook install`");
+  }
+}
