@@ -61,8 +61,8 @@ jobs:
       - uses: taiki-e/install-action@v2
         with:
           tool: cargo-nextest
-      - name: Install Go's verifier of transparency logs, and libfaketime
-        run: sudo apt-get update && sudo apt-get install --yes golang-go golang-golang-x-mod-dev libfaketime
+      - name: Install Go's verifier of transparency logs, libfaketime and the container tools
+        run: sudo apt-get update && sudo apt-get install --yes golang-go golang-golang-x-mod-dev libfaketime podman runc debootstrap
       - run: .ci/run --all
       - run: cargo doc --workspace --no-deps --locked
         env:
