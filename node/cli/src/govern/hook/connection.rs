@@ -82,6 +82,12 @@ mod tests {
     }
 
     #[test]
+    fn an_admin_token_is_not_accepted_as_a_variable_name() {
+        let token = ConnectionArgs { token_variable: Some("ntha_5f5f".into()), ..at(&[]) };
+        assert!(token.apply(Profile::default()).is_err());
+    }
+
+    #[test]
     fn a_saved_credential_is_dropped_if_another_endpoint_is_named() {
         let saved = Profile {
             endpoints: vec!["http://n1:1".into()],
