@@ -4,6 +4,8 @@
 use clap::Args;
 use itertools::Itertools;
 
+use nethical_protocol::control::{ADMIN_TOKEN_PREFIX, KEY_PREFIX};
+
 use crate::connect::certificates;
 use crate::connect::endpoint::ENDPOINT_DEFAULT;
 use crate::connect::http::Admin;
@@ -39,8 +41,9 @@ impl ConnectionArgs {
     /// Fails with exit code 2 if a flag is malformed.
     pub fn apply(&self, saved: Profile) -> anyhow::Result<Profile> {
         let is_name = |name: &String| name.chars().all(|letter| letter.is_ascii_alphanumeric() || letter == '_');
-        if !self.token_variable.iter().all(|name| is_name(name) && !name.starts_with("nth_")) {
-            let message = "--token-variable expects the name of an environment variable, not an API key";
+        let is_secret = |name: &String| name.starts_with(KEY_PREFIX) || name.starts_with(ADMIN_TOKEN_PREFIX);
+        if !self.token_variable.iter().all(|name| is_name(name) && !is_secret(name)) {
+            let message = "--token-variable expects the name of an environment variable, not an API key or a token";
             return Err(stop(Exit::Usage, message));
         }
 
