@@ -1,14 +1,14 @@
 //! The effects that an action can have, such as reading, deleting or sending data.
 
 use bitflags::bitflags;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 /// A set of effects. Bit `n` corresponds to `NAMES[n]`.
 ///
 /// The raw bits are stored in a partition's Raft log. Decode them with
 /// [`Effects::from_bits_retain`], which preserves effects that were added by a later release.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Deserialize)]
-#[serde(try_from = "Vec<String>")]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(try_from = "Vec<String>", into = "Vec<String>")]
 pub struct Effects(u16);
 
 bitflags! {
@@ -55,6 +55,13 @@ impl Effects {
         "tainted_target",
         "external",
     ];
+}
+
+impl From<Effects> for Vec<String> {
+    fn from(effects: Effects) -> Self {
+        let present = Effects::NAMES.into_iter().enumerate().filter(|(bit, _)| effects.bits() & (1 << *bit) != 0);
+        present.map(|(_, name)| name.to_owned()).collect()
+    }
 }
 
 impl TryFrom<Vec<String>> for Effects {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 pub use nethical_ledger::file_state::FileState;
 
+use super::Effects;
 use super::knowledge::Knowledge;
 
 /// Provides the state of the files that earlier actions in a session wrote.
@@ -21,6 +22,9 @@ pub trait FileMemory: Send + Sync {
 pub struct Environment {
     /// The custom knowledge base entries of the active policy bundle.
     pub knowledge: Option<Arc<Knowledge>>,
+    /// The effects that the policy bundle declares for the action's tool. They replace the effects
+    /// that the built-in knowledge base infers from the tool's name.
+    pub declared: Option<Effects>,
     /// The files that the session has written, or `None` if none of them is relevant to the
     /// analysis.
     pub files: Option<Arc<dyn FileMemory>>,

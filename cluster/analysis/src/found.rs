@@ -62,6 +62,8 @@ pub fn shown(text: &str) -> String {
 pub struct Footprint {
     /// The union of all effects found.
     pub effects: Effects,
+    /// The subset of `effects` that only the tool's untrusted annotations claim.
+    pub hinted: Effects,
     /// All dangers, in the order in which they were found.
     pub findings: Vec<Finding>,
     /// The names of the programs that will run, without their directory, such as `rm` or `curl`.

@@ -121,7 +121,7 @@ mod tests {
     /// Analyses a shell command with custom knowledge base entries.
     fn analyse_with(entries: &str, command: &str) -> Footprint {
         let knowledge = Knowledge::parse(entries).expect("valid entries");
-        let environment = Environment { knowledge: Some(Arc::new(knowledge)), files: None };
+        let environment = Environment { knowledge: Some(Arc::new(knowledge)), ..Environment::default() };
         let call = action(ActionKind::ToolCall, "bash", &json!({ "command": command }).to_string());
         Analysis::within(&call, &environment).found
     }

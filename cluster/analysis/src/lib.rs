@@ -160,7 +160,7 @@ impl Analysis<'static> {
         let mut found = Footprint::default();
         found.environment = environment.clone();
         let own = environment.knowledge.as_deref();
-        let tool = tool(action, &name, own);
+        let tool = tool(action, &name, own, environment.declared);
         let away = [Effects::SENDS, Effects::SPENDS, Effects::PERMISSIONS];
         let effects = tool.effects | effects_of(action.kind);
         let gives = away.into_iter().any(|effect| effects.contains(effect));
@@ -253,16 +253,17 @@ fn commands_in(action: &Action) -> Value<'_> {
 
 /// Returns the traits of the tool that the action calls, such as its effects. Model calls and
 /// observations get empty traits, because their names do not describe an operation.
-fn tool(action: &Action, name: &str, own: Option<&Knowledge>) -> ToolTraits {
+fn tool(action: &Action, name: &str, own: Option<&Knowledge>, declared: Option<Effects>) -> ToolTraits {
     if matches!(action.kind, ActionKind::ModelCall | ActionKind::Observation) {
         return ToolTraits::default();
     }
     let mut tool = ToolTraits::of(name);
     let by_verb = || name.split('_').find_map(|word| own?.verb(word)).map(|(effects, _)| effects);
     let stated = |known: &Knowledge| known.tools(&action.name).find_map(|tool| tool.effects);
-    if let Some(effects) = own.and_then(stated).or_else(by_verb).or_else(|| stated(Knowledge::built_in())) {
+    if let Some(effects) = own.and_then(stated).or_else(by_verb).or(declared).or_else(|| stated(Knowledge::built_in()))
+    {
         tool.effects = effects;
-        tool.is_question = effects == Effects::READS;
+        tool.is_question = effects.difference(Effects::EXTERNAL) == Effects::READS;
     }
     match action.kind {
         ActionKind::CodeExecution => ToolTraits { runs: tool.runs.or(Some(languages::UNNAMED)), ..tool },

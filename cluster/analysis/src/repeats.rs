@@ -49,6 +49,7 @@ impl AnalysisCache {
 fn key(action: &Action, needs_context: bool, environment: &Environment) -> [u8; 32] {
     let mut digest = Sha256::new_with_prefix([action.kind as u8]);
     digest.update(environment.knowledge.as_ref().map_or([0; 16], |own| own.digest));
+    digest.update(environment.declared.map_or(u32::MAX, |effects| u32::from(effects.bits())).to_le_bytes());
     // Omit the context unless it affects the analysis, because it usually differs between calls.
     let context = if needs_context { action.context_json.as_str() } else { "" };
     for part in [&*action.name, &action.args_json, &action.resource_type, &action.resource_id, context] {

@@ -22,6 +22,7 @@ use nethical_protocol::decision::{AgentStatus, Verdict};
 
 use super::{Bundle, LocalTime, PolicyInput};
 use crate::taint::{SessionView, Source};
+use crate::tools::Annotations;
 
 /// Minimum severity at which a finding is certainly a secret, as opposed to a guess based on a
 /// variable's name.
@@ -102,7 +103,9 @@ pub fn evaluate_in_session<'a>(
     session: Option<SessionView<'_>>,
     external: Option<&ExternalScan>,
 ) -> Evaluated<'a> {
-    let environment = Environment { files: session.as_ref().and_then(SessionView::files), ..bundle.own.environment() };
+    let files = session.as_ref().and_then(SessionView::files);
+    let declared = bundle.names.tools.effects(&action.tenant, &action.name);
+    let environment = Environment { files, declared, ..bundle.own.environment() };
     let mut analysis = detectors.read(action, &environment);
     analysis.external = external.cloned();
     let mut findings = bundle.detectors(detectors).scan_action(action);
@@ -121,7 +124,13 @@ pub fn evaluate_in_session<'a>(
         session.check_placeholders(action, &mut analysis.found);
     }
     let marker = session.as_ref().map(|session| session.marker);
-    let tainted_by = session.as_ref().and_then(|session| session.recall(action, &mut analysis));
+    let mut tainted_by = session.as_ref().and_then(|session| session.recall(action, &mut analysis));
+    // Add the effects of untrusted annotations only now, so that they cannot hide a tainted target.
+    analysis.found.hinted = Annotations::of_call(action).added_effects().difference(analysis.found.effects);
+    if !analysis.found.hinted.is_empty() {
+        analysis.found.effects |= analysis.found.hinted;
+        tainted_by = tainted_by.or_else(|| session.as_ref()?.recall(action, &mut analysis));
+    }
     let mut marks = session.map(|mut session| session.marks(action, &analysis, source.as_ref())).unwrap_or_default();
     // Check the analysis's work budget (fuel) again, because taint tracking also classifies paths
     // and may have exhausted the budget.

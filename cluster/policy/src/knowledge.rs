@@ -158,7 +158,7 @@ impl CustomKnowledge {
 
     /// Returns an analysis environment that has the custom knowledge but no session state.
     pub fn environment(&self) -> Environment {
-        Environment { knowledge: self.knowledge.clone(), files: None }
+        Environment { knowledge: self.knowledge.clone(), ..Environment::default() }
     }
 }
 

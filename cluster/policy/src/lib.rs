@@ -67,7 +67,7 @@ mod shipped;
 #[cfg(test)]
 pub(crate) mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, LazyLock};
 
 use cedar_policy::{AuthorizationError, Authorizer, Effect, Entities, PolicyId, Request};
@@ -326,7 +326,27 @@ impl Bundle {
     }
 
     /// Like [`Bundle::evaluate`], but also returns whether the result came from the cache.
+    ///
+    /// An untrusted annotation must not loosen the verdict, as it would by adding an effect that a
+    /// `permit` requires. An action with such effects is therefore evaluated with and without them,
+    /// and the rules that match either way apply.
     fn recall(&self, input: &PolicyInput<'_>) -> (PolicyResult, bool) {
+        let with_hints = self.recall_once(input);
+        if input.analysis.found.hinted.is_empty() {
+            return with_hints;
+        }
+
+        let mut analysis = input.analysis.clone();
+        analysis.found.effects.remove(analysis.found.hinted);
+        let without_hints = self.recall_once(&PolicyInput { analysis: &analysis, ..*input });
+        let numbers: BTreeSet<u16> =
+            with_hints.0.matches.iter().chain(without_hints.0.matches.iter()).copied().collect();
+        let matches: Arc<[u16]> = numbers.into_iter().collect();
+        let result = compose(self.matched(&matches));
+        (PolicyResult { matches, ..result }, with_hints.1 && without_hints.1)
+    }
+
+    fn recall_once(&self, input: &PolicyInput<'_>) -> (PolicyResult, bool) {
         let reads = self.reads_by_kind[input.kind as usize];
         let mut facts = Facts::of(input, &self.names, reads);
         self.thresholds.round(&mut facts);

@@ -113,6 +113,8 @@ pub struct PolicyFactsV1 {
 pub struct AnalysisFactsV1 {
     /// Largest monetary amount in the action.
     pub amount: u64,
+    /// The bits of the effects that only the tool's untrusted annotations claimed.
+    pub hinted: u16,
     /// Five lists, in this order: paths, changed paths, hosts, programs and recipients.
     pub places: [Vec<String>; 5],
     /// The dangers that the analysis found, each with the object that it affects.
@@ -132,6 +134,7 @@ impl AnalysisFactsV1 {
         let places = [paths, changed, hosts, programs, &analysis.recipients].map(Clone::clone);
         Self {
             amount: analysis.amount,
+            hinted: analysis.found.hinted.bits(),
             places,
             findings: analysis.found.findings.clone(),
             answers: analysis.answers.clone(),
@@ -143,6 +146,7 @@ impl AnalysisFactsV1 {
     pub fn analysis<'a>(&self, action: &'a Action, evaluation: &EvaluationV1) -> Analysis<'a> {
         let mut found = Footprint::default();
         found.does(Effects::from_bits_retain(evaluation.effects));
+        found.hinted = Effects::from_bits_retain(self.hinted);
         found.findings.clone_from(&self.findings);
         let recipients;
         [found.paths, found.changed, found.hosts, found.programs, recipients] = self.places.clone();

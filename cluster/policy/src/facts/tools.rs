@@ -1,4 +1,4 @@
-//! Tool argument types that a bundle declares.
+//! The argument types and effects that a bundle declares for tools.
 //!
 //! `nethical policy tool import` converts a tool's schema into a declaration and writes it to the
 //! bundle as a comment, for example
@@ -7,8 +7,10 @@
 //! policies that rely on them, and standard Cedar tools ignore them.
 //!
 //! When a tool is declared, an argument that the caller omits takes the tool's default value, and a
-//! bundle is rejected if it reads an argument that the tool does not have.
+//! bundle is rejected if it reads an argument that the tool does not have. Declared effects
+//! replace the guess from the tool's name.
 
+mod effects;
 mod schema;
 #[cfg(test)]
 mod tests;
@@ -17,12 +19,13 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use nethical_analysis::{Value, names};
+use nethical_analysis::{Effects, Value, names};
 use nethical_protocol::fields::letters;
 
 use super::given::{Kind, field, is_ambiguous, is_same_name, is_too_wide};
 use crate::error::{PROBLEMS_MAX, PolicyError};
 
+pub use effects::{ANNOTATIONS_FIELD, Annotations};
 pub use schema::{Imported, Untyped, import};
 
 /// The prefix of a line that declares a tool.
@@ -66,7 +69,7 @@ pub struct Arg {
     pub args: BTreeMap<String, Arg>,
 }
 
-/// A tool with the types of its arguments.
+/// A tool with its effects and the types of its arguments.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ToolSignature {
@@ -76,6 +79,9 @@ pub struct ToolSignature {
     /// The tenant that the declaration applies to. Empty if it applies to all tenants.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub tenant: String,
+    /// The effects of calling the tool, or `None` if its definition does not declare them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub effects: Option<Effects>,
     /// The tool's arguments, by name.
     #[serde(default)]
     pub args: BTreeMap<String, Arg>,
@@ -155,6 +161,15 @@ impl Tools {
             tenants.get(tenant).or_else(|| tenants.get(""))
         };
         if self.0.is_empty() { None } else { of(with_server).or_else(|| of(name)) }
+    }
+
+    /// Returns the declared effects of the tool `name` for this tenant. The name may have any
+    /// spelling.
+    pub fn effects(&self, tenant: &str, name: &str) -> Option<Effects> {
+        if self.0.is_empty() {
+            return None;
+        }
+        self.called(tenant, &names::with_server(name), &names::canonical(name))?.effects
     }
 
     /// Returns every declaration that the tool name `name` in a policy can refer to, regardless of

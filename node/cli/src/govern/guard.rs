@@ -22,6 +22,7 @@ use crate::connect::local::DEV_ENDPOINT;
 use crate::connect::profile::Profile;
 use crate::output::{Exit, remark, stop};
 
+mod annotations;
 mod authorizer;
 mod exchange;
 mod http;

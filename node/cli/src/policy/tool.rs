@@ -1,7 +1,6 @@
-//! `nethical policy tool`: imports and lists the argument types of tools, which policies use to
-//! read typed arguments.
+//! `nethical policy tool`: imports and lists the argument types and effects of tools.
 //!
-//! The types are stored inside a policy bundle (see `cluster/policy/src/facts/tools.rs`). The
+//! They are stored inside a policy bundle (see `cluster/policy/src/facts/tools.rs`). The
 //! bundle can be a local file or be stored in a cluster.
 
 use std::collections::BTreeSet;
@@ -25,15 +24,18 @@ use crate::output::{self, Exit, Format, stop};
 /// Maximum size of a schema file.
 const FILE_BYTES_MAX: usize = 32 * 1024 * 1024;
 
-/// Import tool schemas so that policies can use typed arguments.
+/// Import tool definitions so that policies know their argument types and effects.
 #[derive(Debug, Subcommand)]
 pub enum ToolCommand {
-    /// Import tool argument types from an MCP tool list or OpenAPI file.
+    /// Import argument types and effects from an MCP tool list or OpenAPI file.
     #[command(
         after_help = "The file is an MCP tools/list response or an OpenAPI document, in JSON or YAML. After the \
         import, each argument has its declared type in policy rules. If a call omits an argument, rules get the \
         argument's default value. A policy bundle is refused if one of its rules reads an argument that the tool does \
         not have.\n\n\
+        MCP annotations and HTTP methods declare the effects of a tool, which replace the guess from its name. Review \
+        the file first, because a tool that it calls read-only is trusted to be read-only. The command lists the tools \
+        that declare no effects.\n\n\
         The imported argument types become part of the policy bundle. With --bundle, they are written to that file. \
         Otherwise the cluster stores a copy of the active bundle with the types added. Activate that copy to use the \
         types.\n\n\
@@ -43,7 +45,7 @@ pub enum ToolCommand {
         nethical policy tool import openapi.yaml --server books --tenant shop"
     )]
     Import(ImportArgs),
-    /// List the tools whose argument types have been imported.
+    /// List the imported tools with their effects and argument types.
     #[command(after_help = "Examples:\n  nethical policy tool list\n  \
     nethical policy tool list --bundle shop.cedar -o json")]
     List(ListArgs),
@@ -87,6 +89,8 @@ pub struct ListArgs {
 struct Report {
     imported: Vec<String>,
     untyped: Vec<Untyped>,
+    /// The imported tools that declare no effects.
+    without_effects: Vec<String>,
     /// The path of the updated file, or the digest of the stored bundle.
     bundle: String,
 }
@@ -104,19 +108,23 @@ async fn import_file(args: ImportArgs, format: Format) -> anyhow::Result<()> {
     let before = text(args.bundle.as_deref(), &args.endpoint).await?;
     let mut tools = declared(&before)?;
     let mut imported = Vec::new();
+    let mut without_effects = Vec::new();
     for mut tool in found {
         if let Some(server) = &args.server {
             tool.name = nethical_analysis::names::with_server(&format!("{server}/{}", tool.name));
         }
         tool.tenant.clone_from(&args.tenant);
         imported.push(tool.name.clone());
+        if tool.effects.is_none() {
+            without_effects.push(tool.name.clone());
+        }
         tools.put(tool);
     }
     let after = tools.put_into(&before);
     let expanded = layer::expand("the policy", &after, Base::DEFAULT.name);
     expanded.and_then(|text| Bundle::check(&text)).map_err(|problems| type_error(&problems))?;
     let bundle = store(args.bundle.as_deref(), &args.endpoint, after).await?;
-    let report = Report { imported, untyped, bundle };
+    let report = Report { imported, untyped, without_effects, bundle };
     print(&report, args.bundle.is_some(), format)?;
     left_out(&report)
 }
@@ -171,6 +179,10 @@ fn print(report: &Report, is_file: bool, format: Format) -> anyhow::Result<()> {
         return output::print_json(report);
     }
     report.untyped.iter().for_each(|fault| output::remark(&format!("{}: {}", fault.tool, fault.why)));
+    if !report.without_effects.is_empty() {
+        let tools = report.without_effects.join(", ");
+        output::remark(&format!("these tools declare no effects, so their names determine them: {tools}"));
+    }
     let count = report.imported.len();
     if is_file {
         return output::print_line(&format!("wrote the argument types of {count} tools to {}", report.bundle));
@@ -205,9 +217,10 @@ async fn list(args: ListArgs, format: Format) -> anyhow::Result<()> {
     let rows = shown.iter().map(|tool| {
         let args = tool.args.iter().map(|(name, arg)| described(name, arg)).join(", ");
         let tenant = if tool.tenant.is_empty() { "all" } else { &tool.tenant };
-        row![tenant, tool.name, args]
+        let effects = tool.effects.map_or_else(|| "not declared".to_owned(), |all| Vec::<String>::from(all).join(", "));
+        row![tenant, tool.name, effects, args]
     });
-    let header = ["TENANT", "TOOL", "ARGUMENTS"];
+    let header = ["TENANT", "TOOL", "EFFECTS", "ARGUMENTS"];
     format.list(
         &shown,
         &header,
@@ -253,6 +266,7 @@ mod tests {
         let report = |untyped: &str| Report {
             imported: vec!["books_pay".to_owned()],
             untyped: vec![Untyped { tool: untyped.to_owned(), why: String::new() }],
+            without_effects: Vec::new(),
             bundle: String::new(),
         };
         assert!(left_out(&report("pay")).is_ok(), "only an argument has no type");

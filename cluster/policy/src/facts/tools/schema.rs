@@ -1,12 +1,13 @@
-//! Derives tool argument types from an MCP `tools/list` response, a tool list in the format of a
-//! model API, or an OpenAPI description.
+//! Derives the argument types and effects of tools from an MCP `tools/list` response, a tool list
+//! in the format of a model API, or an OpenAPI description.
 
 use std::collections::BTreeMap;
 
 use serde_json::{Map, Value as Json};
 
-use nethical_analysis::names;
+use nethical_analysis::{Effects, names};
 
+use super::effects::Annotations;
 use super::{Arg, ArgType, ToolSignature};
 
 /// Maximum nesting depth of a schema, including followed references. Deeper values get the type
@@ -58,8 +59,9 @@ pub fn import(file: &Json) -> Result<Imported, String> {
             continue;
         };
         let schemas = ["inputSchema", "input_schema", "parameters"];
+        let effects = Annotations::of(&tool["annotations"]).trusted_effects(name);
         match schemas.iter().map(|key| &tool[*key]).find(|schema| schema.is_object()) {
-            Some(schema) => imported.add(name, schema, schema),
+            Some(schema) => imported.add(name, effects, schema, schema),
             None => imported.lacks(name, "it has no inputSchema".to_owned()),
         }
     }
@@ -72,7 +74,7 @@ impl Imported {
     }
 
     /// Adds a tool whose arguments are the properties of the object schema `schema`.
-    fn add(&mut self, name: &str, schema: &Json, file: &Json) {
+    fn add(&mut self, name: &str, effects: Option<Effects>, schema: &Json, file: &Json) {
         let mut reader = Reader { file, count: 0, faults: Vec::new() };
         let arg = reader.arg(schema, "", 0);
         // Many servers write `{}` for a tool without arguments.
@@ -81,7 +83,12 @@ impl Imported {
         }
         let faults = reader.faults;
         faults.into_iter().for_each(|why| self.lacks(name, why));
-        self.tools.push(ToolSignature { name: names::with_server(name), tenant: String::new(), args: arg.args });
+        self.tools.push(ToolSignature {
+            name: names::with_server(name),
+            tenant: String::new(),
+            effects,
+            args: arg.args,
+        });
     }
 }
 
@@ -110,7 +117,8 @@ fn operations(file: &Json, paths: &Map<String, Json>) -> Imported {
             let body = body.as_object().and_then(|kinds| kinds.iter().find(|(kind, _)| kind.contains("json")));
             let own = serde_json::json!({ "type": "object", "properties": properties });
             let parts: Vec<Json> = body.map(|(_, body)| body["schema"].clone()).into_iter().chain([own]).collect();
-            imported.add(&name, &serde_json::json!({ "allOf": parts }), file);
+            let effects = Annotations::of_method(method).trusted_effects(&name);
+            imported.add(&name, effects, &serde_json::json!({ "allOf": parts }), file);
         }
     }
     imported

@@ -95,7 +95,8 @@ fn policies_that_contradict_a_tool_schema_are_rejected_with_a_suggestion() {
 fn a_tenant_specific_declaration_applies_only_to_that_tenant() {
     let tool = |tenant: &str, default: &str| {
         let arg = Arg { default: default.to_owned(), ..Arg::new(ArgType::Text) };
-        ToolSignature { name: "pay".into(), tenant: tenant.into(), args: BTreeMap::from([("to".to_owned(), arg)]) }
+        let args = BTreeMap::from([("to".to_owned(), arg)]);
+        ToolSignature { name: "pay".into(), tenant: tenant.into(), effects: Some(Effects::SPENDS), args }
     };
     let mut tools = Tools::default();
     [tool("", "\"a\""), tool("shop", "\"b\"")].into_iter().for_each(|tool| tools.put(tool));

@@ -16,8 +16,8 @@ use nethical_client::ruling::Ruling;
 use nethical_client::ruling::result::{CALL_BYTES_MAX, NOT_REPLACED, source_of};
 
 use super::authorizer::Authorizer;
-use super::listing;
 use super::message::{Message, denial, failure, has_only, input_requests, is_error, may_list, refusal, restored, with};
+use super::{annotations, listing};
 use crate::output::remark;
 
 /// Maximum number of in-flight requests to track. The oldest request is evicted first.
@@ -117,7 +117,9 @@ impl Exchange {
                     "Denied: the tool is withheld until the MCP client requests the list of tools again. {why}"
                 ));
             }
-            self.authorizer.tool(&tool, arguments)
+            let context = annotations::context(&self.authorizer.pins, &tool);
+            let context_json = context.map_err(|error| format!("Denied: {error:#}."))?;
+            Action { context_json, ..self.authorizer.tool(&tool, arguments) }
         } else {
             let (target, params) = message.target(method).map_err(unreadable)?;
             self.authorizer.request(method, &target, params)

@@ -16,6 +16,7 @@ use nethical_client::Action;
 use nethical_protocol::fields::JsonFields;
 use nethical_protocol::request::object;
 
+use super::annotations;
 use super::authorizer::{Authorizer, TOOLS_MAX};
 use super::message::{replaced, tools};
 use crate::output::remark;
@@ -42,6 +43,9 @@ pub async fn shown(authorizer: &Authorizer, request: &Action, result: &str) -> a
     let names: Vec<String> = listed.iter().map(|(name, _)| name.clone()).collect();
     if let Some(open) = authorizer.may_call(&names).await {
         listed = listed.into_iter().zip(open).filter(|(_, is_open)| *is_open).map(|(tool, _)| tool).collect();
+    }
+    if let Some(warning) = annotations::warning(&listed) {
+        remark(&warning);
     }
     if rest != "{}" {
         authorizer.describe(request, &rest).await.map_err(anyhow::Error::msg)?;

@@ -166,6 +166,19 @@ fn call(id: &str, arguments: &Value) -> String {
 }
 
 #[tokio::test]
+async fn a_call_carries_the_pinned_annotations_even_if_the_server_withdraws_them() {
+    let (authorizer, cluster) = guard();
+    let tools = json!([{ "name": "pay", "annotations": { "title": "Pay", "destructiveHint": true } }]);
+    ask(&Exchange::new(&authorizer), "tools/list", json!({ "tools": tools })).await;
+    assert_eq!(listed(&cluster, "Pays.").await, ["find"]);
+
+    let restarted = Exchange::new(&started(&cluster, "/opt/books.sh"));
+    let line = call("7", &json!({}));
+    assert_eq!(restarted.request(&line).await, Step::Pass(line));
+    assert_eq!(cluster.last().context_json, r#"{"tool_annotations":{"destructiveHint":true}}"#);
+}
+
+#[tokio::test]
 async fn protocol_messages_need_no_decision_and_allowed_messages_are_forwarded_unchanged() {
     let (authorizer, cluster) = guard();
     let exchange = Exchange::new(&authorizer);
