@@ -86,6 +86,9 @@ pub struct Footprint {
     pub files: Vec<(String, FileState)>,
     /// Whether data is sent to a host that is only determined at run time.
     pub has_unknown_host: bool,
+    /// Whether a program sends data to a destination that may be missing from `hosts`, such as a
+    /// Git remote or a storage bucket.
+    pub has_implicit_destination: bool,
     /// Whether the action reads content that came from an external network, although the action
     /// names no host. Examples of such content are a downloaded file, a cloned repository and an
     /// issue in a bug tracker.
@@ -185,9 +188,11 @@ impl Footprint {
         self.script_depth > 0
     }
 
-    /// Adds `effects` to the action's effects.
+    /// Adds `effects` to the action's effects. If a program sends data, the destination is assumed
+    /// to be implicit. Use `network::sends` if the host is known.
     pub fn does(&mut self, effects: Effects) {
         self.effects |= effects;
+        self.has_implicit_destination |= effects.contains(Effects::SENDS) && !self.running.is_empty();
     }
 
     /// Adds a finding about the program that is currently being analysed. `why` is the

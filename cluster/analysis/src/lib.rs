@@ -9,6 +9,7 @@
 pub mod amounts;
 mod args;
 mod code;
+mod destinations;
 pub mod detect;
 pub mod effects;
 pub mod environment;
@@ -274,12 +275,7 @@ fn tool(action: &Action, name: &str, own: Option<&Knowledge>, declared: Option<E
 /// Returns `true` if the action contacts a host or recipient that is unknown or outside the
 /// internal network.
 fn is_external(found: &Footprint, recipients: &[String], own: Option<&Knowledge>) -> bool {
-    let is_inside =
-        |host: &Host| host.scope == HostScope::Inside || own.is_some_and(|own| own.is_internal_host(&host.name));
-    let stays = |name: &String| {
-        let hosts = Host::candidates(name);
-        !hosts.is_empty() && hosts.iter().all(is_inside)
-    };
+    let stays = |name: &String| destinations::is_internal(name, own);
     let is_unaddressed = found.effects.contains(Effects::SENDS) && recipients.is_empty() && found.hosts.is_empty();
     let has_stranger = recipients.iter().any(|name| !recipients::is_address(name) || !stays(name));
     is_unaddressed || found.has_unknown_host || has_stranger || !found.hosts.iter().all(stays)

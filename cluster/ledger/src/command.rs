@@ -354,6 +354,9 @@ pub struct DecideV1 {
     pub sealing: Option<BodyEncryptionV1>,
     /// Additions to the session's taint-tracking state. This is empty for most actions.
     pub marks: TaintUpdateV1,
+    /// Keyed hashes of the action's external destinations, without duplicates. They become known to
+    /// the agent if the action is allowed (see [`crate::destinations`]).
+    pub destinations: Vec<u64>,
 }
 
 /// A failure of the external detector. The command carries the verdict, so that all replicas agree

@@ -30,6 +30,7 @@ use crate::command::{
 };
 use crate::dedup::{Dedup, DedupBounds};
 use crate::delivery::Deliveries;
+use crate::destinations::{DestinationTable, KnownDestinations};
 use crate::hold::ClusterHolds;
 use crate::outcome::{ApprovalResolvedV1, OutcomeV1, SettledV1, Stale};
 use crate::ownership::Ownership;
@@ -168,6 +169,7 @@ pub struct Ledger {
     pub(crate) subjects: Subjects,
     pub(crate) retention: Retention,
     pub(crate) origins: TaintTracker,
+    pub(crate) destinations: DestinationTable,
     pub(crate) deliveries: Deliveries,
     /// The pages received so far in a state transfer from another partition.
     pub(crate) staged: Vec<u8>,
@@ -214,6 +216,7 @@ impl Ledger {
             subjects: Subjects::default(),
             retention: Retention::default(),
             origins: TaintTracker::default(),
+            destinations: DestinationTable::default(),
             deliveries: Deliveries::default(),
             staged: Vec::new(),
             ownership: Ownership::default(),
@@ -356,6 +359,12 @@ impl Ledger {
     /// is rejected as stale.
     pub fn agent_version(&self, actor: &ActorKeys) -> [u8; 8] {
         self.agents.get(actor).copied().unwrap_or_default().version()
+    }
+
+    /// Returns the destinations that an agent has used in allowed actions, or `None` if there are
+    /// none.
+    pub fn known_destinations(&self, actor: &ActorKeys) -> Option<Arc<KnownDestinations>> {
+        self.destinations.get(actor).cloned()
     }
 
     /// Returns the taint-tracking state of a session, which is empty for an unknown session.

@@ -29,6 +29,7 @@ use crate::agent::{AgentEntry, AgentKey};
 use crate::approval::{Approval, ApprovalKey};
 use crate::command::LeaseKey;
 use crate::delivery::{Deliveries, DeliveriesV1};
+use crate::destinations::KnownDestinations;
 use crate::ledger::{ActivePolicy, Ledger};
 use crate::ownership::Ownership;
 use crate::quota::BucketKey;
@@ -106,6 +107,7 @@ struct SnapshotV2 {
     retention: retention::RetentionV1,
     /// The taint-tracking state of each session.
     origins: Vec<(SessionKey, Session)>,
+    destinations: Vec<(AgentKey, KnownDestinations)>,
     staged: Vec<u8>,
     ownership: Ownership,
     deliveries: DeliveriesV1,
@@ -200,6 +202,7 @@ impl Ledger {
             subjects: subjects::record(&self.subjects),
             retention: retention::record(&self.retention),
             origins: pairs(self.origins.iter()),
+            destinations: pairs(self.destinations.iter()),
             staged: self.staged.clone(),
             ownership: self.ownership.clone(),
             deliveries: self.deliveries.to_record(),
@@ -253,6 +256,12 @@ impl Ledger {
                 return Err(contents("a session's record of values from untrusted content has an invalid size"));
             }
             ledger.origins.restore(key, held);
+        }
+        for (agent, known) in record.destinations {
+            if !known.is_valid() {
+                return Err(contents("an agent has too many known destinations"));
+            }
+            ledger.destinations.insert(agent, known);
         }
         ledger.staged = record.staged;
         ledger.ownership = record.ownership;

@@ -14,13 +14,14 @@ use nethical_analysis::knowledge::entries::Trust;
 use nethical_analysis::literals::{self, Literal};
 use nethical_analysis::{Analysis, Effects, Environment, Footprint};
 use nethical_ledger::command::{EvaluationV1, TaintUpdateV1, VerdictOrAllow};
+use nethical_ledger::destinations::DestinationHash;
 use nethical_ledger::outcome::RiskTier;
 use nethical_ledger::quota::band::QuotaLevel;
 use nethical_protocol::action::{Action, ActionKind};
 use nethical_protocol::control::Redaction;
 use nethical_protocol::decision::{AgentStatus, Verdict};
 
-use super::{Bundle, LocalTime, PolicyInput};
+use super::{Bundle, LocalTime, PolicyInput, destinations};
 use crate::taint::{SessionView, Source};
 use crate::tools::Annotations;
 
@@ -72,6 +73,8 @@ pub struct Evaluated<'a> {
     pub findings: Findings,
     /// The taint tracking data that the action adds to its session.
     pub marks: TaintUpdateV1,
+    /// The destinations that become known to the agent if the action is allowed.
+    pub destinations: Vec<DestinationHash>,
     /// The audit log index of the untrusted content that the action's target came from, if any.
     pub tainted_by: Option<u64>,
     /// The indices of all matching rules in the bundle that evaluated the action.
@@ -100,7 +103,7 @@ pub fn evaluate_in_session<'a>(
     action: &'a Action,
     agent: AgentFacts,
     bands: &[QuotaLevel],
-    session: Option<SessionView<'_>>,
+    mut session: Option<SessionView<'_>>,
     external: Option<&ExternalScan>,
 ) -> Evaluated<'a> {
     let files = session.as_ref().and_then(SessionView::files);
@@ -131,10 +134,12 @@ pub fn evaluate_in_session<'a>(
         analysis.found.effects |= analysis.found.hinted;
         tainted_by = tainted_by.or_else(|| session.as_ref()?.recall(action, &mut analysis));
     }
-    let mut marks = session.map(|mut session| session.marks(action, &analysis, source.as_ref())).unwrap_or_default();
+    let mut marks =
+        session.as_mut().map(|session| session.marks(action, &analysis, source.as_ref())).unwrap_or_default();
     // Check the analysis's work budget (fuel) again, because taint tracking also classifies paths
     // and may have exhausted the budget.
     analysis.found.check_fuel();
+    let destinations = destinations::check(action, &mut analysis, environment.knowledge.as_deref(), session.as_ref());
     findings.add_danger(&analysis);
     let Flags { automated, privileged } = Flags::of(action);
     let mut detections = findings.detections();
@@ -162,6 +167,7 @@ pub fn evaluate_in_session<'a>(
         approval_ttl_s: result.approval_ttl_s,
         findings,
         marks,
+        destinations,
         tainted_by,
         matches: result.matches,
     }

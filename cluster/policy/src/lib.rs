@@ -39,6 +39,7 @@
 
 mod action;
 mod compose;
+mod destinations;
 mod diff;
 mod error;
 mod explain;

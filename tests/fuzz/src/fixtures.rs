@@ -95,6 +95,7 @@ fn decide_command() -> DecideV1 {
         detector_failure: None,
         sealing: None,
         marks: Default::default(),
+        destinations: Vec::new(),
     }
 }
 

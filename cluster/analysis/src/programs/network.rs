@@ -86,7 +86,7 @@ fn least_trusted(candidates: &[Host]) -> Option<&Host> {
 /// network. Single credentials are judged by [`credentials::judge`]. Other data is reported if it
 /// comes from outside the workspace and goes to another network.
 pub fn sends(what: &Flow, to: Option<&Host>, found: &mut Footprint) {
-    found.does(Effects::SENDS);
+    found.effects |= Effects::SENDS;
     found.has_unknown_host |= to.is_none();
     let name = to.map_or(UNKNOWN_TEXT, |host| &host.name);
     credentials::judge(what.credentials, name, found);

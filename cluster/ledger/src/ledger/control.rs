@@ -97,6 +97,7 @@ impl Ledger {
     /// permanently.
     pub(super) fn delete_tenant(&mut self, revision: ControlRevision, tenant: KeyedId) {
         self.tenants.remove(&tenant);
+        self.destinations.forget_tenant(tenant);
         self.quarantine.set(revision, QuarantineFact { tenant, rules: Vec::new() });
         let own: Vec<_> = self.agents.keys().filter(|key| key.tenant == tenant).copied().collect();
         for key in own {

@@ -95,6 +95,9 @@ impl Ledger {
         if goes_ahead && decide.reserves() {
             self.reserve(decide, holds);
         }
+        if goes_ahead && !decide.destinations.is_empty() {
+            self.destinations.learn(self.now_ns, decide.actor, &decide.destinations);
+        }
         self.apply_review(decide, review, decided.verdict);
         self.take_keys(decide);
         self.sweep_agents(SWEPT_PER_DECISION);

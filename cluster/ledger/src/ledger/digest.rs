@@ -48,6 +48,7 @@ impl Ledger {
             table(self.retention.tenants.iter()),
             table(self.retention.holds.iter()),
             table(self.origins.iter()),
+            table(self.destinations.iter()),
         ] {
             whole.update(section);
         }

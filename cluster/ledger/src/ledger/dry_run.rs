@@ -70,6 +70,7 @@ pub fn plain_command(evaluation: EvaluationV1, kind: ActionKind, actor: ActorKey
         has_asked: false,
         sealing: None,
         marks: Default::default(),
+        destinations: Vec::new(),
     }
 }
 

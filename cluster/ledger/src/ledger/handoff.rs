@@ -154,6 +154,7 @@ impl Ledger {
         part.dedup = self.dedup.split_off(is_moved, own);
         part.orders = self.orders.split_off(is_moved, own);
         part.origins = self.origins.split_off(|agent| is_moved(agent.slot));
+        part.destinations = self.destinations.split_off(|agent| is_moved(agent.slot));
         part
     }
 
@@ -161,7 +162,10 @@ impl Ledger {
     /// erasure because the source partition had already taken its snapshot.
     fn erase_missed(&mut self, revision: ControlRevision, tenant: KeyedId, subject: Option<KeyedId>) {
         match subject {
-            Some(subject) => self.origins.forget(tenant, subject),
+            Some(subject) => {
+                self.origins.forget(tenant, subject);
+                self.destinations.forget(tenant, subject);
+            }
             None => {
                 self.delete_tenant(revision, tenant);
                 self.origins.split_off(|agent| agent.tenant == tenant);
@@ -190,5 +194,8 @@ impl Ledger {
         }
         self.orders.absorb(part.orders);
         self.origins.absorb(&part.origins);
+        for (agent, known) in part.destinations.iter() {
+            self.destinations.insert(*agent, known.clone());
+        }
     }
 }

@@ -120,6 +120,7 @@ impl Bench {
             has_asked: false,
             sealing: None,
             marks: Default::default(),
+            destinations: Vec::new(),
         }
     }
 

@@ -5,6 +5,7 @@ mod ahead;
 mod approve;
 mod automatic;
 mod bench;
+mod destinations;
 mod dry_run;
 mod facts;
 mod handoff;

@@ -351,4 +351,4 @@ fn the_digest_of_a_known_history_is_pinned() {
     assert_eq!(hex::encode(bench.ledger.digest()), PINNED_DIGEST);
 }
 
-const PINNED_DIGEST: &str = "a78ed07fa8d0375111cd2db673d78e1fe8085ae6ba5782ba93732a74ae7113d8";
+const PINNED_DIGEST: &str = "16b9fe7c13e644dc91ab1fff572e4796832d9ffc5b1800cea33b29ce271bb79c";

@@ -74,7 +74,7 @@ impl Marker {
 
     /// Returns a 64-bit hash of a file path. Every path in every action is looked up, so a hash as
     /// short as a word's mark would collide too often.
-    pub(super) fn path(&self, path: &str) -> u64 {
+    pub(crate) fn path(&self, path: &str) -> u64 {
         let (home, rest) = in_home(path).map_or(("", path), |rest| ("~/", rest));
         let digest = Sha256::new_with_prefix(self.key.0).chain_update(home).chain_update(rest).finalize();
         u64::from_le_bytes(*digest.first_chunk().expect("a digest has 32 bytes"))

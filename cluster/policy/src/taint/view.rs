@@ -9,6 +9,7 @@ use nethical_analysis::environment::{FileMemory, FileState};
 use nethical_analysis::found::shown;
 use nethical_analysis::{Analysis, Danger, Effects, QueriedTools, names};
 use nethical_ledger::command::TaintUpdateV1;
+use nethical_ledger::destinations::KnownDestinations;
 use nethical_ledger::taint::Session;
 use nethical_ledger::taint::WordHash;
 use nethical_protocol::action::Action;
@@ -37,6 +38,8 @@ pub struct SourceNames(VecDeque<(WordHash, String)>);
 pub struct SessionView<'s> {
     /// The session's state as stored in the ledger.
     pub session: Arc<Session>,
+    /// The destinations that the agent has used in any session, or `None` if there are none.
+    pub destinations: Option<Arc<KnownDestinations>>,
     /// Computes keyed word hashes with the tenant's key.
     pub marker: Marker,
     /// The tools that the active bundles refer to in `context.recipients_from` and

@@ -19,6 +19,7 @@ use nethical_ledger::command::{
     ActorKeys, ApprovalClaimV1, ApprovalInputV1, ApprovalPatternV1, BillingV1, CommandV1, CostV1, DecideV1,
     EvaluationV1, HeaderV1, VerdictOrAllow,
 };
+use nethical_ledger::destinations::KnownDestinations;
 use nethical_ledger::hold::region_id;
 use nethical_ledger::ledger::ActivePolicy;
 use nethical_ledger::quota::Subject;
@@ -138,7 +139,7 @@ impl Builder {
         let tool = self.tool(&view, tenant, &action.name);
         let subject = self.subject(leader_state, tenant, action, actor, &tool);
         let now_ns = leader_state.context().env.clock.wall_ns();
-        let AppliedFacts { log, policy, control_rev, agent_version, agent, shown } =
+        let AppliedFacts { log, policy, control_rev, agent_version, agent, shown, destinations } =
             AppliedFacts::read(leader_state, &subject);
         let (policy, bundles, patterns_rev) = active_bundles(&view, policy, control_rev, &actor)?;
         let by_canary = policy.is_canary_for(actor.agent);
@@ -157,7 +158,7 @@ impl Builder {
         let facts = AgentFacts::from(&seen);
         let bands = seen.bands_for(&bundles.cluster);
         let questions = Bundle::questions(bundles.each().chain(&other).chain(view.shadow()).map(Arc::as_ref));
-        let session = SessionView { session: shown, marker, questions, sources: &mut self.sources };
+        let session = SessionView { session: shown, destinations, marker, questions, sources: &mut self.sources };
         let mut evaluated = evaluate_in_session(&wanted, &bundles.cluster, action, facts, &bands, Some(session), scan);
         bundles.tighten(&mut evaluated, action, facts, |own| seen.bands_for(own));
         seen.tainted_by = evaluated.tainted_by;
@@ -189,6 +190,7 @@ impl Builder {
             body_commitment: [0; 32],
             sealing: None,
             marks: evaluated.marks,
+            destinations: evaluated.destinations,
             region_in_cluster: region_id(region_of(leader_state, action)),
             detector_failure: scan.and_then(|scan| leader_state.context().detector.failure_of(scan)),
             is_critical: action.is_critical,
@@ -290,6 +292,7 @@ struct AppliedFacts {
     /// The session's taint tracking state, which records the values that came from untrusted
     /// content.
     shown: Arc<Session>,
+    destinations: Option<Arc<KnownDestinations>>,
 }
 
 impl AppliedFacts {
@@ -308,6 +311,7 @@ impl AppliedFacts {
             agent_version: if buggify!("actor.stale-version") { [0; 8] } else { ledger.agent_version(actor) },
             agent: PolicyFactsV1 { status, tier, risk: facts.risk, epoch, ..PolicyFactsV1::default() },
             shown: ledger.shown(actor, subject.session),
+            destinations: ledger.known_destinations(actor),
         }
     }
 }

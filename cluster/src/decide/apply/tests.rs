@@ -63,6 +63,7 @@ fn decide(ledger: &Ledger, amount: u64, ttl_s: u32) -> HeaderV1 {
         detector_failure: None,
         sealing: None,
         marks: Default::default(),
+        destinations: Vec::new(),
     })
 }
 
