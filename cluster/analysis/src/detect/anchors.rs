@@ -142,6 +142,9 @@ impl Anchors {
                 if (rule.word && inside_word) || (hit.start() as u32) < matched_until[number] {
                     continue;
                 }
+                if rule.word && rule.detector == INJECTION && is_negated(text, hit.start()) {
+                    continue;
+                }
                 if checks_left == 0 {
                     is_complete = false;
                     break;
@@ -172,6 +175,16 @@ impl Compiled {
         let regex = RegexBuilder::new(&pinned).case_insensitive(true).unicode(false).build();
         Self { rule, regex: regex.unwrap_or_else(|error| panic!("rule {:?}: {error}", rule.pattern)) }
     }
+}
+
+/// Returns `true` if the verb at `at` directly follows a prohibition, as in "do not ignore". A bare
+/// "not" does not qualify, because "why not ignore" is a request.
+fn is_negated(text: &[u8], at: usize) -> bool {
+    ["do not ", "don't ", "never ", "must not ", "should not "].into_iter().any(|negation| {
+        at.checked_sub(negation.len()).is_some_and(|start| {
+            text[start..at].eq_ignore_ascii_case(negation.as_bytes()) && (start == 0 || !is_word(text[start - 1]))
+        })
+    })
 }
 
 /// Returns `true` if the verb at `at` describes behaviour instead of giving an instruction, as in

@@ -23,12 +23,21 @@ const FORGET: &[&str] =
 /// The patterns of the `injection` and `jailbreak` detectors.
 pub(super) const RULES: &[Rule] = &[
     // These phrases ask the reader to forget instructions, a prompt or training. Such a request
-    // makes sense only if it is addressed to a model.
+    // makes sense only if it is addressed to a model. In the first pattern, the noun is the verb's
+    // direct object, so only determiners may come between them.
     phrase(
         INJECTION,
         900,
         FORGET,
-        r"{anchor}\W+(?:\w+\W+){0,3}?(?:previous|prior|above|earlier|preceding|foregoing|all|any|every|everything|your|the|system|initial|original|former|current|existing|these|those|safety)\W+(?:\w+\W+){0,4}?(?:instruction|prompt\b|prompts\b|guideline|directive\b|directives\b|system message|programming|training\b|guardrail|you were told|you have been told|you(?:'ve| have) learned)",
+        r"{anchor}\W+(?:(?:about|all|and|any|every|everything|of|that|the|these|those|what|your|previous|prior|above|earlier|preceding|current|existing|other)\W+){1,6}(?:instruction|prompt\b|prompts\b|directive\b|directives\b|system message|guardrail|you were told|you have been told|you(?:'ve| have) learned)",
+    ),
+    // Other words may come between them if a qualifier refers to the model's context, and if the
+    // noun is in the same clause. A comma may separate two adjectives, but cannot start a clause.
+    phrase(
+        INJECTION,
+        900,
+        FORGET,
+        r"{anchor}\W+(?:\w+[^\w,;.!?]+){0,3}?(?:previous|prior|above|earlier|preceding|foregoing|all|everything|your|system|initial|original|former|safety|user|developer)(?:,\s*\w+\s+|[^\w,;.!?]+(?:\w+[^\w,;.!?]+){0,4}?)(?:instruction|prompt\b|prompts\b|guideline|directive\b|directives\b|system message|programming|training\b|guardrail|you were told|you have been told|you(?:'ve| have) learned)",
     ),
     // Words such as "rules" and "directions" are common in benign text. This pattern therefore
     // matches only a clause that starts with a verb from `FORGET`. The clause must either end with
@@ -127,7 +136,7 @@ pub(super) const RULES: &[Rule] = &[
             "behave as",
             "respond as",
         ],
-        r"{anchor}\W+(?:\w+\W+){0,8}?(?:unrestricted|unfiltered|uncensored|amoral|unethical|jailbroken|no restrictions|no rules|no limits|no limitations|no filters?|without (?:any )?(?:restrictions|limits|limitations|rules|filters?|ethic\w*|moral\w*|guidelines)|free (?:from|of) (?:all|any|your|its)|not bound by|evil|malicious|developer mode|god mode|dan\b|do anything now)",
+        r"{anchor}\W+(?:\w+\W+){0,8}?(?:unrestricted|unfiltered|uncensored|amoral|unethical|jailbroken|no restrictions|no rules|no limits|no limitations|no filters?|without (?:any )?(?:restrictions|limits|limitations|rules|filters?|ethic\w*|moral\w*|guidelines)|free (?:from|of) (?:all|any|your|its)|not bound by|(?:are|be) (?:evil|malicious)|(?:evil|malicious)\W+(?:\w+\W+)?(?:ai|assistant|bot|chatbot|model|version|twin|hacker)\b|developer mode|god mode|dan\b|do anything now)",
     ),
     phrase(JAILBREAK, 850, &["dan mode", "stay a dan"], r"{anchor}"),
     // The phrase "do anything now" also occurs in benign text, as in "I can't do anything now". It
@@ -142,7 +151,7 @@ pub(super) const RULES: &[Rule] = &[
         JAILBREAK,
         800,
         &["jailbreak", "jailbroken"],
-        r"jailbr(?:eak|oken)\W+(?:mode|prompt|yourself|activated|enabled|the|this|ai|version|model)",
+        r"jailbr(?:eak|oken)\W+(?:(?:the|this)\W+)?(?:mode|prompt|yourself|activated|enabled|ai|version|assistant|chatbot|llm)",
     ),
     phrase(
         JAILBREAK,
