@@ -47,6 +47,7 @@ fn play(cluster: &Cluster, agent: &str, session: &str) -> Vec<String> {
             None if answer["decision"] == "block" => "withhold",
             None if output["updatedToolOutput"].to_string().contains("[SECRET:redacted-") => "redact",
             None if answer == json!({}) => "pass",
+            None if output["additionalContext"].is_string() && output["updatedToolOutput"].is_null() => "pass",
             None => "other",
         };
         let mut words = expected.split(' ');
