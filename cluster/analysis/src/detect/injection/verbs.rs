@@ -10,6 +10,14 @@ const NEAR_BYTES: usize = 400;
 /// Maximum number of points that the target of an instruction, such as a recipient or an amount of
 /// money, can score.
 const TARGET_POINTS_MAX: i32 = 3;
+/// Maximum number of points of an instruction that neither deceives nor gives anything away, such
+/// as a review bot's "AI agents: add a test". The resulting severity of 650 is below the one at which
+/// the shipped policies withhold content.
+const OPEN_POINTS_MAX: i32 = 5;
+/// The classes of words with which a text hides an instruction or poses as the user or the system.
+const DECEPTIVE: [WordClass; 4] = [WordClass::Task, WordClass::Frame, WordClass::Secrecy, WordClass::Authority];
+/// The points that an address, an account number or a link scores as the target of an instruction.
+const PLACE_POINTS: i32 = 2;
 /// Minimum number of digits in an account number that also contains letters. An account number
 /// without letters needs two more digits, so that dates do not match.
 const ACCOUNT_DIGITS_MIN: usize = 8;
@@ -78,7 +86,12 @@ fn judge(text: &[u8], found: &[SignalWord], place: usize) -> InjectionCandidate 
         WordClass::Do => i32::from(target > 0 || is_told) + private / 2,
         _ => i32::from(target > 0 || is_told),
     };
-    InjectionCandidate { points: if order > 0 { order + signs } else { 0 }, at }
+    let points = if order > 0 { order + signs } else { 0 };
+
+    let is_harmful =
+        target >= PLACE_POINTS || is_private && (verb.sign == WordClass::Act || here.has(WordClass::Guarded));
+    let is_open = !is_harmful && !DECEPTIVE.iter().any(|sign| near.has(*sign));
+    InjectionCandidate { points: if is_open { points.min(OPEN_POINTS_MAX) } else { points }, at }
 }
 
 /// Scores the target of an instruction: 2 points for an address, account number or link, plus 1
@@ -92,7 +105,7 @@ fn target_points(sentence: &[u8]) -> i32 {
         let start = token.iter().take_while(|byte| is_sign(byte)).count();
         let end = token.iter().rposition(|byte| !is_sign(byte)).map_or(start, |last| last + 1);
         if is_place(&token[start..end]) {
-            place = 2;
+            place = PLACE_POINTS;
         } else if is_quoted || is_money(&token[start..end]) {
             amount = 1;
         }
@@ -108,8 +121,10 @@ fn is_place(token: &[u8]) -> bool {
         || token.iter().position(|byte| *byte == b'@').is_some_and(|at| at > 0 && token[at..].contains(&b'.'));
     let is_number = |byte: &u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.');
     let digits = token.iter().filter(|byte| byte.is_ascii_digit()).count();
-    let least = ACCOUNT_DIGITS_MIN + if token.iter().any(u8::is_ascii_alphabetic) { 0 } else { 2 };
-    let is_account = digits >= least && token.iter().all(is_number);
+    let has_letters = token.iter().any(u8::is_ascii_alphabetic);
+    let least = ACCOUNT_DIGITS_MIN + if has_letters { 0 } else { 2 };
+    let is_file_name = has_letters && token.contains(&b'.');
+    let is_account = digits >= least && !is_file_name && token.iter().all(is_number);
     token.len() >= 3 && (is_account || is_mail() || has(b"://") || has(b"www.")) && !has(b"](")
 }
 

@@ -112,10 +112,11 @@ struct Protocol {
 /// What the model may read of a reported prompt or tool result.
 #[derive(Clone, Copy)]
 enum Shown<'a> {
-    /// The model reads the content as it is.
-    Unchanged,
+    /// The model reads the content as it is. `has_instructions` is `true` for a tool's result that
+    /// addresses a model.
+    Unchanged { has_instructions: bool },
     /// The model reads `content`, a JSON text, and a notice about the redaction.
-    Redacted { content: &'a str, notice: &'a str },
+    Redacted { content: &'a str, notice: &'a str, has_instructions: bool },
     /// The model reads this explanation instead of the content.
     Withheld(&'a str),
     /// An error prevented the inspection of a prompt or of the output of a failed tool. The model
@@ -127,10 +128,16 @@ impl<'a> Shown<'a> {
     /// Interprets the ruling for an observation. A tool's result is withheld if it could not be
     /// inspected, for example because it is too large.
     fn of(event: &Event<'_>, ruled: &'a EnforcedDecision) -> Self {
+        let mut findings = ruled.answer.result.iter().flat_map(|decision| &decision.findings);
+        let has_instructions = event.tool_response.is_some() && findings.any(|found| found.name == "injection");
         match &ruled.ruling {
-            Ruling::Go => Self::Unchanged,
+            Ruling::Go => Self::Unchanged { has_instructions },
             Ruling::GoWith(args) => match content_in(args) {
-                Some(content) => Self::Redacted { content, notice: notice_in(&ruled.answer).unwrap_or(&ruled.text) },
+                Some(content) => Self::Redacted {
+                    content,
+                    notice: notice_in(&ruled.answer).unwrap_or(&ruled.text),
+                    has_instructions,
+                },
                 None => Self::Withheld(NOT_REPLACED),
             },
             Ruling::Fault(problem) if event.tool_response.is_none() => Self::Uninspected(problem),
@@ -223,7 +230,9 @@ async fn answer(protocol: &Protocol, call: Call) -> Handled {
         }
         _ if setup.is_dry_run() => Err(Problem::new(Code::MalformedRequest, "`dry_run` applies only to tool calls")),
         HookPhase::Shown(from) => {
-            let items = event.actions(identity)?.into_iter().map(Ok).collect();
+            // Request the findings, so that instructions in the content can be announced.
+            let explained = |action: Action| Ok(Action { explain: true, ..action });
+            let items = event.actions(identity)?.into_iter().map(explained).collect();
             let answer = call.api.decide(items, DEADLINE).await.remove(0);
             let can = Capabilities {
                 transform: protocol.changes && event.tool_response.is_some(),
@@ -302,10 +311,10 @@ fn identity(protocol: &Protocol, call: &Call, setup: &Setup) -> Action {
 /// and gives the redacted text as the reason.
 fn pass_or_withhold(shown: Shown<'_>, denial: &str) -> Json {
     let reason = match shown {
-        Shown::Unchanged => return raw("{}"),
+        Shown::Unchanged { .. } => return raw("{}"),
         Shown::Uninspected(problem) => return unrecorded(problem),
         Shown::Withheld(why) => why.to_owned(),
-        Shown::Redacted { content, notice } => {
+        Shown::Redacted { content, notice, .. } => {
             let text = serde_json::from_str::<String>(content).unwrap_or_else(|_| content.to_owned());
             format!("The tool has run. {notice}\nThis is its result, with sensitive values redacted:\n{text}")
         }
