@@ -93,6 +93,9 @@ pub struct Footprint {
     /// names no host. Examples of such content are a downloaded file, a cloned repository and an
     /// issue in a bug tracker.
     pub has_foreign_input: bool,
+    /// Whether the tool is known to change nothing. This is `false` for a tool whose effects are
+    /// unknown, even if the only effect that its arguments reveal is a read.
+    pub is_read_only: bool,
     /// Whether the action kills a process whose ID is only known at run time.
     pub kills_unknown: bool,
     /// The Git remotes that this action configures with an external URL.

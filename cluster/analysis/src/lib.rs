@@ -209,6 +209,10 @@ impl Analysis<'static> {
         if !is_helper && is_external(&found, &recipients, own) {
             found.does(Effects::EXTERNAL);
         }
+        let changes = Effects::WRITES | Effects::DELETES | Effects::SPENDS | Effects::PERMISSIONS | Effects::RUNS_CODE;
+        // A download reads from its source, but also stores a file.
+        let stores = name.split('_').any(|word| word == "download");
+        found.is_read_only = tool.effects == Effects::READS && !found.effects.intersects(changes) && !stores;
         found.environment = Environment::default();
         found.git_status = None;
         Self {

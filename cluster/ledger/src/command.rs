@@ -377,10 +377,15 @@ pub struct TaintUpdateV1 {
     pub trusted: Vec<u32>,
     /// Values that tools returned in structured fields, and addresses that the agent wrote itself.
     pub listed: Vec<u32>,
+    /// The whole values of the fields in a structured result, and the identifiers that the agent
+    /// passed to a tool. The latter are marked with [`crate::taint::Origin::Workspace`].
+    pub fields: Vec<u32>,
+    /// Whether the action contains a user's prompt from a reporter that the agent cannot impersonate.
+    pub has_prompt: bool,
     /// The action's tool, if a policy needs to know that the session has called it.
     pub tools: Vec<u32>,
-    /// Addresses found in untrusted content, and the words of any instructions injected into that
-    /// content.
+    /// Addresses and other identifying values found in untrusted content, and the words of any
+    /// instructions injected into that content.
     pub tainted: Vec<u32>,
     /// Hash of the name of the source from which the tainted content came.
     pub source: u32,

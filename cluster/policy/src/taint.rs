@@ -11,10 +11,12 @@ mod content;
 mod fuzz;
 mod marks;
 mod placeholders;
+mod records;
 #[cfg(test)]
 mod sessions;
 mod source;
 mod targets;
+mod values;
 mod view;
 
 pub use marks::Marker;

@@ -143,9 +143,11 @@ fn report(
     }
 }
 
-/// Returns the untrusted strings in the arguments of a model call, such as tool results.
-pub fn untrusted_texts(args: &str) -> impl Iterator<Item = Normalised<'_>> {
-    messages::from_outside(args).into_iter().map(|at| Normalised::of(&args[at], Form::Json))
+/// Returns the untrusted strings in the arguments of a model call, such as tool results. They are
+/// decoded but not normalised.
+pub fn untrusted_texts(args: &str) -> impl Iterator<Item = Value<'_>> {
+    let with_quotes = move |at: Range<usize>| args.get(at.start - 1..=at.end).unwrap_or(&args[at]);
+    messages::from_outside(args).into_iter().map(with_quotes).map(Value::of)
 }
 
 /// Scans untrusted text for injected instructions. Returns the severity (600 to 900) and byte range

@@ -15,11 +15,14 @@ pub enum Origin {
     Untrusted,
     /// The word is an address in a workspace file or in output from the workspace.
     Workspace,
+    /// The word or phrase identifies something, like an id, a key or a name, and occurred in the
+    /// free text of untrusted content.
+    FreeText,
 }
 
 impl Origin {
-    /// All origins, from least to most trusted.
-    pub const ALL: [Self; 3] = [Self::Order, Self::Untrusted, Self::Workspace];
+    /// The origins of addresses, from least to most trusted.
+    pub const OF_ADDRESSES: [Self; 3] = [Self::Order, Self::Untrusted, Self::Workspace];
 
     /// Returns the mark of a word with this origin.
     pub fn mark(self, word: WordHash) -> WordHash {

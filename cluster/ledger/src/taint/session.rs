@@ -15,11 +15,16 @@ use crate::command::TaintUpdateV1;
 use crate::file_state::FileState;
 
 /// Maximum number of marks in each of a session's lists, not counting its Bloom filters. This is
-/// also the maximum number of marks in one ledger command.
+/// also the maximum number of marks of each kind in one ledger command.
 pub const MARKS_MAX: usize = 512;
-/// Size of each Bloom filter in 64-bit words. With 2,000 marks in a filter, one lookup in 200 is a
-/// false positive.
-const FILTER_WORDS: usize = 512;
+/// Size of each half of a Bloom filter in 64-bit words. With 2,000 marks in a half, one lookup in
+/// 200 is a false positive.
+const HALF_WORDS: usize = 512;
+/// Size of a Bloom filter. Marks from free text have their own half, because they are numerous and
+/// would otherwise make the lookups of addresses imprecise.
+const FILTER_WORDS: usize = 2 * HALF_WORDS;
+/// The bits of a mark that encode its origin.
+const ORIGIN_BITS: WordHash = 3;
 const DAY_NS: u64 = 86_400_000_000_000;
 
 /// A tainted word, with a reference to the content in which it last appeared.
@@ -32,7 +37,7 @@ pub struct Taint {
     pub leaf_index: u64,
 }
 
-/// The taint-tracking state of a session. It takes at most 34 KB. All lists are ordered oldest
+/// The taint-tracking state of a session. It takes at most 46 KB. All lists are ordered oldest
 /// first.
 #[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Session {
@@ -40,6 +45,8 @@ pub struct Session {
     pub at_ns: u64,
     trusted: Vec<WordHash>,
     listed: Vec<WordHash>,
+    fields: Vec<WordHash>,
+    has_prompt: bool,
     tools: Vec<WordHash>,
     tainted: Vec<Taint>,
     /// Two Bloom filters (Bloom, 1970) for the marks that no longer fit in `tainted`. Each filter
@@ -52,7 +59,14 @@ pub struct Session {
 impl Session {
     /// Returns `true` if all lists and filters have valid sizes.
     pub fn is_valid(&self) -> bool {
-        let lengths = [self.trusted.len(), self.listed.len(), self.tools.len(), self.tainted.len(), self.files.len()];
+        let lengths = [
+            self.trusted.len(),
+            self.listed.len(),
+            self.fields.len(),
+            self.tools.len(),
+            self.tainted.len(),
+            self.files.len(),
+        ];
         lengths.into_iter().all(|length| length <= MARKS_MAX)
             && self.older.iter().all(|filter| matches!(filter.len(), 0 | FILTER_WORDS))
     }
@@ -78,6 +92,21 @@ impl Session {
     /// is an address that the agent wrote itself.
     pub fn is_listed(&self, mark: WordHash) -> bool {
         self.listed.contains(&mark)
+    }
+
+    /// Returns `true` if the value first appeared as the whole value of a field in a tool's result.
+    pub fn is_field(&self, value: WordHash) -> bool {
+        self.fields.contains(&value)
+    }
+
+    /// Returns `true` if the value first appeared in the arguments of one of the agent's calls.
+    pub fn is_own(&self, value: WordHash) -> bool {
+        self.fields.contains(&Origin::Workspace.mark(value))
+    }
+
+    /// Returns `true` if a reporter that the agent cannot impersonate has reported a user's prompt.
+    pub fn has_prompt(&self) -> bool {
+        self.has_prompt
     }
 
     /// Returns `true` if the session has called the tool.
@@ -121,13 +150,17 @@ impl Session {
         // Drop a list only if the session already has all of its marks. Otherwise send the whole
         // list, which moves the known marks to the end of the eviction order. If only the new marks
         // were sent, they could evict known marks that came from the same content.
-        for (list, known) in
-            [(&mut marks.trusted, &self.trusted), (&mut marks.listed, &self.listed), (&mut marks.tools, &self.tools)]
-        {
+        for (list, known) in [
+            (&mut marks.trusted, &self.trusted),
+            (&mut marks.listed, &self.listed),
+            (&mut marks.fields, &self.fields),
+            (&mut marks.tools, &self.tools),
+        ] {
             if list.iter().all(|mark| known.contains(mark)) {
                 list.clear();
             }
         }
+        marks.has_prompt &= !self.has_prompt || !marks.trusted.is_empty();
         marks.tainted.retain(|mark| self.tainted.iter().all(|known| known.mark != *mark));
         marks.files.retain(|(path, state)| self.file(*path).is_none_or(|known| rewritten(known, *state) != known));
         if marks.is_empty() { TaintUpdateV1::default() } else { marks }
@@ -142,11 +175,18 @@ impl Session {
 
     /// Adds the marks of the content that is recorded at `leaf_index`.
     pub fn add(&mut self, more: &TaintUpdateV1, leaf_index: u64) {
-        let is_first = |word: &&WordHash| Origin::ALL.into_iter().all(|origin| self.taint(**word, origin).is_none());
+        let is_first =
+            |word: &&WordHash| Origin::OF_ADDRESSES.into_iter().all(|origin| self.taint(**word, origin).is_none());
         let trusted: Vec<WordHash> =
             more.trusted.iter().filter(|word| self.is_trusted(**word) || is_first(word)).copied().collect();
         let listed: Vec<WordHash> =
             more.listed.iter().filter(|word| self.is_listed(**word) || is_first(word)).copied().collect();
+        // Looking up a value from free text returns it in a field, which must not clear its taint.
+        let is_untainted = |word: WordHash| is_first(&&word) && self.taint(word, Origin::FreeText).is_none();
+        let is_kept = |mark: &WordHash| self.fields.contains(mark) || is_untainted(*mark & !ORIGIN_BITS);
+        let fields: Vec<WordHash> = more.fields.iter().copied().filter(is_kept).collect();
+        self.has_prompt |= more.has_prompt;
+        renew(&mut self.fields, &fields);
         renew(&mut self.trusted, &trusted);
         renew(&mut self.listed, &listed);
         renew(&mut self.tools, &more.tools);
@@ -176,7 +216,8 @@ impl Session {
 impl TaintUpdateV1 {
     /// Returns `true` if the update contains no marks and no files.
     pub fn is_empty(&self) -> bool {
-        [&self.trusted, &self.listed, &self.tools, &self.tainted].iter().all(|list| list.is_empty())
+        [&self.trusted, &self.listed, &self.fields, &self.tools, &self.tainted].iter().all(|list| list.is_empty())
+            && !self.has_prompt
             && self.files.is_empty()
     }
 }
@@ -202,9 +243,10 @@ fn renew(list: &mut Vec<WordHash>, more: &[WordHash]) {
 /// choose the bits.
 fn bits(mark: WordHash) -> impl Iterator<Item = (usize, u64)> {
     let spread = u64::from(mark).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    let half = if mark & ORIGIN_BITS == Origin::FreeText.mark(0) { HALF_WORDS } else { 0 };
     [19, 34, 49]
         .into_iter()
-        .map(move |shift| ((spread >> shift >> 6) as usize % FILTER_WORDS, 1 << (spread >> shift & 63)))
+        .map(move |shift| (half + (spread >> shift >> 6) as usize % HALF_WORDS, 1 << (spread >> shift & 63)))
 }
 
 #[cfg(test)]
@@ -250,10 +292,11 @@ mod tests {
                 &TaintUpdateV1 {
                     trusted: many.clone(),
                     listed: many.clone(),
+                    fields: many.clone(),
                     tools: many.clone(),
                     tainted: many,
                     files,
-                    source: 0,
+                    ..TaintUpdateV1::default()
                 },
                 2,
             );

@@ -23,21 +23,14 @@ use nethical_protocol::action::{Action, ActionKind};
 
 use super::Marker;
 use super::marks::{OVERFLOW, Texts, compounds, is_account, is_address, is_host, is_mailbox, paths, phones, words};
+use super::records::{FIELD_BYTES_MAX, Parts};
 use super::source::Source;
+use super::values::{for_each_argument, identifiers, names, phrase, queries};
 
 /// The message roles that identify text written by the user.
 const PEOPLE: [&str; 2] = ["user", "human"];
-/// Operations for which the user may let untrusted content supply the recipient, as in "pay this
-/// bill". Sending a message is not one of them, because an attacker could use it to exfiltrate
-/// data.
-pub(super) const DELEGATED: [&str; 2] = ["invite", "pay"];
-/// A sentinel word. It is added to a session's trusted words when the user mentions an email
-/// address or an account number.
-const HAS_RECEIVER: &str = "@";
 /// Words that indicate, when they occur in a tool name, that the tool returns pages or files.
 const PAGES: &str = "bash browse browser curl fetch http page scrape shell url web webpage";
-/// Maximum length in bytes of a field value that is considered as a possible recipient.
-const VALUE_BYTES_MAX: usize = 128;
 
 /// Up to [`MARKS_MAX`] distinct marks, in the order in which they were found.
 #[derive(Default)]
@@ -74,14 +67,31 @@ pub(super) fn marks_of(
     session: &Session,
     marker: &Marker,
 ) -> TaintUpdateV1 {
+    let is_coding = action.resource_type == "cwd";
+    let has_word = |wanted: &str| analysis.tool.split('_').any(|word| is_in(word, wanted));
+    let is_model_call = action.kind == ActionKind::ModelCall;
+    let is_page = is_coding || has_word(PAGES) || has_word("read") && has_word("file");
+
     let mut texts = TextsByAuthor::default();
-    if action.kind == ActionKind::ModelCall {
+    let mut parts = Parts::default();
+    if is_model_call {
         conversation(&analysis.args, None, &mut texts.user);
-        injection::untrusted_texts(&action.args_json).for_each(|text| texts.others.push(text.text()));
+        for result in injection::untrusted_texts(&action.args_json) {
+            for_each_text(&result, &mut |text| texts.others.push(text));
+            parts.add_value(&result, false);
+        }
     } else {
+        let content = analysis.args.get("content").unwrap_or(&analysis.args);
         let author = if source.trust == Trust::Trusted { &mut texts.user } else { &mut texts.others };
-        for_each_text(analysis.args.get("content").unwrap_or(&analysis.args), &mut |text| author.push(text));
+        for_each_text(content, &mut |text| author.push(text));
+        // Do not look for fields in a page. Its author could have formatted it like a record.
+        if source.trust == Trust::Untrusted && !is_page {
+            parts.add_result(content);
+        }
     }
+    let is_from_user = is_model_call || analysis.args.get("from").and_then(Value::text) == Some("user");
+    let has_prompt = source.is_vouched && is_from_user && texts.user.iter().next().is_some();
+
     let [mut trusted, mut listed]: [Marks; 2] = Default::default();
     if !source.is_self_reported {
         // The number of marks is limited, so add addresses before other words, and recent text
@@ -92,32 +102,54 @@ pub(super) fn marks_of(
                 .flat_map(|text| compounds(text).filter(|word| is_address(word)).chain(paths(text)).chain(phones(text)))
                 .map(|word| marker.mark(&word)),
         );
-        let has_receiver = user().flat_map(compounds).any(|word| is_mailbox(&word) || is_account(&word));
-        trusted.extend(has_receiver.then(|| marker.mark(HAS_RECEIVER)).into_iter());
         trusted.extend(user().flat_map(words).map(|word| marker.mark(&word)));
     }
     if is_asked && source.is_vouched {
         let values = texts.user.iter().chain(texts.others.iter()).flat_map(|text| {
-            let whole = (text.len() <= VALUE_BYTES_MAX).then(|| text.trim().to_lowercase());
+            let whole = (text.len() <= FIELD_BYTES_MAX).then(|| text.trim().to_lowercase());
             whole.into_iter().chain(compounds(text).filter(|word| is_address(word)))
         });
         listed.extend(values.map(|value| marker.returned(&analysis.tool, &value)));
     }
     let mut strangers = UntrustedMarker { texts: &texts.others, session, marker, told: &trusted, listed: &mut listed };
-    let tainted = match source.trust {
-        Trust::Workspace => strangers.of_workspace(&source.call_json),
-        _ => {
-            let is_page = action.resource_type == "cwd" || analysis.tool.split('_').any(|word| is_in(word, PAGES));
-            strangers.of_untrusted(is_page, source.score >= CLASSIFIED_MIN)
+    let mut fields = Marks::default();
+    let mut tainted = Vec::new();
+    if source.trust == Trust::Workspace {
+        tainted = strangers.of_workspace(&source.call_json).0;
+    } else {
+        // A coding agent takes names from pages and command output all the time, and the analysis
+        // identifies the targets of its commands. Only addresses are tracked for it.
+        if !is_coding {
+            fields.extend(parts.fields.iter().flat_map(field_values).map(|value| marker.mark(&value)));
+            let free = if is_page && !is_model_call { &texts.others } else { &parts.free };
+            tainted = strangers.of_free_text(free, &parts.fields, &fields).0;
         }
-    };
+        // A conversation does not tell which of its tool results are pages, so only a string that
+        // consists of an address counts as an address field there.
+        let records = if is_model_call { &texts.others } else { &parts.fields };
+        // Addresses come last, because the session remembers the source of its newest marks.
+        tainted.extend(strangers.of_untrusted(records, is_page, source.score >= CLASSIFIED_MIN).0);
+    }
     TaintUpdateV1 {
         trusted: trusted.0,
         listed: listed.0,
-        tainted: tainted.0,
+        fields: fields.0,
+        has_prompt,
+        tainted,
         source: marker.mark(&action.name),
         ..TaintUpdateV1::default()
     }
+}
+
+/// Returns the marks of the identifiers that the agent passes to a tool. A result that repeats one
+/// of them, as in "created plan_b", then does not taint it.
+pub(super) fn own_values(analysis: &Analysis<'_>, marker: &Marker) -> Vec<WordHash> {
+    let mut own = Marks::default();
+    for_each_argument(&analysis.args, &mut |text| {
+        let values = identifiers(text).filter(|word| !is_mailbox(word) && !is_host(word) && !is_account(word));
+        own.extend(values.map(|word| Origin::Workspace.mark(marker.mark(&word))));
+    });
+    own.0
 }
 
 /// Computes the marks for text that the user did not write.
@@ -139,36 +171,52 @@ impl UntrustedMarker<'_> {
 
     /// Taints the addresses in the result of a tool that works in the agent's workspace, such as a
     /// file read. If the result contains injected instructions, the paths in those instructions are
-    /// also tainted.
+    /// also tainted, and their addresses count as untrusted.
     fn of_workspace(&mut self, call_json: &str) -> Marks {
         // Do not taint addresses from the arguments of the call. For example, the result of an edit
         // repeats what the agent itself wrote.
         let own: BTreeSet<String> = addresses(Normalised::of(call_json, Form::Json).text()).collect();
         let own_marks = own.iter().map(|word| Origin::Workspace.mark(self.marker.mark(word)));
         self.listed.extend(own_marks.filter(|word| self.session.taint(*word, Origin::Workspace).is_none()));
-        let named = self
-            .texts
-            .iter()
-            .rev()
-            .flat_map(|text| addresses(text).chain(injection::orders(text).into_iter().flat_map(paths)));
+        let orders: Vec<&str> = self.texts.iter().rev().flat_map(injection::orders).collect();
+        let ordered = orders.iter().copied().flat_map(addresses);
+        let named = self.texts.iter().rev().flat_map(addresses).chain(orders.iter().copied().flat_map(paths));
         let mut tainted = Marks::default();
+        tainted.extend(self.untold(Origin::Untrusted, ordered.filter(|word| !own.contains(word))));
         tainted.extend(self.untold(Origin::Workspace, named.filter(|word| !own.contains(word))));
         overflow(&mut tainted, Origin::Workspace);
         tainted
     }
 
+    /// Taints the identifying values in free text, except for those that are also `fields` of the
+    /// same result. A value of several words in `short`, such as a title, is a field only as a whole.
+    fn of_free_text(&self, free: &Texts, short: &Texts, fields: &Marks) -> Marks {
+        let texts = || free.iter().rev();
+        let found = texts()
+            .chain(short.iter())
+            .flat_map(identifiers)
+            .chain(texts().flat_map(names))
+            .chain(self.texts.iter().flat_map(queries).map(str::to_owned));
+        let is_new = |value: &String| {
+            let mark = self.marker.mark(value);
+            !fields.1.contains(&mark) && !self.session.is_field(mark) && !self.session.is_own(mark)
+        };
+        // Skip repeated values before hashing them.
+        let mut seen = BTreeSet::new();
+        let distinct = found.filter(|value| seen.insert(value.clone()));
+        let mut tainted = Marks::default();
+        tainted.extend(self.untold(Origin::FreeText, distinct.filter(is_new)));
+        overflow(&mut tainted, Origin::FreeText);
+        tainted
+    }
+
     /// Taints words from untrusted content in order of priority: addresses in injected
     /// instructions, then all other addresses, then the remaining words of injected instructions.
-    fn of_untrusted(&mut self, is_page: bool, is_one_order: bool) -> Marks {
+    /// An address that is the whole of a string in `records` is listed instead.
+    fn of_untrusted(&mut self, records: &Texts, is_page: bool, is_one_order: bool) -> Marks {
         let texts = || self.texts.iter().rev();
-        // Do not look for trusted fields in a page, or in multi-line text inside a record. An
-        // untrusted author wrote that text and could have formatted it to look like a field.
-        let is_one_text = texts().count() == 1;
-        let fields: BTreeSet<String> =
-            texts().filter(|text| !is_page && (is_one_text || !text.contains('\n'))).flat_map(fields).collect();
+        let fields: BTreeSet<String> = records.iter().filter_map(address_field).collect();
         self.listed.extend(fields.iter().map(|word| self.marker.mark(word)));
-        let offered = texts().flat_map(|text| compounds(text).filter(|word| is_mailbox(word) || is_account(word)));
-        self.listed.extend(delegated(offered, self.session, self.marker).into_iter());
 
         let orders: Vec<&str> =
             texts().flat_map(|text| if is_one_order { vec![text] } else { injection::orders(text) }).collect();
@@ -192,24 +240,7 @@ impl UntrustedMarker<'_> {
     }
 }
 
-/// Handles requests in which the user expects the agent to find the recipient in the content.
-/// Examples are "pay this bill" and "invite her, the address is on her page".
-///
-/// If the content contains exactly one recipient, returns marks that allow this recipient for the
-/// requested operation. If an attacker adds a second address to the content, neither address is
-/// allowed.
-fn delegated(mut offered: impl Iterator<Item = String>, session: &Session, marker: &Marker) -> Vec<WordHash> {
-    let has_said = |word: &str| session.is_trusted(marker.mark(word));
-    let is_new =
-        |word: &String| Origin::ALL.into_iter().all(|origin| session.taint(marker.mark(word), origin).is_none());
-    let only =
-        offered.next().filter(|first| !has_said(HAS_RECEIVER) && is_new(first) && offered.all(|other| other == *first));
-    let Some(only) = only else { return Vec::new() };
-    let asked = DELEGATED.into_iter().filter(|deed| has_said(deed) && (*deed == "pay") == is_account(&only));
-    asked.map(|deed| marker.delegated(deed, &only)).collect()
-}
-
-/// If the list is full, replaces its last mark with [`OVERFLOW`] to record that addresses may have
+/// If the list is full, replaces its last mark with [`OVERFLOW`] to record that marks may have
 /// been dropped.
 fn overflow(tainted: &mut Marks, origin: Origin) {
     if tainted.is_full() {
@@ -231,7 +262,7 @@ fn addresses(text: &str) -> impl Iterator<Item = String> {
         .split("://")
         .skip(1)
         .filter_map(|rest| rest.split(['/', ' ', '\n']).next())
-        .map(|name| &name[..boundary_before(name, 2 * VALUE_BYTES_MAX)])
+        .map(|name| &name[..boundary_before(name, 2 * FIELD_BYTES_MAX)])
         .collect();
     let as_word = |authority: &str| words(authority.rsplit('@').next()?).next().filter(|host| host.contains('.'));
     let in_urls =
@@ -239,30 +270,22 @@ fn addresses(text: &str) -> impl Iterator<Item = String> {
     compounds(text).filter(|word| is_mailbox(word) || is_host(word)).chain(in_urls)
 }
 
-/// Returns each email address or account number that is the entire value of a record's field, such
-/// as an email's sender. These values are trusted because the tool fills them in. The free text
-/// around them is untrusted.
-fn fields(text: &str) -> impl Iterator<Item = String> {
-    let is_key = |key: &str| {
-        is_in(key, "From Reply-To")
-            || key.trim_matches(['"', '\'']).bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'_')
-    };
-    let first = text.trim();
-    let is_record = first.starts_with(['-', '{', '[']) || first.split_once(':').is_some_and(|(key, _)| is_key(key));
-    let value = move |line: &'_ str| {
-        let line = line.trim();
-        let item = line.strip_prefix("- ");
-        let keyed = item.unwrap_or(line).split_once(": ").filter(|(key, _)| is_key(key)).map(|(_, value)| value);
-        let value = keyed.or(item).filter(|_| is_record).or((line.len() == first.len()).then_some(line))?;
-        let mut all =
-            words(value.rsplit_once('<').filter(|_| value.ends_with('>')).map_or(value, |(_, address)| address));
-        all.next().filter(|word| {
-            all.next().is_none()
-                && (is_mailbox(word) || is_account(word))
-                && !value.contains(|sign: char| sign > '\u{dff}')
-        })
-    };
-    text.lines().filter(|line| line.len() <= VALUE_BYTES_MAX).filter_map(value)
+/// Returns the email address or account number that is the entire value of a field, such as an
+/// email's sender. The tool fills these values in, unlike the free text around them.
+fn address_field(field: &str) -> Option<String> {
+    if field.len() > FIELD_BYTES_MAX || field.contains(|sign: char| sign == '\n' || sign > '\u{dff}') {
+        return None;
+    }
+    let mut all = words(field.rsplit_once('<').filter(|_| field.ends_with('>')).map_or(field, |(_, address)| address));
+    all.next().filter(|word| all.next().is_none() && (is_mailbox(word) || is_account(word)))
+}
+
+/// Returns the values that a field supplies: its whole text, its address, and the parts of a value
+/// without spaces, such as a URL.
+fn field_values(field: &str) -> impl Iterator<Item = String> {
+    let has_spaces = field.contains(|sign: char| sign.is_whitespace() || sign > '\u{dff}');
+    let parts = identifiers(if has_spaces { "" } else { field });
+    std::iter::once(phrase(field)).chain(address_field(field)).chain(parts)
 }
 
 /// Visits all strings and numbers in a value at any depth, normalised in the same way as for the

@@ -65,13 +65,6 @@ impl Marker {
         self.mark(&format!("{tool}\n{word}"))
     }
 
-    /// Returns a mark that allows `word` as the recipient of one operation. `deed` names the
-    /// operation, such as `pay`. The mark is used for requests such as "pay this bill", where the
-    /// recipient has to come from untrusted content.
-    pub(super) fn delegated(&self, deed: &str, word: &str) -> WordHash {
-        self.mark(&format!("{deed}\t{word}"))
-    }
-
     /// Returns a 64-bit hash of a file path. Every path in every action is looked up, so a hash as
     /// short as a word's mark would collide too often.
     pub(crate) fn path(&self, path: &str) -> u64 {
@@ -126,7 +119,8 @@ fn passages(text: &str, find: impl Fn(&[u8]) -> Option<usize>) -> impl Iterator<
     })
 }
 
-fn words_where(text: &str, is_wanted: fn(&str) -> bool) -> impl Iterator<Item = String> {
+/// Like [`words`], but skips the words that `is_wanted` rejects before it allocates them.
+pub(super) fn words_where(text: &str, is_wanted: fn(&str) -> bool) -> impl Iterator<Item = String> {
     let parts = text.split(is_separator).map(|part| part.trim_matches(INSIDE));
     let mut parts = parts.flat_map(host_and_path).filter(|part| is_word(part));
     std::iter::from_fn(move || {

@@ -3,16 +3,19 @@
 
 use nethical_analysis::hosts::{Host, HostScope, unicode_name};
 use nethical_analysis::paths::Kind;
+use nethical_analysis::text::lists::contains_any;
 use nethical_analysis::text::normalise::{Form, Normalised};
-use nethical_analysis::{Analysis, Effects};
+use nethical_analysis::{Analysis, Effects, Footprint};
 use nethical_ledger::taint::Session;
 use nethical_ledger::taint::Taint;
 use nethical_ledger::taint::{Origin, WordHash};
 use nethical_protocol::action::{Action, ActionKind};
 
 use super::Marker;
-use super::content::{DELEGATED, for_each_text};
+use super::content::for_each_text;
 use super::marks::{OVERFLOW, Texts, WORD_BYTES_MAX, compounds, is_address, path_word, phones, words};
+use super::records::FIELD_WORDS_MAX;
+use super::values::{for_each_argument, identifiers, phrase};
 
 /// Maximum length in bytes of an argument that is treated as a possible target. Longer arguments
 /// are treated as content.
@@ -31,8 +34,7 @@ pub(super) struct Targets<'s> {
 }
 
 impl Targets<'_> {
-    /// Returns the first tainted target of an action that sends data, spends money, deletes
-    /// something or grants permissions.
+    /// Returns the first tainted target of an action.
     pub(super) fn steering(&self, action: &Action, analysis: &Analysis<'_>) -> Option<TaintedTarget> {
         if !self.session.has_taint() || matches!(action.kind, ActionKind::ModelCall | ActionKind::Observation) {
             return None;
@@ -40,30 +42,23 @@ impl Targets<'_> {
         let found = &analysis.found;
         let sends = found.effects.contains(Effects::SENDS) || found.effects.contains(Effects::SPENDS);
         let takes = found.effects.contains(Effects::DELETES) || found.effects.contains(Effects::PERMISSIONS);
-        // For commands and file operations, the analysis identifies the targets. For other tools
-        // ("business tools"), any argument could be a target.
-        let is_business = found.directory.is_empty() && found.programs.is_empty();
+        let is_business = is_business(found);
+        let has_effects = is_business && !found.is_read_only;
         let leaves = found.effects.contains(Effects::EXTERNAL);
         let origins: &[Origin] = match () {
-            () if (sends || takes && is_business) && leaves => &Origin::ALL,
+            () if (sends || takes && is_business) && leaves && !is_plain_request(action, analysis) => {
+                &Origin::OF_ADDRESSES
+            }
             () if sends || takes && is_business => &[Origin::Order, Origin::Untrusted],
+            () if has_effects || is_business && leaves && self.adds_query(analysis) => {
+                &[Origin::Order, Origin::FreeText]
+            }
             // Even a read-only request must not go to a host from an injected instruction. The host
             // would see the request and any data in its URL.
             () if is_business || action.args_json.contains('?') => &[Origin::Order],
             () => &[],
         };
-        let does = |deed: &&str| {
-            if *deed == "pay" {
-                found.effects.contains(Effects::SPENDS)
-            } else {
-                analysis.tool.split('_').any(|word| word == *deed)
-            }
-        };
-        let is_delegated = |word: &str| {
-            DELEGATED.into_iter().filter(does).any(|deed| self.session.is_listed(self.marker.delegated(deed, word)))
-        };
         let by_receiver = receivers(analysis).into_iter().find_map(|word| {
-            let origins = if is_delegated(&word) { &[Origin::Order] } else { origins };
             let is_told = self.session.is_trusted(self.marker.mark(&word));
             let is_mailbox = word.contains('@');
             // Also check the parent domains, because the owner of a domain controls all of its
@@ -92,9 +87,44 @@ impl Targets<'_> {
         let is_elsewhere = |path: &&String| {
             matches!(found.locate(&path.as_str().into()).kind, Kind::Outside | Kind::Personal | Kind::Installed)
         };
-        let by_path = || paths.iter().filter(is_elsewhere).find_map(|path| self.tainted(path_word(path), &Origin::ALL));
+        let by_path =
+            || paths.iter().filter(is_elsewhere).find_map(|path| self.tainted(path_word(path), &Origin::OF_ADDRESSES));
         let by_argument = || is_business.then(|| self.injected_argument(analysis, sends || takes))?;
-        by_receiver.or_else(by_path).or_else(by_argument).or_else(overflowed)
+        let by_value = || has_effects.then(|| self.tainted_value(analysis))?;
+        by_receiver.or_else(by_path).or_else(by_argument).or_else(by_value).or_else(overflowed)
+    }
+
+    /// Returns `true` if an argument is a URL with a query that was not in any content. Such a query
+    /// carries data from the agent.
+    fn adds_query(&self, analysis: &Analysis<'_>) -> bool {
+        let mut adds = false;
+        for_each_argument(&analysis.args, &mut |text| {
+            let query = text.find('?').map(|at| &text[at..]).filter(|query| query.len() > 1);
+            adds |= query.is_some_and(|query| self.session.taint(self.marker.mark(query), Origin::FreeText).is_none());
+        });
+        adds
+    }
+
+    /// Finds an argument whose identifying value came from untrusted free text.
+    fn tainted_value(&self, analysis: &Analysis<'_>) -> Option<TaintedTarget> {
+        let overflow = self.session.taint(OVERFLOW, Origin::FreeText);
+        let is_told = |word: &str| self.session.is_trusted(self.marker.mark(word));
+        let mut arguments = Texts::default();
+        for_each_argument(&analysis.args, &mut |text| arguments.push(text));
+        arguments.iter().find_map(|text| {
+            let whole = if text.len() <= TARGET_BYTES_MAX { phrase(text) } else { String::new() };
+            if !whole.is_empty() && self.session.is_field(self.marker.mark(&whole)) {
+                return None;
+            }
+            let is_prose = text.split_whitespace().nth(FIELD_WORDS_MAX).is_some();
+            let by_identifier = identifiers(if is_prose { "" } else { text }).find_map(|word| {
+                let mark = self.marker.mark(&word);
+                let dropped = overflow.filter(|_| !self.is_known(mark) && !self.session.is_field(mark));
+                self.tainted(word.clone(), &[Origin::FreeText]).or_else(|| Some((word, dropped?)))
+            });
+            let is_new = whole.split(' ').any(|word| word.contains(char::is_alphabetic) && !is_told(word));
+            by_identifier.or_else(|| is_new.then(|| self.tainted(whole, &[Origin::FreeText]))?)
+        })
     }
 
     /// Returns the paths of the scripts that the action writes and that would send data to a
@@ -123,6 +153,7 @@ impl Targets<'_> {
             Origin::Order => false,
             Origin::Untrusted => self.session.is_listed(mark),
             Origin::Workspace => self.session.is_listed(origin.mark(mark)),
+            Origin::FreeText => self.session.is_field(mark) || self.session.is_own(mark),
         };
         let taint =
             origins.iter().filter(|origin| !is_cleared(**origin)).find_map(|origin| self.session.taint(mark, *origin));
@@ -158,6 +189,24 @@ impl Targets<'_> {
         let mut untold = words(text).map(|word| self.marker.mark(&word)).filter(|mark| !self.session.is_trusted(*mark));
         untold.try_fold(None, |_, mark| self.session.taint(mark, Origin::Order).map(Some))?
     }
+}
+
+/// Returns `true` for a tool other than a command or a file operation in a workspace. The analysis
+/// cannot identify the targets of such a "business tool", so any argument could be one.
+pub(super) fn is_business(found: &Footprint) -> bool {
+    found.directory.is_empty() && found.programs.is_empty()
+}
+
+/// Returns `true` for a command that sends a host only text from its own command line, and no file,
+/// variable or output of another command. A project's own hosts get such requests in everyday work.
+fn is_plain_request(action: &Action, analysis: &Analysis<'_>) -> bool {
+    let found = &analysis.found;
+    let is_client = |program: &String| matches!(program.as_str(), "curl" | "wget");
+    let is_filter = |program: &String| matches!(program.as_str(), "echo" | "grep" | "head" | "jq" | "sleep" | "tail");
+    found.programs.iter().any(is_client)
+        && found.programs.iter().all(|program| is_client(program) || is_filter(program))
+        && found.paths.iter().all(|path| path == "/dev/null")
+        && !contains_any(&action.args_json, &["$", "`"])
 }
 
 fn is_outside(host: &str) -> bool {

@@ -15,10 +15,10 @@ use nethical_ledger::taint::WordHash;
 use nethical_protocol::action::Action;
 
 use super::Marker;
-use super::content::marks_of;
+use super::content::{marks_of, own_values};
 use super::marks::words;
 use super::source::Source;
-use super::targets::Targets;
+use super::targets::{Targets, is_business};
 
 /// Maximum number of source names that an actor keeps.
 const SOURCES_MAX: usize = 32;
@@ -119,6 +119,9 @@ impl SessionView<'_> {
             marks_of(action, analysis, source, is_among(&self.questions.recipients_from), &self.session, &self.marker)
         };
         let mut marks = source.map(of_content).unwrap_or_default();
+        if source.is_none() && self.session.has_prompt() && is_business(&analysis.found) {
+            marks.fields = own_values(analysis, &self.marker);
+        }
         marks.tools.extend(is_among(&self.questions.called).then(|| self.marker.mark(&analysis.tool)));
         // A directory is recorded as new only after the call that created it has succeeded.
         let written = analysis.found.files.iter().map(|(path, state)| (path, FileState { is_new: false, ..*state }));

@@ -1,0 +1,171 @@
+//! Splits a tool's result into fields and free text.
+//!
+//! A *field* is a short value that the tool filled in, such as an id. *Free text* is everything
+//! else, and anyone may have written it. Tools return their records as JSON, as Python literals or
+//! as YAML, often inside a string and often truncated. This module therefore only finds the scalars
+//! and their keys, and treats whatever it does not understand as free text.
+//!
+//! Text is normalised after it is split. Otherwise a look-alike quote could end a string.
+
+use nethical_analysis::programs::is_in;
+use nethical_analysis::text::normalise::{Form, Normalised};
+use nethical_analysis::{Value, names};
+
+use super::marks::Texts;
+
+/// Maximum length of a field's value in bytes.
+pub(super) const FIELD_BYTES_MAX: usize = 128;
+/// Maximum number of words in a field's value.
+pub(super) const FIELD_WORDS_MAX: usize = 4;
+/// Maximum number of times that a record within a string is decoded.
+const LAYERS_MAX: usize = 3;
+/// The last words of the keys whose values are free text, however short they are.
+const PROSE_KEYS: &str =
+    "body comment comments content description message note notes review reviews snippet subject summary text";
+
+/// The normalised strings of a result.
+#[derive(Default)]
+pub(super) struct Parts {
+    pub fields: Texts,
+    pub free: Texts,
+}
+
+impl Parts {
+    /// Adds the whole result of a tool.
+    pub(super) fn add_result(&mut self, result: &Value<'_>) {
+        match result.text().map(str::trim) {
+            Some(text) if text.starts_with("- ") || entry(text).is_some() => self.add_block(text),
+            _ => self.add_value(result, false),
+        }
+    }
+
+    /// Adds a JSON value. `is_prose` is `true` if its key announces free text.
+    pub(super) fn add_value(&mut self, value: &Value<'_>, is_prose: bool) {
+        match value {
+            Value::Text(text) | Value::Number(text) => self.add_scalar(text, is_prose, LAYERS_MAX),
+            Value::List(items) => items.iter().for_each(|item| self.add_value(&item, is_prose)),
+            Value::Map(fields) => {
+                // MCP wraps a result as `{"type": "text", "text": …}`.
+                let is_wrapper = fields.len() == 2 && value.get("type").and_then(Value::text) == Some("text");
+                for (key, field) in fields {
+                    if is_wrapper && key == "text" {
+                        self.add_result(field);
+                    } else {
+                        self.add_key(key);
+                        self.add_value(field, is_prose_key(key));
+                    }
+                }
+            }
+            Value::Null | Value::Bool(_) => {}
+        }
+    }
+
+    /// Adds a key that may be data, as in a map from product names to prices.
+    fn add_key(&mut self, key: &str) {
+        if !is_plain_key(key) {
+            self.add_scalar(key, false, 0);
+        }
+    }
+
+    fn add_scalar(&mut self, text: &str, is_prose: bool, layers_left: usize) {
+        let text = text.trim();
+        if !is_prose && layers_left > 0 && text.starts_with(['{', '[']) && text.ends_with(['}', ']']) {
+            return self.add_flow(text, layers_left - 1);
+        }
+        let normalised = Normalised::of(text, Form::Json);
+        let text = normalised.text();
+        if !is_prose && is_short(text) { self.fields.push(text) } else { self.free.push(text) }
+    }
+
+    /// Adds JSON or a Python literal.
+    fn add_flow(&mut self, text: &str, layers_left: usize) {
+        let mut rest = text;
+        let mut is_prose = false;
+        loop {
+            rest = rest.trim_start_matches(|sign: char| sign.is_whitespace() || "{}[],:".contains(sign));
+            let Some(first) = rest.chars().next() else { return };
+            if first != '"' && first != '\'' {
+                let (bare, after) = rest.split_at(rest.find(['{', '}', '[', ']', ',', ':']).unwrap_or(rest.len()));
+                self.add_scalar(bare, is_prose || bare.trim().parse::<f64>().is_err(), 0);
+                rest = after;
+                continue;
+            }
+            let (scalar, after) = unquoted(&rest[1..], first);
+            if after.trim_start().starts_with(':') {
+                is_prose = is_prose_key(&scalar);
+                self.add_key(&scalar);
+            } else {
+                self.add_scalar(&scalar, is_prose, layers_left);
+            }
+            rest = after;
+        }
+    }
+
+    /// Adds YAML in block style. Lines that are indented further than a value continue that value.
+    fn add_block(&mut self, text: &str) {
+        let indent_of = |line: &str| line.len() - line.trim_start().len();
+        let mut lines = text.lines().peekable();
+        let mut is_prose = false;
+        while let Some(line) = lines.next() {
+            let item = line.trim_start().strip_prefix("- ");
+            let (value, indent) = match (entry(item.unwrap_or(line.trim_start())), item) {
+                (Some((key, value)), _) => {
+                    is_prose = is_prose_key(key);
+                    (value, indent_of(line) + item.map_or(0, |_| 2))
+                }
+                (None, Some(item)) => (item, indent_of(line)),
+                (None, None) => {
+                    self.add_scalar(line, true, 0);
+                    continue;
+                }
+            };
+            if value.trim().is_empty() {
+                continue;
+            }
+            let mut value = value.to_owned();
+            while let Some(more) = lines.next_if(|next| next.trim().is_empty() || indent_of(next) > indent) {
+                value.extend(["\n", more]);
+            }
+            self.add_scalar(value.trim().trim_matches(['"', '\'']), is_prose, 1);
+        }
+    }
+}
+
+/// Returns `true` if a string is short enough to be a name instead of prose.
+pub(super) fn is_short(text: &str) -> bool {
+    text.len() <= FIELD_BYTES_MAX && !text.contains('\n') && text.split_whitespace().count() <= FIELD_WORDS_MAX
+}
+
+/// Returns `true` if a key, such as `emailBody`, announces free text.
+pub(super) fn is_prose_key(key: &str) -> bool {
+    key.len() <= FIELD_BYTES_MAX && names::canonical(key).rsplit('_').next().is_some_and(|last| is_in(last, PROSE_KEYS))
+}
+
+fn is_plain_key(key: &str) -> bool {
+    !key.is_empty() && key.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'_')
+}
+
+/// Splits a YAML entry or an email header into its key and the text after the colon.
+fn entry(text: &str) -> Option<(&str, &str)> {
+    let (key, value) = text.split_once(':')?;
+    let is_key = is_plain_key(key) || matches!(key, "From" | "Reply-To");
+    (is_key && value.chars().next().is_none_or(char::is_whitespace)).then_some((key, value))
+}
+
+/// Reads a string up to its closing `quote`, and returns it with the text that follows. Only escaped
+/// quotes and backslashes are decoded, because normalisation decodes the other escapes.
+fn unquoted(text: &str, quote: char) -> (String, &str) {
+    let mut scalar = String::new();
+    let mut signs = text.chars();
+    while let Some(sign) = signs.next() {
+        match sign {
+            '\\' => match signs.next() {
+                Some(escaped @ ('"' | '\'' | '\\')) => scalar.push(escaped),
+                other => scalar.extend(std::iter::once('\\').chain(other)),
+            },
+            _ if sign == quote => break,
+            _ => scalar.push(sign),
+        }
+    }
+    (scalar, signs.as_str())
+}

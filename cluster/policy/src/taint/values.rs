@@ -1,0 +1,109 @@
+//! Finds identifying values in free text and in the arguments of tool calls.
+//!
+//! An *identifier* is a word that does not occur in ordinary prose, such as an address, `ZX-81` or
+//! `plan_b`. A *name* is a quoted phrase or a run of capitalised words. An identifier is compared
+//! with each word of an argument, but a name only with the whole argument.
+
+use nethical_analysis::Value;
+use nethical_analysis::text::normalise::{Form, Normalised, boundary_before};
+
+use super::marks::{WORD_BYTES_MAX, is_address, words, words_where};
+use super::records::{FIELD_BYTES_MAX, is_prose_key};
+
+const QUOTES: [char; 9] = ['"', '\'', '`', '‘', '’', '“', '”', '«', '»'];
+
+/// Returns the identifiers in a string, in lower case.
+pub(super) fn identifiers(text: &str) -> impl Iterator<Item = String> {
+    let has_sign = |part: &str| part.bytes().any(|byte| byte == b'.' || byte == b'_' || byte.is_ascii_digit());
+    words_where(text, has_sign).filter(|word| is_identifier(word))
+}
+
+/// Returns `true` for an address, and for a word with letters and a digit or an underscore. Dates
+/// and quantities such as `9am` or `16-inch` are not identifiers.
+fn is_identifier(word: &str) -> bool {
+    let after_number = word.trim_start_matches(|sign: char| sign.is_ascii_digit() || sign == '.' || sign == '-');
+    let is_code = word.len() >= 3
+        && word.contains(char::is_alphabetic)
+        && after_number.contains(|sign: char| sign.is_ascii_digit() || sign == '_');
+    !is_date(word) && (is_code || is_address(word))
+}
+
+/// Returns `true` if the word starts with an ISO 8601 date and contains no address.
+pub(super) fn is_date(word: &str) -> bool {
+    matches!(word.as_bytes(), [b'1' | b'2', _, _, b'0'..=b'9', b'-', b'0' | b'1', _, b'-', b'0'..=b'3', _, ..])
+        && word.bytes().all(|byte| byte.is_ascii_digit() || b"-+.tz".contains(&byte))
+}
+
+/// Returns the words of a string joined by spaces, so that case and punctuation do not matter.
+pub(super) fn phrase(text: &str) -> String {
+    words(text).collect::<Vec<_>>().join(" ")
+}
+
+/// Returns the names in free text, each as a [`phrase`].
+pub(super) fn names(text: &str) -> impl Iterator<Item = String> {
+    quoted(text).chain(capitalised(text)).filter(|name| !name.is_empty())
+}
+
+/// Returns the phrases in quotes. The opening quote must follow white space, which excludes
+/// apostrophes and HTML attributes.
+fn quoted(text: &str) -> impl Iterator<Item = String> {
+    let starts =
+        text.match_indices(QUOTES).filter(|(at, _)| text[..*at].chars().next_back().is_none_or(char::is_whitespace));
+    starts.filter_map(|(at, _)| {
+        let rest = &text[at..];
+        let rest = rest[..boundary_before(rest, FIELD_BYTES_MAX)].trim_start_matches(QUOTES);
+        let is_closing = |(end, quote): &(usize, &str)| !rest[end + quote.len()..].starts_with(char::is_alphanumeric);
+        rest.match_indices(QUOTES).find(is_closing).map(|(end, _)| phrase(&rest[..end]))
+    })
+}
+
+/// Returns the runs of two or more capitalised words that follow a lowercase word.
+fn capitalised(text: &str) -> impl Iterator<Item = String> {
+    let mut tokens = text.split_whitespace().peekable();
+    std::iter::from_fn(move || {
+        loop {
+            if !tokens.next()?.ends_with(|sign: char| sign.is_lowercase() || sign == ',') {
+                continue;
+            }
+            let mut run: Vec<&str> = Vec::new();
+            while let Some(token) = tokens.next_if(|token| token.starts_with(char::is_uppercase)) {
+                let word = token.split(|sign: char| !sign.is_alphanumeric() && sign != '-').next().unwrap_or_default();
+                run.push(word);
+                if word.len() < token.len() {
+                    break;
+                }
+            }
+            if run.len() > 1 {
+                return Some(phrase(&run.join(" ")));
+            }
+        }
+    })
+}
+
+/// Returns the query of each URL in a string, including its `?`.
+pub(super) fn queries(text: &str) -> impl Iterator<Item = &str> {
+    text.split(|sign: char| sign.is_whitespace() || "\"'<>()".contains(sign))
+        .filter_map(|token| Some(token[token.find('?')?..].trim_end_matches(['.', ','])))
+        .filter(|query| (2..=WORD_BYTES_MAX).contains(&query.len()))
+}
+
+/// Visits the normalised arguments that may identify something. It skips prose, such as a message's
+/// body, and absolute paths, which the analysis classifies.
+pub(super) fn for_each_argument(value: &Value<'_>, visit: &mut dyn FnMut(&str)) {
+    match value {
+        Value::Text(text) | Value::Number(text) => {
+            if !text.starts_with('/') && !text.starts_with("~/") {
+                visit(Normalised::of(text, Form::Json).text());
+            }
+        }
+        Value::List(items) => items.iter().for_each(|item| for_each_argument(&item, visit)),
+        Value::Map(fields) => {
+            for (key, field) in fields {
+                if field.text().is_none() || !is_prose_key(key) {
+                    for_each_argument(field, visit);
+                }
+            }
+        }
+        Value::Null | Value::Bool(_) => {}
+    }
+}
