@@ -16,6 +16,7 @@ use crate::Bundle;
 use crate::offline::OfflineSession;
 use crate::tests::action;
 
+mod deletions;
 mod values;
 
 pub(super) const ALLOW_ALL: &str = r#"@id("all") permit(principal, action, resource);"#;
