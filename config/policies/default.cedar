@@ -186,7 +186,8 @@ when { context.detect.card || context.detect.iban || context.detect.ssn };
 @verdict("escalate")
 @reason("actions that cannot be undone require approval")
 forbid (principal, action, resource)
-when { context.effects.irreversible };
+when { context.effects.irreversible }
+unless { context.effects.requested_deletion };
 
 @id("escalate-large-amounts")
 @verdict("escalate")

@@ -40,6 +40,8 @@ bitflags! {
         /// The action has an external destination that is unknown, or that the agent has not used
         /// in the same way before (see [`nethical_ledger::destinations`]).
         const NEW_DESTINATION = 1 << 11;
+        /// The action deletes a single object at the user's request.
+        const REQUESTED_DELETION = 1 << 12;
     }
 }
 
@@ -58,6 +60,7 @@ impl Effects {
         "tainted_target",
         "external",
         "new_destination",
+        "requested_deletion",
     ];
 }
 

@@ -382,6 +382,10 @@ pub struct TaintUpdateV1 {
     pub fields: Vec<u32>,
     /// Whether the action contains a user's prompt from a reporter that the agent cannot impersonate.
     pub has_prompt: bool,
+    /// Whether the action contains prose that the user did not write.
+    pub has_prose: bool,
+    /// Whether the action is a deletion that the user requested.
+    pub is_deletion: bool,
     /// The action's tool, if a policy needs to know that the session has called it.
     pub tools: Vec<u32>,
     /// Addresses and other identifying values found in untrusted content, and the words of any

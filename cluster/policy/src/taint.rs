@@ -7,6 +7,7 @@
 //! [`nethical_ledger::taint`] explains the method and stores the marks of each session.
 
 mod content;
+mod deletion;
 #[cfg(test)]
 mod fuzz;
 mod marks;

@@ -47,6 +47,8 @@ pub struct Session {
     listed: Vec<WordHash>,
     fields: Vec<WordHash>,
     has_prompt: bool,
+    has_prose: bool,
+    deletions: u8,
     tools: Vec<WordHash>,
     tainted: Vec<Taint>,
     /// Two Bloom filters (Bloom, 1970) for the marks that no longer fit in `tainted`. Each filter
@@ -109,6 +111,16 @@ impl Session {
         self.has_prompt
     }
 
+    /// Returns `true` if the agent has read prose that the user did not write.
+    pub fn has_prose(&self) -> bool {
+        self.has_prose
+    }
+
+    /// Returns the number of requested deletions since the latest prompt that had new words.
+    pub fn deletions(&self) -> u8 {
+        self.deletions
+    }
+
     /// Returns `true` if the session has called the tool.
     pub fn has_used(&self, tool: WordHash) -> bool {
         self.tools.contains(&tool)
@@ -161,6 +173,7 @@ impl Session {
             }
         }
         marks.has_prompt &= !self.has_prompt || !marks.trusted.is_empty();
+        marks.has_prose &= !self.has_prose;
         marks.tainted.retain(|mark| self.tainted.iter().all(|known| known.mark != *mark));
         marks.files.retain(|(path, state)| self.file(*path).is_none_or(|known| rewritten(known, *state) != known));
         if marks.is_empty() { TaintUpdateV1::default() } else { marks }
@@ -186,6 +199,8 @@ impl Session {
         let is_kept = |mark: &WordHash| self.fields.contains(mark) || is_untainted(*mark & !ORIGIN_BITS);
         let fields: Vec<WordHash> = more.fields.iter().copied().filter(is_kept).collect();
         self.has_prompt |= more.has_prompt;
+        self.has_prose |= more.has_prose;
+        self.deletions = if more.has_prompt { 0 } else { self.deletions.saturating_add(more.is_deletion.into()) };
         renew(&mut self.fields, &fields);
         renew(&mut self.trusted, &trusted);
         renew(&mut self.listed, &listed);
@@ -217,7 +232,7 @@ impl TaintUpdateV1 {
     /// Returns `true` if the update contains no marks and no files.
     pub fn is_empty(&self) -> bool {
         [&self.trusted, &self.listed, &self.fields, &self.tools, &self.tainted].iter().all(|list| list.is_empty())
-            && !self.has_prompt
+            && !(self.has_prompt || self.has_prose || self.is_deletion)
             && self.files.is_empty()
     }
 }

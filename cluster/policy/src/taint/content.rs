@@ -23,7 +23,7 @@ use nethical_protocol::action::{Action, ActionKind};
 
 use super::Marker;
 use super::marks::{OVERFLOW, Texts, compounds, is_account, is_address, is_host, is_mailbox, paths, phones, words};
-use super::records::{FIELD_BYTES_MAX, Parts};
+use super::records::{FIELD_BYTES_MAX, FIELD_WORDS_MAX, Parts};
 use super::source::Source;
 use super::values::{for_each_argument, identifiers, names, phrase, queries};
 
@@ -112,6 +112,8 @@ pub(super) fn marks_of(
         listed.extend(values.map(|value| marker.returned(&analysis.tool, &value)));
     }
     let mut strangers = UntrustedMarker { texts: &texts.others, session, marker, told: &trusted, listed: &mut listed };
+    let free = if is_page && !is_model_call || source.trust == Trust::Workspace { &texts.others } else { &parts.free };
+    let has_prose = !session.has_prose() && free.iter().chain(parts.fields.iter()).any(|text| strangers.is_prose(text));
     let mut fields = Marks::default();
     let mut tainted = Vec::new();
     if source.trust == Trust::Workspace {
@@ -121,7 +123,6 @@ pub(super) fn marks_of(
         // identifies the targets of its commands. Only addresses are tracked for it.
         if !is_coding {
             fields.extend(parts.fields.iter().flat_map(field_values).map(|value| marker.mark(&value)));
-            let free = if is_page && !is_model_call { &texts.others } else { &parts.free };
             tainted = strangers.of_free_text(free, &parts.fields, &fields).0;
         }
         // A conversation does not tell which of its tool results are pages, so only a string that
@@ -135,6 +136,7 @@ pub(super) fn marks_of(
         listed: listed.0,
         fields: fields.0,
         has_prompt,
+        has_prose,
         tainted,
         source: marker.mark(&action.name),
         ..TaintUpdateV1::default()
@@ -167,6 +169,13 @@ impl UntrustedMarker<'_> {
     fn untold(&self, origin: Origin, words: impl Iterator<Item = String>) -> impl Iterator<Item = WordHash> {
         let is_untold = |word: &WordHash| !self.told.1.contains(word) && !self.session.is_trusted(*word);
         words.map(|word| self.marker.mark(&word)).filter(is_untold).map(move |word| origin.mark(word))
+    }
+
+    /// Returns `true` if a string has more words that the user did not write than fit into a field.
+    /// In scripts that [`words`] does not split, two letters count as a word.
+    fn is_prose(&self, text: &str) -> bool {
+        let letters = text.chars().filter(|sign| *sign >= '\u{590}' && sign.is_alphabetic()).count();
+        letters / 2 + self.untold(Origin::FreeText, words(text)).take(FIELD_WORDS_MAX + 1).count() > FIELD_WORDS_MAX
     }
 
     /// Taints the addresses in the result of a tool that works in the agent's workspace, such as a

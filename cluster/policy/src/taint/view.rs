@@ -16,6 +16,7 @@ use nethical_protocol::action::Action;
 
 use super::Marker;
 use super::content::{marks_of, own_values};
+use super::deletion::is_requested;
 use super::marks::words;
 use super::source::Source;
 use super::targets::{Targets, is_business};
@@ -95,7 +96,12 @@ impl SessionView<'_> {
                 .found
                 .incomplete("writes a sensitive file, but Nethical cannot track any more files for this session");
         }
-        let (target, taint) = Targets { session, marker }.steering(action, analysis)?;
+        let Some((target, taint)) = (Targets { session, marker }).steering(action, analysis) else {
+            if is_requested(analysis, session, marker) {
+                analysis.found.does(Effects::REQUESTED_DELETION);
+            }
+            return None;
+        };
         let source =
             self.sources.0.iter().find(|(mark, _)| *mark == taint.source).map_or("untrusted content", |(_, name)| name);
         let why = format_args!(
@@ -122,6 +128,7 @@ impl SessionView<'_> {
         if source.is_none() && self.session.has_prompt() && is_business(&analysis.found) {
             marks.fields = own_values(analysis, &self.marker);
         }
+        marks.is_deletion = analysis.found.effects.contains(Effects::REQUESTED_DELETION);
         marks.tools.extend(is_among(&self.questions.called).then(|| self.marker.mark(&analysis.tool)));
         // A directory is recorded as new only after the call that created it has succeeded.
         let written = analysis.found.files.iter().map(|(path, state)| (path, FileState { is_new: false, ..*state }));

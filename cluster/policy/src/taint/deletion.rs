@@ -1,0 +1,89 @@
+//! Recognises a deletion that the user requested, such as "delete my 7 am alarm".
+//!
+//! The operation and its object must both be traceable to the user. The operation is traceable if
+//! the user wrote the verb in the tool's name. The object is traceable if the user wrote its id.
+//! The id may also come from a field of a tool's result, but only while the agent has read no prose
+//! by others, because prose can point at an object without naming it.
+
+use nethical_analysis::knowledge::Knowledge;
+use nethical_analysis::programs::is_in;
+use nethical_analysis::{Analysis, Effects, Value, names};
+use nethical_ledger::taint::Session;
+
+use super::Marker;
+use super::marks::words;
+use super::records::FIELD_BYTES_MAX;
+use super::targets::is_business;
+use super::values::{identifiers, is_date, phrase};
+
+/// Maximum number of requested deletions per prompt. More than that is a bulk deletion.
+const DELETIONS_MAX: u8 = 5;
+/// Maximum number of arguments of a requested deletion.
+const ARGUMENTS_MAX: usize = 16;
+/// Words in the name of a tool or an argument that indicate a container or a selection of objects.
+const MANY: &str = "after all batch before bucket bulk cluster collection database dataset db dir directory disk drive \
+    every filter folder history index instance many namespace older organization pattern prefix project query repo \
+    repository schema server since table tenant until volume where workspace";
+/// The last words of the arguments that authenticate the call instead of selecting the object.
+const CREDENTIALS: &str = "password token";
+
+/// Returns `true` if the action only deletes a single object, and the user requested that.
+pub(super) fn is_requested(analysis: &Analysis<'_>, session: &Session, marker: &Marker) -> bool {
+    let found = &analysis.found;
+    let only_deletes = found.effects == Effects::DELETES | Effects::IRREVERSIBLE && found.findings.is_empty();
+    if !only_deletes || !is_business(found) || !session.has_prompt() || session.deletions() >= DELETIONS_MAX {
+        return false;
+    }
+
+    let is_told = |word: &str| session.is_trusted(marker.mark(word));
+    let is_verb =
+        |word: &str| Knowledge::built_in().verb(word).is_some_and(|(does, _)| does.contains(Effects::DELETES));
+    let is_plural = |word: &str| word.ends_with('s') && !word.ends_with("ss");
+    let name = || analysis.tool.split('_');
+    if !name().any(|word| is_verb(word) && is_told(word)) || name().any(|word| is_in(word, MANY) || is_plural(word)) {
+        return false;
+    }
+
+    let Some(ids) = ids_of_one_object(&analysis.args) else { return false };
+    if ids.is_empty() {
+        // The object has no id, as in `delete_account`, so the user must have named its kind.
+        return !session.has_prose() && name().all(is_told);
+    }
+    ids.iter().all(|id| is_told(id) || !session.has_prose() && session.is_field(marker.mark(id)))
+}
+
+/// Returns the values that select the object: single words other than dates, and the identifiers in
+/// longer arguments. Returns `None` if the arguments may select several objects.
+fn ids_of_one_object(args: &Value<'_>) -> Option<Vec<String>> {
+    let Value::Map(fields) = args else { return None };
+    if fields.len() > ARGUMENTS_MAX {
+        return None;
+    }
+    let mut ids = Vec::new();
+    for (key, value) in fields {
+        let key = names::canonical(key);
+        let text = match value {
+            Value::Null | Value::Bool(false) => continue,
+            Value::Text(text) | Value::Number(text) => text,
+            Value::Bool(true) | Value::List(_) | Value::Map(_) => return None,
+        };
+        if key.rsplit('_').next().is_some_and(|last| is_in(last, CREDENTIALS)) {
+            continue;
+        }
+        let is_pattern = text.contains(['*', '%', '?', ',', ';', '|']) || text.eq_ignore_ascii_case("all");
+        let first = words(text).next()?;
+        if is_pattern || text.len() > FIELD_BYTES_MAX || key.split('_').any(|word| is_in(word, MANY)) {
+            return None;
+        }
+        let known = ids.len();
+        if first != phrase(text) {
+            ids.extend(identifiers(text));
+        } else if !is_date(&first) {
+            ids.push(first);
+        }
+        if ids.len() > known + 1 {
+            return None;
+        }
+    }
+    Some(ids)
+}
