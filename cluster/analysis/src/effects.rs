@@ -47,7 +47,7 @@ bitflags! {
 
 impl Effects {
     /// The names that policies use for the effects, indexed by bit. New effects must be appended.
-    pub const NAMES: [&str; 12] = [
+    pub const NAMES: [&str; 13] = [
         "reads",
         "writes",
         "deletes",

@@ -14,6 +14,7 @@ mod callers;
 mod chaos;
 mod chart;
 mod coding;
+mod conversations;
 mod detector;
 mod erasure;
 mod export;
