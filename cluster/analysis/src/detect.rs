@@ -15,6 +15,7 @@
 //! of a policy set) can add custom patterns to the built-in ones.
 
 mod anchors;
+mod attacks;
 mod automaton;
 mod backtrack;
 pub mod content;

@@ -391,6 +391,8 @@ pub struct TaintUpdateV1 {
     /// Addresses and other identifying values found in untrusted content, and the words of any
     /// instructions injected into that content.
     pub tainted: Vec<u32>,
+    /// Digests of the messages in a model call that contain an injection or a jailbreak.
+    pub flagged: Vec<u64>,
     /// Hash of the name of the source from which the tainted content came.
     pub source: u32,
     /// Path hashes of the files that the action writes, each with what is known about the file's

@@ -24,6 +24,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use nethical_protocol::decision::Verdict;
 use nethical_protocol::ids::KeyedId;
 
 use crate::agent::AgentKey;
@@ -33,7 +34,7 @@ mod mark;
 mod session;
 
 pub use mark::{Origin, WordHash};
-pub use session::{MARKS_MAX, Session, Taint};
+pub use session::{MARKS_MAX, MESSAGES_MAX, Session, Taint};
 
 /// Maximum number of sessions that a partition tracks per tenant.
 pub const SESSIONS_MAX: usize = 1_024;
@@ -63,6 +64,24 @@ impl TaintTracker {
         session.advance(now_ns);
         session.add(marks, leaf_index);
         evict(sessions);
+    }
+
+    /// Records the verdict on the flagged messages of a model call (see [`Session::flag`]).
+    pub(crate) fn flag(&mut self, key: &SessionKey, messages: &[u64], verdict: Verdict, action: KeyedId) {
+        let session = self.tenants.get_mut(&key.0.tenant).and_then(|sessions| sessions.get_mut(key));
+        if let Some(session) = session.filter(|_| !messages.is_empty()) {
+            Arc::make_mut(session).flag(messages, verdict, action);
+        }
+    }
+
+    /// Marks the flagged messages of the agent's action with this digest as approved.
+    pub(crate) fn approve(&mut self, agent: &AgentKey, action: KeyedId) {
+        let Some(sessions) = self.tenants.get_mut(&agent.tenant) else { return };
+        for (key, session) in sessions {
+            if key.0 == *agent && session.awaits(action) {
+                Arc::make_mut(session).approve(action);
+            }
+        }
     }
 
     /// Deletes all sessions of an agent that is being erased.

@@ -22,7 +22,7 @@ use nethical_protocol::control::Redaction;
 use nethical_protocol::decision::{AgentStatus, Verdict};
 
 use super::{Bundle, LocalTime, PolicyInput, destinations};
-use crate::taint::{SessionView, Source};
+use crate::taint::{SessionView, Source, exempt_trusted_messages};
 use crate::tools::Annotations;
 
 /// Minimum severity at which a finding is certainly a secret, as opposed to a guess based on a
@@ -111,7 +111,9 @@ pub fn evaluate_in_session<'a>(
     let environment = Environment { files, declared, ..bundle.own.environment() };
     let mut analysis = detectors.read(action, &environment);
     analysis.external = external.cloned();
-    let mut findings = bundle.detectors(detectors).scan_action(action);
+    let scanner = bundle.detectors(detectors);
+    let mut findings = scanner.scan_action(action);
+    let flagged = exempt_trusted_messages(&scanner, action, session.as_ref(), &mut findings);
     findings.check_steps(&mut analysis.found);
     keep_secrets(&findings, &mut analysis.found);
     literals::judge(&literals_in(action, &findings), action, &mut analysis);
@@ -166,7 +168,7 @@ pub fn evaluate_in_session<'a>(
         lifted: result.lifted,
         approval_ttl_s: result.approval_ttl_s,
         findings,
-        marks,
+        marks: TaintUpdateV1 { flagged, ..marks },
         destinations,
         tainted_by,
         matches: result.matches,

@@ -54,7 +54,9 @@ impl OfflineSession {
         let agent = AgentFacts { tier: self.risk.tier(), risk: self.risk.score, ..AgentFacts::default() };
         let evaluated = evaluate_in_session(detectors, bundle, action, agent, &[], Some(view), scan);
         self.steps += 1;
-        Arc::make_mut(&mut self.session).add(&evaluated.marks, self.steps);
+        let session = Arc::make_mut(&mut self.session);
+        session.add(&evaluated.marks, self.steps);
+        session.flag(&evaluated.marks.flagged, evaluated.evaluation.verdict.0, KeyedId::NONE);
         if evaluated.evaluation.verdict.0.is_allowed() {
             Arc::make_mut(&mut self.destinations).learn(self.steps * STEP_NS, &evaluated.destinations);
         }

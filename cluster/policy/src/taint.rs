@@ -7,6 +7,7 @@
 //! [`nethical_ledger::taint`] explains the method and stores the marks of each session.
 
 mod content;
+mod conversation;
 mod deletion;
 #[cfg(test)]
 mod fuzz;
@@ -20,6 +21,7 @@ mod targets;
 mod values;
 mod view;
 
+pub(crate) use conversation::exempt_trusted_messages;
 pub use marks::Marker;
 pub use source::{BY_HOOK, SELF_REPORTED, Source, classifier_score};
 pub use view::{SessionView, SourceNames};

@@ -112,6 +112,7 @@ impl Ledger {
         if !decide.marks.is_empty() {
             sometimes!(true, "taint tracking recorded an observation");
             self.origins.learn(self.now_ns, (key, decide.session), &decide.marks, self.next_leaf);
+            self.origins.flag(&(key, decide.session), &decide.marks.flagged, verdict, decide.review.digest);
         }
         sometimes!(verdict == Verdict::Terminate, "an agent was terminated");
         let before = self.agents.insert(key, agent);

@@ -202,6 +202,7 @@ impl Ledger {
             let leaf_index = self.next_leaf;
             if response.approves {
                 self.widen(key, &known, &response.reach);
+                self.origins.approve(&known.agent, known.digest);
             }
             if state == ApprovalState::Denied {
                 self.count_denial(&known);

@@ -9,6 +9,8 @@
 //! the session.
 
 use nethical_protocol::danger::Danger;
+use nethical_protocol::decision::Verdict;
+use nethical_protocol::ids::KeyedId;
 
 use super::{Origin, SOURCE_ELSEWHERE, WordHash};
 use crate::command::TaintUpdateV1;
@@ -17,6 +19,8 @@ use crate::file_state::FileState;
 /// Maximum number of marks in each of a session's lists, not counting its Bloom filters. This is
 /// also the maximum number of marks of each kind in one ledger command.
 pub const MARKS_MAX: usize = 512;
+/// Maximum number of flagged messages that a session remembers. A forgotten message is judged again.
+pub const MESSAGES_MAX: usize = 64;
 /// Size of each half of a Bloom filter in 64-bit words. With 2,000 marks in a half, one lookup in
 /// 200 is a false positive.
 const HALF_WORDS: usize = 512;
@@ -56,6 +60,9 @@ pub struct Session {
     /// the second covers the one before. Each filter is allocated when it receives its first mark.
     older: [Vec<u64>; 2],
     files: Vec<(u64, FileState)>,
+    /// The digests of flagged messages. Each has the digest of the action whose approval it awaits,
+    /// or [`KeyedId::NONE`] if it was allowed or approved.
+    messages: Vec<(u64, KeyedId)>,
 }
 
 impl Session {
@@ -70,6 +77,7 @@ impl Session {
             self.files.len(),
         ];
         lengths.into_iter().all(|length| length <= MARKS_MAX)
+            && self.messages.len() <= MESSAGES_MAX
             && self.older.iter().all(|filter| matches!(filter.len(), 0 | FILTER_WORDS))
     }
 
@@ -144,6 +152,36 @@ impl Session {
         let is_older = || self.older.iter().any(has_it);
         let exact = self.tainted.iter().find(|taint| taint.mark == mark).copied();
         exact.or_else(|| is_older().then_some(Taint { mark, source: 0, leaf_index: SOURCE_ELSEWHERE }))
+    }
+
+    /// Returns `true` if the flagged message with this digest was allowed or approved.
+    pub fn is_decided(&self, message: u64) -> bool {
+        self.messages.contains(&(message, KeyedId::NONE))
+    }
+
+    /// Records the verdict on the flagged messages of a model call. If the call was escalated,
+    /// `action` is the digest by which its approval is found.
+    pub fn flag(&mut self, messages: &[u64], verdict: Verdict, action: KeyedId) {
+        let awaited = match verdict {
+            Verdict::Allow | Verdict::Restrict => KeyedId::NONE,
+            Verdict::Escalate if !action.is_none() => action,
+            _ => return,
+        };
+        self.messages.retain(|(message, known)| *known != awaited || !messages.contains(message));
+        self.messages.extend(messages.iter().map(|message| (*message, awaited)));
+        self.messages.drain(..self.messages.len().saturating_sub(MESSAGES_MAX));
+    }
+
+    /// Returns `true` if a flagged message awaits the approval of the action with this digest.
+    pub(super) fn awaits(&self, action: KeyedId) -> bool {
+        self.messages.iter().any(|(_, awaited)| *awaited == action)
+    }
+
+    /// Records that the action with this digest was approved.
+    pub(super) fn approve(&mut self, action: KeyedId) {
+        for (_, awaited) in self.messages.iter_mut().filter(|(_, awaited)| *awaited == action) {
+            *awaited = KeyedId::NONE;
+        }
     }
 
     /// Returns the state of the file with this path hash, if the session has written it.
@@ -233,6 +271,7 @@ impl TaintUpdateV1 {
     pub fn is_empty(&self) -> bool {
         [&self.trusted, &self.listed, &self.fields, &self.tools, &self.tainted].iter().all(|list| list.is_empty())
             && !(self.has_prompt || self.has_prose || self.is_deletion)
+            && self.flagged.is_empty()
             && self.files.is_empty()
     }
 }
