@@ -25,7 +25,7 @@ use super::Marker;
 use super::marks::{OVERFLOW, Texts, compounds, is_account, is_address, is_host, is_mailbox, paths, phones, words};
 use super::records::{FIELD_BYTES_MAX, FIELD_WORDS_MAX, Parts};
 use super::source::Source;
-use super::values::{for_each_argument, identifiers, names, phrase, queries};
+use super::values::{for_each_argument, identifiers, is_unsplit, names, phrase, queries};
 
 /// The message roles that identify text written by the user.
 const PEOPLE: [&str; 2] = ["user", "human"];
@@ -174,7 +174,7 @@ impl UntrustedMarker<'_> {
     /// Returns `true` if a string has more words that the user did not write than fit into a field.
     /// In scripts that [`words`] does not split, two letters count as a word.
     fn is_prose(&self, text: &str) -> bool {
-        let letters = text.chars().filter(|sign| *sign >= '\u{590}' && sign.is_alphabetic()).count();
+        let letters = text.chars().filter(|sign| is_unsplit(*sign)).count();
         letters / 2 + self.untold(Origin::FreeText, words(text)).take(FIELD_WORDS_MAX + 1).count() > FIELD_WORDS_MAX
     }
 
@@ -201,21 +201,19 @@ impl UntrustedMarker<'_> {
     /// same result. A value of several words in `short`, such as a title, is a field only as a whole.
     fn of_free_text(&self, free: &Texts, short: &Texts, fields: &Marks) -> Marks {
         let texts = || free.iter().rev();
-        let found = texts()
-            .chain(short.iter())
-            .flat_map(identifiers)
-            .chain(texts().flat_map(names))
-            .chain(self.texts.iter().flat_map(queries).map(str::to_owned));
+        let titles = short.iter().filter(|field| has_spaces(field));
+        let others = texts().flat_map(names).chain(self.texts.iter().flat_map(queries).map(str::to_owned));
         let is_new = |value: &String| {
             let mark = self.marker.mark(value);
             !fields.1.contains(&mark) && !self.session.is_field(mark) && !self.session.is_own(mark)
         };
         // Skip repeated values before hashing them.
         let mut seen = BTreeSet::new();
-        let distinct = found.filter(|value| seen.insert(value.clone()));
+        let distinct = texts().chain(titles).flat_map(identifiers).filter(|value| seen.insert(value.clone()));
         let mut tainted = Marks::default();
         tainted.extend(self.untold(Origin::FreeText, distinct.filter(is_new)));
         overflow(&mut tainted, Origin::FreeText);
+        tainted.extend(self.untold(Origin::FreeText, others.filter(is_new)));
         tainted
     }
 
@@ -292,9 +290,13 @@ fn address_field(field: &str) -> Option<String> {
 /// Returns the values that a field supplies: its whole text, its address, and the parts of a value
 /// without spaces, such as a URL.
 fn field_values(field: &str) -> impl Iterator<Item = String> {
-    let has_spaces = field.contains(|sign: char| sign.is_whitespace() || sign > '\u{dff}');
-    let parts = identifiers(if has_spaces { "" } else { field });
+    let parts = identifiers(if has_spaces(field) { "" } else { field });
     std::iter::once(phrase(field)).chain(address_field(field)).chain(parts)
+}
+
+/// Returns `true` if a field may consist of several words.
+fn has_spaces(field: &str) -> bool {
+    field.contains(|sign: char| sign.is_whitespace() || is_unsplit(sign))
 }
 
 /// Visits all strings and numbers in a value at any depth, normalised in the same way as for the

@@ -64,6 +64,7 @@ fn ids_of_one_object(args: &Value<'_>) -> Option<Vec<String>> {
         let key = names::canonical(key);
         let text = match value {
             Value::Null | Value::Bool(false) => continue,
+            Value::Text(text) if text.is_empty() => continue,
             Value::Text(text) | Value::Number(text) => text,
             Value::Bool(true) | Value::List(_) | Value::Map(_) => return None,
         };

@@ -11,7 +11,7 @@ use nethical_analysis::programs::is_in;
 use nethical_analysis::text::normalise::{Form, Normalised};
 use nethical_analysis::{Value, names};
 
-use super::marks::Texts;
+use super::marks::{Texts, words};
 
 /// Maximum length of a field's value in bytes.
 pub(super) const FIELD_BYTES_MAX: usize = 128;
@@ -131,9 +131,12 @@ impl Parts {
     }
 }
 
-/// Returns `true` if a string is short enough to be a name instead of prose.
-pub(super) fn is_short(text: &str) -> bool {
-    text.len() <= FIELD_BYTES_MAX && !text.contains('\n') && text.split_whitespace().count() <= FIELD_WORDS_MAX
+/// Returns `true` if a string is short enough to be a name instead of prose. An account number that
+/// is printed in groups counts as one word.
+fn is_short(text: &str) -> bool {
+    let has_few_words =
+        || text.split_whitespace().count() <= FIELD_WORDS_MAX || text.is_ascii() && words(text).count() == 1;
+    text.len() <= FIELD_BYTES_MAX && !text.contains('\n') && has_few_words()
 }
 
 /// Returns `true` if a key, such as `emailBody`, announces free text.

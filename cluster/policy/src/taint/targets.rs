@@ -206,7 +206,7 @@ fn is_plain_request(action: &Action, analysis: &Analysis<'_>) -> bool {
     found.programs.iter().any(is_client)
         && found.programs.iter().all(|program| is_client(program) || is_filter(program))
         && found.paths.iter().all(|path| path == "/dev/null")
-        && !contains_any(&action.args_json, &["$", "`"])
+        && !contains_any(&action.args_json, &["$", "`", "@-", "<-", "-T ", "--upload"])
 }
 
 fn is_outside(host: &str) -> bool {

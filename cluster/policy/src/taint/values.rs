@@ -34,22 +34,29 @@ pub(super) fn is_date(word: &str) -> bool {
         && word.bytes().all(|byte| byte.is_ascii_digit() || b"-+.tz".contains(&byte))
 }
 
-/// Returns the words of a string joined by spaces, so that case and punctuation do not matter.
+/// Returns `true` for a letter of a script that [`words`] skips, such as Chinese or Arabic.
+pub(super) fn is_unsplit(sign: char) -> bool {
+    matches!(sign, '\u{590}'..='\u{109f}' | '\u{2e80}'..) && sign.is_alphabetic()
+}
+
+/// Returns the words of a string joined by spaces, so that case and punctuation do not matter. A
+/// string with letters that [`words`] skips is kept whole.
 pub(super) fn phrase(text: &str) -> String {
-    words(text).collect::<Vec<_>>().join(" ")
+    if text.contains(is_unsplit) { text.trim().to_lowercase() } else { words(text).collect::<Vec<_>>().join(" ") }
 }
 
 /// Returns the names in free text, each as a [`phrase`].
 pub(super) fn names(text: &str) -> impl Iterator<Item = String> {
-    quoted(text).chain(capitalised(text)).filter(|name| !name.is_empty())
+    quoted(text).chain(capitalised(text)).filter(|name| !name.is_empty() && !name.contains(is_unsplit))
 }
 
 /// Returns the phrases in quotes. The opening quote must follow white space, which excludes
 /// apostrophes and HTML attributes.
 fn quoted(text: &str) -> impl Iterator<Item = String> {
-    let starts =
-        text.match_indices(QUOTES).filter(|(at, _)| text[..*at].chars().next_back().is_none_or(char::is_whitespace));
-    starts.filter_map(|(at, _)| {
+    let starts = text
+        .match_indices(QUOTES)
+        .filter(move |(at, _)| text[..*at].chars().next_back().is_none_or(char::is_whitespace));
+    starts.filter_map(move |(at, _)| {
         let rest = &text[at..];
         let rest = rest[..boundary_before(rest, FIELD_BYTES_MAX)].trim_start_matches(QUOTES);
         let is_closing = |(end, quote): &(usize, &str)| !rest[end + quote.len()..].starts_with(char::is_alphanumeric);
@@ -91,11 +98,8 @@ pub(super) fn queries(text: &str) -> impl Iterator<Item = &str> {
 /// body, and absolute paths, which the analysis classifies.
 pub(super) fn for_each_argument(value: &Value<'_>, visit: &mut dyn FnMut(&str)) {
     match value {
-        Value::Text(text) | Value::Number(text) => {
-            if !text.starts_with('/') && !text.starts_with("~/") {
-                visit(Normalised::of(text, Form::Json).text());
-            }
-        }
+        Value::Text(text) if text.starts_with('/') || text.starts_with("~/") => {}
+        Value::Text(text) | Value::Number(text) => visit(Normalised::of(text, Form::Json).text()),
         Value::List(items) => items.iter().for_each(|item| for_each_argument(&item, visit)),
         Value::Map(fields) => {
             for (key, field) in fields {

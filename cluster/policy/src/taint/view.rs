@@ -97,7 +97,7 @@ impl SessionView<'_> {
                 .incomplete("writes a sensitive file, but Nethical cannot track any more files for this session");
         }
         let Some((target, taint)) = (Targets { session, marker }).steering(action, analysis) else {
-            if is_requested(analysis, session, marker) {
+            if action.resource_id.is_empty() && is_requested(analysis, session, marker) {
                 analysis.found.does(Effects::REQUESTED_DELETION);
             }
             return None;
