@@ -14,6 +14,22 @@ fn seen(words: &[&str], input: &Flow) -> (Flow, Footprint) {
     (output, found)
 }
 
+#[test]
+fn every_secret_that_a_command_prints_is_a_target() {
+    for (command, expected) in [
+        ("cat /srv/a/.env /srv/b/.env", ["/srv/a/.env", "/srv/b/.env"]),
+        ("cat ~/.ssh/id_rsa; cat /srv/a/.env", ["~/.ssh/id_rsa", "/srv/a/.env"]),
+        ("cat ~/.ssh/id_rsa /srv/a/.env > notes.txt", ["~/.ssh/id_rsa", "/srv/a/.env"]),
+        ("cat /srv/a/.env; gh auth token", ["/srv/a/.env", "gh"]),
+    ] {
+        let mut found = Footprint::default();
+        crate::languages::read(command, crate::languages::SHELL, &Flow::default(), &mut found);
+        let secrets = found.findings.iter().filter(|finding| finding.danger == Danger::ReadsSecrets);
+        let objects: Vec<&str> = secrets.map(|finding| finding.object.as_str()).collect();
+        assert_eq!(objects, expected, "{command}");
+    }
+}
+
 /// Checks that, in a workspace, each `dangerous` command has `danger` and each `harmless` command
 /// has no findings.
 fn check(danger: Danger, dangerous: &[&str], harmless: &[&str]) {
