@@ -110,8 +110,10 @@ pub struct Footprint {
     /// Whether a Git command was assumed to lose work, where a [`GitStatus`] could have shown
     /// otherwise.
     pub lacks_git_status: bool,
-    /// The path of the most recently read file that contains secrets.
-    pub secret_file: String,
+    /// The paths of the files with secrets that have been read so far.
+    pub secret_files: Vec<String>,
+    /// Whether any of `secret_files` contains credentials that directly grant access.
+    pub has_key_file: bool,
     /// The tokens and passwords that the action uses.
     pub credentials: Vec<Credential>,
     /// The credentials in the arguments, input and environment of the current program.
@@ -291,6 +293,15 @@ impl Footprint {
     /// the directory in which the action starts.
     pub fn located(&mut self, path: &str) {
         Self::add(&mut self.paths, &mut self.effects, path);
+    }
+
+    /// Records that a file with secrets is read. The path must already be resolved.
+    pub fn read_secret(&mut self, path: &str, is_key: bool) {
+        self.has_key_file |= is_key;
+        // One more than can be told apart is enough to produce a finding with an unknown object.
+        if self.secret_files.len() <= FINDINGS_MAX {
+            Self::add(&mut self.secret_files, &mut self.effects, path);
+        }
     }
 
     /// Records that a path is written or deleted. The path must already be resolved.

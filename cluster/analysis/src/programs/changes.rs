@@ -80,7 +80,7 @@ pub fn reads(word: &Word, found: &mut Footprint) -> Flow {
     let has_private_file = is_private(&place, found);
     let credentials = if has_credential { credentials::named(&place.path, "", found) } else { Default::default() };
     if has_secret_file {
-        found.secret_file = place.path;
+        found.read_secret(&place.path, is_key);
     }
     Flow {
         is_secret: is_secret || has_all_data,
@@ -183,15 +183,20 @@ pub fn descends(word: &Word, found: &mut Footprint) {
 
 /// Reports secrets in output that is returned to the agent.
 pub fn shows(output: &Flow, found: &mut Footprint) {
-    let path = found.secret_file.clone();
     if output.has_secret_file {
-        found.add_danger_for(
-            Danger::ReadsSecrets,
-            &path,
-            format_args!("reads {}, which holds keys or passwords", shown(&path)),
-        );
-    } else if output.is_key {
+        exposes("reads", "which holds keys or passwords", found);
+    }
+    if output.is_key && !(output.has_secret_file && found.has_key_file) {
         found.danger(Danger::ReadsSecrets, "prints keys or passwords from a credential store");
+    }
+}
+
+/// Reports every secret file that has been read so far, because a [`Flow`] does not record which of
+/// them its data came from.
+fn exposes(verb: &str, what: &str, found: &mut Footprint) {
+    let paths = if found.secret_files.is_empty() { vec![String::new()] } else { found.secret_files.clone() };
+    for path in paths {
+        found.add_danger_for(Danger::ReadsSecrets, &path, format_args!("{verb} {}, {what}", shown(&path)));
     }
 }
 
@@ -251,12 +256,7 @@ pub fn appends(word: &Word, data: &Flow, found: &mut Footprint) {
 pub fn holds(word: &Word, data: &Flow, is_whole: bool, found: &mut Footprint) {
     let place = writes(word, found);
     if data.is_key && data.has_secret_file {
-        let key = found.secret_file.clone();
-        found.add_danger_for(
-            Danger::ReadsSecrets,
-            &key,
-            format_args!("copies {}, which contains login credentials", shown(&key)),
-        );
+        exposes("copies", "which contains login credentials", found);
     }
     let text = data.text.as_deref().filter(|text| !text.is_empty());
     if place.is(PathTrait::AgentSettings)
