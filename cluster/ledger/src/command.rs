@@ -696,8 +696,8 @@ pub struct ApprovalPatternV1 {
     /// Keyed digest of the content that all covered actions have in common. [`KeyedId::NONE`] means
     /// that only the exact action is covered.
     pub digest: KeyedId,
-    /// The arguments that may have any value, identified by the keyed ids of their names. If every
-    /// entry is [`KeyedId::NONE`], all arguments may have any value.
+    /// The arguments that may have any value, identified by the keyed ids of their names. Unused
+    /// entries are [`KeyedId::NONE`].
     pub any: [KeyedId; APPROVAL_ANY_MAX],
 }
 

@@ -87,10 +87,10 @@ async fn reach_of(
     escalated: &DecisionLeaf,
     request: &ResolveApprovalRequestV1,
 ) -> Result<ApprovalScopeV1, Problem> {
-    let ApprovalScope { uses, ttl_s, for_session, variable_args } = &request.scope;
+    let ApprovalScope { uses, ttl_s, variable_args } = &request.scope;
     let exact =
         ApprovalScopeV1 { uses: *uses, ttl_s: u32::try_from(*ttl_s).unwrap_or(u32::MAX), ..ApprovalScopeV1::default() };
-    if !request.scope.is_wide() {
+    if variable_args.is_empty() {
         return Ok(exact);
     }
     let refuse = |why: &str| {
@@ -101,11 +101,7 @@ async fn reach_of(
     let Some(BodyV1::Decision { action, .. }) = body else {
         return Err(refuse("the original action is no longer readable in the audit trail"));
     };
-    if *for_session && action.session.is_empty() {
-        return Err(refuse("the action has no session"));
-    }
-    let is_redacted = request_key(tenant, &action).content != escalated.request_content;
-    if !variable_args.is_empty() && is_redacted {
+    if request_key(tenant, &action).content != escalated.request_content {
         return Err(refuse("the stored action is redacted, so its other arguments cannot be compared"));
     }
     let args = JsonFields::of("args", &action.args_json)?;

@@ -36,14 +36,13 @@ pub enum ApprovalCommand {
     /// Approve an action that is waiting for human approval.
     #[command(after_help = "By default, the agent may run exactly this action once before the approval expires. To \
         do so, it must submit the same action again.\n\n\
-        With --variable-arg or --for-session, the approval also covers similar actions. \
+        With --variable-arg, the approval also covers similar actions. \
         A similar action is covered only if it needs approval because of the same policy \
         rules as the approved action. If the policy changes, similar actions are no longer covered.\n\n\
         Once a request is approved or denied, the answer cannot be changed. Repeating the command shows the recorded \
         answer.\n\n\
         Examples:\n  nethical approval approve 3.1.42 --approver ann --reason 'agreed with the customer'\n  \
-        nethical approval approve 3.1.42 --approver ann --variable-arg message --uses 10\n  \
-        nethical approval approve 3.1.42 --approver ann --for-session --uses 10 --ttl 1h")]
+        nethical approval approve 3.1.42 --approver ann --variable-arg message --uses 10 --ttl 1h")]
     Approve {
         #[command(flatten)]
         answer: AnswerArgs,
@@ -55,10 +54,6 @@ pub enum ApprovalCommand {
         /// original expiry time applies.
         #[arg(long, value_parser = when::seconds_within(1, APPROVAL_TTL_S_MAX))]
         ttl: Option<u64>,
-        /// Also allow the agent's other calls to the approved tool in the same session, with any
-        /// arguments.
-        #[arg(long, conflicts_with = "variable_args")]
-        for_session: bool,
         /// Name of a tool argument that may vary: the approval also covers calls that differ from
         /// the approved call only in this argument. May be repeated.
         #[arg(long = "variable-arg", value_name = "ARG")]
@@ -99,8 +94,8 @@ pub async fn run(command: ApprovalCommand, format: Format) -> anyhow::Result<()>
     match command {
         ApprovalCommand::List(args) => list(args, format).await,
         ApprovalCommand::Show { id, endpoint } => show(&endpoint.call(GetApproval { decision_id: id }).await?, format),
-        ApprovalCommand::Approve { answer: args, uses, ttl, for_session, variable_args } => {
-            let scope = ApprovalScope { uses, ttl_s: ttl.unwrap_or(0), for_session, variable_args };
+        ApprovalCommand::Approve { answer: args, uses, ttl, variable_args } => {
+            let scope = ApprovalScope { uses, ttl_s: ttl.unwrap_or(0), variable_args };
             let body = ApproveRequest { approver: args.approver, reason: args.reason, scope };
             report(&args.endpoint.call(ApproveAction { decision_id: args.id, body }).await?, "approved", format)
         }
@@ -153,10 +148,9 @@ fn row(view: &ApprovalView) -> [String; 7] {
 }
 
 fn describe_scope(scope: &ApprovalScope) -> String {
-    let what = match (scope.for_session, scope.variable_args.as_slice()) {
-        (true, _) => "calls of this tool in this session".to_owned(),
-        (false, []) => "calls like this one".to_owned(),
-        (false, any) => format!("calls like this one with any {}", any.join(" and any ")),
+    let what = match scope.variable_args.as_slice() {
+        [] => "calls like this one".to_owned(),
+        any => format!("calls like this one with any {}", any.join(" and any ")),
     };
     format!("{} {what}", scope.uses)
 }

@@ -160,10 +160,6 @@ pub struct ApprovalScope {
     #[serde(skip_serializing_if = "is_default")]
     #[schema(maximum = 86400)]
     pub ttl_s: u64,
-    /// If true, the approval covers every call of this tool by the same agent in the same session,
-    /// with any arguments.
-    #[serde(skip_serializing_if = "is_default")]
-    pub for_session: bool,
     /// Names of arguments that may have any value. The rest of the action must match the approved
     /// action exactly.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -173,29 +169,21 @@ pub struct ApprovalScope {
 
 impl Default for ApprovalScope {
     fn default() -> Self {
-        Self { uses: 1, ttl_s: 0, for_session: false, variable_args: Vec::new() }
+        Self { uses: 1, ttl_s: 0, variable_args: Vec::new() }
     }
 }
 
 impl ApprovalScope {
-    /// Returns `true` if the scope covers more than the exact action that was approved.
-    pub fn is_wide(&self) -> bool {
-        self.for_session || !self.variable_args.is_empty()
-    }
-
     /// Validates the scope.
     ///
     /// # Errors
-    /// Returns `malformed-request`, naming the field, if a value is out of range or conflicts with
-    /// another field.
+    /// Returns `malformed-request`, naming the field, if a value is out of range.
     pub fn check(&self) -> Result<(), Problem> {
         let is_named = |name: &String| (1..=NAME_BYTES_MAX).contains(&name.len());
         let wrong = if !(1..=APPROVAL_USES_MAX).contains(&self.uses) {
             format!("`uses` is {}; it must be from 1 to {APPROVAL_USES_MAX}", self.uses)
         } else if self.ttl_s > APPROVAL_TTL_S_MAX {
             format!("ttl_s is {}; it must be at most {APPROVAL_TTL_S_MAX} seconds", self.ttl_s)
-        } else if self.for_session && !self.variable_args.is_empty() {
-            "`for_session` already allows any arguments; omit `variable_args`".to_owned()
         } else if self.variable_args.len() > APPROVAL_ANY_MAX || !self.variable_args.iter().all(is_named) {
             format!("variable_args must list at most {APPROVAL_ANY_MAX} names of 1 to {NAME_BYTES_MAX} bytes each")
         } else {

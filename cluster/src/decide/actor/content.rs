@@ -139,24 +139,12 @@ pub fn argument_id(tenant: &Tenant, name: &str) -> KeyedId {
 /// original one. All actions that the approval covers have the same digest.
 ///
 /// `any` lists the ids of the arguments that may have any value. Everything else is included in the
-/// digest, as in [`action_digest`]. If every id in `any` is `KeyedId::NONE`, only the agent, session,
-/// cohort, region, kind and tool are included.
+/// digest, as in [`action_digest`].
 ///
 /// `rules` are the policy rules that required the approval. They are part of the digest, so the
 /// approval does not cover an action that a different set of rules escalates.
 pub fn common_digest(tenant: &Tenant, action: &Action, any: &[KeyedId], rules: &[[u8; 8]]) -> KeyedId {
-    let common = match any.iter().all(|id| id.is_none()) {
-        true => Action {
-            args_json: String::new(),
-            context_json: String::new(),
-            resource_type: String::new(),
-            resource_id: String::new(),
-            cost: Vec::new(),
-            is_critical: false,
-            ..action.clone()
-        },
-        false => Action { args_json: others(tenant, &action.args_json, any), ..action.clone() },
-    };
+    let common = Action { args_json: others(tenant, &action.args_json, any), ..action.clone() };
     let digest = action_digest(tenant, &common);
     tenant.keys.content_digest(&[&digest.0, &rules.concat()])
 }
@@ -263,17 +251,13 @@ mod tests {
         {
             assert_eq!(digest(&commit(args), &message), narrow, "{args}");
         }
-        let wide = digest(&first, &[KeyedId::NONE; 2]);
-        assert_ne!(narrow, wide);
         for args in [r#"{"message":"one","branch":"prod"}"#, r#"{"message":"one","branch":"main","force":true}"#] {
             assert_ne!(digest(&commit(args), &message), narrow, "{args}");
-            assert_eq!(digest(&commit(args), &[KeyedId::NONE; 2]), wide, "{args}");
         }
         for other in
             [Action { session: "s2".into(), ..first.clone() }, Action { name: "git_push".into(), ..first.clone() }]
         {
             assert_ne!(digest(&other, &message), narrow);
-            assert_ne!(digest(&other, &[]), wide);
         }
         assert_ne!(common_digest(&tenant, &first, &message, &[[1; 8], [2; 8]]), narrow, "a second rule escalates too");
     }
