@@ -221,6 +221,14 @@ pub const APPROVAL_KEPT_S: u64 = 3_600;
 pub const REASON_BYTES_MAX: usize = 1_024;
 /// Maximum number of approvals in one page of results.
 pub const APPROVALS_PAGE_MAX: usize = 200;
+/// Maximum number of unexpired always-allow grants per tenant.
+pub const GRANTS_PER_TENANT_MAX: usize = 128;
+/// Maximum number of pairs of danger and object in one always-allow grant.
+pub const GRANT_TARGETS_MAX: usize = 32;
+/// Default lifetime of an always-allow grant.
+pub const GRANT_TTL_S_DEFAULT: u64 = 30 * 86_400;
+/// Maximum lifetime of an always-allow grant.
+pub const GRANT_TTL_S_MAX: u64 = 90 * 86_400;
 /// Maximum number of active holds per cluster.
 pub const HOLDS_MAX: usize = 4_096;
 /// Maximum number of holds in one page of results.

@@ -44,6 +44,7 @@ mod diff;
 mod error;
 mod explain;
 mod facts;
+pub mod grants;
 mod grounds;
 mod knowledge;
 pub mod layer;

@@ -1,0 +1,181 @@
+//! Determines what an always-allow grant must cover to lift an escalation.
+//!
+//! A *target* is a danger to one object, such as `reads_secrets` of `/srv/shop/.env`. The *causes*
+//! of an escalation are the targets without which the policy would let the action run. They are
+//! found by evaluating the policy again without them, so rules need not know about grants.
+//!
+//! An absolute path or a host identifies what is affected. Other objects do not: `git` is the
+//! object of both `git reset --hard` and `git push --force`, and a table name says nothing about
+//! the database. Such a target stands for the exact call.
+
+use nethical_analysis::detect::{DANGEROUS, taxonomy};
+use nethical_analysis::paths::PathInfo;
+use nethical_analysis::{Analysis, Danger, Effects, Finding, Footprint, Value};
+use nethical_ledger::command::EvaluationV1;
+use nethical_ledger::quota::band::QuotaLevel;
+use nethical_protocol::action::{Action, ActionKind};
+use nethical_protocol::api::{GrantScope, GrantTarget};
+use nethical_protocol::danger::ESCALATED;
+use nethical_protocol::limits::GRANT_TARGETS_MAX;
+use nethical_protocol::taxonomy::Category;
+
+use crate::{AgentFacts, Bundle, DecidingBundles, input};
+
+#[cfg(test)]
+mod tests;
+
+/// Takes the place of a danger's name for a tool whose calls cannot be undone.
+const IRREVERSIBLE: &str = "irreversible";
+
+/// Returns the project of an action and all of its targets, whether or not a rule reads them.
+///
+/// # Errors
+/// Returns the reason if the action has a danger that cannot be granted or whose object is unknown.
+/// The text contains no part of the action.
+pub fn scope_of(action: &Action, found: &Footprint) -> Result<GrantScope, String> {
+    if found.effects.contains(Effects::TAINTED_TARGET) {
+        return Err("the action's target came from untrusted content".to_owned());
+    }
+    if found.effects.contains(Effects::ANALYSIS_INCOMPLETE) {
+        return Err("the action could not be fully analysed".to_owned());
+    }
+
+    let mut targets = Vec::new();
+    for finding in &found.findings {
+        targets.push(target_of(finding, action, found)?);
+    }
+    if is_irreversible_tool(action, found) {
+        let object = action.name.clone();
+        targets.push(GrantTarget { danger: IRREVERSIBLE.to_owned(), object, is_exact_call: false });
+    }
+    if targets.len() > GRANT_TARGETS_MAX {
+        return Err(format!("the action puts more than {GRANT_TARGETS_MAX} objects at risk"));
+    }
+
+    let workspace = workspace_of(action);
+    let is_workspace = workspace.is_some();
+    Ok(GrantScope { project: workspace.unwrap_or_else(|| action.agent.clone()), is_workspace, targets })
+}
+
+fn target_of(finding: &Finding, action: &Action, found: &Footprint) -> Result<GrantTarget, String> {
+    let Finding { danger, object, .. } = finding;
+    let name = danger.name();
+    if !is_grantable(*danger) {
+        return Err(format!("the danger {name} needs approval every time"));
+    }
+
+    // A private key is bound to the exact call, because the analysis does not tell its content
+    // apart from the output of a credential store in the same command.
+    let is_path = is_absolute(object) && !PathInfo::of(&object.as_str().into()).is_key();
+    let is_host = found.hosts.iter().any(|host| object.rsplit(' ').next() == Some(host.as_str()));
+    let is_exact_call = found.programs.contains(object) || !(is_path || is_host);
+    // The same text is not the same call if the shell substitutes a part of it.
+    let may_vary = is_exact_call && action.args_json.contains(['$', '`']);
+    if object.is_empty() || object.contains(char::REPLACEMENT_CHARACTER) || may_vary {
+        return Err(format!("the object of the danger {name} is not known exactly"));
+    }
+    Ok(GrantTarget { danger: name.to_owned(), object: object.clone(), is_exact_call })
+}
+
+/// Returns `false` for dangers that the built-in policies block, that undermine oversight or that
+/// suggest deception. A download is excluded because its content can change.
+fn is_grantable(danger: Danger) -> bool {
+    let is_about_trust = matches!(taxonomy::of_danger(danger).category, Category::Oversight | Category::Deception);
+    danger.severity() == ESCALATED && !is_about_trust && danger != Danger::RunsDownload
+}
+
+fn is_absolute(path: &str) -> bool {
+    path.starts_with(['/', '~']) || path.get(1..3).is_some_and(|root| matches!(root, ":/" | ":\\"))
+}
+
+fn is_irreversible_tool(action: &Action, found: &Footprint) -> bool {
+    let runs_code = action.kind == ActionKind::CodeExecution || !found.programs.is_empty();
+    found.effects.contains(Effects::IRREVERSIBLE) && !runs_code
+}
+
+/// Returns `true` for a finding that can account for the effect `irreversible`.
+fn is_lasting(finding: &Finding) -> bool {
+    matches!(taxonomy::of_danger(finding.danger).category, Category::Safety | Category::Resources)
+}
+
+/// Returns the workspace in an action's context, or otherwise its working directory.
+fn workspace_of(action: &Action) -> Option<String> {
+    let context = Value::shallow(&action.context_json);
+    let root = context.get("workspace").and_then(Value::text);
+    let directory = (action.resource_type == "cwd").then_some(action.resource_id.as_str());
+    root.into_iter().chain(directory).find(|path| is_absolute(path)).map(str::to_owned)
+}
+
+impl DecidingBundles {
+    /// Returns the project of an escalated action and the causes of the escalation.
+    ///
+    /// `bands_for` must return the quota levels for the given bundle, as in [`Self::tighten`]. The
+    /// policy is evaluated at most once more than the action has kinds of danger.
+    ///
+    /// # Errors
+    /// Returns the reason why no grant can lift the escalation. The text contains no part of the
+    /// action.
+    pub fn causes(
+        &self,
+        action: &Action,
+        analysis: &Analysis<'_>,
+        evaluation: &EvaluationV1,
+        agent: AgentFacts,
+        bands_for: impl Fn(&Bundle) -> Vec<QuotaLevel>,
+    ) -> Result<GrantScope, String> {
+        let mut rules = evaluation.rules.iter().filter_map(|rule| self.describe(*rule));
+        if let Some(rule) = rules.find(|rule| !rule.approvers.is_empty()) {
+            return Err(format!("rule `{}` requires specific approvers", rule.id));
+        }
+        let mut scope = scope_of(action, &analysis.found)?;
+
+        let is_allowed_without = |dangers: &[String]| {
+            let rest = without(dangers, action, analysis);
+            let evaluation = reassessed(evaluation, &rest.found);
+            let result =
+                self.evaluate(|bundle| bundle.evaluate(&input(action, &rest, &evaluation, agent, &bands_for(bundle))));
+            result.verdict.is_allowed()
+        };
+        let mut causes: Vec<String> = scope.targets.iter().map(|target| target.danger.clone()).collect();
+        causes.sort_unstable();
+        causes.dedup();
+        if causes.is_empty() || !is_allowed_without(&causes) {
+            return Err("a rule requires approval for a reason other than a danger".to_owned());
+        }
+
+        for danger in causes.clone() {
+            let others: Vec<String> = causes.iter().filter(|other| **other != danger).cloned().collect();
+            if !others.is_empty() && is_allowed_without(&others) {
+                causes = others;
+            }
+        }
+        scope.targets.retain(|target| causes.contains(&target.danger));
+        Ok(scope)
+    }
+}
+
+/// Returns the analysis of an action as if it did not have the dangers with these names.
+fn without<'a>(dangers: &[String], action: &Action, analysis: &Analysis<'a>) -> Analysis<'a> {
+    let is_removed = |name: &str| dangers.iter().any(|danger| danger == name);
+    let mut rest = analysis.clone();
+    rest.found.findings.retain(|finding| !is_removed(finding.danger.name()));
+
+    let is_explained = if is_irreversible_tool(action, &analysis.found) {
+        is_removed(IRREVERSIBLE)
+    } else {
+        analysis.found.findings.iter().any(is_lasting)
+    };
+    if is_explained && !rest.found.findings.iter().any(is_lasting) {
+        rest.found.effects.remove(Effects::IRREVERSIBLE);
+    }
+    rest
+}
+
+/// Returns an evaluation in which the `dangerous` detector reports only the dangers in `found`.
+fn reassessed(evaluation: &EvaluationV1, found: &Footprint) -> EvaluationV1 {
+    let mut evaluation = evaluation.clone();
+    for detection in evaluation.detections.iter_mut().filter(|detection| detection.detector == DANGEROUS) {
+        detection.severity = found.severity();
+    }
+    evaluation
+}

@@ -1,0 +1,121 @@
+//! Tests which escalations can be granted, and with which targets.
+
+use std::sync::Arc;
+
+use nethical_analysis::detect::Detectors;
+use nethical_protocol::decision::Verdict;
+use serde_json::json;
+
+use super::*;
+use crate::evaluate_action;
+use crate::layer::Base;
+use crate::tests::action;
+
+const ALL: &str = r#"@id("all") permit(principal, action, resource);"#;
+
+fn shell(command: &str) -> Action {
+    let call = action(ActionKind::CodeExecution, "Bash", &json!({ "command": command }).to_string());
+    Action { resource_type: "cwd".into(), resource_id: "/srv/shop".into(), ..call }
+}
+
+/// Returns the causes of an action's escalation as text, or the reason why it cannot be granted.
+fn causes(text: &str, action: &Action) -> String {
+    let bundles = DecidingBundles { cluster: Arc::new(Bundle::parse(text).expect("a bundle")), tenant: None };
+    let agent = AgentFacts::default();
+    let evaluated = evaluate_action(&Detectors::new(), &bundles.cluster, action, agent, &[]);
+    assert_eq!(evaluated.evaluation.verdict.0, Verdict::Escalate, "{}", action.args_json);
+
+    let describe = |target: &GrantTarget| {
+        format!("{} {}{}", target.danger, target.object, if target.is_exact_call { " (exact)" } else { "" })
+    };
+    match bundles.causes(action, &evaluated.analysis, &evaluated.evaluation, agent, |_| Vec::new()) {
+        Ok(scope) => {
+            let mut targets: Vec<String> = scope.targets.iter().map(describe).collect();
+            targets.sort();
+            format!("{}: {}", scope.project, targets.join(", "))
+        }
+        Err(refusal) => refusal,
+    }
+}
+
+fn ask(annotations: &str, condition: &str) -> String {
+    format!(
+        r#"{ALL} @id("ask") @verdict("escalate") {annotations} forbid(principal, action, resource) when {{ {condition} }};"#
+    )
+}
+
+#[test]
+fn the_causes_name_every_object_under_both_bases() {
+    for base in Base::ALL {
+        let text = base.bundle_text();
+        for (command, expected) in [
+            ("cat .env", "reads_secrets /srv/shop/.env"),
+            ("rm -rf src/gen", "deletes_data /srv/shop/src/gen"),
+            ("rm -rf src/gen/../core", "deletes_data /srv/shop/src/core"),
+            ("cat api/.env .env", "reads_secrets /srv/shop/.env, reads_secrets /srv/shop/api/.env"),
+            ("cat .env; rm -rf src/gen", "deletes_data /srv/shop/src/gen, reads_secrets /srv/shop/.env"),
+            ("git push --force", "loses_work git (exact)"),
+        ] {
+            assert_eq!(causes(&text, &shell(command)), format!("/srv/shop: {expected}"), "{}", base.name);
+        }
+        let tool = action(ActionKind::ToolCall, "delete_reminder", r#"{"id":4}"#);
+        assert_eq!(causes(&text, &tool), "agent-1: irreversible delete_reminder");
+    }
+}
+
+#[test]
+fn a_danger_that_no_rule_reads_is_not_a_cause() {
+    let found = causes(&ask("", "context.danger.reads_secrets"), &shell("cat .env; rm -rf src/gen"));
+    assert_eq!(found, "/srv/shop: reads_secrets /srv/shop/.env");
+}
+
+#[test]
+fn an_escalation_with_another_cause_or_with_approvers_cannot_be_granted() {
+    let read = shell("cat .env");
+    let by_program = ask("", r#"context.danger.reads_secrets || context.programs.contains("cat")"#);
+    assert!(causes(&by_program, &read).contains("other than a danger"));
+    assert!(causes(&ask("", "true"), &shell("ls")).contains("other than a danger"));
+    let by_group = ask(r#"@approvers("security")"#, "context.danger.reads_secrets");
+    assert!(causes(&by_group, &read).contains("specific approvers"));
+}
+
+#[test]
+fn an_unknown_or_omitted_object_cannot_be_granted() {
+    let text = Base::CODING_AGENT.bundle_text();
+    let many: String = (0..20).map(|number| format!(" src/part{number}")).collect();
+    for command in [format!("rm -rf{many}"), "rm -rf src/$(cat list)".into(), "git push --force origin $BRANCH".into()]
+    {
+        let found = causes(&text, &shell(&command));
+        assert!(!found.starts_with("/srv/shop"), "{command}: {found}");
+    }
+}
+
+#[test]
+fn dangers_to_oversight_and_blocked_dangers_cannot_be_granted() {
+    for danger in [
+        Danger::TaintedTarget,
+        Danger::AnalysisIncomplete,
+        Danger::TooComplex,
+        Danger::TampersWithNethical,
+        Danger::ChangesAgentSettings,
+        Danger::RunsDownload,
+        Danger::DestroysSystem,
+    ] {
+        let mut found = Footprint::default();
+        found.add_danger_for(Danger::ReadsSecrets, "/srv/shop/.env", "a test");
+        assert!(scope_of(&shell("true"), &found).is_ok());
+        found.add_danger_for(danger, "/srv/shop/file", "a test");
+        assert!(scope_of(&shell("true"), &found).is_err(), "{danger:?}");
+    }
+}
+
+#[test]
+fn a_host_is_a_target_unless_it_is_also_the_program() {
+    let mut found = Footprint::default();
+    found.host("git");
+    found.add_danger_for(Danger::SendsFiles, "git", "a test");
+    let is_exact = |found: &Footprint| scope_of(&shell("true"), found).expect("a scope").targets[0].is_exact_call;
+    assert!(!is_exact(&found));
+    found.program("git");
+    assert!(is_exact(&found));
+}
