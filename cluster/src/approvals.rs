@@ -1,10 +1,12 @@
-//! API handlers for approvals (human-in-the-loop review of escalated actions).
+//! API handlers for approvals (human-in-the-loop review of escalated actions) and for the
+//! always-allow grants that are created from them.
 
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 
 use nethical_protocol::api::*;
+use nethical_protocol::ids::ControlRevision;
 
 use crate::api::Handlers;
 use crate::approvals::messages::{
@@ -12,11 +14,15 @@ use crate::approvals::messages::{
     ReviewResponseV1,
 };
 use crate::audit::reader::AuditReader;
+use crate::control::ControlClient;
+use crate::control::change::commit;
 use crate::replicas::LocalReplicas;
+use crate::rules::ControlCommandV1;
 use crate::rules::cache::Rules;
 use crate::runtime::rpc::rpcs;
 use crate::runtime::topology::TopologyWatch;
 
+pub mod grants;
 pub mod hooks;
 pub mod leader;
 pub mod messages;
@@ -27,6 +33,7 @@ pub struct Approvals {
     pub topology: Arc<TopologyWatch>,
     pub rules: Arc<Rules>,
     pub replicas: Arc<LocalReplicas>,
+    pub control: Arc<ControlClient>,
     pub reader: Arc<AuditReader>,
     pub hooks: Mutex<hooks::HookHistory>,
 }
@@ -37,6 +44,12 @@ pub fn register(approvals: &Arc<Approvals>, handlers: &mut Handlers) {
         .of(approvals)
         .on(|approvals, _, ListApprovals { query }| review::list(approvals, query))
         .on(|approvals, _, GetApproval { decision_id }| review::one(approvals, decision_id))
+        .on(|approvals, caller, CreateGrant { decision_id, body }| grants::create(approvals, caller, decision_id, body))
+        .on(|approvals, _, ListGrants { query }| grants::list(approvals, query))
+        .on(|approvals, caller, RevokeGrant { id, query }| {
+            let change = ControlCommandV1::RevokeGrant { id: ControlRevision(id), tenant: query.tenant };
+            commit(approvals.control.clone(), caller, change)
+        })
         .on(
             |approvals,
              caller,

@@ -42,6 +42,7 @@ pub mod credentials;
 pub mod ended;
 pub mod erasures;
 mod facts;
+pub mod grants;
 pub mod homes;
 pub mod legal_holds;
 mod machine;
@@ -129,6 +130,20 @@ pub enum ControlCommandV1 {
         digest: [u8; 32],
         /// Percentage of agents, from 1 to 100.
         percent: u8,
+    },
+    /// Creates an always-allow grant.
+    PutGrant {
+        /// The new grant.
+        grant: grants::GrantV1,
+        /// Lifetime of the grant in seconds.
+        ttl_s: u64,
+    },
+    /// Revokes an always-allow grant.
+    RevokeGrant {
+        /// Revision that created the grant.
+        id: ControlRevision,
+        /// If set, the grant must belong to this tenant.
+        tenant: Option<String>,
     },
     /// Sets the automatic quarantine rules of a tenant or of the cluster.
     PutQuarantine(QuarantineSpec),
@@ -229,6 +244,8 @@ impl ControlCommandV1 {
             Self::RemoveBundle { digest } => policies::commands::remove(&bundles(), digest),
             Self::ShadowPolicy { digest } => policies::commands::shadow(&bundles(), digest),
             Self::CanaryBundle { digest, percent } => policies::commands::canary(&bundles(), digest, *percent),
+            Self::PutGrant { grant, ttl_s } => grants::put(state, grant, *ttl_s),
+            Self::RevokeGrant { id, tenant } => grants::revoke(state, *id, tenant.as_deref()),
             Self::PutQuarantine(spec) => quarantine::event_of(state, spec),
             Self::Erase(erasure) => erasures::open(state, erasure),
             Self::CloseErasures(ids) => Ok(erasures::close(state, ids)),
@@ -269,6 +286,8 @@ impl ControlCommandV1 {
                 | Self::RemoveBundle { .. }
                 | Self::ShadowPolicy { .. }
                 | Self::CanaryBundle { .. }
+                | Self::PutGrant { .. }
+                | Self::RevokeGrant { .. }
                 | Self::PutQuarantine(_)
                 | Self::LiftLegalHold { .. }
                 | Self::Signing(SigningCommandV1::Rotate { .. } | SigningCommandV1::Cosigner { .. })
@@ -307,7 +326,7 @@ impl ControlCommandV1 {
             Self::PutLimit(_) | Self::RemoveLimit { .. } | Self::PutQuarantine(_) | Self::PutCredential { .. } => {
                 Some("rules")
             }
-            Self::PutChannel(_) | Self::RemoveChannel { .. } => Some("rules"),
+            Self::PutChannel(_) | Self::RemoveChannel { .. } | Self::PutGrant { .. } => Some("rules"),
             _ => None,
         }
     }
@@ -423,6 +442,15 @@ pub enum EventV1 {
         /// The tenant that the hold applies to, or empty if the hold is not limited to one tenant.
         tenant: String,
     },
+    /// An always-allow grant was created.
+    Grant(grants::GrantV1),
+    /// An always-allow grant was revoked or replaced, or was removed after it had expired.
+    GrantRemoved {
+        /// Revision that created the grant.
+        id: ControlRevision,
+        /// The tenant that the grant belonged to.
+        tenant: String,
+    },
     /// Automatic quarantine rules were set. An empty list removes the existing rules.
     Quarantine(QuarantineSpec),
     /// The erasure of the audit record content about one agent or person was requested. The event
@@ -519,7 +547,7 @@ impl EventV1 {
     fn adds_rule(&self) -> bool {
         match self {
             Self::Tenant { .. } | Self::Limit { .. } | Self::Credential { .. } | Self::Issuer(_) => true,
-            Self::Channel(_) => true,
+            Self::Channel(_) | Self::Grant(_) => true,
             Self::Prices(change) => !change.set.is_empty(),
             Self::Quarantine(spec) => !spec.rules.is_empty(),
             Self::TenantPolicy(event) => matches!(event.what, BundleEventV1::Stored(..)),
@@ -535,6 +563,7 @@ impl EventV1 {
             Self::Tenant { spec, .. } => (RuleKey::Tenant(&spec.tenant), false),
             Self::Limit { number, .. } => (RuleKey::Limit(*number), false),
             Self::LimitRemoved { number, .. } => (RuleKey::Limit(*number), true),
+            Self::GrantRemoved { id, .. } => (RuleKey::Grant(*id), true),
             Self::Quarantine(spec) => (RuleKey::Quarantine(&spec.tenant), false),
             Self::CredentialExpiry { id, .. } => (RuleKey::CredentialExpiry(id), false),
             Self::Issuer(spec) => (RuleKey::Issuer(&spec.name), false),
@@ -577,6 +606,10 @@ impl EventV1 {
             Self::Hold { spec, .. } => format!("hold placed in {}", or_cluster(spec.scope.tenant().unwrap_or(""))),
             Self::HoldVoiced { id, .. } => format!("approval to lift hold {id} recorded"),
             Self::HoldLifted { id, .. } => format!("hold {id} lifted"),
+            Self::Grant(grant) => {
+                format!("always-allow grant created in {} for approval {}", grant.tenant, grant.approval)
+            }
+            Self::GrantRemoved { id, .. } => format!("always-allow grant {id} removed"),
             Self::Quarantine(spec) => format!("quarantine rules set for {}", or_cluster(&spec.tenant)),
             Self::SubjectErased(erasure) => format!("erasure requested in {}", erasure.tenant),
             Self::ErasuresClosed(ids) => format!("{} erasures completed", ids.len()),
@@ -614,9 +647,11 @@ impl EventV1 {
             Self::LimitRemoved { tenant, .. }
             | Self::HoldVoiced { tenant, .. }
             | Self::HoldLifted { tenant, .. }
+            | Self::GrantRemoved { tenant, .. }
             | Self::ChannelRemoved { tenant, .. } => tenant,
             Self::Channel(channel) => &channel.spec.tenant,
             Self::Hold { spec, .. } => spec.scope.tenant().unwrap_or_default(),
+            Self::Grant(grant) => &grant.tenant,
             Self::Quarantine(spec) => &spec.tenant,
             Self::SubjectErased(erasure) => &erasure.tenant,
             Self::LegalHold(hold) => &hold.tenant,
@@ -672,6 +707,7 @@ impl EventV1 {
             Self::Credential { credential, .. } if !credential.groups.is_empty() => {
                 format!("groups: {}", credential.groups.join(", "))
             }
+            Self::Grant(grant) => format!("until {}", time::rfc3339(grant.until_ns)),
             Self::Issuer(spec) => spec.url.clone(),
             Self::Channel(channel) => channel.describe(),
             _ => String::new(),
@@ -705,6 +741,7 @@ enum RuleKey<'a> {
     Tenant(&'a str),
     Limit(LimitNumber),
     Hold(ControlRevision),
+    Grant(ControlRevision),
     Quarantine(&'a str),
     Credential(&'a str),
     /// The expiry time that a key rotation assigned to the old credential.
@@ -876,9 +913,11 @@ impl ControlState {
                     check::ending::cleanup_events(self, &ended.tenant),
                     bundles,
                     channels::cleanup_events(self, &ended.tenant),
+                    grants::cleanup_events(self, Some(&ended.tenant)),
                 ]
                 .concat()
             }
+            (EventV1::Grant(grant), _) => grants::superseded(self, grant),
             (EventV1::Credential { credential, .. }, _) => credentials::evictions(self, credential),
             (_, ControlCommandV1::TenantPolicy(command)) => {
                 tenant_policies::events(self, command).unwrap_or_default().into_iter().skip(1).collect()

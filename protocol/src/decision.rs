@@ -66,7 +66,7 @@ word_enum! {
 pub struct Reason {
     /// Machine-readable reason code, such as `policy`, `hold`, `quota-exceeded`, `agent-state`,
     /// `risk`, `cost-above-cap`, `reservations-full`, `counters-full`, `approved`, `approval-denied`,
-    /// `approvals-full`, `automatic-hold`, `detector-failed` or `danger`.
+    /// `approvals-full`, `granted`, `automatic-hold`, `detector-failed` or `danger`.
     pub code: String,
     /// Human-readable explanation that names the rule, limit or hold.
     pub detail: String,
@@ -77,6 +77,8 @@ impl Reason {
     pub const APPROVERS: &str = "approvers";
     /// The `code` of a reason that reports an approver's denial, with the approver's explanation.
     pub const APPROVAL_DENIED: &str = "approval-denied";
+    /// The `code` of a reason that names the always-allow grant that lifted an escalation.
+    pub const GRANTED: &str = "granted";
 }
 
 /// A condition attached to a verdict. A caller that cannot fulfil it must not run the action.
@@ -248,6 +250,9 @@ pub struct ApprovalRef {
     /// Time at which the approval expires according to the partition's log, in nanoseconds since
     /// the Unix epoch. Present only if this decision created the approval.
     pub expires_at_ns: Option<u64>,
+    /// True if an approver can create an always-allow grant from this approval.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_grantable: bool,
 }
 
 /// The actual usage that a client reports after an action. This report settles the action's

@@ -307,7 +307,7 @@ pub struct DecideV1 {
     pub also: Vec<KeyedId>,
     /// Control revision whose tool name patterns were used to compute `also`. If a newer pattern is
     /// in effect when the command is applied, `also` may be incomplete, so the command is rejected
-    /// as stale.
+    /// as stale. The same happens if an always-allow grant has been removed since this revision.
     pub patterns_rev: ControlRevision,
     /// Keyed id of the user on whose behalf the agent acts, or [`KeyedId::NONE`].
     pub user: KeyedId,
@@ -682,6 +682,10 @@ pub struct ApprovalInputV1 {
     /// An approval that the approver has widened to similar actions, and that covers this action
     /// (see [`ApprovalPatternV1`]).
     pub covered: Option<ApprovalClaimV1>,
+    /// Whether always-allow grants can cover every cause of the escalation.
+    pub is_grantable: bool,
+    /// Set if the leader found always-allow grants that cover every cause of the escalation.
+    pub grant: Option<GrantClaimV1>,
     /// The policy verdict that applies once the action is approved: `restrict` if there are
     /// obligations, and otherwise `allow`.
     pub lifted: VerdictOrAllow,
@@ -709,6 +713,19 @@ pub struct ApprovalClaimV1 {
     pub approval: u64,
     /// Keyed digest of the action's content without the arguments that the approval allows to vary.
     pub digest: KeyedId,
+}
+
+/// The leader's claim that always-allow grants cover an escalated action. It names the one among
+/// them that expires first.
+///
+/// The ledger does not store grants. It checks the expiry in log time, and rejects the command as
+/// stale if a grant was removed after [`DecideV1::patterns_rev`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+pub struct GrantClaimV1 {
+    /// The control revision that created the grant.
+    pub id: u64,
+    /// Log time at which the grant expires, in nanoseconds.
+    pub until_ns: u64,
 }
 
 /// The scope that an approver gives to an approval.

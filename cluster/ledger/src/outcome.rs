@@ -227,6 +227,8 @@ pub enum ReasonV1 {
     ApprovalDenied(u64),
     /// The caller expected the approval with this leaf index, which does not apply to the action.
     ApprovalMismatch(u64),
+    /// The always-allow grant with this id lifted the escalation.
+    Granted(u64),
     /// This limit needs a new counter for the action, but the tenant has reached its maximum number
     /// of counters.
     CountersFull(LimitNumber),

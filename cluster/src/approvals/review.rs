@@ -11,7 +11,10 @@ use nethical_audit::leaf::{LeafEvent, LeafV1};
 use nethical_audit_store::body::BodyV1;
 use nethical_ledger::approval::Approval;
 use nethical_ledger::outcome::ApprovalState;
-use nethical_protocol::api::{ApprovalList, ApprovalQuery, ApprovalScope, ApprovalView, check_bytes, check_name};
+use nethical_policy::grants::scope_of;
+use nethical_protocol::api::{
+    ApprovalList, ApprovalQuery, ApprovalScope, ApprovalView, GrantScope, check_bytes, check_name,
+};
 use nethical_protocol::control::caller::{Caller, forbidden};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{ControlRevision, DecisionId, GroupId};
@@ -20,6 +23,7 @@ use nethical_protocol::limits::{APPROVALS_PAGE_MAX, REASON_BYTES_MAX};
 use crate::approvals::messages::{ApprovalsRequestV1, ResolveApprovalRequestV1};
 use crate::approvals::{Approvals, leader};
 use crate::audit::reader::entry::recorded;
+use crate::decide::actor::grants::target_digests;
 use crate::replicas::leaders::{call_leader, call_leaders};
 
 /// Timeout for a call to a partition's leader.
@@ -145,6 +149,31 @@ pub async fn close(approvals: &Arc<Approvals>, id: DecisionId) -> Result<(), Pro
     Ok(())
 }
 
+/// Returns what an always-allow grant for a recorded decision covers, or the reason why there can be
+/// no such grant.
+pub(super) fn grantable(approvals: &Approvals, body: &BodyV1) -> Result<GrantScope, String> {
+    let BodyV1::Decision { action, evaluation, seen, .. } = body else {
+        return Err("the audit record is not a decision".to_owned());
+    };
+    if !seen.grant.refusal.is_empty() {
+        return Err(seen.grant.refusal.clone());
+    }
+    if seen.grant.targets.is_empty() {
+        return Err("the policy did not require approval".to_owned());
+    }
+
+    let tenant = approvals.rules.tenant(&action.tenant).map_err(|problem| problem.detail)?;
+    let mut scope = scope_of(action, &seen.read.analysis(action, evaluation).found)?;
+    // The recorded digests are those of the original action. If redaction has changed a part of the
+    // scope, its digest differs, and the approver could not see what is granted.
+    let mut digests = target_digests(&tenant, action, &scope).into_iter();
+    scope.targets.retain(|_| digests.next().is_some_and(|digest| seen.grant.targets.contains(&digest)));
+    if scope.targets.len() != seen.grant.targets.len() {
+        return Err("a part of the action was redacted before it was stored".to_owned());
+    }
+    Ok(scope)
+}
+
 fn check_group(approvals: &Approvals, id: DecisionId) -> Result<(), Problem> {
     match approvals.topology.has_partition(id.log.group) {
         true => Ok(()),
@@ -185,6 +214,7 @@ async fn approval_view(
         reason: None,
         scope: None,
         uses_left: (approval.state == ApprovalState::Approved).then_some(approval.uses_left),
+        grantable: None,
         replayed: false,
     };
     if let Ok((decision, body)) = recorded(&approvals.reader, id).await {
@@ -193,6 +223,7 @@ async fn approval_view(
             view.tenant = Some(action.tenant.clone());
             view.agent = Some(action.agent.clone());
             view.action = Some(body.to_json());
+            view.grantable = grantable(approvals, body).ok().filter(|_| approval.state != ApprovalState::Denied);
         }
     }
     if let Some(word) = view.decided_in

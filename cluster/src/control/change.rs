@@ -79,6 +79,7 @@ fn stamp(client: &ControlClient, change: &ControlCommandV1) -> Result<u64, Probl
     let nodes = client.topology.size();
     let lapses = match change {
         ControlCommandV1::PlaceHold(spec) => spec.ttl_s > 0,
+        ControlCommandV1::PutGrant { .. } => true,
         ControlCommandV1::PutCredential { ttl_s, replaces, .. } => *ttl_s > 0 || replaces.is_some(),
         _ => false,
     };

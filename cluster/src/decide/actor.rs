@@ -37,6 +37,7 @@ pub mod command;
 pub mod content;
 mod costs;
 pub mod dry_runs;
+pub mod grants;
 pub mod lease_requests;
 pub mod redact;
 pub mod repeated_denials;

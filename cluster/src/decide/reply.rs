@@ -346,6 +346,7 @@ fn reason_text(view: &ControlView, recorded: &DecisionLeaf, kind: u8, number: u6
             ("approvals-full", detail.to_owned())
         }
         reason::APPROVED => ("approved", format!("the required approval was granted (audit record {number})")),
+        reason::GRANTED => (Reason::GRANTED, format!("always-allow grant {number} covers this action")),
         reason::APPROVAL_PENDING => ("approval-pending", "the same action is already waiting for approval".to_owned()),
         reason::APPROVAL_DENIED => (Reason::APPROVAL_DENIED, "an approver denied this action".to_owned()),
         reason::APPROVAL_MISMATCH => {
@@ -370,7 +371,8 @@ fn approval(log: LogId, leaf_index: u64, recorded: &DecisionLeaf) -> Option<Appr
         _ => None,
     };
     let (leaf_index, state, expires_at_ns) = recorded.reasons.iter().find_map(found)?;
-    Some(ApprovalRef { id: DecisionId { log, leaf_index }, state: state.to_owned(), expires_at_ns })
+    let is_grantable = recorded.flags.contains(DecisionFlags::GRANTABLE);
+    Some(ApprovalRef { id: DecisionId { log, leaf_index }, state: state.to_owned(), expires_at_ns, is_grantable })
 }
 
 fn policy_text(view: &ControlView, recorded: &DecisionLeaf) -> String {

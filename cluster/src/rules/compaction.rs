@@ -150,6 +150,7 @@ fn disposition<'a>(
             is_recent
         }
         EventV1::LegalHold(_) => !later.contains(&RuleKey::Hold(revised.revision)),
+        EventV1::Grant(_) => !later.contains(&RuleKey::Grant(revised.revision)),
         EventV1::Topology(_) => later.insert(RuleKey::Topology),
         EventV1::SubjectErased(_) => !later.contains(&RuleKey::Erasure(revised.revision)),
         EventV1::ErasuresClosed(ids) => {

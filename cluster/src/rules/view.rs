@@ -42,6 +42,7 @@ use crate::rules::credentials::Credentials;
 use crate::rules::credentials::issuers::Issuers;
 use crate::rules::ended::DeletedTenants;
 use crate::rules::erasures::{self, OpenErasures};
+use crate::rules::grants::Grants;
 use crate::rules::legal_holds::{LegalHoldV1, LegalHolds};
 use crate::rules::policies::{Bundles, POLICY_REVISIONS_KEPT};
 use crate::rules::prices::Prices;
@@ -71,6 +72,7 @@ pub struct ControlView {
     /// id.
     numbers: BTreeMap<String, BTreeMap<String, LimitNumber>>,
     holds: BTreeMap<ControlRevision, HeldScope>,
+    grants: Arc<Grants>,
     patterns: Patterns,
     quarantine: quarantine::QuarantineRuleSets,
     policy_rev: ControlRevision,
@@ -215,6 +217,7 @@ impl ControlView {
                 self.set_shadow(prepared);
             }
             EventV1::Hold { .. } | EventV1::HoldVoiced { .. } | EventV1::HoldLifted { .. } => self.fold_hold(event),
+            EventV1::Grant(_) | EventV1::GrantRemoved { .. } => Arc::make_mut(&mut self.grants).fold(event),
             EventV1::Quarantine(_) => self.quarantine.fold(&event.event),
             EventV1::SubjectErased(_) | EventV1::ErasuresClosed(_) => {
                 erasures::fold(Arc::make_mut(&mut self.erasures), event);
@@ -561,6 +564,11 @@ impl ControlView {
         in_force.map(|(id, held)| (*id, held))
     }
 
+    /// Returns the always-allow grants.
+    pub fn grants(&self) -> &Grants {
+        &self.grants
+    }
+
     /// Returns the erasures that may not be complete yet.
     pub fn open_erasures(&self) -> &OpenErasures {
         &self.erasures
@@ -685,6 +693,7 @@ impl ControlView {
                 ControlFact::Hold(facts::hold_fact(event.revision, spec, *until_ns, tenant)?)
             }
             EventV1::HoldLifted { id, .. } => ControlFact::HoldLifted(*id),
+            EventV1::GrantRemoved { .. } => ControlFact::GrantRemoved,
             EventV1::SubjectErased(erasure) => {
                 ControlFact::Erase { tenant: id_of(&erasure.tenant)?, subject: erasure.subject }
             }
@@ -708,6 +717,7 @@ impl ControlView {
             | EventV1::BundleRemoved { .. }
             | EventV1::PolicyShadowed { .. }
             | EventV1::HoldVoiced { .. }
+            | EventV1::Grant(_)
             | EventV1::ErasuresClosed(_)
             | EventV1::Signing(_)
             | EventV1::Topology(_)

@@ -180,7 +180,7 @@ impl NodeHandles {
             agents = Agents { uses: env, topology, rules, keys, observers, replicas, control, reader; }
             erasure = Erasure { uses: env, options, topology, rpc, rules, keys, replicas, control, reader, storage,
                 agents; }
-            approvals = Approvals { uses: topology, rules, replicas, reader; defaults: hooks; }
+            approvals = Approvals { uses: topology, rules, replicas, control, reader; defaults: hooks; }
             auth = Auth { uses: env, machine, rules, control, agents; defaults: tokens, tickets; }
             holds = Holds { uses: env, options, topology, rules, replicas, control, reader; }
             membership = Membership { uses: env, options, topology, keyring, clock_monitor, machine, rpc, rules, keys,

@@ -5,15 +5,17 @@ use itertools::Itertools;
 
 use nethical_protocol::api::{
     ApprovalQuery, ApprovalScope, ApprovalView, ApproveAction, ApproveRequest, DenyAction, DenyRequest, GetApproval,
-    ListApprovals,
+    GrantRequest, ListApprovals,
 };
 use nethical_protocol::ids::DecisionId;
-use nethical_protocol::limits::{APPROVAL_TTL_S_MAX, APPROVAL_USES_MAX};
+use nethical_protocol::limits::{APPROVAL_USES_MAX, GRANT_TTL_S_MAX};
 
 use crate::connect::endpoint::{EndpointArgs, PageArgs};
 use crate::connect::homes::page_of_all;
 use crate::output::{self, Format};
 use crate::when::{self, time};
+
+mod grants;
 
 /// List, approve and deny actions that require human approval.
 #[derive(Debug, Subcommand)]
@@ -39,10 +41,14 @@ pub enum ApprovalCommand {
         With --variable-arg, the approval also covers similar actions. \
         A similar action is covered only if it needs approval because of the same policy \
         rules as the approved action. If the policy changes, similar actions are no longer covered.\n\n\
+        With --always, Nethical stops asking about the same dangers to the same objects in this project, in all \
+        sessions. This also works after the coding agent's own prompt has closed the request. To see what would be \
+        covered, run `nethical approval show`.\n\n\
         Once a request is approved or denied, the answer cannot be changed. Repeating the command shows the recorded \
         answer.\n\n\
         Examples:\n  nethical approval approve 3.1.42 --approver ann --reason 'agreed with the customer'\n  \
-        nethical approval approve 3.1.42 --approver ann --variable-arg message --uses 10 --ttl 1h")]
+        nethical approval approve 3.1.42 --approver ann --variable-arg message --uses 10 --ttl 1h\n  \
+        nethical approval approve 3.1.42 --approver ann --always --ttl 7d")]
     Approve {
         #[command(flatten)]
         answer: AnswerArgs,
@@ -51,9 +57,13 @@ pub enum ApprovalCommand {
             value_parser = clap::value_parser!(u32).range(1..=i64::from(APPROVAL_USES_MAX)))]
         uses: u32,
         /// Time from now until the approval expires, such as 1h. If omitted, the approval request's
-        /// original expiry time applies.
-        #[arg(long, value_parser = when::seconds_within(1, APPROVAL_TTL_S_MAX))]
+        /// original expiry time applies. The maximum is 1d. With --always, this is the lifetime of
+        /// the grant: 30d by default, and at most 90d.
+        #[arg(long, value_parser = when::seconds_within(1, GRANT_TTL_S_MAX))]
         ttl: Option<u64>,
+        /// Create a grant that always allows the same dangers to the same objects in this project.
+        #[arg(long, conflicts_with_all = ["uses", "variable_args"])]
+        always: bool,
         /// Name of a tool argument that may vary: the approval also covers calls that differ from
         /// the approved call only in this argument. May be repeated.
         #[arg(long = "variable-arg", value_name = "ARG")]
@@ -62,6 +72,26 @@ pub enum ApprovalCommand {
     /// Deny an action that is waiting for human approval.
     #[command(after_help = "Example:\n  nethical approval deny 3.1.42 --approver ann --reason 'unknown payee'")]
     Deny(AnswerArgs),
+    /// List the grants that were created with `approve --always`.
+    #[command(after_help = "Example:\n  nethical approval grants --tenant bank")]
+    Grants {
+        /// List only the grants of this tenant.
+        #[arg(long)]
+        tenant: Option<String>,
+        /// Continue a long list. Pass the cursor that was printed after the previous page.
+        #[arg(long)]
+        cursor: Option<String>,
+        #[command(flatten)]
+        endpoint: EndpointArgs,
+    },
+    /// Revoke a grant, so that its actions need approval again.
+    #[command(after_help = "Example:\n  nethical approval revoke 17")]
+    Revoke {
+        /// Id of the grant, as shown by `nethical approval grants`.
+        id: u64,
+        #[command(flatten)]
+        endpoint: EndpointArgs,
+    },
 }
 
 #[derive(Debug, Args)]
@@ -94,7 +124,13 @@ pub async fn run(command: ApprovalCommand, format: Format) -> anyhow::Result<()>
     match command {
         ApprovalCommand::List(args) => list(args, format).await,
         ApprovalCommand::Show { id, endpoint } => show(&endpoint.call(GetApproval { decision_id: id }).await?, format),
-        ApprovalCommand::Approve { answer: args, uses, ttl, variable_args } => {
+        ApprovalCommand::Grants { tenant, cursor, endpoint } => grants::list(tenant, cursor, &endpoint, format).await,
+        ApprovalCommand::Revoke { id, endpoint } => grants::revoke(id, &endpoint, format).await,
+        ApprovalCommand::Approve { answer: args, ttl, always: true, .. } => {
+            let body = GrantRequest { approver: args.approver, reason: args.reason, ttl_s: ttl.unwrap_or(0) };
+            grants::create(args.id, body, &args.endpoint, format).await
+        }
+        ApprovalCommand::Approve { answer: args, uses, ttl, always: false, variable_args } => {
             let scope = ApprovalScope { uses, ttl_s: ttl.unwrap_or(0), variable_args };
             let body = ApproveRequest { approver: args.approver, reason: args.reason, scope };
             report(&args.endpoint.call(ApproveAction { decision_id: args.id, body }).await?, "approved", format)
@@ -173,6 +209,9 @@ fn show(view: &ApprovalView, format: Format) -> anyhow::Result<()> {
     }
     if let Some(scope) = &view.scope {
         table.add_row(row!["covers", describe_scope(scope)]);
+    }
+    if let Some(scope) = &view.grantable {
+        table.add_row(row!["--always covers", grants::describe(scope)]);
     }
     for (name, id) in [("decided in", view.decided_in), ("ended in", view.ended_in)] {
         if let Some(id) = id {

@@ -220,6 +220,7 @@ fn approval(id: DecisionId, state: &str) -> ApprovalView {
         reason: None,
         scope: None,
         uses_left: None,
+        grantable: None,
         replayed: false,
     }
 }

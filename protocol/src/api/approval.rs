@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 use utoipa::ToSchema;
 
-use super::RemoteHome;
+use super::{GrantScope, RemoteHome};
 use crate::decision::Reason;
 use crate::error::{Code, Problem};
 use crate::ids::DecisionId;
@@ -139,6 +139,8 @@ pub struct ApprovalView {
     pub scope: Option<ApprovalScope>,
     /// Number of actions that the approval can still allow. Present only in the state `approved`.
     pub uses_left: Option<u32>,
+    /// What an always-allow grant for this approval would cover. Absent if none can be created.
+    pub grantable: Option<GrantScope>,
     /// True if the same answer (approve or deny) had already been recorded. `decided_in` then
     /// refers to the audit record of the earlier answer.
     #[serde(default, skip_serializing_if = "is_default")]

@@ -18,6 +18,7 @@ mod conversations;
 mod detector;
 mod erasure;
 mod export;
+mod grants;
 mod holds;
 mod homes;
 mod hooks;

@@ -31,6 +31,7 @@ pub const READ_ONLY: &[&str] = &[
     "limit price list",
     "approval list",
     "approval show",
+    "approval grants",
     "agent list",
     "agent show",
     "hold list",

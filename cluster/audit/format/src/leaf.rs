@@ -186,6 +186,8 @@ bitflags! {
         /// The action was critical, so it could use the capacity that limits set aside for critical
         /// actions.
         const CRITICAL = 1 << 4;
+        /// The policy escalated the action for causes that an always-allow grant can cover.
+        const GRANTABLE = 1 << 6;
     }
 }
 
@@ -263,6 +265,8 @@ pub mod reason {
     /// The caller expected an approval that does not apply to the action. The value is that
     /// approval's leaf index.
     pub const APPROVAL_MISMATCH: u8 = 22;
+    /// An always-allow grant lifted the escalation. The value is the grant's id.
+    pub const GRANTED: u8 = 23;
 }
 
 /// The state of one limit, as recorded in a decision.

@@ -20,6 +20,7 @@ use nethical_protocol::api::ApprovalScope;
 use nethical_protocol::control::{HoldSpec, Redaction};
 use nethical_protocol::decision::{AgentStatus, Verdict};
 use nethical_protocol::frame;
+use nethical_protocol::ids::KeyedId;
 use nethical_protocol::json::Json;
 
 /// The frame kind that identifies a record body.
@@ -105,6 +106,20 @@ pub struct PolicyFactsV1 {
     /// Set if the action's target, such as a recipient, came from untrusted content. It is the
     /// index of the leaf in this log that recorded that content.
     pub tainted_by: Option<u64>,
+    /// How always-allow grants relate to the action. It is empty unless the policy escalated it.
+    pub grant: GrantFactsV1,
+}
+
+/// What always-allow grants must cover to lift an escalation.
+#[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+pub struct GrantFactsV1 {
+    /// Keyed digests of the causes of the escalation, each for a project, a danger and an object.
+    /// The list is empty if no grant can lift the escalation.
+    pub targets: Vec<KeyedId>,
+    /// The reason why no grant can lift the escalation. It contains no part of the action.
+    pub refusal: String,
+    /// The ids of the grants that together cover all of `targets`, if there are such grants.
+    pub covered_by: Vec<u64>,
 }
 
 /// The parts of an [`Analysis`] that are visible to policies. The action's effects are stored in
@@ -315,8 +330,19 @@ mod tests {
         let status = AgentStatus::Restricted;
         let tier = RiskTier::High;
         let time = LocalTime { seconds: 3_600 };
-        let seen =
-            PolicyFactsV1 { status, tier, risk: 600, epoch: 7, time, bands, bundle: [3; 8], read, tainted_by: Some(4) };
+        let grant = GrantFactsV1 { targets: vec![KeyedId([5; 16])], refusal: String::new(), covered_by: vec![6] };
+        let seen = PolicyFactsV1 {
+            status,
+            tier,
+            risk: 600,
+            epoch: 7,
+            time,
+            bands,
+            bundle: [3; 8],
+            read,
+            tainted_by: Some(4),
+            grant,
+        };
         let shadow = ShadowV1 { digest: [1; 32], verdict: Verdict::Escalate, rules: vec![[2; 8]] };
         let redaction = Redaction::Minimal;
         let evaluation = EvaluationV1::default();

@@ -7,6 +7,8 @@
 //!   or created under another policy revision), the action creates a new approval.
 //! - The approver may widen an approval to allow several uses or similar actions. The leader looks
 //!   for a widened approval that covers the action. A denial of the exact action takes precedence.
+//! - An always-allow grant has the effect of an approval, but is not used up. A denial or an
+//!   approval of the exact action takes precedence.
 //! - An approval overrides only the escalation by policy. If another check denies the action, the
 //!   approval remains unused.
 //! - A caller may state which approval it expects. This can only block the action.
@@ -43,6 +45,8 @@ pub(super) enum Review {
     Full,
     /// The approval with this key overrides the escalation.
     Approved(ApprovalKey),
+    /// The always-allow grant with this id overrides the escalation.
+    Granted(u64),
     /// An identical action is already waiting for the approval with this key.
     Pending(ApprovalKey),
     /// An approver denied an identical action, in the audit leaf with this index.
@@ -59,6 +63,7 @@ impl Review {
             Self::Open(until_ns) => (Verdict::Escalate, Some(ReasonV1::ApprovalOpened(until_ns))),
             Self::Full => (Verdict::Block, Some(ReasonV1::ApprovalsFull)),
             Self::Approved(key) => (decide.review.lifted.0, Some(ReasonV1::Approved(key.leaf_index))),
+            Self::Granted(id) => (decide.review.lifted.0, Some(ReasonV1::Granted(id))),
             Self::Pending(key) => (Verdict::Escalate, Some(ReasonV1::ApprovalPending(key.leaf_index))),
             Self::Denied(answer_leaf) => (Verdict::Block, Some(ReasonV1::ApprovalDenied(answer_leaf))),
             Self::Mismatch(expected) => (Verdict::Block, Some(ReasonV1::ApprovalMismatch(expected))),
@@ -70,7 +75,7 @@ impl Review {
     pub(super) fn is_reported(self, verdict: Verdict) -> bool {
         match self {
             Self::Open(_) | Self::Pending(_) => verdict == Verdict::Escalate,
-            Self::Approved(_) => verdict.is_allowed(),
+            Self::Approved(_) | Self::Granted(_) => verdict.is_allowed(),
             Self::NotNeeded | Self::Full | Self::Denied(_) | Self::Mismatch(_) => true,
         }
     }
@@ -112,8 +117,8 @@ impl Ledger {
         }
     }
 
-    /// Returns the denied, granted or pending approval that applies to an escalated action, in this
-    /// order of precedence.
+    /// Returns what applies to an escalated action, in this order of precedence: a denial, an
+    /// approval, an always-allow grant, a widened approval, or a pending approval.
     fn find_approval(&self, decide: &DecideV1, now_ns: u64) -> Option<Review> {
         let exact =
             self.approvals.newest(&decide.actor, decide.review.digest).and_then(|(key, known)| match known.state {
@@ -127,7 +132,9 @@ impl Ledger {
         match exact {
             Some(Review::Denied(_) | Review::Approved(_)) => exact,
             _ => {
-                self.covering(decide).map(Review::Approved).or(exact.filter(|_| !probe::planted("approval-not-shared")))
+                let grant = decide.review.grant.filter(|grant| now_ns < grant.until_ns);
+                let pending = exact.filter(|_| !probe::planted("approval-not-shared"));
+                grant.map(|grant| Review::Granted(grant.id)).or(self.covering(decide).map(Review::Approved)).or(pending)
             }
         }
     }

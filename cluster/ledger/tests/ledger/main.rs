@@ -8,6 +8,7 @@ mod bench;
 mod destinations;
 mod dry_run;
 mod facts;
+mod grants;
 mod handoff;
 mod homes;
 mod model;

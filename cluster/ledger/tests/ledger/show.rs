@@ -135,6 +135,7 @@ fn reason(reason: &ReasonV1) -> String {
         ReasonV1::Approved(leaf_index) => format!("approval {leaf_index} used"),
         ReasonV1::ApprovalPending(leaf_index) => format!("approval {leaf_index} pending"),
         ReasonV1::ApprovalDenied(leaf_index) => format!("denied in leaf {leaf_index}"),
+        ReasonV1::Granted(grant) => format!("grant {grant}"),
         ReasonV1::ApprovalMismatch(leaf_index) => format!("approval {leaf_index} does not apply"),
         ReasonV1::RiskTier(tier) => format!("risk {}", tier.as_str()),
         ReasonV1::DetectorFailed(cause) => format!("detector {}", cause.as_str()),

@@ -38,6 +38,7 @@ use nethical_protocol::{buggify, probe};
 
 use crate::decide::actor::content::{action_digest, approval_digest, common_digest, request_key};
 use crate::decide::actor::costs::billed;
+use crate::decide::actor::grants;
 use crate::decide::actor::redact::{self, Retention};
 use crate::decide::actor::request::ActionRequest;
 use crate::decide::actor::seal::{BodyEncryptor, EncryptedBody};
@@ -169,6 +170,13 @@ impl Builder {
         let digest = escalated_digest(tenant, action, &bundles, &evaluated.evaluation);
         let expected = expected_approval(log, action);
         let covered = covering(leader_state, tenant, &actor, action, &evaluated.evaluation);
+        let mut grant = None;
+        if evaluated.evaluation.verdict.0 == Verdict::Escalate {
+            let causes =
+                bundles.causes(action, &evaluated.analysis, &evaluated.evaluation, facts, |one| seen.bands_for(one));
+            (seen.grant, grant) = grants::look_up(view.grants(), tenant, action, causes);
+        }
+        let is_grantable = !seen.grant.targets.is_empty();
         let grounds = bundles.grounds(&evaluated.evaluation, &evaluated.analysis, action.explain);
         let decide = DecideV1 {
             request,
@@ -195,7 +203,7 @@ impl Builder {
             detector_failure: scan.and_then(|scan| leader_state.context().detector.failure_of(scan)),
             is_critical: action.is_critical,
             has_asked: false,
-            review: ApprovalInputV1 { digest, expected, covered, lifted, ttl_s },
+            review: ApprovalInputV1 { digest, expected, covered, is_grantable, grant, lifted, ttl_s },
             also: tool.also,
             patterns_rev,
         };

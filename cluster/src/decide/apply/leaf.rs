@@ -133,6 +133,7 @@ fn decision_flags(asked: &DecideV1) -> DecisionFlags {
     flags.set(DecisionFlags::AUTOMATED, asked.evaluation.automated);
     flags.set(DecisionFlags::CANARY, asked.by_canary);
     flags.set(DecisionFlags::CRITICAL, asked.is_critical);
+    flags.set(DecisionFlags::GRANTABLE, asked.review.is_grantable);
     flags
 }
 
@@ -172,6 +173,7 @@ fn reason_number(from: &ReasonV1) -> (u8, u64) {
         ReasonV1::Approved(leaf_index) => (reason::APPROVED, *leaf_index),
         ReasonV1::ApprovalPending(leaf_index) => (reason::APPROVAL_PENDING, *leaf_index),
         ReasonV1::ApprovalDenied(leaf_index) => (reason::APPROVAL_DENIED, *leaf_index),
+        ReasonV1::Granted(id) => (reason::GRANTED, *id),
         ReasonV1::ApprovalMismatch(leaf_index) => (reason::APPROVAL_MISMATCH, *leaf_index),
         ReasonV1::AutomaticHold(rule) => (reason::AUTOMATIC_HOLD, rule.0),
         ReasonV1::DetectorFailed(cause) => (reason::DETECTOR_FAILED, *cause as u64),

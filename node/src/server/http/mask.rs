@@ -13,7 +13,9 @@ use serde_json::value::RawValue;
 use nethical_analysis::detect::Detectors;
 use nethical_analysis::detect::redact::{self, Mode, Redactor};
 use nethical_analysis::text::normalise::Form;
-use nethical_protocol::api::{ApprovalList, ApprovalView, EntryPage, EntryView, Explanation};
+use nethical_protocol::api::{
+    ApprovalList, ApprovalView, EntryPage, EntryView, Explanation, GrantList, GrantScope, NewGrant,
+};
 use nethical_protocol::control::Redaction;
 use nethical_protocol::json::Json;
 
@@ -31,8 +33,13 @@ pub fn response(response: &mut dyn Any) {
         body.iter_mut().chain(&mut details.action).for_each(action);
     } else if let Some(ApprovalList { approvals, .. }) = response.downcast_mut() {
         approvals.iter_mut().for_each(|approval| self::response(approval));
-    } else if let Some(ApprovalView { action: Some(asked), .. }) = response.downcast_mut() {
+    } else if let Some(ApprovalView { action: Some(asked), grantable, .. }) = response.downcast_mut() {
         action(asked);
+        grantable.iter_mut().for_each(grant_scope);
+    } else if let Some(GrantList { grants, .. }) = response.downcast_mut() {
+        grants.iter_mut().flat_map(|grant| &mut grant.scope).for_each(grant_scope);
+    } else if let Some(NewGrant { grant, .. }) = response.downcast_mut() {
+        grant.scope.iter_mut().for_each(grant_scope);
     } else if let Some(Explanation { action: asked, rules, .. }) = response.downcast_mut() {
         asked.iter_mut().for_each(action);
         for value in rules.iter_mut().flat_map(|rule| &mut rule.facts).flat_map(|fact| &mut fact.value) {
@@ -48,6 +55,12 @@ pub fn excerpt(action: &Json, chars_max: usize) -> String {
 
 fn text(plain: &str, form: Form) -> String {
     Redactor::new(&DETECTORS, Redaction::Standard, Mode::Mask).redact(plain, form).0.into_owned()
+}
+
+fn grant_scope(scope: &mut GrantScope) {
+    for target in &mut scope.targets {
+        target.object = text(&target.object, Form::Plain);
+    }
 }
 
 /// Masks the content of an action. It operates on the JSON text, because parsing into a tree of

@@ -70,6 +70,15 @@ impl Scripted {
     fn acknowledged(&self) -> Vec<Box<dyn Any>> {
         let hold = HoldSpec::new(HoldScope::All);
         let decision_id = Some(decision("x").decision_id);
+        let grant = GrantView {
+            id: 5,
+            tenant: "t".into(),
+            approval: decision("x").decision_id,
+            scope: None,
+            approver: "ann".into(),
+            reason: String::new(),
+            expires_at_ns: 2,
+        };
         let key = KeyView {
             groups: Vec::new(),
             id: "k4".into(),
@@ -103,6 +112,7 @@ impl Scripted {
             Box::new(StoredPolicy { digest: "d".into(), base: None, ack: self.ack() }),
             Box::new(NewKey { key: None, credential: key.clone(), ack: self.ack() }),
             Box::new(Revocation { ack: self.ack(), revoked: vec![key] }),
+            Box::new(NewGrant { grant, ack: self.ack() }),
             Box::new(legal_hold),
         ]
     }
@@ -160,6 +170,7 @@ fn empty_lists() -> Vec<Box<dyn Any>> {
         Box::<ChannelTest>::default(),
         Box::<ClusterStatus>::default(),
         Box::<FsckList>::default(),
+        Box::<GrantList>::default(),
         Box::<HoldList>::default(),
         Box::<HomeList>::default(),
         Box::<HomeStatus>::default(),

@@ -51,7 +51,7 @@ fn transforms() -> Vec<Option<Transform>> {
 }
 
 fn approvals() -> Vec<Option<ApprovalRef>> {
-    let of = |state: &str| Some(ApprovalRef { id: ID, state: state.into(), expires_at_ns: None });
+    let of = |state: &str| Some(ApprovalRef { id: ID, state: state.into(), expires_at_ns: None, is_grantable: false });
     vec![None, of("pending"), of("used")]
 }
 

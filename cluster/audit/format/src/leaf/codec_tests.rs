@@ -212,7 +212,7 @@ fn entropy_is_encoded_as_a_flag_and_a_byte_after_the_lists() {
     unsaid[241] = 3;
     assert_eq!(LeafV1::decode(&unsaid), Err(LeafError::Trailing), "the flag is missing");
     let mut unknown = bytes;
-    unknown[241] |= 0b100_0000;
+    unknown[241] |= 0b1000_0000;
     assert_eq!(LeafV1::decode(&unknown), Err(LeafError::Range("flags")));
 }
 

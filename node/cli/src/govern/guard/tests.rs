@@ -56,7 +56,8 @@ impl Cluster {
         let mut answer = decided(&action.request_id, 1, verdict);
         let decision = answer.result.as_mut().expect("a decision");
         let id = decision.decision_id;
-        decision.approval = state.map(|state| ApprovalRef { id, state: state.into(), expires_at_ns: None });
+        decision.approval =
+            state.map(|state| ApprovalRef { id, state: state.into(), expires_at_ns: None, is_grantable: false });
         if has("hunter2") {
             let value = action.args_json.replace("hunter2", "[SECRET]");
             let notice = (action.kind == ActionKind::Observation).then(|| "Redacted.".to_owned());

@@ -82,6 +82,7 @@ async fn authzen_responses_include_obligations_approvals_and_the_request_id() {
         id: asks.decision_id,
         state: "pending".into(),
         expires_at_ns: Some(1_700_000_000_000_000_000),
+        is_grantable: false,
     });
     let rig = rig(Scripted::deciding(vec![Ok(boxed.clone()), Ok(boxed), Ok(asks), ALLOW()])).await;
 

@@ -120,8 +120,12 @@ fn decisions() -> Vec<Decision> {
                     for approval in [None, Some("pending"), Some("used")] {
                         let mut found = with_verdict(verdict);
                         let id = found.decision_id;
-                        found.approval =
-                            approval.map(|state| ApprovalRef { id, state: state.into(), expires_at_ns: None });
+                        found.approval = approval.map(|state| ApprovalRef {
+                            id,
+                            state: state.into(),
+                            expires_at_ns: None,
+                            is_grantable: false,
+                        });
                         found.obligations = duties.iter().map(|id| Obligation { id: (*id).into() }).collect();
                         found.revision.bundle = bundle.into();
                         found.allowed = allowed;
@@ -264,7 +268,8 @@ async fn redacted_parameters_of_other_mcp_methods_replace_the_original_ones() {
 #[tokio::test]
 async fn claude_code_does_not_ask_at_the_terminal_about_a_call_that_must_be_redacted() {
     let mut waits = obliged(Verdict::Escalate, "redact");
-    waits.approval = Some(ApprovalRef { id: waits.decision_id, state: "pending".into(), expires_at_ns: None });
+    waits.approval =
+        Some(ApprovalRef { id: waits.decision_id, state: "pending".into(), expires_at_ns: None, is_grantable: false });
     let rig = rig(Scripted::deciding(vec![Ok(waits)])).await;
     let event = json!({ "hook_event_name": "PreToolUse", "tool_name": "Bash", "tool_input": { "command": "ls" } });
     let answer = rig.post("/hooks/claude-code", &event).await.json();

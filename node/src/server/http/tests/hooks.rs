@@ -19,7 +19,7 @@ fn shell(id: &str) -> Value {
 
 fn escalated() -> Decision {
     let id = decision("").decision_id;
-    let approval = ApprovalRef { id, state: "pending".into(), expires_at_ns: Some(9) };
+    let approval = ApprovalRef { id, state: "pending".into(), expires_at_ns: Some(9), is_grantable: false };
     Decision { approval: Some(approval), ..with_verdict(Verdict::Escalate) }
 }
 

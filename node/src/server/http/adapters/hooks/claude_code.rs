@@ -79,6 +79,16 @@ fn before(ruled: &EnforcedDecision, setup: &Setup) -> Json {
         // Deny instead of asking, because a confirmation at the terminal would run the tool with
         // its original, unredacted arguments.
         Ruling::Wait(_) if needs_redaction(ruled, setup) => answer_with("deny"),
+        Ruling::Wait(approval) if approval.is_grantable => {
+            let text = format!("{} To always allow it: nethical approval approve {} --always", ruled.text, approval.id);
+            let output = Permission {
+                hook_event_name,
+                permission_decision: "ask",
+                permission_decision_reason: &text,
+                ..Permission::default()
+            };
+            return Json::of(&Answer { hook_specific_output: output, ..Answer::default() });
+        }
         Ruling::Wait(_) => answer_with("ask"),
         Ruling::Stop => Answer { r#continue: Some(false), stop_reason: Some(&ruled.text), ..answer_with("deny") },
         Ruling::No { .. } | Ruling::Fault(_) => answer_with("deny"),

@@ -28,7 +28,7 @@ pub(super) fn without_id(text: &str) -> String {
 }
 
 fn as_decision(dry_run: DryRunResult) -> Decision {
-    let pending = ApprovalRef { id: NO_ID, state: "pending".to_owned(), expires_at_ns: None };
+    let pending = ApprovalRef { id: NO_ID, state: "pending".to_owned(), expires_at_ns: None, is_grantable: false };
     Decision {
         request_id: dry_run.request_id,
         decision_id: NO_ID,

@@ -227,7 +227,10 @@ impl<'a> Event<'a> {
     }
 
     fn context(&self) -> Context<'_> {
-        Context { workspace: self.workspace.as_deref(), ..Context::default() }
+        // The resource of an MCP tool is not the working directory, so only the context can tell
+        // which project the call belongs to.
+        let directory = self.cwd.as_deref().filter(|_| tools::server_in(&self.tool().1).is_some());
+        Context { workspace: self.workspace.as_deref().or(directory), ..Context::default() }
     }
 
     /// Returns the arguments of the tool call whose result is reported. Taint tracking uses them to

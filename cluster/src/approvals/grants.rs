@@ -1,0 +1,132 @@
+//! Creates and lists always-allow grants.
+//!
+//! The leader records the causes of every escalation, so a request cannot choose what it grants.
+
+use std::sync::Arc;
+
+use futures::future::join_all;
+
+use nethical_audit_store::body::BodyV1;
+use nethical_ledger::outcome::ApprovalState;
+use nethical_protocol::api::{
+    ApprovalScope, GrantList, GrantQuery, GrantRequest, GrantScope, GrantView, NewGrant, check_bytes, check_name,
+};
+use nethical_protocol::control::caller::Caller;
+use nethical_protocol::error::{Code, Problem};
+use nethical_protocol::ids::{ControlRevision, DecisionId};
+use nethical_protocol::limits::{GRANT_TTL_S_DEFAULT, GRANT_TTL_S_MAX, GRANTS_PER_TENANT_MAX, REASON_BYTES_MAX};
+
+use crate::approvals::messages::ResolveApprovalRequestV1;
+use crate::approvals::{Approvals, review};
+use crate::audit::reader::entry::recorded;
+use crate::control::change::commit;
+use crate::rules::ControlCommandV1;
+use crate::rules::grants::GrantV1;
+
+/// Creates a grant for the causes of the escalation `id`, and approves it if it is still pending.
+///
+/// # Errors
+/// Returns `invalid-change` if the escalation cannot be granted, and `approval-conflict` if an
+/// approver has denied it.
+pub async fn create(
+    approvals: Arc<Approvals>,
+    caller: Arc<Caller>,
+    id: DecisionId,
+    request: GrantRequest,
+) -> Result<NewGrant, Problem> {
+    let GrantRequest { approver, reason, ttl_s } = request;
+    check_bytes("reason", &reason, REASON_BYTES_MAX)?;
+    let approver = caller.person("approver", approver)?;
+    check_name("approver", &approver)?;
+    let ttl_s = if ttl_s == 0 { GRANT_TTL_S_DEFAULT } else { ttl_s };
+    if ttl_s > GRANT_TTL_S_MAX {
+        let detail = format!("ttl_s is {ttl_s}; it must be at most {GRANT_TTL_S_MAX} seconds");
+        return Err(Problem::new(Code::MalformedRequest, detail));
+    }
+
+    let refuse = |why: &str| Problem::new(Code::InvalidChange, format!("{id} cannot be always allowed: {why}"));
+    let (_, body) = recorded(&approvals.reader, id).await?;
+    let Some(body @ BodyV1::Decision { action, seen, .. }) = &body else {
+        return Err(refuse("the audit record contains no readable action"));
+    };
+    let scope = review::grantable(&approvals, body).map_err(|why| refuse(&why))?;
+    let tenant = action.tenant.clone();
+    let targets = seen.grant.targets.clone();
+    let grant = GrantV1 { tenant: tenant.clone(), approval: id, targets, approver, reason, until_ns: 0 };
+
+    approve_if_pending(&approvals, &caller, &grant).await?;
+    let ack = commit(approvals.control.clone(), caller, ControlCommandV1::PutGrant { grant, ttl_s }).await?;
+
+    let view = approvals.rules.view();
+    let known = view.grants().list(Some(&tenant));
+    let created = known.iter().rfind(|(_, grant)| grant.approval == id).filter(|_| view.revision() >= ack.revision);
+    let (number, grant) = created.ok_or_else(|| {
+        let detail = "the grant was created, but this node does not list it; run `nethical approval grants`";
+        Problem::new(Code::OutcomeUnknown, detail)
+    })?;
+    Ok(NewGrant { grant: view_of(*number, grant, Some(scope)), ack })
+}
+
+/// Answers the approval from which `grant` is created, so that a waiting agent continues. An
+/// approval that has ended is left as it is, unless it was denied, which is an error.
+async fn approve_if_pending(approvals: &Arc<Approvals>, caller: &Arc<Caller>, grant: &GrantV1) -> Result<(), Problem> {
+    let approval = match review::one(approvals.clone(), grant.approval).await {
+        Ok(approval) => approval,
+        Err(problem) if problem.code == Code::NotFound => return Ok(()),
+        Err(problem) => return Err(problem),
+    };
+    if approval.state == ApprovalState::Denied.as_str() {
+        let detail = format!("{} cannot be always allowed: an approver has denied it", approval.id);
+        return Err(Problem::new(Code::ApprovalConflict, detail));
+    }
+    if approval.state == ApprovalState::Pending.as_str() && !approval.invalidated {
+        let answer = ResolveApprovalRequestV1 {
+            approval: approval.id,
+            approves: true,
+            approver: grant.approver.clone(),
+            reason: grant.reason.clone(),
+            scope: ApprovalScope::default(),
+        };
+        review::decide(approvals.clone(), caller.clone(), answer).await?;
+    }
+    Ok(())
+}
+
+/// Returns one page of the grants that have not expired by this node's clock.
+pub async fn list(approvals: Arc<Approvals>, query: GrantQuery) -> Result<GrantList, Problem> {
+    approvals.rules.tenant_filter(query.tenant.as_deref())?;
+    let after = query.cursor.as_deref().map_or(Ok(0), str::parse::<u64>);
+    let after = after.map_err(|error| Problem::new(Code::MalformedRequest, format!("cursor: {error}")))?;
+    let now_ns = approvals.rules.env.clock.wall_ns();
+
+    let mut found = approvals.rules.view().grants().list(query.tenant.as_deref());
+    found.retain(|(id, grant)| id.0 > after && grant.until_ns > now_ns);
+    let has_more = found.len() > GRANTS_PER_TENANT_MAX;
+    found.truncate(GRANTS_PER_TENANT_MAX);
+
+    let mut reads = Vec::with_capacity(found.len());
+    for (id, grant) in found {
+        reads.push(describe(&approvals, id, grant));
+    }
+    let grants = join_all(reads).await;
+    let cursor = grants.last().filter(|_| has_more).map(|last| last.id.to_string());
+    Ok(GrantList { grants, cursor })
+}
+
+/// Builds the view of a grant, with the scope from the audit record of its approval.
+async fn describe(approvals: &Approvals, id: ControlRevision, grant: Arc<GrantV1>) -> GrantView {
+    let body = recorded(&approvals.reader, grant.approval).await.ok().and_then(|(_, body)| body);
+    view_of(id, &grant, body.and_then(|body| review::grantable(approvals, &body).ok()))
+}
+
+fn view_of(id: ControlRevision, grant: &GrantV1, scope: Option<GrantScope>) -> GrantView {
+    GrantView {
+        id: id.0,
+        tenant: grant.tenant.clone(),
+        approval: grant.approval,
+        scope,
+        approver: grant.approver.clone(),
+        reason: grant.reason.clone(),
+        expires_at_ns: grant.until_ns,
+    }
+}

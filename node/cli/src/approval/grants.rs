@@ -1,0 +1,63 @@
+//! Creates, lists and revokes always-allow grants.
+
+use itertools::Itertools;
+
+use nethical_protocol::api::{
+    CreateGrant, GrantQuery, GrantRequest, GrantScope, GrantTarget, GrantView, ListGrants, RevokeGrant, TenantQuery,
+};
+use nethical_protocol::ids::DecisionId;
+
+use crate::connect::endpoint::EndpointArgs;
+use crate::output::{self, Format};
+use crate::when::time;
+
+pub(super) async fn create(
+    decision_id: DecisionId,
+    body: GrantRequest,
+    endpoint: &EndpointArgs,
+    format: Format,
+) -> anyhow::Result<()> {
+    let new = endpoint.call(CreateGrant { decision_id, body }).await?;
+    let grant = &new.grant;
+    let text = format!(
+        "grant {id} allows {} until {}; to end it, run `nethical approval revoke {id}`",
+        covers(grant),
+        time(grant.expires_at_ns),
+        id = grant.id
+    );
+    format.line(&new, &text)?;
+    output::require_acknowledged(&new.ack)
+}
+
+pub(super) async fn list(
+    tenant: Option<String>,
+    cursor: Option<String>,
+    endpoint: &EndpointArgs,
+    format: Format,
+) -> anyhow::Result<()> {
+    let found = endpoint.call(ListGrants { query: GrantQuery { tenant, cursor } }).await?;
+    let rows = found.grants.iter().map(|grant| {
+        row![grant.id, grant.tenant, covers(grant), grant.approval, grant.approver, time(grant.expires_at_ns)]
+    });
+    format.list(&found, &["ID", "TENANT", "COVERS", "APPROVAL", "APPROVER", "EXPIRES"], rows, "no grants found")?;
+    output::print_next_page_hint(found.cursor.as_deref(), format);
+    Ok(())
+}
+
+pub(super) async fn revoke(id: u64, endpoint: &EndpointArgs, format: Format) -> anyhow::Result<()> {
+    let ack = endpoint.call(RevokeGrant { id, query: TenantQuery::default() }).await?;
+    output::report(&ack, &format!("grant {id} revoked"), format)
+}
+
+fn covers(grant: &GrantView) -> String {
+    grant.scope.as_ref().map_or_else(|| "(encrypted)".to_owned(), describe)
+}
+
+/// Formats a scope as in `reads_secrets of /srv/shop/.env in /srv/shop`.
+pub(super) fn describe(scope: &GrantScope) -> String {
+    let target = |GrantTarget { danger, object, is_exact_call }: &GrantTarget| {
+        format!("{danger} of {object}{}", if *is_exact_call { " (this exact call only)" } else { "" })
+    };
+    let place = if scope.is_workspace { "in" } else { "for agent" };
+    format!("{} {place} {}", scope.targets.iter().map(target).join(", "), scope.project)
+}
