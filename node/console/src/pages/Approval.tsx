@@ -7,6 +7,7 @@ import { ActionCard, WhyCard } from "../components/Action";
 import { Badge } from "../components/Badge";
 import { AgentLink, EntryTable, rowOf, SessionLink } from "../components/Entries";
 import { Input, submitted } from "../components/Form";
+import { AlwaysAllowButton } from "../components/Grants";
 import { Card, Facts, Notice, Page } from "../components/Layout";
 import { Failure, Incomplete, isComplete, Loaded } from "../components/Loaded";
 import { Text } from "../components/Text";
@@ -123,6 +124,7 @@ function Review({ approval, action }: { approval: View; action: Action | undefin
           </div>
         </form>
       )}
+      {mayReview && approval.grantable && <AlwaysAllowButton id={approval.id} scope={approval.grantable} />}
       <Failure error={answer.error} />
     </Card>
   );

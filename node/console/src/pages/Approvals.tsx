@@ -1,8 +1,9 @@
-// The list of approval requests, with a tab for each state.
+// The list of approval requests, with a tab for each state, and the list of always-allow grants.
 import type { Schemas } from "../api/client";
 import { type Action, useApprovals } from "../api/reads";
 import { Badge } from "../components/Badge";
 import { ActionCell, AgentLink } from "../components/Entries";
+import { GrantsCard } from "../components/Grants";
 import { Card, Page, Tabs } from "../components/Layout";
 import { Incomplete, isComplete, Loaded, More } from "../components/Loaded";
 import { Table } from "../components/Table";
@@ -17,6 +18,7 @@ const STATES: [Schemas["ApprovalState"], string][] = [
   ["used", "Used"],
   ["denied", "Denied"],
   ["expired", "Expired"],
+  ["closed", "Closed"],
 ];
 
 export function Approvals() {
@@ -94,6 +96,7 @@ export function Approvals() {
           </small>
         )}
       </Card>
+      <GrantsCard />
     </Page>
   );
 }
