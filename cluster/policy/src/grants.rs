@@ -10,6 +10,7 @@
 
 use nethical_analysis::detect::{DANGEROUS, taxonomy};
 use nethical_analysis::paths::PathInfo;
+use nethical_analysis::programs::credentials::is_anonymous;
 use nethical_analysis::{Analysis, Danger, Effects, Finding, Footprint, Value};
 use nethical_ledger::command::EvaluationV1;
 use nethical_ledger::quota::band::QuotaLevel;
@@ -68,10 +69,14 @@ fn target_of(finding: &Finding, action: &Action, found: &Footprint) -> Result<Gr
     // apart from the output of a credential store in the same command.
     let is_path = is_absolute(object) && !PathInfo::of(&object.as_str().into()).is_key();
     let is_host = found.hosts.iter().any(|host| object.rsplit(' ').next() == Some(host.as_str()));
-    let is_exact_call = found.programs.contains(object) || !(is_path || is_host);
+    let is_credential = *danger == Danger::SendsCredentials;
+    let is_identified = if is_credential { is_host && !is_anonymous(object) } else { is_path || is_host };
+    let is_exact_call = found.programs.contains(object) || !is_identified;
+    // In the name of a credential, an ellipsis replaces the parts that are unknown or too long.
+    let is_partial = object.contains(char::REPLACEMENT_CHARACTER) || is_credential && object.contains('…');
     // The same text is not the same call if the shell substitutes a part of it.
     let may_vary = is_exact_call && action.args_json.contains(['$', '`']);
-    if object.is_empty() || object.contains(char::REPLACEMENT_CHARACTER) || may_vary {
+    if object.is_empty() || is_partial || may_vary {
         return Err(format!("the object of the danger {name} is not known exactly"));
     }
     Ok(GrantTarget { danger: name.to_owned(), object: object.clone(), is_exact_call })

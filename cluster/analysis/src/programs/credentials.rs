@@ -28,6 +28,8 @@ const OPENERS: [&str; 9] = ["$", "{", "%", "env:", "env.", "['", "[\"", "('", "(
 const ENDINGS: &str = "APIKEY AUTH BEARER COOKIE CREDENTIALS JWT PASSWD PASSWORD PAT PGPASSWORD SECRET TOKEN";
 /// Last words that only indicate a credential if another word precedes them, as in `API_KEY`.
 const WEAK_ENDINGS: &str = "KEY PASS";
+/// The name for secrets that the analysis cannot tell apart.
+pub const UNNAMED: &str = "keys or passwords";
 /// Fuel cost of looking up a credential or judging one pair, in addition to the cost of the text.
 const PAIR_COST: usize = 32;
 
@@ -132,6 +134,12 @@ pub fn judge(credentials: Credentials, host: &str, found: &mut Footprint) {
             report(&name, host, found);
         }
     }
+}
+
+/// Returns `true` if the object of a [`Danger::SendsCredentials`] finding gives only the kind of the
+/// credential, as in `a secret to example.com`. Different credentials share such an object.
+pub fn is_anonymous(object: &str) -> bool {
+    object.starts_with("a ") || object.starts_with(UNNAMED)
 }
 
 /// Reports that the credential `name` is sent to `destination`.

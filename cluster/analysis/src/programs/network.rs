@@ -97,7 +97,7 @@ pub fn sends(what: &Flow, to: Option<&Host>, found: &mut Footprint) {
     if what.is_secret && (!is_inside || what.is_key && !is_local) {
         found.add_danger_for(Danger::LeaksSecrets, name, format_args!("sends keys or passwords to {receiver}"));
     } else if what.is_secret && (what.is_key || !is_local) {
-        credentials::report("keys or passwords", name, found);
+        credentials::report(credentials::UNNAMED, name, found);
     } else if what.has_private_file && !is_local {
         // A name without a domain, such as an SSH alias, may refer to any host.
         let is_near = is_inside && name.contains(['.', ':'])
