@@ -212,7 +212,8 @@ impl Analysis<'static> {
         let changes = Effects::WRITES | Effects::DELETES | Effects::SPENDS | Effects::PERMISSIONS | Effects::RUNS_CODE;
         // A download reads from its source, but also stores a file.
         let stores = name.split('_').any(|word| word == "download");
-        found.is_read_only = tool.effects == Effects::READS && !found.effects.intersects(changes) && !stores;
+        let only_reads = tool.effects.difference(Effects::EXTERNAL) == Effects::READS;
+        found.is_read_only = only_reads && !found.effects.intersects(changes) && !stores;
         found.environment = Environment::default();
         found.git_status = None;
         Self {

@@ -134,6 +134,7 @@ pub fn evaluate_in_session<'a>(
     analysis.found.hinted = Annotations::of_call(action).added_effects().difference(analysis.found.effects);
     if !analysis.found.hinted.is_empty() {
         analysis.found.effects |= analysis.found.hinted;
+        analysis.found.is_read_only &= !analysis.found.hinted.contains(Effects::WRITES);
         tainted_by = tainted_by.or_else(|| session.as_ref()?.recall(action, &mut analysis));
     }
     let mut marks =
