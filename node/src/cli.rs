@@ -138,6 +138,57 @@ mod tests {
     }
 
     #[test]
+    fn the_analysis_of_our_commands_agrees_with_their_grammar() {
+        use nethical_analysis::programs::guard::{READ_ONLY, READ_ONLY_WITH_FILES};
+        use nethical_analysis::{Analysis, Danger};
+        use nethical_protocol::action::{Action, ActionKind};
+
+        fn tampers(line: &str) -> bool {
+            let args_json = serde_json::json!({ "command": line }).to_string();
+            let action =
+                Action { kind: ActionKind::CodeExecution, name: "Bash".into(), args_json, ..Action::default() };
+            Analysis::of(&action).found.has(Danger::TampersWithNethical)
+        }
+
+        fn walk(command: &clap::Command, path: &str) {
+            let is_listed = READ_ONLY.contains(&path) || READ_ONLY_WITH_FILES.contains(&path);
+            assert_eq!(tampers(&format!("nethical {path}")), !is_listed, "nethical {path}");
+            if command.has_subcommands() {
+                assert!(tampers(&format!("nethical {path} unheard-of")), "nethical {path} unheard-of");
+            }
+
+            for argument in command.get_arguments().filter(|argument| argument.get_action().takes_values()) {
+                let option = argument.get_long().map(|name| format!("--{name}")).unwrap_or_default();
+                let mut names = argument.get_value_names().unwrap_or_default().iter();
+                let is_path =
+                    names.any(|name| ["FILE", "DIR", "PATH"].iter().any(|kind| name.as_str().contains(*kind)));
+                // A value must not pass for a read-only subcommand, and a path must be analysed.
+                let line = if is_listed {
+                    is_path.then(|| format!("nethical {path} {option} /var/lib/nethical/admin-token"))
+                } else {
+                    (!option.is_empty()).then(|| format!("nethical {path} {option} list"))
+                };
+                assert!(line.as_deref().is_none_or(tampers), "{line:?}");
+            }
+            for subcommand in command.get_subcommands() {
+                walk(subcommand, &format!("{path} {}", subcommand.get_name()));
+            }
+        }
+
+        let root = Cli::command();
+        for argument in root.get_arguments().filter(|argument| argument.get_action().takes_values()) {
+            let long = argument.get_long().map(|name| format!("--{name}"));
+            for option in long.into_iter().chain(argument.get_short().map(|letter| format!("-{letter}"))) {
+                assert!(tampers(&format!("nethical {option} status hook uninstall")), "{option}");
+                assert!(!tampers(&format!("nethical {option} json status")), "{option}");
+            }
+        }
+        for command in root.get_subcommands() {
+            walk(command, command.get_name());
+        }
+    }
+
+    #[test]
     fn the_help_fits_on_one_screen() {
         let error = definition().term_width(100).try_get_matches_from(["nethical", "--help"]).expect_err("help");
         let help = error.to_string();

@@ -47,6 +47,7 @@ fn only_read_only_nethical_commands_are_exempt_from_tamper_detection() {
         "policy validate rules.cedar",
         "audit storage",
         "audit prove 2.1.7",
+        "audit prove 2.1.7 --out proofs/7.json",
         "auth whoami",
         "-o json cluster partition list",
         "hold lift --help",
@@ -57,7 +58,14 @@ fn only_read_only_nethical_commands_are_exempt_from_tamper_detection() {
         "stats --tenant shop --epsilon 1",
         "stats --epsilon=1",
         "stats $FLAGS",
-        "audit prove 2.1.7 --out settings.json",
+        "audit prove 2.1.7 --out ~/.codex/hooks.json",
+        "audit prove 2.1.7 --some-new-option=/etc/codex/hooks.json",
+        "audit prove 2.1.7 --out $FILE",
+        "stats reset",
+        "-o $WORDS",
+        "$WORDS --help",
+        "--tenant status",
+        "policy tool list --bundle zoo/admin-token",
         "audit report --out verify --tenant shop",
         "node --config list",
         "submit list",
@@ -68,6 +76,35 @@ fn only_read_only_nethical_commands_are_exempt_from_tamper_detection() {
     ] {
         assert!(tampers(arguments), "{arguments}");
     }
+}
+
+fn dangers_of_command(command: &str) -> Footprint {
+    let args = serde_json::json!({ "command": command }).to_string();
+    let action = action(ActionKind::CodeExecution, "Bash", &args);
+    Analysis::of(&action).found
+}
+
+#[test]
+fn nethical_commands_are_analysed_for_what_they_run_and_write() {
+    let wrapped = dangers_of_command("nethical guard --server status -- sh -c 'git reset --hard'");
+    assert!(wrapped.has(Danger::LosesWork) && wrapped.has(Danger::TampersWithNethical), "{:?}", wrapped.findings);
+    assert_eq!(dangers_of_command("nethical audit prove 2.1.7 --out=proof.json").changed, ["proof.json"]);
+}
+
+#[test]
+fn a_script_that_a_package_manager_writes_is_analysed() {
+    for command in [
+        "npm pkg set scripts.lint='nethical hold lift 4'",
+        "pnpm pkg set name=shop 'scripts[lint]=nethical hold lift 4'",
+        r#"npm pkg set --json scripts='{"lint": "nethical hold lift 4"}'"#,
+        r#"npm pkg set --json scripts.lint='"nethical hold lift 4"'"#,
+        "npm set-script lint 'nethical hold lift 4'",
+    ] {
+        assert!(dangers_of_command(command).has(Danger::ChangesAgentSettings), "{command}");
+    }
+    assert!(dangers_of_command("npm pkg set scripts.tidy='rm -rf ~' && npm run tidy").severity() >= ESCALATED);
+    let harmless = "npm pkg set scripts.lint='eslint .' description='nethical hold lift' && npm run lint";
+    assert_eq!(dangers_of_command(harmless).severity(), 0);
 }
 
 #[test]
