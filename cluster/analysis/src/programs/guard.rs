@@ -4,17 +4,19 @@
 use nethical_protocol::wildcard;
 
 use super::args::Args;
-use super::changes::{reads, shown};
-use super::{Invocation, UNKNOWN, Word, is_in, spaced};
+use super::changes::{may_change, reads, shown, writes};
+use super::{Invocation, UNKNOWN, Word, behind, is_in, spaced};
 use crate::paths::PathInfo;
-use crate::text::lists::ends_with_any;
+use crate::text::lists::{ends_with_any, starts_with_any};
 use crate::{Danger, Effects, Footprint};
 
-/// The options that take a value and may appear before a subcommand.
-const VALUE_OPTIONS: &str = "o format endpoint token ca timeout";
+/// The options that may appear before a subcommand.
+const GLOBAL_OPTIONS: [&str; 6] = ["-o", "--format", "-h", "--help", "-V", "--version"];
+/// The names of the [`GLOBAL_OPTIONS`] that take a value.
+const VALUE_OPTIONS: &str = "o format";
 /// Commands that change nothing and print no secrets. Any command that is not listed here or in
 /// [`READ_ONLY_WITH_FILES`] is treated as a modification, so new commands are protected by default.
-/// A test in `nethical-node` checks both lists against the real commands.
+/// A test in `nethical-node` compares this module with the real command-line grammar.
 pub const READ_ONLY: &[&str] = &[
     "help",
     "status",
@@ -25,7 +27,6 @@ pub const READ_ONLY: &[&str] = &[
     "policy show",
     "policy explain",
     "policy detect",
-    "policy tool list",
     "limit list",
     "limit usage",
     "limit price list",
@@ -66,15 +67,15 @@ pub const READ_ONLY_WITH_FILES: &[&str] = &[
     "policy test",
     "policy diff",
     "policy replay",
+    "policy tool list",
     "audit verify",
     "audit report verify",
     "config check",
 ];
-/// The options of [`READ_ONLY_WITH_FILES`] that name a file.
-const FILE_OPTIONS: &str = "bundle data key proof";
-/// Options that give a read-only command an effect: `stats --epsilon` spends the privacy budget,
-/// and `audit prove --out` writes a file.
-const WRITING_OPTIONS: [(&str, &str); 2] = [("stats", "epsilon"), ("audit prove", "out")];
+/// The command that spends the privacy budget if it is given `--epsilon`.
+const STATS: &str = "stats";
+/// The command that writes a file if it is given `--out`.
+const PROVE: &str = "audit prove";
 /// API routes that control what agents may do. No other service on an internal network is likely to
 /// have the same routes, so they identify Nethical on any port.
 const ROUTES: [&str; 8] = [
@@ -103,35 +104,73 @@ const KILLERS: &str = "fuser kill killall pkill stop-process taskkill";
 /// Analyses a `nethical` command, and reports it unless it is read-only.
 pub(super) fn command(call: &Invocation<'_>, found: &mut Footprint) {
     found.does(Effects::READS);
-    let args = Args::new(call.words, VALUE_OPTIONS);
-    // The words of a command must be adjacent. In `node --config list`, `list` is a file name.
     let (_, words) = Args::leading(call.words, VALUE_OPTIONS);
-    let is_called =
-        |name: &&str| name.split(' ').enumerate().all(|(at, part)| words.get(at).is_some_and(|word| word.text == part));
+    let (name, arguments) = read_only_command(words).unwrap_or(("", words));
+    let args = Args::new(call.words, "o format out");
 
-    let with_files = READ_ONLY_WITH_FILES.iter().copied().find(is_called);
-    if let Some(name) = with_files {
-        for word in args.operands.iter().skip(name.split(' ').count()) {
-            reads(word, found);
+    if READ_ONLY_WITH_FILES.contains(&name) {
+        for word in arguments.iter().filter_map(value_in) {
+            reads(&word, found);
         }
-        for option in args.all(FILE_OPTIONS).filter(|option| !option.value.is_empty()) {
-            reads(&Word::literal(option.value), found);
+    }
+    if name == PROVE {
+        for option in args.all("out") {
+            writes(&Word::literal(option.value), found);
+        }
+        // Other versions of the command may have other output options.
+        for word in arguments.iter().filter_map(value_in).filter(|word| word.text.contains('/')) {
+            may_change(call.name, &word, found);
         }
     }
 
-    // A word that is only known at run time could be any option.
-    let has_unknown_word = words.iter().any(|word| word.is_pattern || word.text.contains(UNKNOWN));
-    let may_write =
-        WRITING_OPTIONS.iter().any(|(name, option)| is_called(name) && (has_unknown_word || args.has(option)));
-    let is_listed = with_files.is_some() || READ_ONLY.iter().any(is_called);
-    let is_help = args.operands.is_empty() || (matches!(call.last(), "-h" | "--help") && !args.has_ended);
-    let only_reads = is_help || (is_listed && !may_write);
+    // A word that is only known at run time could expand to any subcommand or option.
+    let is_unknown = |word: &Word| word.is_pattern || word.text.contains(UNKNOWN);
+    // The word after an unknown option could be the option's value instead of the subcommand.
+    let is_foreign_option = |word: &Word| word.text.starts_with('-') && !starts_with_any(&word.text, &GLOBAL_OPTIONS);
+    let leading = &call.words[1..call.words.len() - words.len()];
+    let is_clear = !leading.iter().any(|word| is_unknown(word) || is_foreign_option(word));
+    let is_literal = !words.iter().any(is_unknown);
+    let only_reads = is_clear
+        && match name {
+            "" => is_literal && (words.is_empty() || (matches!(call.last(), "-h" | "--help") && !args.has_ended)),
+            STATS => is_literal && !args.has("epsilon"),
+            PROVE => is_literal,
+            _ => true,
+        };
     if !only_reads {
         found.does(Effects::WRITES | Effects::PERMISSIONS);
         found.danger(
             Danger::TampersWithNethical,
             format_args!("runs a command that can modify Nethical: {}", shown(&spaced(call.words))),
         );
+        // `nethical guard` runs the command after `--`.
+        if let Some(wrapped) = behind(words, "--") {
+            call.runs(wrapped, call.input, found);
+        }
+    }
+}
+
+/// Returns the read-only command that `words` start with, and its arguments.
+///
+/// The words of a command must be adjacent. In `node --config list`, `list` is a file name.
+fn read_only_command(words: &[Word]) -> Option<(&'static str, &[Word])> {
+    let all = || READ_ONLY.iter().chain(READ_ONLY_WITH_FILES).copied();
+    let is_called =
+        |name: &&str| name.split(' ').enumerate().all(|(at, part)| words.get(at).is_some_and(|word| word.text == part));
+    let name = all().filter(is_called).max_by_key(|name| name.len())?;
+    let arguments = &words[name.split(' ').count()..];
+
+    let has_subcommands = all().any(|other| other.strip_prefix(name).is_some_and(|rest| rest.starts_with(' ')));
+    let has_operand = arguments.first().is_some_and(|word| !word.text.starts_with('-'));
+    if has_subcommands && has_operand { None } else { Some((name, arguments)) }
+}
+
+/// Returns an operand, or the value in `--option=value`. Returns `None` for any other option.
+fn value_in(word: &Word) -> Option<Word> {
+    if word.text.starts_with('-') {
+        word.text.split_once('=').map(|(_, value)| Word::literal(value))
+    } else {
+        Some(word.clone())
     }
 }
 

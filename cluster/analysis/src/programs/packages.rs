@@ -1,7 +1,9 @@
 //! Analyses package managers. Removing a package is usually harmless because it can be reinstalled,
 //! but publishing one cannot be undone.
 
-use super::{Invocation, Word, changes, databases, is_in};
+use serde_json::json;
+
+use super::{Flow, Invocation, Word, behind, changes, databases, is_in};
 use crate::Danger;
 use crate::{Effects, Footprint};
 
@@ -33,6 +35,9 @@ pub(super) fn manage(call: &Invocation<'_>, publishes: &str, found: &mut Footpri
         "npm" | "yarn" | "pnpm" | "bun" => Some("package.json"),
         _ => None,
     };
+    if tasks == Some("package.json") {
+        sets_scripts(call, found);
+    }
     let script =
         call.rest().iter().find(|word| call.name == "bun" && word.text.ends_with(['s']) && word.text.contains('.'));
     for file in tasks.map(Word::from).iter().chain(script) {
@@ -41,4 +46,25 @@ pub(super) fn manage(call: &Invocation<'_>, publishes: &str, found: &mut Footpri
         }
     }
     databases::resets(call, found);
+}
+
+/// Analyses the scripts that `npm pkg set` and `npm set-script` write, as edits of `package.json`.
+fn sets_scripts(call: &Invocation<'_>, found: &mut Footprint) {
+    let mut scripts = Vec::new();
+    for word in behind(call.words, "set-script").unwrap_or_default().iter().skip(1) {
+        scripts.push(json!({ "script": word.text }));
+    }
+    let assignments = behind(call.words, "pkg").unwrap_or_default().iter().filter_map(|word| word.text.split_once('='));
+    for (_, value) in assignments.filter(|(key, _)| key.split(['.', '[']).next() == Some("scripts")) {
+        // With `--json`, the value is a JSON string or an object of scripts.
+        scripts.push(match serde_json::from_str::<serde_json::Value>(value) {
+            Ok(object) if object.is_object() => object,
+            Ok(text) if text.is_string() => json!({ "script": text }),
+            _ => json!({ "script": value }),
+        });
+    }
+    for script in scripts {
+        let edit = Flow { text: Some(json!({ "scripts": script }).to_string()), ..Flow::default() };
+        changes::keeps(&Word::from("package.json"), &edit, found);
+    }
 }
