@@ -104,11 +104,21 @@ async fn every_agent_gets_responses_in_its_own_format() {
 
 #[tokio::test]
 async fn claude_code_is_denied_if_it_could_skip_the_approval_prompt() {
-    let mut event = shell("call_1");
-    event["permission_mode"] = "bypassPermissions".into();
-    let response = rig(Scripted::deciding(vec![Ok(escalated())])).await.post("/hooks/claude-code", &event).await;
-    assert_eq!(response.json()["hookSpecificOutput"]["permissionDecision"], "deny");
-    assert!(response.body.contains("2.1.42"), "{response:?}");
+    for (mode, expected) in [
+        ("default", "ask"),
+        ("acceptEdits", "ask"),
+        ("plan", "deny"),
+        ("dontAsk", "deny"),
+        ("auto", "deny"),
+        ("bypassPermissions", "deny"),
+        ("aModeOfNextYear", "deny"),
+    ] {
+        let mut event = shell("call_1");
+        event["permission_mode"] = mode.into();
+        let response = rig(Scripted::deciding(vec![Ok(escalated())])).await.post("/hooks/claude-code", &event).await;
+        assert_eq!(response.json()["hookSpecificOutput"]["permissionDecision"], expected, "{mode}");
+        assert!(response.body.contains("2.1.42"), "{response:?}");
+    }
 }
 
 #[tokio::test]
