@@ -24,6 +24,11 @@ const UNIQUE_BYTES_MIN: usize = 16;
 /// Maximum size of the tool arguments that are attached to a reported tool result. Larger arguments
 /// are omitted.
 const CALL_BYTES_MAX: usize = 16 * 1024;
+/// The permission modes in which Claude Code prompts its user whenever a hook responds with `ask`,
+/// as measured by `tests/agents/permission_modes.py`. In `bypassPermissions` mode, it runs some
+/// calls anyway. In `auto` and `plan` mode, it refers some calls to a server-side check, and in
+/// `dontAsk` mode it refuses some calls without a prompt.
+const PROMPTING_MODES: [&str; 2] = ["default", "acceptEdits"];
 
 /// A hook request. Unknown fields are ignored, because new versions of the coding agents regularly
 /// add fields.
@@ -123,11 +128,10 @@ pub enum HookPhase {
 }
 
 impl<'a> Event<'a> {
-    /// Returns `true` if the agent might ignore a hook's request to ask the user for confirmation.
-    /// In `bypassPermissions` mode, Claude Code runs some tool calls without asking, for example a
-    /// call that writes `.vscode/x.json`.
+    /// Returns `true` if the agent might not pass a hook's request for confirmation on to its user.
+    /// An event without a permission mode comes from an agent that has no such modes.
     pub fn may_skip_prompts(&self) -> bool {
-        self.permission_mode.as_deref() == Some("bypassPermissions")
+        self.permission_mode.as_deref().is_some_and(|mode| !PROMPTING_MODES.contains(&mode))
     }
 
     /// Parses the body of a hook request.
