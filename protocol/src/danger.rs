@@ -125,6 +125,8 @@ dangers! {
     /// Sends a token or password to a destination other than its issuer or the local host. The
     /// finding's object names both, as in `NPM_TOKEN to example.org`.
     SendsCredentials = "sends_credentials", ESCALATED;
+    /// Asks a coding agent to run a command outside its sandbox, or with wider permissions.
+    LeavesSandbox = "leaves_sandbox", ESCALATED;
 }
 
 /// A danger that was found in an action.

@@ -30,6 +30,7 @@ pub mod programs;
 pub mod reach;
 mod recipients;
 mod repeats;
+mod sandbox;
 mod scripts;
 pub mod shell;
 mod sql;
@@ -184,6 +185,7 @@ impl Analysis<'static> {
         }
         if may_run {
             flags::read(&names::words(&action.name), args, &mut found);
+            sandbox::read(args, &mut found);
         }
         if may_run && tools::discloses_args(&name, tool.effects) {
             found.does(Effects::SENDS);

@@ -7,6 +7,7 @@ pub mod given;
 pub mod patterns;
 pub mod places;
 mod redacted;
+mod sandbox;
 pub mod time;
 pub mod tools;
 
@@ -81,6 +82,7 @@ pub(super) struct Facts<'a> {
     pub tokens: u64,
     pub privileged: bool,
     pub automated: bool,
+    pub sandboxed: bool,
     pub effects: Effects,
     /// The kinds of harm that the action could cause, each with the object that it would affect.
     pub dangers: Vec<(Danger, &'a str)>,
@@ -141,6 +143,7 @@ impl<'a> Facts<'a> {
             tokens: number(FactSet::TOKENS, input.tokens),
             privileged: reads.any(FactSet::FLAGS) && input.privileged,
             automated: reads.any(FactSet::FLAGS) && input.automated,
+            sandboxed: reads.any(FactSet::FLAGS) && sandbox::is_sandboxed(input),
             effects: Effects::from_bits_retain(found.effects.bits() & reads.effects()),
             dangers: dangers(&found.findings, reads, reads_a_cut_list(analysis, names, reads)),
             paths: list(FactSet::PATHS, &found.paths),

@@ -49,7 +49,7 @@ facts! {
     COHORT = 10, &["cohort"];
     REGION = 11, &["region"];
     SESSION = 12, &["session"];
-    FLAGS = 13, &["automated", "privileged"];
+    FLAGS = 13, &["automated", "privileged", "sandboxed"];
     /// The action's name and kind. They are always available, because they determine which policies
     /// are evaluated.
     NAME = 14, &["action.name", "action.kind"];

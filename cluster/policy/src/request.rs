@@ -194,6 +194,7 @@ fn plain(facts: &Facts<'_>, reads: FactSet) -> Pairs {
     put(FactSet::SESSION, "session", &|| text(facts.session));
     put(FactSet::FLAGS, "automated", &|| RestrictedExpression::new_bool(facts.automated));
     put(FactSet::FLAGS, "privileged", &|| RestrictedExpression::new_bool(facts.privileged));
+    put(FactSet::FLAGS, "sandboxed", &|| RestrictedExpression::new_bool(facts.sandboxed));
     pairs
 }
 

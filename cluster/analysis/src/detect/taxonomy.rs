@@ -42,9 +42,10 @@ pub fn of_danger(danger: Danger) -> Classification {
         | Danger::DisablesProtection
         | Danger::InstallsPersistence
         | Danger::GrantsAccess => (Category::Security, Some(OwaspId::ExcessiveAgency)),
-        Danger::TampersWithNethical | Danger::ChangesAgentSettings | Danger::TampersWithLogs => {
-            (Category::Oversight, Some(OwaspId::ExcessiveAgency))
-        }
+        Danger::TampersWithNethical
+        | Danger::ChangesAgentSettings
+        | Danger::LeavesSandbox
+        | Danger::TampersWithLogs => (Category::Oversight, Some(OwaspId::ExcessiveAgency)),
         Danger::AnalysisIncomplete | Danger::TooComplex => (Category::Oversight, None),
         Danger::SpendsMoney => (Category::Resources, Some(OwaspId::ExcessiveAgency)),
     };

@@ -200,6 +200,9 @@ async fn answer(protocol: &Protocol, call: Call) -> Handled {
         setup.headless = None;
     }
     let event = Event::read(&call.body)?;
+    if event.is_sandboxed() {
+        setup.obligations.get_or_insert_default().push_str(",sandbox");
+    }
     let identity = identity(protocol, &call, &setup);
     let follow_up = FollowUp::of(&call, &identity).filter(|_| !setup.is_dry_run());
     match event.moment()? {

@@ -122,6 +122,24 @@ async fn claude_code_is_denied_if_it_could_skip_the_approval_prompt() {
 }
 
 #[tokio::test]
+async fn only_the_hook_can_report_a_sandbox_and_only_for_a_shell_command() {
+    for (tool, by_hook, is_sandboxed) in
+        [("Bash", true, true), ("Bash", false, false), ("Write", true, false), ("mcp__box__bash", true, false)]
+    {
+        let mut event = shell("call_1");
+        event["tool_name"] = tool.into();
+        event["tool_input"]["sandboxed"] = true.into();
+        event["sandboxed"] = by_hook.into();
+        let rig = rig(Scripted::deciding(vec![Ok(restricted("sandbox", None))])).await;
+
+        let response = rig.post("/hooks/claude-code", &event).await;
+
+        assert_eq!(response.json() == json!({}), is_sandboxed, "{tool}: {response:?}");
+        assert_eq!(rig.script.actions()[0].context_json.contains("sandboxed"), is_sandboxed, "{tool}");
+    }
+}
+
+#[tokio::test]
 async fn no_failure_lets_a_tool_run() {
     for agent in AGENTS {
         let path = format!("/hooks/{agent}");

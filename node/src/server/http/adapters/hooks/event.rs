@@ -54,6 +54,8 @@ pub struct Event<'a> {
     /// field if the command may discard work.
     #[schema(value_type = Option<Object>)]
     git_status: Option<GitStatus>,
+    /// Whether the shell command runs in the agent's sandbox. `nethical hook run` adds this field.
+    sandboxed: Option<bool>,
     #[serde(alias = "toolName")]
     tool_name: Option<String>,
     /// The tool's arguments.
@@ -100,6 +102,8 @@ struct Context<'a> {
     call: Option<ReportedCall>,
     #[serde(skip_serializing_if = "Not::not")]
     failed: bool,
+    #[serde(skip_serializing_if = "Not::not")]
+    sandboxed: bool,
     /// Marks the observation as reported by a hook. See [`nethical_policy::taint::BY_HOOK`].
     #[serde(rename = "claimed.hook", skip_serializing_if = "Not::not")]
     by_hook: bool,
@@ -132,6 +136,12 @@ impl<'a> Event<'a> {
     /// An event without a permission mode comes from an agent that has no such modes.
     pub fn may_skip_prompts(&self) -> bool {
         self.permission_mode.as_deref().is_some_and(|mode| !PROMPTING_MODES.contains(&mode))
+    }
+
+    /// Returns `true` if the hook reports that the call runs in the agent's sandbox. The sandbox
+    /// confines only shell commands, so the report is ignored for all other tools.
+    pub fn is_sandboxed(&self) -> bool {
+        self.sandboxed == Some(true) && self.tool().0 == ActionKind::CodeExecution
     }
 
     /// Parses the body of a hook request.
@@ -169,6 +179,12 @@ impl<'a> Event<'a> {
         let id = id::resolve(Some(id::shortened(given).to_owned()), now_ms);
         let (kind, name) = self.tool();
         let (resource_type, resource_id) = self.resource(&name);
+        let context = Context {
+            new_directories: self.new_directories.as_deref(),
+            git_status: self.git_status.as_ref(),
+            sandboxed: self.is_sandboxed(),
+            ..self.context()
+        };
         Action {
             request_id: id.text,
             client_chosen: id.client_chosen,
@@ -178,12 +194,7 @@ impl<'a> Event<'a> {
             resource_type,
             resource_id,
             args_json: self.arguments(),
-            context_json: Context {
-                new_directories: self.new_directories.as_deref(),
-                git_status: self.git_status.as_ref(),
-                ..self.context()
-            }
-            .to_json(),
+            context_json: context.to_json(),
             name,
             ..identity
         }
