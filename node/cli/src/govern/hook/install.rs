@@ -19,6 +19,7 @@ use super::connection::ConnectionArgs;
 use super::installed::{self, Installation, Installed};
 use super::laptop::{self, Laptop};
 use super::service::Service;
+use super::settings::BACKUP_SUFFIX;
 use super::{binary, codex, settings, system};
 use crate::connect::layout::{Layout, config_directory, data_directory};
 use crate::connect::profile::Profile;
@@ -26,8 +27,6 @@ use crate::connect::{local, person};
 use crate::files::with_suffix;
 use crate::output::{Exit, Format, print_line, remark, stop, unreadable};
 
-/// The suffix of the backup of a settings file.
-const BACKUP_SUFFIX: &str = ".before-nethical";
 const USER_LIMITS: &str = "note: coding agents run as you. Nethical blocks the tampering that it recognises, but an \
     agent outside a sandbox can run code that reads your credentials, approves its own actions, changes the policy or \
     removes the hook. To prevent this on Linux, use `sudo nethical hook install --system`";
@@ -401,30 +400,9 @@ fn change(coder: CodingAgent, path: &Path, wanted: &[(&str, Value)], is_dry_run:
         // Make a backup only if the file has no Nethical hook yet, so that the backup always shows
         // the file as it was before Nethical changed it.
         let is_original = old.is_some() && with(&[])? == before;
-        backup = store(path, is_original, &new).with_context(|| format!("writing {}", path.display()))?;
+        backup = settings::store(path, is_original, &new).with_context(|| format!("writing {}", path.display()))?;
     }
     Ok(Change { settings: path.to_owned(), changed: before != new, backup, lines: settings::differences(before, &new) })
-}
-
-/// Replaces a settings file atomically. If `keeps_copy` is set, backs up the old file and returns
-/// the backup's path. If `path` is a symbolic link, its target is replaced and the link is
-/// preserved.
-fn store(path: &Path, keeps_copy: bool, new: &str) -> std::io::Result<Option<PathBuf>> {
-    let path = std::fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
-    if let Some(directory) = path.parent() {
-        std::fs::create_dir_all(directory)?;
-    }
-    let backup = keeps_copy.then(|| with_suffix(&path, BACKUP_SUFFIX));
-    if let Some(backup) = &backup {
-        std::fs::copy(&path, backup)?;
-    }
-    let draft = with_suffix(&path, ".nethical-draft");
-    std::fs::write(&draft, new)?;
-    if let Ok(old) = std::fs::metadata(&path) {
-        std::fs::set_permissions(&draft, old.permissions())?;
-    }
-    std::fs::rename(&draft, &path)?;
-    Ok(backup)
 }
 
 /// Prints the changed files. In a dry run, also prints the changed lines.

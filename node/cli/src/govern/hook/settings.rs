@@ -1,11 +1,18 @@
 //! Edits the hooks in a coding agent's settings file, preserving the comments, order and whitespace
 //! of all other settings.
 
+use std::path::{Path, PathBuf};
+
 use jsonc_parser::ParseOptions;
 use jsonc_parser::cst::{CstArray, CstInputValue, CstNode, CstRootNode};
 use reqwest::Url;
 use serde_json::Value;
 use similar::{ChangeTag, TextDiff};
+
+use crate::files::with_suffix;
+
+/// The suffix of the backup of a settings file.
+pub const BACKUP_SUFFIX: &str = ".before-nethical";
 
 /// Returns the settings with all existing Nethical hooks for `route` replaced by the entries in
 /// `wanted`. `route` is the coding agent's name in the hook's URL path. If `wanted` is empty, the
@@ -110,6 +117,27 @@ fn input(value: &Value) -> CstInputValue {
             CstInputValue::Object(fields.iter().map(|(name, value)| (name.clone(), input(value))).collect())
         }
     }
+}
+
+/// Replaces a settings file atomically. If `keeps_copy` is set, backs up the old file and returns
+/// the backup's path. If `path` is a symbolic link, its target is replaced and the link is
+/// preserved.
+pub fn store(path: &Path, keeps_copy: bool, new: &str) -> std::io::Result<Option<PathBuf>> {
+    let path = std::fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
+    if let Some(directory) = path.parent() {
+        std::fs::create_dir_all(directory)?;
+    }
+    let backup = keeps_copy.then(|| with_suffix(&path, BACKUP_SUFFIX));
+    if let Some(backup) = &backup {
+        std::fs::copy(&path, backup)?;
+    }
+    let draft = with_suffix(&path, ".nethical-draft");
+    std::fs::write(&draft, new)?;
+    if let Ok(old) = std::fs::metadata(&path) {
+        std::fs::set_permissions(&draft, old.permissions())?;
+    }
+    std::fs::rename(&draft, &path)?;
+    Ok(backup)
 }
 
 /// Returns the removed and added lines, marked with `-` and `+`.
