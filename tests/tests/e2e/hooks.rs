@@ -176,6 +176,7 @@ fn the_hook_command_is_constant_and_only_a_person_can_weaken_the_hook() {
         "hook uninstall --purge",
         "hook install codex --observe",
         "hook install codex --obligation sandbox",
+        "hook install codex --sandbox=false",
         "hook install gemini --endpoint http://127.0.0.1:3",
         "hook install gemini --tenant lenient",
     ] {

@@ -25,6 +25,8 @@ mod installed;
 mod laptop;
 mod policy;
 mod ports;
+mod sandbox;
+mod sandbox_setup;
 mod service;
 mod settings;
 mod system;
@@ -51,6 +53,7 @@ pub enum HookCommand {
         Run the command again to upgrade or repair the installation. It keeps the saved connection and options, \
         except for --observe, and moves your own rules to the newest version of the shipped rules.\n\n\
         Examples:\n  nethical hook install\n  \
+        nethical hook install --sandbox\n  \
         sudo nethical hook install --system\n  \
         nethical hook install claude-code --observe\n  \
         nethical hook install codex --endpoint https://n1:8000,https://n2:8000 --token-variable NETHICAL_TOKEN\n  \

@@ -22,7 +22,7 @@ use nethical_protocol::request::{HOOK_DECISION_HEADER, HOOK_DRY_RUN, HOOK_REMOVE
 
 use super::coder::{self, CodingAgent, WAIT_S};
 use super::event::Event;
-use super::withhold;
+use super::{sandbox, withhold};
 use crate::connect::certificates::{load_certificates, of_machine};
 use crate::connect::http::{Admin, cause};
 use crate::connect::local;
@@ -75,9 +75,9 @@ pub struct HookOptions {
     /// Use this flag when nobody is watching the agent. It works only with `claude -p`.
     #[arg(long)]
     pub headless: bool,
-    /// Declare that the coding agent's environment already meets this obligation, such as sandbox.
-    /// An obligation is a condition that a policy attaches to an allowed tool call. May be
-    /// repeated.
+    /// Declare that the coding agent's environment already meets this obligation, such as sandbox
+    /// for an agent in a container. An obligation is a condition that a policy attaches to an
+    /// allowed tool call. The agent's built-in sandbox needs no declaration. May be repeated.
     #[arg(long = "obligation", value_name = "OBLIGATION")]
     pub obligations: Vec<String>,
 }
@@ -249,6 +249,7 @@ impl Hook {
             }
             Ok(event) => {
                 event.add_local_facts(std::env::var("CLAUDE_PROJECT_DIR").ok());
+                sandbox::add_facts(self.coder, event);
                 event.add_git_status().await;
                 self.ask(event, Mode::Enforce).await
             }

@@ -87,7 +87,7 @@ pub fn stop_enforcing() -> anyhow::Result<()> {
 }
 
 /// Reads a TOML file as a JSON value, which is null if there is no such file.
-fn read_toml(path: &Path) -> anyhow::Result<Value> {
+pub fn read_toml(path: &Path) -> anyhow::Result<Value> {
     let Some(text) = read_text_if_exists(path)? else { return Ok(Value::Null) };
     toml::from_str(&text).with_context(|| format!("parsing {}", path.display()))
 }

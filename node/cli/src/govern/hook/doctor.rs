@@ -21,7 +21,7 @@ use super::coder::{self, CodingAgent, WAIT_S};
 use super::event::TEST_FIELD;
 use super::installed::{Installation, Installed};
 use super::service::{self, Service};
-use super::{binary, codex, settings, system};
+use super::{binary, codex, sandbox, sandbox_setup, settings, system};
 use crate::connect::layout::Layout;
 use crate::output::{Exit, Format, print_line, stop};
 
@@ -38,8 +38,8 @@ const PROJECT_SETTINGS: [&str; 2] = [".claude/settings.json", ".claude/settings.
 /// The description and example at the end of `nethical doctor --help`.
 pub const HELP: &str = "Checks each hook that `nethical hook install` added to a coding agent. The command runs the \
     installed hook, and verifies that it allows a harmless test call and denies a dangerous one. Both calls are \
-    dry runs. It also checks the agent's settings file, Codex's trust in the hook, the nodes, the API key, the service \
-    and the node's version. A removed hook raises the alarm `hook-bypassed`.\n\n\
+    dry runs. It also checks the agent's settings file, Codex's trust in the hook, the sandbox, the nodes, the API key, \
+    the service and the node's version. A removed hook raises the alarm `hook-bypassed`.\n\n\
     Exits with 10 if a check fails.\n\n\
     Example:\n  nethical doctor";
 
@@ -70,6 +70,9 @@ pub async fn run(format: Format) -> anyhow::Result<()> {
             let mut found = vec![check_settings(one, &hook).await];
             found.extend(check_verdicts(one).await);
             found.extend(check_nodes(&hook).await);
+            if !layout.is_system && sandbox::is_supported(one.coder) && !governed.contains(&one.coder) {
+                found.extend(check_sandbox(one.coder, &layout, &installation));
+            }
             checks.extend(found.into_iter().map(|(state, detail)| Check { subject: one.coder.route(), state, detail }));
             governed.push(one.coder);
         }
@@ -193,6 +196,30 @@ async fn run_hook(one: &Installed, command: &str) -> anyhow::Result<Value> {
     let reason = coder::reason_in(&answer).unwrap_or_default();
     ensure!(!reason.contains(NO_DECISION), "{reason}");
     Ok(answer)
+}
+
+/// Checks that the agent's sandbox is on, that it can start, and that it hides Nethical's files.
+fn check_sandbox(coder: CodingAgent, layout: &Layout, installation: &Installation) -> Vec<(State, String)> {
+    let again = format!("Run `nethical hook install {} --sandbox`.", coder.route());
+    if installation.sandbox(coder).is_none() {
+        return vec![(State::Warning, format!("no sandbox hides Nethical's files from commands. {again}"))];
+    }
+    let protected = sandbox_setup::protected(layout, installation);
+    let protected = match protected.and_then(|paths| sandbox::require_enabled(coder, &paths).map(|()| paths)) {
+        Ok(protected) => protected,
+        Err(why) => return vec![(State::Failed, format!("the sandbox settings are incomplete: {why:#}. {again}"))],
+    };
+
+    let start = match sandbox::require_available(coder) {
+        Ok(()) => (State::Ok, "the sandbox is on and can start".to_owned()),
+        Err(why) => (State::Failed, format!("the sandbox is on but cannot start: {why}")),
+    };
+    let project = std::env::current_dir().map_err(anyhow::Error::from);
+    let reach = match project.and_then(|project| sandbox::require_intact(coder, &project, &protected)) {
+        Ok(()) => (State::Ok, "Nethical's files are out of reach of sandboxed commands".to_owned()),
+        Err(why) => (State::Warning, format!("an agent started in this directory may reach Nethical's files: {why:#}")),
+    };
+    vec![start, reach]
 }
 
 fn check_binary(layout: &Layout, hook: &Hook) -> (State, String) {

@@ -95,11 +95,13 @@ impl Event {
         Some(created_after(begun, &command, &self.field::<PathBuf>("cwd")?))
     }
 
-    fn field<T: DeserializeOwned>(&self, name: &str) -> Option<T> {
+    /// Returns a top-level field, or `None` if it is missing or is not a `T`.
+    pub fn field<T: DeserializeOwned>(&self, name: &str) -> Option<T> {
         serde_json::from_str(self.0.get(name)?.get()).ok()
     }
 
-    fn set(&mut self, name: &str, value: Option<impl Serialize>) {
+    /// Sets a top-level field, or removes it if `value` is `None`.
+    pub fn set(&mut self, name: &str, value: Option<impl Serialize>) {
         match value.and_then(|value| to_raw_value(&value).ok()) {
             Some(value) => self.0.insert(name.to_owned(), value),
             None => self.0.remove(name),

@@ -20,7 +20,7 @@ use super::installed::{self, Installation, Installed};
 use super::laptop::{self, Laptop};
 use super::service::Service;
 use super::settings::BACKUP_SUFFIX;
-use super::{binary, codex, settings, system};
+use super::{binary, codex, sandbox, sandbox_setup, settings, system};
 use crate::connect::layout::{Layout, config_directory, data_directory};
 use crate::connect::profile::Profile;
 use crate::connect::{local, person};
@@ -42,6 +42,11 @@ pub struct InstallArgs {
     connection: ConnectionArgs,
     #[command(flatten)]
     options: HookOptions,
+    /// Enable the built-in sandboxes of Claude Code and Codex, and hide Nethical's files from them.
+    /// `--sandbox=false` undoes this. Default: keep an enabled sandbox, or else ask on a terminal.
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(conflicts_with_all = ["system", "dry_run"])]
+    sandbox: Option<bool>,
 }
 
 /// See `nethical hook uninstall --help`.
@@ -137,13 +142,18 @@ pub async fn install(args: InstallArgs, format: Format) -> anyhow::Result<()> {
         return show(&preview, true, format);
     }
     if let Some(sign) = person::coding_agent()
-        && !only_adds(&layout, &saved, &new, &hooks)?
+        && (args.sandbox.is_some() || !only_adds(&layout, &saved, &new, &hooks)?)
     {
         return Err(only_a_person(sign));
     }
     if layout.is_system {
         let mut paths = [&layout.binary, &layout.profile].into_iter().chain(hooks.iter().map(|one| &one.settings));
         paths.try_for_each(|path| system::require_protected(path))?;
+    }
+
+    let coders: Vec<CodingAgent> = hooks.iter().map(|one| one.coder).unique().collect();
+    if args.sandbox == Some(true) {
+        require_sandboxes(&coders)?;
     }
 
     install_binary_and_node(&layout, &mut new.profile).await?;
@@ -161,6 +171,11 @@ pub async fn install(args: InstallArgs, format: Format) -> anyhow::Result<()> {
         system::link_binary()?;
     }
     show(&changes, false, format)?;
+    if !layout.is_system && person::coding_agent().is_none() {
+        for coder in coders {
+            sandbox_setup::configure(coder, args.sandbox, &layout, &mut new)?;
+        }
+    }
 
     remark(&format!("all hooks use {}, as saved in {}", new.profile.endpoints.join(","), layout.profile.display()));
     for one in &hooks {
@@ -175,6 +190,19 @@ pub async fn install(args: InstallArgs, format: Format) -> anyhow::Result<()> {
         }
     }
     remark(if layout.is_system { SYSTEM_LIMITS } else { USER_LIMITS });
+    Ok(())
+}
+
+/// Checks that at least one of the agents has a supported sandbox, and that all such sandboxes can
+/// start. An agent whose sandbox is enabled but cannot start runs no commands.
+fn require_sandboxes(coders: &[CodingAgent]) -> anyhow::Result<()> {
+    if !coders.iter().copied().any(sandbox::is_supported) {
+        return Err(stop(Exit::Usage, "--sandbox supports only claude-code and codex"));
+    }
+    for coder in coders.iter().copied().filter(|coder| sandbox::is_supported(*coder)) {
+        let refusal = |why: anyhow::Error| format!("the sandbox of {} cannot start: {why}", coder.route());
+        sandbox::require_available(coder).map_err(|why| stop(Exit::Refused, refusal(why)))?;
+    }
     Ok(())
 }
 
@@ -319,6 +347,9 @@ pub async fn uninstall(UninstallArgs { place, purge }: UninstallArgs, format: Fo
             installation.hook(coder, &old.options).report_removal().await;
             installation.hooks.retain(|one| one.coder != coder || one.settings != settings);
             installation.save(&layout)?;
+        }
+        if installation.hooks.iter().all(|one| one.coder != coder) {
+            sandbox_setup::restore(coder, &layout, &mut installation)?;
         }
         if layout.is_system && coder == CodingAgent::Codex {
             codex::stop_enforcing()?;

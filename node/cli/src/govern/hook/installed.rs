@@ -12,6 +12,7 @@ use serde_json::Value;
 
 use super::client::{Hook, HookOptions, quoted};
 use super::coder::CodingAgent;
+use super::sandbox::Enabled;
 use super::settings;
 use crate::connect::layout::Layout;
 use crate::connect::profile::{self, Profile};
@@ -29,6 +30,9 @@ pub struct Installation {
     /// The installed hooks, one for each settings file.
     #[serde(default)]
     pub hooks: Vec<Installed>,
+    /// The sandboxes that were enabled with the hooks, at most one for each coding agent.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub sandboxes: Vec<Enabled>,
     /// Whether this was read from the system installation's profile.
     #[serde(skip)]
     is_system: bool,
@@ -69,6 +73,11 @@ impl Installation {
     /// Returns the hook of `coder` in the file `settings`.
     pub fn find(&self, coder: CodingAgent, settings: &Path) -> Option<&Installed> {
         self.hooks.iter().find(|one| one.coder == coder && one.settings == settings)
+    }
+
+    /// Returns the sandbox that was enabled for `coder`.
+    pub fn sandbox(&self, coder: CodingAgent) -> Option<&Enabled> {
+        self.sandboxes.iter().find(|one| one.coder == coder)
     }
 
     /// Returns a client for `coder` that uses this installation's connection.

@@ -106,7 +106,8 @@ fn asks_at(entry: &CstNode, route: &str) -> bool {
     texts.contains(&command) || addresses.any(|url| url.has_host() && url.path() == path)
 }
 
-fn input(value: &Value) -> CstInputValue {
+/// Converts a JSON value to the form in which it is inserted into a settings file.
+pub fn input(value: &Value) -> CstInputValue {
     match value {
         Value::Null => CstInputValue::Null,
         Value::Bool(is) => CstInputValue::Bool(*is),
