@@ -63,6 +63,8 @@ jobs:
           tool: cargo-nextest
       - name: Install Go's verifier of transparency logs, libfaketime and the container tools
         run: sudo apt-get update && sudo apt-get install --yes golang-go golang-golang-x-mod-dev libfaketime podman runc debootstrap
+      - name: Install the coding agents' sandbox, and allow the user namespaces that it needs
+        run: sudo apt-get install --yes bubblewrap socat && sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
       - run: .ci/run --all
       - run: cargo doc --workspace --no-deps --locked
         env:
