@@ -63,6 +63,7 @@ pub const READ_ONLY: &[&str] = &[
 /// analysed like those of `cat`.
 pub const READ_ONLY_WITH_FILES: &[&str] = &[
     "hook preview",
+    "policy schema",
     "policy validate",
     "policy test",
     "policy diff",
