@@ -70,6 +70,14 @@ fn a_danger_that_no_rule_reads_is_not_a_cause() {
 }
 
 #[test]
+fn the_causes_are_evaluated_with_the_sandbox_of_the_action() {
+    let text = ask("", "context.danger.reads_secrets || !context.sandboxed");
+    let inside = Action { context_json: r#"{"sandboxed":true}"#.into(), ..shell("cat .env") };
+    assert_eq!(causes(&text, &inside), "/srv/shop: reads_secrets /srv/shop/.env");
+    assert!(causes(&text, &shell("cat .env")).contains("other than a danger"));
+}
+
+#[test]
 fn an_escalation_with_another_cause_or_with_approvers_cannot_be_granted() {
     let read = shell("cat .env");
     let by_program = ask("", r#"context.danger.reads_secrets || context.programs.contains("cat")"#);
@@ -98,6 +106,7 @@ fn dangers_to_oversight_and_blocked_dangers_cannot_be_granted() {
         Danger::TooComplex,
         Danger::TampersWithNethical,
         Danger::ChangesAgentSettings,
+        Danger::LeavesSandbox,
         Danger::RunsDownload,
         Danger::UsesPlaceholder,
         Danger::DestroysSystem,

@@ -241,6 +241,12 @@ mod tests {
     }
 
     #[test]
+    fn an_approval_for_a_sandboxed_command_does_not_match_outside_the_sandbox() {
+        let digest = |context: &str| digest_of(&Action { context_json: context.into(), ..commit("{}") });
+        assert_ne!(digest(r#"{"sandboxed":true}"#), digest("{}"));
+    }
+
+    #[test]
     fn a_widened_approval_lets_only_the_named_arguments_vary() {
         let tenant = Tenant { spec: TenantSpec::named("t"), keys: TenantKeys::new(&[7; 32]), id: KeyedId([1; 16]) };
         let message = [argument_id(&tenant, "message"), KeyedId::NONE];
