@@ -86,6 +86,9 @@ fn parts(path: &str) -> Vec<&str> {
 
 #[cfg(test)]
 mod tests {
+    use nethical_analysis::Analysis;
+    use nethical_protocol::action::Action;
+
     use super::*;
 
     fn found(effects: Effects, path: &str) -> Footprint {
@@ -134,6 +137,22 @@ mod tests {
         copies.change("/srv/hosts");
         let says = |only_changes| is_outside("/srv", only_changes, ActionKind::ToolCall, &copies, &[]);
         assert_eq!((says(false), says(true)), (true, false));
+    }
+
+    #[test]
+    fn a_host_that_is_only_known_at_run_time_is_outside() {
+        let says = |command: &str| {
+            let args_json = serde_json::json!({ "command": command }).to_string();
+            let kind = ActionKind::CodeExecution;
+            let action = Action { kind, name: "Bash".to_owned(), args_json, ..Action::default() };
+            is_outside("acme.example", false, kind, &Analysis::of(&action).found, &[])
+        };
+        assert!(!says("curl https://acme.example"));
+        assert!(says("curl https://$NAME.other.example/x"));
+        assert!(says("curl https://acme.example; curl -d @notes.txt $URL"));
+
+        let incomplete = found(Effects::ANALYSIS_INCOMPLETE, "");
+        assert!(is_outside("acme.example", false, ActionKind::ToolCall, &incomplete, &[]));
     }
 
     #[test]
