@@ -126,8 +126,8 @@ impl<'a> Analysis<'a> {
         Self { args, ..known }
     }
 
-    /// Adds the values that the patterns in policies need to an analysis that was read from an audit
-    /// record, by analysing the recorded `action` again.
+    /// Completes an analysis that was read from an audit record, by analysing the recorded `action`
+    /// again. Patterns and `context.outside` need the added values.
     ///
     /// Records do not store these values. A command line with its variables expanded can contain a
     /// secret without the context in which storage redaction would recognise it.

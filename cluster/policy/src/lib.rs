@@ -400,10 +400,10 @@ impl Bundle {
         self.reads.any(FactSet::HOUR.or(FactSet::WEEKDAY).or(FactSet::DATE))
     }
 
-    /// Returns `true` if any policy tests a pattern, as in `context.path_matches["*.pem"]`. Such a
-    /// bundle needs [`Analysis::restore_reach`] to evaluate a recorded action.
-    pub fn has_patterns(&self) -> bool {
-        !self.names.patterns.is_empty()
+    /// Returns `true` if any policy tests a pattern or reads `context.outside`. Such a bundle needs
+    /// [`Analysis::restore_reach`] to evaluate a recorded action.
+    pub fn needs_reach(&self) -> bool {
+        !self.names.patterns.is_empty() || !self.names.places.is_empty()
     }
 
     /// Returns the sorted ids of the limits that policies read through `context.quota`. There are

@@ -262,7 +262,7 @@ impl Page {
         }
         let agent = AgentFacts::from(seen);
         let mut analysis = seen.read.analysis(action, evaluation);
-        if bundles.each().any(|bundle| bundle.has_patterns()) {
+        if bundles.each().any(|bundle| bundle.needs_reach()) {
             analysis.restore_reach(action);
         }
         if *redaction != Redaction::None

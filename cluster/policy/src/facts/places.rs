@@ -27,6 +27,10 @@ pub fn is_outside(named: &str, only_changes: bool, kind: ActionKind, found: &Foo
         };
         return found.effects.contains(Effects::ANALYSIS_INCOMPLETE) || !paths.iter().all(is_inside);
     }
+    if found.has_unknown_host || found.effects.contains(Effects::ANALYSIS_INCOMPLETE) {
+        return true;
+    }
+
     // If a tool call sends data but names no recipient or host, assume that the data leaves the
     // listed domains. Messages, model calls and delegations to other agents are exempt, because
     // they need no explicit recipient.

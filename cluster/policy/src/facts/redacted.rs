@@ -34,7 +34,8 @@ impl Bundle {
         }
         // Patterns are matched against a new analysis of the stored arguments.
         let has_targets = !(found.paths.is_empty() && found.hosts.is_empty() && found.programs.is_empty());
-        if self.has_patterns() && has_targets && (has_cut(&input.analysis.args) || is_cut(input.resource_id)) {
+        let has_patterns = !self.names.patterns.is_empty();
+        if has_patterns && has_targets && (has_cut(&input.analysis.args) || is_cut(input.resource_id)) {
             return Some("an argument needed to match a pattern".to_owned());
         }
         if self.reads.any(FactSet::RESOURCE) && is_cut(input.resource_id) {
