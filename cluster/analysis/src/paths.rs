@@ -148,6 +148,11 @@ pub fn is_known_variable(name: &str) -> bool {
     !names::without_variables(&format!("${name}")).starts_with('$')
 }
 
+/// Returns `true` if a path starts at the root, at a home directory or with a drive letter.
+pub fn is_absolute(path: &str) -> bool {
+    path.starts_with(['/', '~']) || path.get(1..2) == Some(":")
+}
+
 /// Folds a file name so that names are equal if a case-insensitive file system may treat them as
 /// the same. Such file systems also ignore the Unicode normalisation form.
 pub fn folded(name: &str) -> String {

@@ -7,7 +7,7 @@ use super::{Flow, UNKNOWN, Word, credentials, file_name};
 use crate::environment::FileState;
 pub use crate::found::shown;
 use crate::knowledge::paths::PathTrait;
-use crate::paths::{Kind, PathInfo};
+use crate::paths::{Kind, PathInfo, is_absolute};
 use crate::text::lists::{contains_any, ends_with_any};
 use crate::{Danger, Effects, Footprint, read_script};
 
@@ -121,7 +121,7 @@ fn is_private(place: &PathInfo, found: &Footprint) -> bool {
             let is_written = found.files.iter().any(|(known, state)| known == path && state.is_new);
             !is_written && !found.ancestor_states(path).any(|state| state.is_new)
         }
-        _ => path.starts_with(['/', '~']) || path.starts_with("..") || path.get(1..2) == Some(":"),
+        _ => is_absolute(path) || path.starts_with(".."),
     }
 }
 

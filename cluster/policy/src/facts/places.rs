@@ -5,6 +5,7 @@
 //! Paths and hosts that cannot be resolved are treated as outside.
 
 use nethical_analysis::hosts::Host;
+use nethical_analysis::paths::is_absolute;
 use nethical_analysis::programs::UNKNOWN;
 use nethical_analysis::{Effects, Footprint};
 use nethical_protocol::action::ActionKind;
@@ -46,7 +47,7 @@ pub fn is_outside(named: &str, only_changes: bool, kind: ActionKind, found: &Foo
 
 /// Returns `true` if `root` names a directory. Any other name is treated as a domain.
 pub fn is_directory(root: &str) -> bool {
-    root.starts_with(['/', '~', '.']) || root.as_bytes().get(1) == Some(&b':')
+    is_absolute(root) || root.starts_with('.')
 }
 
 /// Converts a domain to Punycode, the form in which host names are compared.
@@ -56,7 +57,7 @@ fn encoded(domain: &str) -> String {
 }
 
 /// Returns `true` if `name` is the domain `root` or one of its subdomains.
-fn is_within(root: &str, name: &str) -> bool {
+pub(super) fn is_within(root: &str, name: &str) -> bool {
     name.strip_suffix(root).is_some_and(|front| front.is_empty() || front.ends_with('.'))
 }
 

@@ -8,6 +8,8 @@ use nethical_analysis::hosts::Host;
 use nethical_analysis::programs::{UNKNOWN, UNKNOWN_TEXT};
 use nethical_protocol::wildcard;
 
+use crate::facts::places::is_within;
+
 /// Converts a pattern to the form in which hosts are compared, or returns a hint on how to fix it.
 pub fn parse(pattern: &str) -> Result<String, String> {
     let has_port = pattern.contains(':') && pattern.parse::<IpAddr>().is_err();
@@ -31,8 +33,7 @@ pub fn may_match(pattern: &str, host: &str, fuel: &Fuel) -> bool {
 
 /// Returns `true` if `host` certainly fits `pattern`. A name without a `*` includes its subdomains.
 pub fn is_match(pattern: &str, host: &str, fuel: &Fuel) -> bool {
-    let is_subdomain = || host.strip_suffix(pattern).is_some_and(|front| front.ends_with('.'));
     fuel.charge_fuel(pattern.len() + host.len())
         && !host.contains(UNKNOWN)
-        && (wildcard::matches(pattern, host) || is_subdomain())
+        && (wildcard::matches(pattern, host) || is_within(pattern, host))
 }

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use nethical_analysis::Footprint;
 use nethical_analysis::fuel::Fuel;
-use nethical_analysis::paths::{PathInfo, folded};
+use nethical_analysis::paths::{PathInfo, folded, is_absolute};
 use nethical_analysis::programs::{UNKNOWN, UNKNOWN_TEXT, Word};
 use nethical_analysis::reach::Extent;
 use nethical_protocol::wildcard;
@@ -71,10 +71,6 @@ fn split(pattern: &str) -> (Anchor, Vec<&str>) {
         names.pop();
     }
     (anchor, names)
-}
-
-fn is_absolute(path: &str) -> bool {
-    path.starts_with(['/', '~']) || path.as_bytes().get(1) == Some(&b':')
 }
 
 fn written_names(path: &str) -> impl Iterator<Item = &str> {
