@@ -1,7 +1,7 @@
 //! Digests of an action's content. They are used to recognise retries of a request, and to
 //! determine which actions an approval covers.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use nethical_analysis::git_status::GIT_STATUS;
 use nethical_ledger::command::RequestKey;
@@ -149,12 +149,10 @@ pub fn common_digest(tenant: &Tenant, action: &Action, any: &[KeyedId], rules: &
     tenant.keys.content_digest(&[&digest.0, &rules.concat()])
 }
 
-/// Returns the arguments that are not listed in `any`, as a JSON object sorted by name.
+/// Returns the arguments that are not listed in `any`, as a JSON object.
 fn others(tenant: &Tenant, args_json: &str, any: &[KeyedId]) -> String {
-    let Ok(args) = JsonFields::of("args", args_json) else { return args_json.to_owned() };
-    let kept = args.left().iter().filter(|(name, _)| !any.contains(&argument_id(tenant, name)));
-    let kept: BTreeMap<_, _> = kept.map(|(name, raw)| (name.clone(), *raw)).collect();
-    object(&kept.into_iter().collect::<Vec<_>>())
+    let Ok(mut args) = JsonFields::of("args", args_json) else { return args_json.to_owned() };
+    object(&args.take_where(|name, _| !any.contains(&argument_id(tenant, name))))
 }
 
 #[cfg(test)]
