@@ -48,6 +48,7 @@ use std::sync::Arc;
 
 use anchors::Anchors;
 pub use own::OwnPatterns;
+pub use secrets::PRIVATE_KEY_SEVERITY;
 
 use nethical_ledger::agent::behaviour;
 use nethical_ledger::command::DetectionV1;

@@ -8,7 +8,9 @@ use serde::Deserialize;
 
 use nethical_analysis::detect::content::facts_of;
 use nethical_analysis::detect::external::ExternalScan;
-use nethical_analysis::detect::{Detectors, Field, Findings, SECRETS, SPANS_MAX, redact, taxonomy};
+use nethical_analysis::detect::{
+    Detectors, Field, Findings, PRIVATE_KEY_SEVERITY, SECRETS, SPANS_MAX, redact, taxonomy,
+};
 use nethical_analysis::environment::FileState;
 use nethical_analysis::knowledge::entries::Trust;
 use nethical_analysis::literals::{self, Literal};
@@ -28,8 +30,6 @@ use crate::tools::Annotations;
 /// Minimum severity at which a finding is certainly a secret, as opposed to a guess based on a
 /// variable's name.
 const KEY_SEVERITY_MIN: u16 = 900;
-/// The severity with which the `secrets` detector reports a private key.
-const PRIVATE_KEY_SEVERITY: u16 = 950;
 
 /// The part of an agent's state that policies can read, together with the current time.
 ///

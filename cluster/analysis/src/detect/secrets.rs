@@ -23,6 +23,9 @@ mod syntax;
 mod tests;
 pub(super) mod value;
 
+/// The severity of a private key. Every other kind of secret has a lower severity.
+pub const PRIVATE_KEY_SEVERITY: u16 = 950;
+
 /// Returns the anchors for the secret formats that are implemented in Rust instead of in the
 /// knowledge base. An anchor is a short literal string that triggers a check of the surrounding
 /// text.

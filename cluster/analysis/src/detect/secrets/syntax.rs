@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use super::super::anchors::{Anchor, Check, ScoredRange};
+use super::PRIVATE_KEY_SEVERITY;
 use super::value::{is_mixed, is_opaque, is_placeholder, is_random, is_token_letter, run};
 use crate::text::lists::is_one_of;
 
@@ -139,5 +140,6 @@ fn in_key(text: &[u8], hit: Range<usize>) -> Option<ScoredRange> {
     let space = run(text, end, PART_BYTES_MAX, |byte| byte.is_ascii_whitespace() || byte == b'\\' || byte == b'n');
     let body = run(text, space.end, KEY_BYTES_MAX, is_token_letter);
     let is_hint = [&b"..."[..], b"<", b"["].iter().any(|sign| text[space.end..].starts_with(sign));
-    (!is_hint && (body.len() < BODY_BYTES_MIN || !is_placeholder(&text[body]))).then_some((950, hit.start..end))
+    (!is_hint && (body.len() < BODY_BYTES_MIN || !is_placeholder(&text[body])))
+        .then_some((PRIVATE_KEY_SEVERITY, hit.start..end))
 }
