@@ -298,7 +298,7 @@ impl Footprint {
     /// Records that a file with secrets is read. The path must already be resolved.
     pub fn read_secret(&mut self, path: &str, is_key: bool) {
         self.has_key_file |= is_key;
-        // One more than can be told apart is enough to produce a finding with an unknown object.
+        // One path beyond the limit is enough to produce a finding with an unknown object.
         if self.secret_files.len() <= FINDINGS_MAX {
             Self::add(&mut self.secret_files, &mut self.effects, path);
         }

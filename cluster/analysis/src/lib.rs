@@ -346,7 +346,7 @@ fn run_analyser(text: &str, language: &str, input: &Flow, depth: usize, found: &
     let mentioned = programs::credentials::mentioned(text, language, found);
     found.mentioned_credentials |= mentioned;
     let output = fuel::with_stack(|| match language {
-        "sh" => shell::read(text, input, depth, found),
+        languages::SHELL => shell::read(text, input, depth, found),
         languages::POWERSHELL => powershell::read(text, input, depth, found),
         _ => {
             code::read(text, language, depth, found);

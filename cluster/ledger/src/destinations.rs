@@ -4,8 +4,8 @@
 //! The ledger stores only keyed hashes, which the agent's actor computes. Evicting a hash makes its
 //! destination new again, so flooding the table can cause approval requests but cannot avoid one.
 //!
-//! This state is not part of an agent's version. An evaluation that is overtaken by an earlier
-//! action reports a destination as new once more, which is safe.
+//! This state is not part of an agent's version. If an action is evaluated before an earlier one
+//! has been applied, their common destination is reported as new twice, which is safe.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -2,8 +2,8 @@
 //!
 //! A destination is hashed once for each way in which the action uses it. Reading from a host
 //! therefore does not make it known for sending, and writing to a person does not make them a known
-//! payee. An action teaches exactly the hashes that it was checked for, so a rule that covers one
-//! use cannot be bypassed by teaching the destination through another use.
+//! payee. An allowed action makes only its own hashes known, so an agent cannot bypass a rule for
+//! one use by first contacting the destination in another way.
 
 #[cfg(test)]
 mod tests;
@@ -19,7 +19,7 @@ use nethical_protocol::ids::KeyedId;
 use crate::taint::{Marker, SessionView};
 
 /// Maximum number of hashes per action. An action with more always has a new destination, and
-/// teaches nothing.
+/// none of its destinations become known.
 const HASHES_MAX: usize = DESTINATIONS_MAX / 4;
 /// The effects that give something to a destination. Each of them is a separate use.
 const GIVES: Effects = Effects::SENDS.union(Effects::SPENDS).union(Effects::PERMISSIONS);

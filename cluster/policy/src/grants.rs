@@ -114,8 +114,8 @@ fn workspace_of(action: &Action) -> Option<String> {
 impl DecidingBundles {
     /// Returns the project of an escalated action and the causes of the escalation.
     ///
-    /// `bands_for` must return the quota levels for the given bundle, as in [`Self::tighten`]. The
-    /// policy is evaluated at most once more than the action has kinds of danger.
+    /// `bands_for` must return the quota levels for the given bundle, as in [`Self::tighten`]. For
+    /// an action with `n` kinds of danger, the policy is evaluated at most `n + 1` times.
     ///
     /// # Errors
     /// Returns the reason why no grant can lift the escalation. The text contains no part of the

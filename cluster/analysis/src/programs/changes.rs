@@ -125,8 +125,8 @@ fn is_private(place: &PathInfo, found: &Footprint) -> bool {
     }
 }
 
-/// Returns the key that records that some file below `directory` contains data from outside the
-/// workspace. The directory's own state is not used, because it applies to all of its files.
+/// Returns the key for "some file below `directory`", which is marked if such a file has data from
+/// outside the workspace. Marking the directory itself would mark all of its files.
 fn any_file_in(directory: &str) -> String {
     format!("{directory}/*")
 }
