@@ -275,9 +275,6 @@ pub const TENANTS_OPEN_MAX: usize = 1_000;
 /// Maximum number of tenants whose service level a node measures (up to 55 KB each, 56 MB in
 /// total). A new tenant evicts the tenant that has been idle the longest.
 pub const SLA_TENANTS_MAX: usize = 1_024;
-/// Maximum number of tenants for which a node keeps separate risk score statistics (about 600 B
-/// each). Other tenants are included only in the cluster-wide total.
-pub const SCORED_TENANTS_MAX: usize = 1_024;
 /// Maximum number of tenants in one page of service levels (up to 12 KB each in messages between
 /// nodes).
 pub const SLA_PAGE_MAX: usize = 100;
