@@ -61,7 +61,8 @@ pub enum ApprovalCommand {
         /// the grant: 30d by default, and at most 90d.
         #[arg(long, value_parser = when::seconds_within(1, GRANT_TTL_S_MAX))]
         ttl: Option<u64>,
-        /// Create a grant that always allows the same dangers to the same objects in this project.
+        /// Create a grant, so that the same kind of action on the same files or hosts no longer
+        /// needs approval in this project.
         #[arg(long, conflicts_with_all = ["uses", "variable_args"])]
         always: bool,
         /// Name of a tool argument that may vary: the approval also covers calls that differ from
