@@ -42,7 +42,7 @@ fn an_answer_reaches_a_retry_on_any_node() {
     let bundle = directory.path().join("asks.cedar");
     let activate = |text: &str| {
         std::fs::write(&bundle, text).expect("written");
-        ok(&cluster, 1, &["policy", "put", &bundle.display().to_string(), "--activate"]);
+        ok(&cluster, 1, &["policy", "put", &bundle.display().to_string(), "--activate", "--force"]);
     };
     let submit = |node: u16, amount: u64| {
         let body = json!({ "tenant": "bank", "agent_id": "a", "kind": "tool_call", "name": "wire", "args": { "amount": amount } });

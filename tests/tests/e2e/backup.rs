@@ -405,7 +405,8 @@ fn receive_webhook(listener: &TcpListener, fragment: &str) {
 fn slow_a_cluster_that_was_restored_without_a_segment_works_and_reports_the_loss() {
     /// Matches the objects of segment files. The names of seals have fewer parts.
     const SEGMENT_FILES: &str = "backup/zoo/backup/00002/segments/*-*-*-*-*-*-*";
-    const POLICY: &str = r#"@id("all") permit(principal, action, resource);
+    const POLICY: &str = r#"//@ base = "none"
+        @id("all") permit(principal, action, resource);
         @id("ask") @verdict("escalate") forbid(principal, action, resource == Tool::"wire");"#;
     const LOST: &str = "of partition 2 are permanently lost";
 

@@ -4,7 +4,7 @@ use proptest::prelude::*;
 
 use nethical_ledger::command::{HeaderV1, TransferV1};
 use nethical_ledger::ledger::Ledger;
-use nethical_ledger::outcome::OutcomeV1;
+use nethical_ledger::outcome::{OutcomeV1, ReasonV1};
 
 use crate::bench::Bench;
 use crate::survival::{any_rng, header_of};
@@ -71,9 +71,15 @@ proptest! {
             // Force the first random number to be odd and below 200. `header_of` then generates a
             // decision that does not refer to an earlier audit record.
             let header = header_of(&old, ((what % 200) | 1, who, how, much));
-            let [expected, found] = [&mut old, &mut new].map(|bench| match bench.apply(header.clone()).outcome {
-                OutcomeV1::Decided(decided) => Some(decided),
-                _ => None,
+            let [expected, found] = [&mut old, &mut new].map(|bench| {
+                let OutcomeV1::Decided(mut decided) = bench.apply(header.clone()).outcome else { return None };
+                // The logs differ in length, so identify a shared approval by its distance from the end.
+                for reason in &mut decided.reasons {
+                    if let ReasonV1::ApprovalPending(leaf_index) = reason {
+                        *leaf_index = bench.ledger.leaf_count() - *leaf_index;
+                    }
+                }
+                Some(decided)
             });
             prop_assert_eq!(found, expected);
         }

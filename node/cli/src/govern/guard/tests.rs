@@ -398,6 +398,7 @@ async fn a_changed_tool_is_withheld_across_restarts_until_a_person_approves() {
     }
     *cluster.approvals.lock() = "approved";
     assert_eq!(listed(&cluster, "Pays twice.").await, ["pay", "find"]);
+    *cluster.approvals.lock() = "pending";
     assert_eq!(listed(&cluster, "Pays.").await, ["find"], "the new definition is pinned");
 }
 

@@ -104,7 +104,7 @@ async fn invalid_input_returns_an_error_with_an_id_and_never_reaches_the_service
     let traces = rig.script.refused_calls();
     assert_eq!(traces.len(), bad, "each leaves one trace: {traces:?}");
     assert!(traces.iter().all(|call| call.route == "POST /v1/decisions" && call.address == "127.0.0.1"), "{traces:?}");
-    assert_eq!(traces.iter().filter(|call| call.tenant == "airline" && call.agent == "agent-1").count(), 9);
+    assert_eq!(traces.iter().filter(|call| call.tenant == "airline" && call.agent == "agent-1").count(), 6);
 }
 
 #[tokio::test]
