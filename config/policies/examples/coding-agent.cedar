@@ -4,10 +4,6 @@
 
 //@ base = "coding-agent"
 
-@id("permit-coding")
-@reason("the agent may read, edit and run code in the workspace")
-permit (principal, action, resource);
-
 @id("write-in-the-workspace")
 @reason("files outside /srv/shop and /tmp must not be changed")
 forbid (principal, action, resource)
