@@ -352,8 +352,8 @@ pub struct DecideV1 {
     pub detector_failure: Option<DetectorFailureV1>,
     /// The keys with which the body was encrypted, or `None` if the body is not encrypted.
     pub sealing: Option<BodyEncryptionV1>,
-    /// Additions to the session's taint-tracking state. This is empty for most actions.
-    pub marks: TaintUpdateV1,
+    /// Additions to the session's taint-tracking state. Most actions have none, so they are boxed.
+    pub marks: Option<Box<TaintUpdateV1>>,
     /// Keyed hashes of the action's external destinations, without duplicates. They become known to
     /// the agent if the action is allowed (see [`crate::destinations`]).
     pub destinations: Vec<u64>,

@@ -51,7 +51,7 @@ pub async fn create(
     };
     let scope = review::grantable(&approvals, body).map_err(|why| refuse(&why))?;
     let tenant = action.tenant.clone();
-    let targets = seen.grant.targets.clone();
+    let targets = seen.grant.as_ref().map(|recorded| recorded.targets.clone()).unwrap_or_default();
     let grant = GrantV1 { tenant: tenant.clone(), approval: id, targets, approver, reason, until_ns: 0 };
 
     approve_if_pending(&approvals, &caller, &grant).await?;

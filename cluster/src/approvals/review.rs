@@ -155,20 +155,20 @@ pub(super) fn grantable(approvals: &Approvals, body: &BodyV1) -> Result<GrantSco
     let BodyV1::Decision { action, evaluation, seen, .. } = body else {
         return Err("the audit record is not a decision".to_owned());
     };
-    if !seen.grant.refusal.is_empty() {
-        return Err(seen.grant.refusal.clone());
+    if let Some(grant) = seen.grant.as_ref().filter(|grant| !grant.refusal.is_empty()) {
+        return Err(grant.refusal.clone());
     }
-    if seen.grant.targets.is_empty() {
+    let Some(grant) = seen.grant.as_ref().filter(|grant| !grant.targets.is_empty()) else {
         return Err("the policy did not require approval".to_owned());
-    }
+    };
 
     let tenant = approvals.rules.tenant(&action.tenant).map_err(|problem| problem.detail)?;
     let mut scope = scope_of(action, &seen.read.analysis(action, evaluation).found)?;
     // The recorded digests are those of the original action. If redaction has changed a part of the
     // scope, its digest differs, and the approver could not see what is granted.
     let mut digests = target_digests(&tenant, action, &scope).into_iter();
-    scope.targets.retain(|_| digests.next().is_some_and(|digest| seen.grant.targets.contains(&digest)));
-    if scope.targets.len() != seen.grant.targets.len() {
+    scope.targets.retain(|_| digests.next().is_some_and(|digest| grant.targets.contains(&digest)));
+    if scope.targets.len() != grant.targets.len() {
         return Err("a part of the action was redacted before it was stored".to_owned());
     }
     Ok(scope)

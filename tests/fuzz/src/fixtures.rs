@@ -94,7 +94,7 @@ fn decide_command() -> DecideV1 {
         region_in_cluster: KeyedId::NONE,
         detector_failure: None,
         sealing: None,
-        marks: Default::default(),
+        marks: None,
         destinations: Vec::new(),
     }
 }

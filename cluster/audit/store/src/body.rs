@@ -106,8 +106,8 @@ pub struct PolicyFactsV1 {
     /// Set if the action's target, such as a recipient, came from untrusted content. It is the
     /// index of the leaf in this log that recorded that content.
     pub tainted_by: Option<u64>,
-    /// How always-allow grants relate to the action. It is empty unless the policy escalated it.
-    pub grant: GrantFactsV1,
+    /// How always-allow grants relate to the action. It is `None` unless the policy escalated it.
+    pub grant: Option<Box<GrantFactsV1>>,
 }
 
 /// What always-allow grants must cover to lift an escalation.
@@ -139,7 +139,7 @@ pub struct AnalysisFactsV1 {
     /// `context.recipients_from` is recorded in the same way.
     pub answers: QueriedTools,
     /// The external detector's result, or `None` if no such detector covered the action.
-    pub external: Option<ExternalScan>,
+    pub external: Option<Box<ExternalScan>>,
 }
 
 impl AnalysisFactsV1 {
@@ -153,7 +153,7 @@ impl AnalysisFactsV1 {
             places,
             findings: analysis.found.findings.clone(),
             answers: analysis.answers.clone(),
-            external: analysis.external.clone(),
+            external: analysis.external.clone().map(Box::new),
         }
     }
 
@@ -173,7 +173,7 @@ impl AnalysisFactsV1 {
             amount: self.amount,
             is_hidden: false,
             answers: self.answers.clone(),
-            external: self.external.clone(),
+            external: self.external.as_deref().cloned(),
         }
     }
 }
@@ -251,7 +251,7 @@ impl BodyV1 {
                 cost: &action.cost,
                 price: price.as_deref(),
                 detectors_version: *detectors,
-                detector: seen.read.external.as_ref(),
+                detector: seen.read.external.as_deref(),
                 redaction: *redaction,
                 approval: &action.approval,
                 shadow: shadow.as_ref().map(|shadow| ShadowView {
@@ -341,7 +341,7 @@ mod tests {
             bundle: [3; 8],
             read,
             tainted_by: Some(4),
-            grant,
+            grant: Some(Box::new(grant)),
         };
         let shadow = ShadowV1 { digest: [1; 32], verdict: Verdict::Escalate, rules: vec![[2; 8]] };
         let redaction = Redaction::Minimal;

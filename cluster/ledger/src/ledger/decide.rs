@@ -109,10 +109,10 @@ impl Ledger {
     /// from.
     fn store_agent(&mut self, decide: &DecideV1, agent: AgentEntry, verdict: Verdict) {
         let key = decide.actor;
-        if !decide.marks.is_empty() {
+        if let Some(marks) = &decide.marks {
             sometimes!(true, "taint tracking recorded an observation");
-            self.origins.learn(self.now_ns, (key, decide.session), &decide.marks, self.next_leaf);
-            self.origins.flag(&(key, decide.session), &decide.marks.flagged, verdict, decide.review.digest);
+            self.origins.learn(self.now_ns, (key, decide.session), marks, self.next_leaf);
+            self.origins.flag(&(key, decide.session), &marks.flagged, verdict, decide.review.digest);
         }
         sometimes!(verdict == Verdict::Terminate, "an agent was terminated");
         let before = self.agents.insert(key, agent);

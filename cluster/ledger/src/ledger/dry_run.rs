@@ -69,7 +69,7 @@ pub fn plain_command(evaluation: EvaluationV1, kind: ActionKind, actor: ActorKey
         is_critical: false,
         has_asked: false,
         sealing: None,
-        marks: Default::default(),
+        marks: None,
         destinations: Vec::new(),
     }
 }

@@ -237,7 +237,7 @@ impl Ledger {
         verdict: Verdict,
         tripped: Option<TriggeredRule>,
     ) -> AgentEntry {
-        agent.shown = agent.shown.wrapping_add(u32::from(!decide.marks.is_empty()));
+        agent.shown = agent.shown.wrapping_add(u32::from(decide.marks.is_some()));
         if agent.actions == 0 {
             agent.first_ns = now_ns;
         }

@@ -119,7 +119,7 @@ impl Bench {
             is_critical: false,
             has_asked: false,
             sealing: None,
-            marks: Default::default(),
+            marks: None,
             destinations: Vec::new(),
         }
     }

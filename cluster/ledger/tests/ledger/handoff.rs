@@ -144,7 +144,7 @@ fn erasures_after_the_release_apply_to_the_adopted_state() {
         let mut source = Bench::ready();
         let mut receiver = sibling(&source);
         let mut shown = source.decision("a");
-        shown.marks = TaintUpdateV1 { tainted: vec![7], ..TaintUpdateV1::default() };
+        shown.marks = Some(Box::new(TaintUpdateV1 { tainted: vec![7], ..TaintUpdateV1::default() }));
         source.decide(shown);
         source.apply(HeaderV1::PlaceHold(source.order("a", HoldEffect::Block, 0)));
         begin(7, &mut source, &mut receiver);

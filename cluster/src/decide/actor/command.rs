@@ -174,9 +174,11 @@ impl Builder {
         if evaluated.evaluation.verdict.0 == Verdict::Escalate {
             let causes =
                 bundles.causes(action, &evaluated.analysis, &evaluated.evaluation, facts, |one| seen.bands_for(one));
-            (seen.grant, grant) = grants::look_up(view.grants(), tenant, action, causes);
+            let (recorded, claim) = grants::look_up(view.grants(), tenant, action, causes);
+            seen.grant = Some(Box::new(recorded));
+            grant = claim;
         }
-        let is_grantable = !seen.grant.targets.is_empty();
+        let is_grantable = seen.grant.as_ref().is_some_and(|recorded| !recorded.targets.is_empty());
         let grounds = bundles.grounds(&evaluated.evaluation, &evaluated.analysis, action.explain);
         let decide = DecideV1 {
             request,
@@ -197,7 +199,7 @@ impl Builder {
             evaluation: evaluated.evaluation,
             body_commitment: [0; 32],
             sealing: None,
-            marks: evaluated.marks,
+            marks: (!evaluated.marks.is_empty()).then(|| Box::new(evaluated.marks)),
             destinations: evaluated.destinations,
             region_in_cluster: region_id(region_of(leader_state, action)),
             detector_failure: scan.and_then(|scan| leader_state.context().detector.failure_of(scan)),

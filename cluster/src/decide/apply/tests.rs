@@ -62,7 +62,7 @@ fn decide(ledger: &Ledger, amount: u64, ttl_s: u32) -> HeaderV1 {
         region_in_cluster: KeyedId::NONE,
         detector_failure: None,
         sealing: None,
-        marks: Default::default(),
+        marks: None,
         destinations: Vec::new(),
     })
 }

@@ -50,7 +50,7 @@ mod tests {
         let action = Action { args_json: r#"{"to":["Zo\u00eb","sales"]}"#.to_owned(), ..Action::default() };
         let spans = vec![ExternalSpan { start: 8, end: 16, entity: "PERSON".to_owned() }];
         let external = Some(ExternalScan { spans, ..ExternalScan::default() });
-        let mut read = AnalysisFactsV1 { external, ..AnalysisFactsV1::default() };
+        let mut read = AnalysisFactsV1 { external: external.map(Box::new), ..AnalysisFactsV1::default() };
         read.places[4] = vec!["zoë".to_owned(), "sales".to_owned()];
         let detectors = Detectors::new();
 

@@ -34,10 +34,11 @@ pub async fn explain(policy: Arc<Policies>, id: DecisionId) -> Result<Explanatio
     }
     // The leaf names only one of the grants that together covered the action.
     if let Some(BodyV1::Decision { seen, .. }) = &body
-        && seen.grant.covered_by.len() > 1
+        && let Some(grant) = &seen.grant
+        && grant.covered_by.len() > 1
         && let Some(reason) = decision.reasons.iter_mut().find(|reason| reason.code == Reason::GRANTED)
     {
-        let ids: Vec<String> = seen.grant.covered_by.iter().map(u64::to_string).collect();
+        let ids: Vec<String> = grant.covered_by.iter().map(u64::to_string).collect();
         reason.detail = format!("always-allow grants {} cover this action", ids.join(", "));
     }
     let action = body.as_ref().map(BodyV1::to_json);
