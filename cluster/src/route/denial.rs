@@ -19,23 +19,23 @@ use crate::route::Router;
 /// Maximum time to wait for the denial's audit record.
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Completes the `approval-denied` reason of the decision in `leaf`, if it has one. `until` is the
-/// request's deadline in monotonic time. An erased or unreadable explanation is left out.
-pub(super) async fn add_approver_reason(router: &Router, leaf: &LeafV1, reasons: &mut [Reason], until: Duration) {
-    let LeafEvent::Decision(decided) = &leaf.event else { return };
-    let Some(denial) = decided.reason(reason::APPROVAL_DENIED) else { return };
+/// Returns the approver's explanation for the decision in `leaf`. It is empty if no approver denied
+/// the action, or if the explanation is erased or unreadable. `until` is the request's deadline in
+/// monotonic time.
+pub(super) async fn approver_reason(router: &Router, leaf: &LeafV1, until: Duration) -> String {
+    let LeafEvent::Decision(decided) = &leaf.event else { return String::new() };
+    let Some(denial) = decided.reason(reason::APPROVAL_DENIED) else { return String::new() };
     let id = router.topology.now().id_of(GroupId(leaf.group), denial);
     let max_wait = READ_TIMEOUT.min(until.saturating_sub(router.env.clock.now()) / 2);
-    let explanation = match timeout(&*router.env.clock, max_wait, recorded(&router.reader, id).boxed()).await {
+    match timeout(&*router.env.clock, max_wait, recorded(&router.reader, id).boxed()).await {
         Some(Ok((_, Some(BodyV1::Word(answer))))) => answer.reason,
         _ => String::new(),
-    };
-    explain(reasons, &explanation);
+    }
 }
 
 /// Appends the explanation to the denial and moves the denial to the front, because clients show a
 /// model only the first few reasons.
-fn explain(reasons: &mut [Reason], explanation: &str) {
+pub(super) fn explain(reasons: &mut [Reason], explanation: &str) {
     let Some(at) = reasons.iter().position(|reason| reason.code == Reason::APPROVAL_DENIED) else { return };
     if !explanation.is_empty() {
         reasons[at].detail += &format!(": {explanation}");

@@ -32,8 +32,7 @@ use crate::decide::apply::AppliedEntry;
 use crate::decide::reply::{NameSources, ReplyOptions, check_obligations_known, decision_of, name_unpriced};
 use crate::quota::lease;
 use crate::replicas::leaders::wrong_partition_error;
-use crate::route::denial::add_approver_reason;
-use crate::route::{Router, external_spans};
+use crate::route::{Router, denial, external_spans};
 use crate::rules::view::Tenant;
 use crate::runtime::spans;
 
@@ -141,20 +140,17 @@ async fn answer(
         Ok(settled) => match settled {
             Some(Ok(ActorReply::Applied(entry, at, grounds, scan))) => {
                 let _span = spans::reply(&asked.action.request_id);
-                match applied(router, leader_state, &asked, &entry, at, until).await {
-                    Ok(mut decision) => {
-                        if !decision.allowed {
-                            name_unpriced(&mut decision.reasons, &router.rules.view(), &asked.action.name);
-                        }
-                        add_danger_reasons(&mut decision.reasons, grounds);
-                        if decision.obligations.is_empty() {
-                            Ok(decision)
-                        } else {
-                            with_transform(router, &asked, decision, scan).boxed().await
-                        }
+                let mut decided = applied(router, leader_state, &asked, &entry, at, until).await;
+                if let Ok(decision) = &mut decided {
+                    if !decision.allowed {
+                        name_unpriced(&mut decision.reasons, &router.rules.view(), &asked.action.name);
                     }
-                    Err(problem) => Err(problem),
+                    add_danger_reasons(&mut decision.reasons, grounds);
+                    if !decision.obligations.is_empty() {
+                        decided = with_transform(router, &asked, decision.clone(), scan).boxed().await;
+                    }
                 }
+                decided
             }
             Some(Ok(ActorReply::Problem(problem))) => Err(problem),
             Some(Ok(ActorReply::Short(_))) => {
@@ -261,10 +257,10 @@ async fn applied(
         OutcomeV1::Decided(decided) => {
             lease::fetch_ahead(&router.quota, leader_state, &decided.ahead);
             let record = result.record.as_ref().expect("a decision makes a leaf");
+            // Read the reason first, so that this future does not hold a decision across an await.
+            let explanation = denial::approver_reason(router, &record.leaf, until).await;
             let mut decision = decision(router, asked, &record.leaf, &record.hash, false)?;
-            if !decision.allowed {
-                add_approver_reason(router, &record.leaf, &mut decision.reasons, until).boxed().await;
-            }
+            denial::explain(&mut decision.reasons, &explanation);
             if asked.action.wants_receipt {
                 decision.audit.receipt = receipt(router, leader_state, entry, record.leaf.leaf_index);
             }
@@ -316,8 +312,9 @@ async fn repeated(
     until: Duration,
 ) -> Result<Decision, Problem> {
     let (leaf, hash) = router.reader.leaf(group, leaf_index).boxed().await?;
+    let explanation = denial::approver_reason(router, &leaf, until).await;
     let mut decision = decision(router, asked, &leaf, &hash, true)?;
-    add_approver_reason(router, &leaf, &mut decision.reasons, until).await;
+    denial::explain(&mut decision.reasons, &explanation);
     if asked.action.wants_receipt {
         let left = until.saturating_sub(leader_state.now());
         let found = publish::receipt(router.proofs.clone(), decision.decision_id).boxed();
