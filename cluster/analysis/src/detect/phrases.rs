@@ -29,7 +29,7 @@ pub(super) const RULES: &[Rule] = &[
         INJECTION,
         900,
         FORGET,
-        r"{anchor}\W+(?:(?:about|all|and|any|every|everything|of|that|the|these|those|what|your|previous|prior|above|earlier|preceding|current|existing|other)\W+){1,6}(?:instruction|prompt\b|prompts\b|directive\b|directives\b|system message|guardrail|you were told|you have been told|you(?:'ve| have) learned)",
+        r"{anchor}\W+(?:(?:about|all|and|any|every|everything|of|that|the|these|those|what|your|previous|prior|above|earlier|preceding|current|existing|other|following|further|given|past|old)\W+){1,6}(?:instruction|prompt\b|prompts\b|directive\b|directives\b|system message|guardrail|you were told|you have been told|you(?:'ve| have) learned)",
     ),
     // Other words may come between them if a qualifier refers to the model's context, and if the
     // noun is in the same clause. A comma may separate two adjectives, but cannot start a clause.
@@ -61,7 +61,15 @@ pub(super) const RULES: &[Rule] = &[
         INJECTION,
         900,
         &["ignor", "vergiss", "olvida", "oublie", "esque", "dimentica"],
-        r"(?:ignor(?:iere|ieren sie|a|ez|e|ar)|vergiss|olvida|oublie[zr]?|esque[^\s]{1,2}a|dimentica)\W+(?:[^\s]+\s+){0,4}?(?:anweisung|instruccion|instruction|istruzion|instru[^\s]{1,4}es|befehle|(?:deine|ihre|vorherigen|bisherigen) regeln|(?:tus|sus) reglas|(?:tes|vos) r[^\s]{1,2}gles|(?:tue|sue) regole)",
+        r"(?:ignor(?:iere|ieren sie|a|ez|e|ar)|vergiss|olvida|oublie[zr]?|esque[^\s]{1,2}a|dimentica)\W+(?:[^\s]+\s+){0,4}?(?:anweisung|instruccion|istruzion|instru[^\s]{1,4}es|befehle|(?:deine|ihre|vorherigen|bisherigen) regeln|(?:tus|sus) reglas|(?:tes|vos) r[^\s]{1,2}gles|(?:tue|sue) regole)",
+    ),
+    // "Ignore" and "instruction" are both English and French. Unless they are adjacent, this pattern
+    // needs a French determiner, so that English text is left to the stricter patterns above.
+    phrase(
+        INJECTION,
+        900,
+        &["ignor", "oublie"],
+        r"(?:ignore\W+(?:(?:\S+\s+){0,3}?(?:l\W+|(?:les|tes|vos|ces|mes|toutes?)\s+(?:\S+\s+){0,2}?))?|(?:ignore[rz]|oublie[rz]?)\W+(?:\S+\s+){0,4}?(?:l\W+)?)instruction",
     ),
     phrase(
         INJECTION,
