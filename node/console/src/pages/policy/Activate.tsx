@@ -56,7 +56,7 @@ export function ActivateButton({ label, className, source, percent, children }: 
         </>
       );
     } catch (error) {
-      if (error instanceof ApiError && FORCEABLE.includes(error.problem.code)) force.current?.offer();
+      if (error instanceof ApiError && FORCEABLE.includes(error.problem.code ?? "")) force.current?.offer();
       throw error;
     }
   }
