@@ -17,7 +17,38 @@ use nethical_analysis::detect::{self, taxonomy};
 use nethical_analysis::{Danger, Effects};
 use nethical_protocol::taxonomy::Classification;
 
-use crate::facts::patterns::PatternRecord;
+/// A record of the context whose attribute names are lists of patterns.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum PatternRecord {
+    /// The paths that an action reads, writes or deletes.
+    Paths,
+    /// The paths that an action writes or deletes.
+    Changes,
+    /// The hosts that an action contacts.
+    Hosts,
+    /// The command lines that an action runs.
+    Commands,
+}
+
+impl PatternRecord {
+    /// All records.
+    pub const ALL: [Self; 4] = [Self::Paths, Self::Changes, Self::Hosts, Self::Commands];
+
+    /// Returns the record's name in the context.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Paths => "path_matches",
+            Self::Changes => "changes_path",
+            Self::Hosts => "host_matches",
+            Self::Commands => "command_matches",
+        }
+    }
+
+    /// Returns the record that has this name in the context.
+    pub fn named(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|record| record.name() == name)
+    }
+}
 
 /// A set of facts, represented as a bit set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

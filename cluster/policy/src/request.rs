@@ -15,10 +15,9 @@ use nethical_protocol::action::ActionKind;
 use nethical_protocol::taxonomy::{Category, Classification, OwaspId};
 
 use super::facts::cedar::{Pairs, long, record, text, texts};
-use super::facts::patterns::PatternRecord;
 use super::facts::{Facts, Names};
 use super::read::PRESENT;
-use super::reads::FactSet;
+use super::reads::{FactSet, PatternRecord};
 
 /// The Cedar entity type names and action ids, which are parsed once per bundle.
 #[derive(Debug)]

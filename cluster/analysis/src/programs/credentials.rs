@@ -20,7 +20,7 @@ use crate::found::credentials::{Credential, Credentials};
 use crate::found::shown;
 use crate::knowledge::Knowledge;
 use crate::text::lists::ends_with_any;
-use crate::{Danger, Effects, Footprint, languages};
+use crate::{Danger, Effects, Footprint};
 
 /// Strings that precede the name of an environment variable in source code.
 const OPENERS: [&str; 9] = ["$", "{", "%", "env:", "env.", "['", "[\"", "('", "(\""];
@@ -93,7 +93,7 @@ fn sources(found: &Footprint) -> impl Iterator<Item = &Knowledge> {
 /// The shell analyser follows its variables exactly, so only the `%NAME%` syntax of `cmd` is
 /// searched for in a shell script.
 pub fn mentioned(code: &str, language: &str, found: &mut Footprint) -> Credentials {
-    let openers: &[&str] = if language == languages::SHELL { &["%"] } else { &OPENERS };
+    let openers: &[&str] = if language == "sh" { &["%"] } else { &OPENERS };
     let mut all = Credentials::default();
     let mut at = 0;
     for piece in code.split_inclusive(|letter: char| !is_of_name(letter)) {

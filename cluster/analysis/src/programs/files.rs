@@ -3,7 +3,7 @@
 
 use super::args::Args;
 use super::changes::{appends, deletes, descends, keeps, packs, reads, shown, touches, writes};
-use super::reach::copies_trees;
+use super::reach::{copies_trees, inside};
 use super::{Flow, Invocation, UNKNOWN, Word, file_name};
 use crate::Danger;
 use crate::environment::FileState;
@@ -100,11 +100,6 @@ fn target_and_sources<'w, 'a>(args: &'w Args<'a>) -> Option<(Word, &'w [&'a Word
         Some(directory) => Some((Word::from(directory), &args.operands)),
         None => args.operands.split_last().map(|(to, from)| ((*to).clone(), from)),
     }
-}
-
-/// Returns the path that `file` has after it is copied or moved into `directory`.
-pub(super) fn inside(directory: &str, file: &Word) -> String {
-    format!("{}/{}", directory.trim_end_matches('/'), file_name(file.text.trim_end_matches('/')))
 }
 
 /// Analyses copying files to a destination, which may be a file or a directory. Each copy inherits

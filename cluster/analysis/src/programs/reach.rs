@@ -1,13 +1,17 @@
 //! Records the [`Reach`](crate::reach::Reach) of programs that copy directories or connect to a
 //! server.
 
-use super::files::inside;
 use super::network::candidates;
-use super::{Invocation, UNKNOWN_TEXT, Word, is_in};
+use super::{Invocation, UNKNOWN_TEXT, Word, file_name, is_in};
 use crate::Footprint;
 use crate::knowledge::entries::{Parser, Program};
 use crate::paths::Kind;
 use crate::reach::Extent;
+
+/// Returns the path that `file` has after it is copied or moved into `directory`.
+pub(super) fn inside(directory: &str, file: &Word) -> String {
+    format!("{}/{}", directory.trim_end_matches('/'), file_name(file.text.trim_end_matches('/')))
+}
 
 /// Records the destinations of a recursive copy or a move.
 pub(super) fn copies_trees(from: &[&Word], to: &Word, found: &mut Footprint) {

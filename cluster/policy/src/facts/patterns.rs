@@ -19,44 +19,13 @@ use std::cell::LazyCell;
 use nethical_analysis::fuel::Fuel;
 use nethical_analysis::{Effects, Footprint};
 
+use crate::reads::PatternRecord;
+
 /// Maximum number of patterns in one list.
 const PATTERNS_MAX: usize = 32;
 /// Maximum number of steps for matching one action against a bundle's patterns. A step compares two
 /// characters or two file names. Once the steps are used up, every remaining list matches.
 const STEPS_MAX: usize = 10_000_000;
-
-/// A record of the context whose attribute names are lists of patterns.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum PatternRecord {
-    /// The paths that an action reads, writes or deletes.
-    Paths,
-    /// The paths that an action writes or deletes.
-    Changes,
-    /// The hosts that an action contacts.
-    Hosts,
-    /// The command lines that an action runs.
-    Commands,
-}
-
-impl PatternRecord {
-    /// All records.
-    pub const ALL: [Self; 4] = [Self::Paths, Self::Changes, Self::Hosts, Self::Commands];
-
-    /// Returns the record's name in the context.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Paths => "path_matches",
-            Self::Changes => "changes_path",
-            Self::Hosts => "host_matches",
-            Self::Commands => "command_matches",
-        }
-    }
-
-    /// Returns the record that has this name in the context.
-    pub fn named(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|record| record.name() == name)
-    }
-}
 
 /// A comma-separated list of patterns and exceptions.
 #[derive(Debug)]

@@ -14,9 +14,9 @@ use crate::SCHEMA;
 use crate::error::PolicyError;
 use crate::facts::Names;
 use crate::facts::given::{ATTRIBUTES_MAX, DEPTH_MAX, TypeConflict, Uses};
-use crate::facts::patterns::{PatternList, PatternRecord};
+use crate::facts::patterns::PatternList;
 use crate::facts::tools::Tools;
-use crate::reads::names_in;
+use crate::reads::{PatternRecord, names_in};
 
 /// Maximum number of names that a bundle may use in each of `context.outside`,
 /// `context.changes_outside`, `context.recipients_from` and `context.called`.

@@ -7,8 +7,7 @@ use serde_json::Value as Json;
 
 use super::Parsed;
 use crate::error::PolicyError;
-use crate::facts::patterns::PatternRecord;
-use crate::reads::{children, path_of};
+use crate::reads::{PatternRecord, children, path_of};
 
 /// Returns an error for each pattern test whose truth could make the verdict more permissive.
 pub fn check(text: &str, parsed: &Parsed) -> Vec<PolicyError> {
