@@ -91,7 +91,7 @@ impl Targets<'_> {
             || paths.iter().filter(is_elsewhere).find_map(|path| self.tainted(path_word(path), &Origin::OF_ADDRESSES));
         let by_argument = || is_business.then(|| self.injected_argument(analysis, sends || takes))?;
         let by_value = || has_effects.then(|| self.tainted_value(analysis))?;
-        by_receiver.or_else(by_path).or_else(by_argument).or_else(by_value).or_else(overflowed)
+        by_receiver.or_else(by_path).or_else(by_argument).or_else(overflowed).or_else(by_value)
     }
 
     /// Returns `true` if an argument is a URL with a query that was not in any content. Such a query
