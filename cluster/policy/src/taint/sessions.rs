@@ -16,6 +16,7 @@ use crate::Bundle;
 use crate::offline::OfflineSession;
 use crate::tests::action;
 
+mod credentials;
 mod deletions;
 mod values;
 
