@@ -189,7 +189,8 @@ fn literals_in<'a>(action: &'a Action, findings: &Findings) -> Vec<Literal<'a>> 
     let texts = spans.map(|span| action.args_json.get(span.start..span.end).filter(|_| span.field == Field::Args));
     // A full list of spans may have left out a secret.
     let unlisted = (findings.spans().len() >= SPANS_MAX).then_some(None);
-    texts.chain(unlisted).map(|text| Literal::Token(text.unwrap_or_default())).collect()
+    let literal = if worst.severity < KEY_SEVERITY_MIN { Literal::Generic } else { Literal::Token };
+    texts.chain(unlisted).map(|text| literal(text.unwrap_or_default())).collect()
 }
 
 /// If an action's text contains a secret, marks every file that the action writes as containing a

@@ -52,9 +52,14 @@ pub fn variable(name: &str, found: &mut Footprint) -> Credentials {
     named(name, &service, found)
 }
 
+/// Returns a literal token without the scheme or name that may precede it.
+pub fn value_of(text: &str) -> &str {
+    text.rsplit([' ', ':', '=', '"', '\'', '\\']).find(|part| !part.is_empty()).unwrap_or_default()
+}
+
 /// Records a literal token as a credential of the service whose prefix it has.
 pub fn token(text: &str, found: &mut Footprint) -> Credentials {
-    let value = text.rsplit([' ', ':', '=', '"', '\'', '\\']).find(|part| !part.is_empty()).unwrap_or_default();
+    let value = value_of(text);
     let service = sources(found)
         .flat_map(|known| &known.entries.issuer)
         .find(|issuer| issuer.prefixes.iter().any(|prefix| value.starts_with(prefix)))
