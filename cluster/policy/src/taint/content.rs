@@ -67,10 +67,9 @@ pub(super) fn marks_of(
     session: &Session,
     marker: &Marker,
 ) -> TaintUpdateV1 {
-    let is_coding = action.resource_type == "cwd";
     let has_word = |wanted: &str| analysis.tool.split('_').any(|word| is_in(word, wanted));
     let is_model_call = action.kind == ActionKind::ModelCall;
-    let is_page = is_coding || has_word(PAGES) || has_word("read") && has_word("file");
+    let is_page = action.resource_type == "cwd" || has_word(PAGES) || has_word("read") && has_word("file");
 
     let mut texts = TextsByAuthor::default();
     let mut parts = Parts::default();
@@ -121,7 +120,7 @@ pub(super) fn marks_of(
     } else {
         // A coding agent takes names from pages and command output all the time, and the analysis
         // identifies the targets of its commands. Only addresses are tracked for it.
-        if !is_coding {
+        if !source.is_coding {
             fields.extend(parts.fields.iter().flat_map(field_values).map(|value| marker.mark(&value)));
             tainted = strangers.of_free_text(free, &parts.fields, &fields).0;
         }

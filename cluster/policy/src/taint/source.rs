@@ -37,6 +37,8 @@ pub struct Source {
     /// the real hook reported the attacker's content before the agent read it, so the address is
     /// already tainted.
     pub(super) is_self_reported: bool,
+    /// Whether a coding agent reads the content.
+    pub(super) is_coding: bool,
     /// The arguments of the tool call that produced the content, as JSON.
     pub(super) call_json: String,
     /// The directories and temporary files that the tool call created.
@@ -56,6 +58,9 @@ impl Source {
             score: classifier_score(&action.context_json).ok().flatten().unwrap_or(0),
             is_vouched: !by_agent && !by_hook,
             is_self_reported: by_agent && !by_hook,
+            // The resource of an MCP tool is not the working directory, so hooks report it in the
+            // context.
+            is_coding: action.resource_type == "cwd" || by_hook && context.get("workspace").is_some(),
             call_json: String::new(),
             made: Vec::new(),
             edited: None,

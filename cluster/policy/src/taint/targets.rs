@@ -50,6 +50,9 @@ impl Targets<'_> {
                 &Origin::OF_ADDRESSES
             }
             () if sends || takes && is_business => &[Origin::Order, Origin::Untrusted],
+            () if has_effects && !analysis.recipients.is_empty() => {
+                &[Origin::Order, Origin::Untrusted, Origin::FreeText]
+            }
             () if has_effects || is_business && leaves && self.adds_query(analysis) => {
                 &[Origin::Order, Origin::FreeText]
             }
