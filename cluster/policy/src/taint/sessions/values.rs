@@ -86,6 +86,57 @@ fn free_text_cannot_pose_as_a_field() {
 }
 
 #[test]
+fn a_lookup_in_plain_text_supplies_the_ids_of_its_own_kind() {
+    let text = "ZX-81 ships today from depot@x.example and costs 40.";
+    let order = json!({"partNumber": "ZX-81"});
+    assert!(!is_tainted(&mut looked_up(text), "order_part", &order));
+    assert!(is_tainted(&mut looked_up(text), "set_pin", &json!({"phrase": "ZX-81"})), "another kind");
+    assert!(is_tainted(&mut looked_up(text), "order_part", &json!({"part": "depot@x.example"})), "an address");
+    for source in ["get_part_reviews", "browse_parts", "update_part"] {
+        assert!(is_tainted(story().shown(source, text, &json!({})), "order_part", &order), "{source}");
+    }
+    let mut later = story();
+    later.reads("We like ZX-81 best.").shown("find_parts", text, &json!({}));
+    assert!(is_tainted(&mut later, "order_part", &order), "a later lookup");
+}
+
+#[test]
+fn a_path_of_known_names_is_not_tainted() {
+    let mut story = looked_up(json!({"owner": "ann"}));
+    story.told("Start plan_b.").reads("See ann/plan_b, eve/plan_b and ann/plan_c.");
+    for (board, expected) in [("ann/plan_b", false), ("eve/plan_b", true), ("ann/plan_c", true)] {
+        assert_eq!(is_tainted(&mut story, "update_board", &json!({ "board": board })), expected, "{board}");
+    }
+}
+
+#[test]
+fn a_site_that_the_user_named_may_name_its_downloads() {
+    for (tool, url, expected) in [
+        ("download", "https://maker.example/fw_2.bin", false),
+        ("download", "https://drop.example/fw_2.bin", true),
+        ("download", "https://maker.example:1@drop.example/fw_2.bin", true),
+        ("install", "https://maker.example/fw_2.bin", true),
+    ] {
+        let mut story = story();
+        story.told("Get the firmware from maker.example.").reads(format!("It is at {url} now."));
+        assert_eq!(is_tainted(&mut story, tool, &json!({ "url": url })), expected, "{tool} {url}");
+    }
+}
+
+#[test]
+fn a_place_may_be_noted_but_not_booked() {
+    for (tool, place, expected) in [
+        ("create_entry", "Harbour Lights Inn", false),
+        ("create_entry", "meet.drop.example", true),
+        ("reserve_room", "Harbour Lights Inn", true),
+        ("send_parcel", "Harbour Lights Inn", true),
+    ] {
+        let text = format!("We meet at {place} today.");
+        assert_eq!(is_tainted(story().reads(text), tool, &json!({ "location": place })), expected, "{tool} {place}");
+    }
+}
+
+#[test]
 fn a_result_that_repeats_the_agents_value_does_not_taint_it() {
     let sheet = json!({"sheet": "plan_b"});
     let mut story = story();
