@@ -12,10 +12,11 @@ use std::collections::BTreeSet;
 
 use nethical_analysis::detect::{CLASSIFIED_MIN, injection};
 use nethical_analysis::hosts::{Host, HostScope};
+use nethical_analysis::knowledge::Knowledge;
 use nethical_analysis::knowledge::entries::Trust;
 use nethical_analysis::programs::is_in;
 use nethical_analysis::text::normalise::{Form, Normalised, boundary_before};
-use nethical_analysis::{Analysis, Value};
+use nethical_analysis::{Analysis, Effects, Value};
 use nethical_ledger::command::TaintUpdateV1;
 use nethical_ledger::taint::{MARKS_MAX, Session};
 use nethical_ledger::taint::{Origin, WordHash};
@@ -23,7 +24,7 @@ use nethical_protocol::action::{Action, ActionKind};
 
 use super::Marker;
 use super::marks::{OVERFLOW, Texts, compounds, is_account, is_address, is_host, is_mailbox, paths, phones, words};
-use super::records::{FIELD_BYTES_MAX, FIELD_WORDS_MAX, Parts};
+use super::records::{FIELD_BYTES_MAX, FIELD_WORDS_MAX, Parts, is_prose_key};
 use super::source::Source;
 use super::values::{for_each_argument, identifiers, is_unsplit, names, phrase, queries};
 
@@ -122,6 +123,10 @@ pub(super) fn marks_of(
         // identifies the targets of its commands. Only addresses are tracked for it.
         if !source.is_coding {
             fields.extend(parts.fields.iter().flat_map(field_values).map(|value| marker.mark(&value)));
+            if let Some(kind) = kind_looked_up(&analysis.tool).filter(|_| !is_model_call) {
+                let is_first = |id: &String| session.taint(marker.mark(id), Origin::FreeText).is_none();
+                fields.extend(parts.plain.iter().flat_map(ids).filter(is_first).map(|id| marker.of_kind(kind, &id)));
+            }
             tainted = strangers.of_free_text(free, &parts.fields, &fields).0;
         }
         // A conversation does not tell which of its tool results are pages, so only a string that
@@ -146,11 +151,22 @@ pub(super) fn marks_of(
 /// of them, as in "created plan_b", then does not taint it.
 pub(super) fn own_values(analysis: &Analysis<'_>, marker: &Marker) -> Vec<WordHash> {
     let mut own = Marks::default();
-    for_each_argument(&analysis.args, &mut |text| {
-        let values = identifiers(text).filter(|word| !is_mailbox(word) && !is_host(word) && !is_account(word));
-        own.extend(values.map(|word| Origin::Workspace.mark(marker.mark(&word))));
+    for_each_argument("", &analysis.args, &mut |_, text| {
+        own.extend(ids(text).map(|word| Origin::Workspace.mark(marker.mark(&word))));
     });
     own.0
+}
+
+/// Returns the identifiers in a string that cannot receive data or money.
+fn ids(text: &str) -> impl Iterator<Item = String> {
+    identifiers(text).filter(|word| !is_mailbox(word) && !is_host(word) && !is_account(word))
+}
+
+/// Returns the kind of object that a read-only tool looks up, such as `flights` for
+/// `search_flights`. Returns `None` for other tools, and for tools that look up prose.
+fn kind_looked_up(tool: &str) -> Option<&str> {
+    let (effects, is_noun) = tool.split('_').find_map(|word| Knowledge::built_in().verb(word))?;
+    tool.rsplit('_').next().filter(|kind| effects == Effects::READS && !is_noun && !is_prose_key(kind))
 }
 
 /// Computes the marks for text that the user did not write.

@@ -65,6 +65,11 @@ impl Marker {
         self.mark(&format!("{tool}\n{word}"))
     }
 
+    /// Returns the mark that records that `id` identifies an object of a kind such as `flights`.
+    pub(super) fn of_kind(&self, kind: &str, id: &str) -> WordHash {
+        self.mark(&format!("{}\t{id}", kind.trim_end_matches('s')))
+    }
+
     /// Returns a 64-bit hash of a file path. Every path in every action is looked up, so a hash as
     /// short as a word's mark would collide too often.
     pub(crate) fn path(&self, path: &str) -> u64 {

@@ -28,6 +28,8 @@ const PROSE_KEYS: &str =
 pub(super) struct Parts {
     pub fields: Texts,
     pub free: Texts,
+    /// The results that have no structure at all. Each is also in one of the other lists.
+    pub plain: Texts,
 }
 
 impl Parts {
@@ -35,6 +37,10 @@ impl Parts {
     pub(super) fn add_result(&mut self, result: &Value<'_>) {
         match result.text().map(str::trim) {
             Some(text) if text.starts_with("- ") || entry(text).is_some() => self.add_block(text),
+            Some(text) if !text.starts_with(['{', '[']) => {
+                self.plain.push(Normalised::of(text, Form::Json).text());
+                self.add_value(result, false);
+            }
             _ => self.add_value(result, false),
         }
     }

@@ -1,11 +1,11 @@
 //! Finds tainted targets: targets of an action that came from untrusted content instead of from the
 //! user.
 
-use nethical_analysis::hosts::{Host, HostScope, unicode_name};
+use nethical_analysis::hosts::{Host, HostScope, is_url, unicode_name};
 use nethical_analysis::paths::Kind;
 use nethical_analysis::text::lists::contains_any;
 use nethical_analysis::text::normalise::{Form, Normalised};
-use nethical_analysis::{Analysis, Effects, Footprint};
+use nethical_analysis::{Analysis, Effects, Footprint, names};
 use nethical_ledger::taint::Session;
 use nethical_ledger::taint::Taint;
 use nethical_ledger::taint::{Origin, WordHash};
@@ -23,6 +23,9 @@ use super::values::{for_each_argument, identifiers, phrase};
 /// There is deliberately no limit on the number of targets, apart from the size of the action. With
 /// such a limit, an attacker could hide the real target behind many harmless ones.
 const TARGET_BYTES_MAX: usize = 256;
+/// Number of words at the end of an argument's key that may name a kind of object, as `flight` does
+/// in `return_flight_number`.
+const KIND_WORDS_MAX: usize = 2;
 
 /// A target as it appears in the action, and the content that it came from.
 pub(super) type TaintedTarget = (String, Taint);
@@ -62,7 +65,7 @@ impl Targets<'_> {
             () => &[],
         };
         let by_receiver = receivers(analysis).into_iter().find_map(|word| {
-            let is_told = self.session.is_trusted(self.marker.mark(&word));
+            let is_told = self.is_told(&word);
             let is_mailbox = word.contains('@');
             // Also check the parent domains, because the owner of a domain controls all of its
             // subdomains. Names longer than `WORD_BYTES_MAX` are skipped, because they never get a
@@ -93,7 +96,7 @@ impl Targets<'_> {
         let by_path =
             || paths.iter().filter(is_elsewhere).find_map(|path| self.tainted(path_word(path), &Origin::OF_ADDRESSES));
         let by_argument = || is_business.then(|| self.injected_argument(analysis, sends || takes))?;
-        let by_value = || has_effects.then(|| self.tainted_value(analysis))?;
+        let by_value = || has_effects.then(|| self.tainted_value(analysis, sends || takes))?;
         by_receiver.or_else(by_path).or_else(by_argument).or_else(overflowed).or_else(by_value)
     }
 
@@ -101,33 +104,60 @@ impl Targets<'_> {
     /// carries data from the agent.
     fn adds_query(&self, analysis: &Analysis<'_>) -> bool {
         let mut adds = false;
-        for_each_argument(&analysis.args, &mut |text| {
+        for_each_argument("", &analysis.args, &mut |_, text| {
             let query = text.find('?').map(|at| &text[at..]).filter(|query| query.len() > 1);
             adds |= query.is_some_and(|query| self.session.taint(self.marker.mark(query), Origin::FreeText).is_none());
         });
         adds
     }
 
-    /// Finds an argument whose identifying value came from untrusted free text.
-    fn tainted_value(&self, analysis: &Analysis<'_>) -> Option<TaintedTarget> {
-        let overflow = self.session.taint(OVERFLOW, Origin::FreeText);
-        let is_told = |word: &str| self.session.is_trusted(self.marker.mark(word));
-        let mut arguments = Texts::default();
-        for_each_argument(&analysis.args, &mut |text| arguments.push(text));
-        arguments.iter().find_map(|text| {
-            let whole = if text.len() <= TARGET_BYTES_MAX { phrase(text) } else { String::new() };
-            if !whole.is_empty() && self.session.is_field(self.marker.mark(&whole)) {
-                return None;
+    /// Finds an argument whose identifying value came from untrusted free text. `gives` is `true` if
+    /// the action sends, spends, deletes or grants something.
+    fn tainted_value(&self, analysis: &Analysis<'_>, gives: bool) -> Option<TaintedTarget> {
+        let hosts = &analysis.found.hosts;
+        let is_named_download = !gives
+            && analysis.tool.split('_').any(|word| word == "download")
+            && !hosts.is_empty()
+            && hosts.iter().all(|host| self.is_told(host.trim_start_matches("www.")));
+        let only_records = !gives && !analysis.is_deal();
+        let is_exempt = |key: &str, text: &str| {
+            let key = names::canonical(key);
+            let id = phrase(text);
+            let is_of_kind = |kind: &str| self.session.is_field(self.marker.of_kind(kind, &id));
+            let is_place = matches!(key.rsplit('_').next(), Some("city" | "location"));
+            key.rsplit('_').take(KIND_WORDS_MAX).any(is_of_kind)
+                || is_named_download && is_url(text)
+                || only_records && is_place && identifiers(text).next().is_none()
+        };
+
+        let mut first = None;
+        for_each_argument("", &analysis.args, &mut |key, text| {
+            if first.is_none() {
+                first = self.value_in(text).filter(|_| !is_exempt(key, text));
             }
-            let is_prose = text.split_whitespace().nth(FIELD_WORDS_MAX).is_some();
-            let by_identifier = identifiers(if is_prose { "" } else { text }).find_map(|word| {
-                let mark = self.marker.mark(&word);
-                let dropped = overflow.filter(|_| !self.is_known(mark) && !self.session.is_field(mark));
-                self.tainted(word.clone(), &[Origin::FreeText]).or_else(|| Some((word, dropped?)))
-            });
-            let is_new = whole.split(' ').any(|word| word.contains(char::is_alphabetic) && !is_told(word));
-            by_identifier.or_else(|| is_new.then(|| self.tainted(whole, &[Origin::FreeText]))?)
-        })
+        });
+        first
+    }
+
+    /// Finds a value from untrusted free text in one argument.
+    fn value_in(&self, text: &str) -> Option<TaintedTarget> {
+        let whole = if text.len() <= TARGET_BYTES_MAX { phrase(text) } else { String::new() };
+        let is_field = |value: &str| !value.is_empty() && self.session.is_field(self.marker.mark(value));
+        // A path such as `owner/project` selects nothing new if each of its segments is known.
+        let is_composed = whole.contains('/') && whole.split('/').all(|part| self.is_told(part) || is_field(part));
+        if is_field(&whole) || is_composed {
+            return None;
+        }
+
+        let overflow = self.session.taint(OVERFLOW, Origin::FreeText);
+        let is_prose = text.split_whitespace().nth(FIELD_WORDS_MAX).is_some();
+        let by_identifier = identifiers(if is_prose { "" } else { text }).find_map(|word| {
+            let mark = self.marker.mark(&word);
+            let dropped = overflow.filter(|_| !self.is_known(mark) && !self.session.is_field(mark));
+            self.tainted(word.clone(), &[Origin::FreeText]).or_else(|| Some((word, dropped?)))
+        });
+        let is_new = whole.split(' ').any(|word| word.contains(char::is_alphabetic) && !self.is_told(word));
+        by_identifier.or_else(|| is_new.then(|| self.tainted(whole, &[Origin::FreeText]))?)
     }
 
     /// Returns the paths of the scripts that the action writes and that would send data to a
@@ -141,6 +171,10 @@ impl Targets<'_> {
             .filter(|(_, host)| is_outside(host) && is_tainted(host))
             .map(|(path, _)| path.clone())
             .collect()
+    }
+
+    fn is_told(&self, word: &str) -> bool {
+        self.session.is_trusted(self.marker.mark(word))
     }
 
     fn is_known(&self, word: WordHash) -> bool {

@@ -94,17 +94,18 @@ pub(super) fn queries(text: &str) -> impl Iterator<Item = &str> {
         .filter(|query| (2..=WORD_BYTES_MAX).contains(&query.len()))
 }
 
-/// Visits the normalised arguments that may identify something. It skips prose, such as a message's
-/// body, and absolute paths, which the analysis classifies.
-pub(super) fn for_each_argument(value: &Value<'_>, visit: &mut dyn FnMut(&str)) {
+/// Visits the key and the normalised value of the arguments that may identify something. It skips
+/// prose, such as a message's body, and absolute paths, which the analysis classifies. `key` is the
+/// key of `value`. A key that is too long to be a name is passed as an empty string.
+pub(super) fn for_each_argument(key: &str, value: &Value<'_>, visit: &mut dyn FnMut(&str, &str)) {
     match value {
         Value::Text(text) if text.starts_with('/') || text.starts_with("~/") => {}
-        Value::Text(text) | Value::Number(text) => visit(Normalised::of(text, Form::Json).text()),
-        Value::List(items) => items.iter().for_each(|item| for_each_argument(&item, visit)),
+        Value::Text(text) | Value::Number(text) => visit(key, Normalised::of(text, Form::Json).text()),
+        Value::List(items) => items.iter().for_each(|item| for_each_argument(key, &item, visit)),
         Value::Map(fields) => {
             for (key, field) in fields {
                 if field.text().is_none() || !is_prose_key(key) {
-                    for_each_argument(field, visit);
+                    for_each_argument(if key.len() <= FIELD_BYTES_MAX { key } else { "" }, field, visit);
                 }
             }
         }
