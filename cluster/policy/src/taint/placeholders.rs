@@ -262,6 +262,21 @@ mod tests {
     }
 
     #[test]
+    fn a_template_may_receive_a_label_but_not_the_placeholder() {
+        let is_denied = |path: &str, content: &str| {
+            let mut session = SessionFixture::new(REDACTS);
+            let args = json!({ "from": "external", "content": CONTENT });
+            let context_json = json!({ "call": { "args": { "file_path": path } } }).to_string();
+            session.step(&Action { context_json, ..in_workspace(ActionKind::Observation, "Read", &args) });
+            is_blocked(&mut session, ActionKind::DataAccess, "Write", &json!({ "file_path": path, "content": content }))
+        };
+        assert!(!is_denied("/home/kim/web/.env.example", "password=<redacted>"));
+        assert!(is_denied("/home/kim/web/.env.example", &placeholder()));
+        assert!(is_denied("/home/kim/web/shop.example/app.ini", "password=<redacted>"));
+        assert!(is_denied("/home/kim/web/sites/shop.example", "password=<redacted>"));
+    }
+
+    #[test]
     fn a_label_cannot_be_written_to_a_file_that_was_redacted() {
         let write = |session: &mut SessionFixture, path: &str, content: &str| {
             is_blocked(session, ActionKind::DataAccess, "Write", &json!({ "file_path": path, "content": content }))
