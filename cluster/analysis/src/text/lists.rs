@@ -6,7 +6,7 @@ pub(crate) fn starts_with_any(text: &str, prefixes: &[&str]) -> bool {
 }
 
 /// Returns `true` if `text` ends with any of `suffixes`.
-pub(crate) fn ends_with_any(text: &str, suffixes: &[&str]) -> bool {
+pub fn ends_with_any(text: &str, suffixes: &[&str]) -> bool {
     suffixes.iter().any(|suffix| text.ends_with(suffix))
 }
 

@@ -16,6 +16,7 @@ use nethical_analysis::detect::{Detectors, external};
 use nethical_analysis::environment::FileState;
 use nethical_analysis::found::shown;
 use nethical_analysis::programs::is_in;
+use nethical_analysis::text::lists::ends_with_any;
 use nethical_analysis::text::normalise::{Form, Normalised};
 use nethical_analysis::{Danger, Effects, Environment, Footprint};
 use nethical_protocol::action::{Action, ActionKind};
@@ -25,6 +26,8 @@ use super::{Marker, SessionView};
 
 /// Labels that models use for a value that they were not shown.
 const LABELS: [&str; 6] = ["[SECRET]", "[SECRET:", "<SECRET>", "REDACTED", "[redacted]", "<redacted>"];
+/// The endings of templates for `.env` files. Labels are what a template is meant to contain.
+const TEMPLATES: [&str; 3] = [".env.example", ".env.sample", ".env.template"];
 /// Programs that may search for a placeholder, because they only read and print text.
 const SEARCH_PROGRAMS: &str = "ag cat cd cut egrep fgrep grep head rg tail wc";
 /// Maximum number of files that one observation records as redacted.
@@ -81,7 +84,7 @@ impl Marker {
         let paths = detectors.read(&call, environment).found.paths;
         let state = FileState { is_new: true, ..FileState::default() };
         let mut files = Vec::new();
-        for path in paths.iter().take(FILES_MAX) {
+        for path in paths.iter().filter(|path| !ends_with_any(path, &TEMPLATES)).take(FILES_MAX) {
             files.extend(groups.iter().map(|labels| (self.redacted_file(path, *labels), state)));
         }
         files
