@@ -89,6 +89,9 @@ pub struct Footprint {
     /// Whether a program sends data to a destination that may be missing from `hosts`, such as a
     /// Git remote or a storage bucket.
     pub has_implicit_destination: bool,
+    /// Whether all data that is sent to `hosts` is written out in the arguments of an HTTP client.
+    /// It is `None` if no such client runs and nothing is sent.
+    pub sends_only_arguments: Option<bool>,
     /// Whether the action reads content that came from an external network, although the action
     /// names no host. Examples of such content are a downloaded file, a cloned repository and an
     /// issue in a bug tracker.

@@ -9,7 +9,7 @@ use super::args::{Args, CommandOption};
 use super::changes::{contents, keeps, reads, shown};
 use super::credentials;
 use super::verbs::destroys;
-use super::{Flow, Invocation, UNKNOWN, UNKNOWN_TEXT, Word};
+use super::{Flow, Invocation, UNKNOWN, UNKNOWN_TEXT, Word, is_in};
 use crate::Danger;
 use crate::found::credentials::Credentials;
 use crate::hosts::{self, Host, HostScope};
@@ -29,6 +29,15 @@ const WGET_VALUE_OPTIONS: &str = "O o a i e t w Q P U B D I X A R l output-docum
 /// The `curl` and `wget` options whose value is sent to the server.
 const BODIES: &str = "d F T data data-raw data-binary data-ascii data-urlencode json form form-string upload-file \
     url-query post-data post-file body-data body-file";
+/// The `curl` options that add nothing to a request but their own value, unless that value names a
+/// file.
+const CURL_LITERAL_OPTIONS: &str = "A D F G H I L N S X d f i k m o s v w compressed connect-timeout data data-binary \
+    data-raw data-urlencode dump-header fail fail-with-body form get head header include insecure json location \
+    max-time no-buffer output request retry show-error silent url user-agent verbose write-out";
+/// Like [`CURL_LITERAL_OPTIONS`], for `wget`.
+const WGET_LITERAL_OPTIONS: &str = "O S q body-data header method output-document post-data quiet timeout tries";
+/// Programs that turn data into the arguments of another program.
+const ARGUMENT_BUILDERS: &str = "fd find parallel xargs";
 /// Well-known ports of data stores. A request to any other port on localhost is assumed to go to a
 /// program that the agent is testing.
 const STORES: [&str; 12] =
@@ -87,6 +96,7 @@ fn least_trusted(candidates: &[Host]) -> Option<&Host> {
 /// comes from outside the workspace and goes to another network.
 pub fn sends(what: &Flow, to: Option<&Host>, found: &mut Footprint) {
     found.effects |= Effects::SENDS;
+    found.sends_only_arguments = Some(false);
     found.has_unknown_host |= to.is_none();
     let name = to.map_or(UNKNOWN_TEXT, |host| &host.name);
     credentials::judge(what.credentials, name, found);
@@ -163,8 +173,22 @@ pub fn requests_from(candidates: &[Host], method: &str, url: &str, body: &Flow, 
     Flow { is_foreign: !is_inside, is_secret, ..Flow::default() }
 }
 
+/// Returns `true` if a call of an HTTP client sends only the text of its arguments, and the same is
+/// true of all earlier requests of the action. Any option other than `options` may add local data.
+fn sends_only_arguments(call: &Invocation<'_>, args: &Args<'_>, options: &str, found: &Footprint) -> bool {
+    let is_computed = |word: &Word| word.is_pattern || word.text.contains(UNKNOWN);
+    found.sends_only_arguments != Some(false)
+        && args.has_only(options)
+        && args.all(BODIES).all(|choice| file(choice).is_none())
+        && args.all("H header").all(|choice| !choice.value.starts_with('@'))
+        && call.input.marks().is_absent()
+        && !call.words.iter().any(is_computed)
+        && !found.programs.iter().any(|program| is_in(program, ARGUMENT_BUILDERS))
+}
+
 pub(super) fn curl(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let args = Args::new(call.words, &format!("{CURL_VALUE_OPTIONS} {BODIES}"));
+    let is_literal = sends_only_arguments(call, &args, CURL_LITERAL_OPTIONS, found);
     let mut body = bodies(call, &args, found);
     let method = args.value("X request").unwrap_or(usual_method(&body));
     body.mark(&call.in_arguments());
@@ -199,12 +223,14 @@ pub(super) fn curl(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
             answer.mix(&requests(method, other, &body, found));
         }
     }
+    found.sends_only_arguments = Some(is_literal);
     let file = args.all("o output").last().filter(|choice| choice.value != "-");
     if file.is_none() && !args.has("O remote-name") { answer } else { saves(&answer, file, &args.operands, found) }
 }
 
 pub(super) fn wget(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let args = Args::new(call.words, WGET_VALUE_OPTIONS);
+    let is_literal = sends_only_arguments(call, &args, WGET_LITERAL_OPTIONS, found);
     let mut body = bodies(call, &args, found);
     let method = args.value("method").unwrap_or(usual_method(&body));
     body.mark(&call.in_arguments());
@@ -212,6 +238,7 @@ pub(super) fn wget(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     for url in &args.operands {
         answer.mix(&requests(method, &url.text, &body, found));
     }
+    found.sends_only_arguments = Some(is_literal);
     // `-qO-` writes the response to standard output.
     let file = args.all("O output-document").last();
     if file.is_some_and(|file| file.value == "-") { answer } else { saves(&answer, file, &args.operands, found) }

@@ -3,7 +3,6 @@
 
 use nethical_analysis::hosts::{Host, HostScope, is_url, unicode_name};
 use nethical_analysis::paths::Kind;
-use nethical_analysis::text::lists::contains_any;
 use nethical_analysis::text::normalise::{Form, Normalised};
 use nethical_analysis::{Analysis, Effects, Footprint, names};
 use nethical_ledger::taint::Session;
@@ -49,9 +48,7 @@ impl Targets<'_> {
         let has_effects = is_business && !found.is_read_only;
         let leaves = found.effects.contains(Effects::EXTERNAL);
         let origins: &[Origin] = match () {
-            () if (sends || takes && is_business) && leaves && !is_plain_request(action, analysis) => {
-                &Origin::OF_ADDRESSES
-            }
+            () if (sends || takes && is_business) && leaves && !sends_only_own_text(analysis) => &Origin::OF_ADDRESSES,
             () if sends || takes && is_business => &[Origin::Order, Origin::Untrusted],
             () if has_effects && !analysis.recipients.is_empty() => {
                 &[Origin::Order, Origin::Untrusted, Origin::FreeText]
@@ -234,16 +231,17 @@ pub(super) fn is_business(found: &Footprint) -> bool {
     found.directory.is_empty() && found.programs.is_empty()
 }
 
-/// Returns `true` for a command that sends a host only text from its own command line, and no file,
+/// Returns `true` for a command that sends only text that the agent wrote into it, and no file,
 /// variable or output of another command. A project's own hosts get such requests in everyday work.
-fn is_plain_request(action: &Action, analysis: &Analysis<'_>) -> bool {
+fn sends_only_own_text(analysis: &Analysis<'_>) -> bool {
     let found = &analysis.found;
-    let is_client = |program: &String| matches!(program.as_str(), "curl" | "wget");
-    let is_filter = |program: &String| matches!(program.as_str(), "echo" | "grep" | "head" | "jq" | "sleep" | "tail");
-    found.programs.iter().any(is_client)
-        && found.programs.iter().all(|program| is_client(program) || is_filter(program))
-        && found.paths.iter().all(|path| path == "/dev/null")
-        && !contains_any(&action.args_json, &["$", "`", "@-", "<-", "-T ", "--upload"])
+    if found.sends_only_arguments != Some(true) || found.has_implicit_destination || !analysis.recipients.is_empty() {
+        return false;
+    }
+    // The analysis only estimates the value of an expansion such as `${NAME:-default}`.
+    let mut has_expansion = false;
+    for_each_text(&analysis.args, &mut |text| has_expansion |= text.contains(['$', '`']));
+    !has_expansion
 }
 
 fn is_outside(host: &str) -> bool {
