@@ -14,8 +14,8 @@ use nethical_analysis::detect::{
 use nethical_analysis::environment::FileState;
 use nethical_analysis::knowledge::entries::Trust;
 use nethical_analysis::literals::{self, Literal};
-use nethical_analysis::{Analysis, Effects, Environment, Footprint};
-use nethical_ledger::command::{EvaluationV1, TaintUpdateV1, VerdictOrAllow};
+use nethical_analysis::{Analysis, Danger, Effects, Environment, Footprint};
+use nethical_ledger::command::{DetectionV1, EvaluationV1, TaintUpdateV1, VerdictOrAllow};
 use nethical_ledger::destinations::DestinationHash;
 use nethical_ledger::outcome::RiskTier;
 use nethical_ledger::quota::band::QuotaLevel;
@@ -23,7 +23,7 @@ use nethical_protocol::action::{Action, ActionKind};
 use nethical_protocol::control::Redaction;
 use nethical_protocol::decision::{AgentStatus, Verdict};
 
-use super::{Bundle, LocalTime, PolicyInput, destinations};
+use super::{Bundle, LocalTime, PolicyInput, destinations, dotenv};
 use crate::taint::{SessionView, Source, exempt_trusted_messages};
 use crate::tools::Annotations;
 
@@ -111,6 +111,14 @@ pub fn evaluate_in_session<'a>(
     let environment = Environment { files, declared, ..bundle.own.environment() };
     let mut analysis = detectors.read(action, &environment);
     analysis.external = external.cloned();
+    let masked_path = dotenv::masked_path(action).map(|path| analysis.found.locate(&path.as_str().into()).path);
+    if let Some(path) = &masked_path
+        && action.kind != ActionKind::Observation
+        && analysis.found.inner(path).is_some()
+        && redacts(&evaluate_action(detectors, bundle, &dotenv::expected_result(action), agent, bands))
+    {
+        analysis.found.findings.retain(|found| found.danger != Danger::ReadsSecrets || found.object != *path);
+    }
     let scanner = bundle.detectors(detectors);
     let mut findings = scanner.scan_action(action);
     let flagged = exempt_trusted_messages(&scanner, action, session.as_ref(), &mut findings);
@@ -146,6 +154,14 @@ pub fn evaluate_in_session<'a>(
     findings.add_danger(&analysis);
     let Flags { automated, privileged } = Flags::of(action);
     let mut detections = findings.detections();
+    // The content of a `.env` file is secret, whatever it looks like.
+    if masked_path.is_some() && action.kind == ActionKind::Observation {
+        match detections.iter().position(|found| found.detector == SECRETS) {
+            Some(at) => detections[at].severity = detections[at].severity.max(KEY_SEVERITY_MIN),
+            None => detections.push(DetectionV1 { detector: SECRETS, severity: KEY_SEVERITY_MIN }),
+        }
+        detections.sort_unstable();
+    }
     detections.extend(taxonomy::danger_detections(&analysis.found));
     let facts = facts_of(action, &analysis);
     let effects = analysis.found.effects.bits();
@@ -155,6 +171,9 @@ pub fn evaluate_in_session<'a>(
         && action.kind == ActionKind::Observation
         && let Some((level, _)) = result.obligations.iter().filter_map(|id| redact::obligation(id)?.ok()).max()
     {
+        marks.files.extend(
+            masked_path.map(|path| (marker.masked_file(&path), FileState { is_new: true, ..FileState::default() })),
+        );
         let has_entities = level >= Redaction::Standard && external.is_some_and(|scan| !scan.spans.is_empty());
         if has_entities || found.detections.iter().any(|detection| detection.detector == SECRETS) {
             marks.files.extend(marker.redacted_files(action, has_entities, detectors, &environment));
@@ -174,6 +193,12 @@ pub fn evaluate_in_session<'a>(
         tainted_by,
         matches: result.matches,
     }
+}
+
+/// Returns `true` if the model would read an observation, but only after redaction.
+fn redacts(observation: &Evaluated<'_>) -> bool {
+    observation.evaluation.verdict.0.is_allowed()
+        && observation.obligations.iter().any(|id| matches!(redact::obligation(id), Some(Ok(_))))
 }
 
 /// Returns the secrets that are written out in an action.

@@ -41,6 +41,7 @@ mod action;
 mod compose;
 mod destinations;
 mod diff;
+pub mod dotenv;
 mod error;
 mod explain;
 mod facts;

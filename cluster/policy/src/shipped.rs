@@ -2,6 +2,7 @@
 
 mod commands;
 mod credentials;
+mod dotenv;
 mod git;
 mod uploads;
 

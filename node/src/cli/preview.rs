@@ -21,7 +21,7 @@ use nethical_cli::output::{self, Exit, Format, stop};
 use nethical_cli::policy::{layer, validate};
 use nethical_policy::layer::Base;
 use nethical_policy::offline::OfflineSession;
-use nethical_policy::{Bundle, Evaluated};
+use nethical_policy::{Bundle, Evaluated, dotenv};
 use nethical_protocol::action::{Action, ActionKind};
 use nethical_protocol::control::Redaction;
 use nethical_protocol::decision::Verdict;
@@ -177,7 +177,7 @@ fn is_redacted(action: &Action, evaluated: &Evaluated<'_>, detectors: &Detectors
     let policies = evaluated.obligations.iter().filter_map(|id| obligation(id)?.ok()).map(|(policy, _)| policy);
     let changes = |policy: Redaction| {
         let (_, spans) = Redactor::new(detectors, policy, Mode::Mask).redact(&action.args_json, Form::Json);
-        !spans.is_empty()
+        !spans.is_empty() || dotenv::masked_path(action).is_some()
     };
     action.kind == ActionKind::Observation && policies.max().is_some_and(changes)
 }

@@ -55,6 +55,12 @@ impl Marker {
         self.path(&format!("\0redacted {} {path}", labels as u8))
     }
 
+    /// Returns the key under which a session records that all values of the file at `path` were
+    /// [masked](crate::dotenv).
+    pub(crate) fn masked_file(&self, path: &str) -> u64 {
+        self.path(&format!("\0masked {path}"))
+    }
+
     /// Returns the session entries that record which files a redacted observation came from.
     ///
     /// `has_entities` is true if spans of the external detector were redacted. A group of labels is
@@ -107,6 +113,16 @@ impl SessionView<'_> {
         if args.contains("redacted-") && args.contains(&self.marker.placeholder_tag()) && !only_searches(found) {
             found.add_danger_for(Danger::UsesPlaceholder, "", "contains the placeholder of a redacted value");
             return;
+        }
+
+        // A rewrite could drop values that the model has not seen. A coding agent may also show the
+        // model the changes to a file that it has read, without calling a hook.
+        let was_masked = |path: &&String| self.session.file(self.marker.masked_file(path)).is_some();
+        if self.session.has_files()
+            && let Some(path) = found.changed.iter().find(was_masked).cloned()
+        {
+            let why = format!("changes {}, which may reveal or overwrite its masked values", shown(&path));
+            found.add_danger_for(Danger::ReadsSecrets, &path, why);
         }
 
         let overwritten = |labels: Labels| {

@@ -117,7 +117,7 @@ impl Reader {
 
     fn call(&mut self, id: &Value, tool: &str, input: Value, cwd: Option<&str>) -> Value {
         let cwd = cwd.unwrap_or(&self.cwd);
-        let event = json!({ "hook_event_name": "PreToolUse", "tool_name": tool, "tool_input": input, "cwd": cwd, "workspace": self.workspace });
+        let event = json!({ "hook_event_name": "PreToolUse", "tool_name": tool, "tool_input": input, "cwd": cwd, "workspace": self.workspace, "replaces_results": true });
         self.calls.insert(id.to_string(), event.clone());
         event
     }

@@ -250,6 +250,8 @@ impl Hook {
             Ok(event) => {
                 event.add_local_facts(std::env::var("CLAUDE_PROJECT_DIR").ok());
                 sandbox::add_facts(self.coder, event);
+                let replaces_results = self.coder == CodingAgent::ClaudeCode && !self.options.observe;
+                event.set("replaces_results", replaces_results.then_some(true));
                 event.add_git_status().await;
                 self.ask(event, Mode::Enforce).await
             }

@@ -56,6 +56,9 @@ pub struct Event<'a> {
     git_status: Option<GitStatus>,
     /// Whether the shell command runs in the agent's sandbox. `nethical hook run` adds this field.
     sandboxed: Option<bool>,
+    /// Whether the hook replaces tool results with their redacted form, and withholds results that
+    /// could not be inspected. `nethical hook run` adds this field.
+    replaces_results: Option<bool>,
     #[serde(alias = "toolName")]
     tool_name: Option<String>,
     /// The tool's arguments.
@@ -104,6 +107,8 @@ struct Context<'a> {
     failed: bool,
     #[serde(skip_serializing_if = "Not::not")]
     sandboxed: bool,
+    #[serde(skip_serializing_if = "Not::not")]
+    replaces_results: bool,
     /// Marks the observation as reported by a hook. See [`nethical_policy::taint::BY_HOOK`].
     #[serde(rename = "claimed.hook", skip_serializing_if = "Not::not")]
     by_hook: bool,
@@ -245,7 +250,8 @@ impl<'a> Event<'a> {
         // The resource of an MCP tool is not the working directory, so only the context can tell
         // which project the call belongs to.
         let directory = self.cwd.as_deref().filter(|_| tools::server_in(&self.tool().1).is_some());
-        Context { workspace: self.workspace.as_deref().or(directory), ..Context::default() }
+        let replaces_results = self.replaces_results == Some(true);
+        Context { workspace: self.workspace.as_deref().or(directory), replaces_results, ..Context::default() }
     }
 
     /// Returns the arguments of the tool call whose result is reported. Taint tracking uses them to
