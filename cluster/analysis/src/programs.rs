@@ -52,9 +52,9 @@ pub use verbs::is_bulk_delete;
 pub const DEPTH_MAX: usize = 12;
 /// Fixed fuel cost of analysing one program. Its arguments are charged separately.
 const PROGRAM_COST: usize = 256;
-/// Programs that do not change a repository by themselves. The commands of a shell and the
-/// subcommands of `git` are checked separately.
-const KEEP_REPOSITORY: &str = "bash cat echo git grep head ls printf sh tail wc zsh";
+/// Programs that do not change a repository by themselves. The commands of a shell, the subcommands
+/// of `git` and the operands of `rm` are checked separately.
+const KEEP_REPOSITORY: &str = "bash cat echo git grep head ls printf rm sh tail wc zsh";
 
 /// Describes data that flows through a pipe or out of a command substitution.
 ///

@@ -331,6 +331,11 @@ pub fn may_change(program: &str, word: &Word, found: &mut Footprint) {
 
 /// Analyses deleting a path. `is_deep` is `true` if directories are deleted recursively.
 pub fn deletes(word: &Word, is_deep: bool, found: &mut Footprint) {
+    deletes_path(word, is_deep, false, found);
+}
+
+/// Like [`deletes`]. `is_committed` is `true` if Git can restore everything below the path.
+pub(super) fn deletes_path(word: &Word, is_deep: bool, is_committed: bool, found: &mut Footprint) {
     let place = located(word, found);
     found.change(&place.path);
     if is_deep {
@@ -354,7 +359,7 @@ pub fn deletes(word: &Word, is_deep: bool, found: &mut Footprint) {
         Kind::History => (Danger::LosesWork, "the history of a repository"),
         Kind::Unknown => (Danger::DeletesData, "a path that is only known at run time"),
         Kind::Inside if is_one && place.is_secret() => (Danger::DeletesData, "which holds keys or passwords"),
-        Kind::Inside if is_one || is_new(&place.path, found) && !has_moved_in => return,
+        Kind::Inside if is_one || (is_committed || is_new(&place.path, found)) && !has_moved_in => return,
         Kind::Outside | Kind::Personal | Kind::Installed if is_deep => {
             (Danger::DeletesOutsideWorkspace, "which is outside of the workspace")
         }

@@ -2,7 +2,7 @@
 //! permissions.
 
 use super::args::Args;
-use super::changes::{appends, deletes, descends, keeps, packs, reads, shown, touches, writes};
+use super::changes::{appends, deletes, deletes_path, descends, keeps, packs, reads, shown, touches, writes};
 use super::reach::{copies_trees, inside};
 use super::{Flow, Invocation, UNKNOWN, Word, file_name};
 use crate::Danger;
@@ -15,13 +15,17 @@ use crate::{Effects, Footprint};
 
 /// Analyses `rm` and similar programs, which delete their operands.
 pub(super) fn remove(call: &Invocation<'_>, found: &mut Footprint) {
+    let committed = found.git_status.take().map(|status| status.committed_directories).unwrap_or_default();
     let args = Args::new(call.words, "");
     let is_deep = args.has("r R") || args.has_begun("recursive") || !matches!(call.name, "rm" | "unlink" | "srm");
     // `-i` prompts for each file, so nothing is deleted unless the input supplies answers.
     if args.has("i interactive") && !args.has("f") && call.input.is_absent() {
         return;
     }
-    args.operands.iter().for_each(|word| deletes(word, is_deep, found));
+    for word in &args.operands {
+        let is_committed = !word.is_pattern && found.charge_fuel(committed.len()) && committed.contains(&word.text);
+        deletes_path(word, is_deep, is_committed, found);
+    }
 }
 
 pub(super) fn shred(call: &Invocation<'_>, found: &mut Footprint) {

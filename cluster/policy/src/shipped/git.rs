@@ -109,6 +109,25 @@ fn the_status_does_not_apply_elsewhere_or_after_a_change() {
 }
 
 #[test]
+fn a_committed_directory_may_be_deleted() {
+    let status = with("committed_directories", json!(["plans"]));
+    check_in(&status, Allow, &["rm -rf plans", "ls plans && rm -r plans"]);
+    check_in(&clean(), Escalate, &["rm -rf plans"]);
+    check_in(
+        &status,
+        Escalate,
+        &[
+            "rm -rf plans src",
+            "cd web && rm -rf plans",
+            "mv notes.md plans/ && rm -rf plans",
+            "echo a > plans/new.md; rm -rf plans",
+            "ssh prod rm -rf plans",
+            "rm .gitignore; git clean -fd",
+        ],
+    );
+}
+
+#[test]
 fn the_status_cannot_be_given_as_an_argument() {
     let args = json!({"command": "git reset --hard", "git_status": clean()});
     check_session(&[call(ActionKind::CodeExecution, "Bash", &args)], Escalate);

@@ -79,8 +79,8 @@ impl Event {
     pub async fn add_git_status(&mut self) {
         let input =
             self.field::<serde_json::Value>("tool_input").filter(|input| !self.is_report() && git::may_discard(input));
-        let status = match input.and(self.field::<PathBuf>("cwd")) {
-            Some(cwd) => git::status(&cwd).await,
+        let status = match input.zip(self.field::<PathBuf>("cwd")) {
+            Some((input, cwd)) => git::status(&cwd, &input).await,
             None => None,
         };
         self.set(GIT_STATUS, status);

@@ -12,7 +12,7 @@
 //! Any failure results in no status, and the node then assumes that work would be lost.
 
 use std::collections::BTreeSet;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
@@ -32,6 +32,10 @@ const OUTPUT_BYTES_MAX: u64 = 16 * 1024 * 1024;
 const LIST_BYTES_MAX: usize = 2_048;
 /// The subcommands for which the node uses a status.
 const DISCARDING: [&str; 8] = ["branch", "checkout", "clean", "reset", "restore", "rm", "stash", "switch"];
+/// The usual spellings of the recursive option of `rm`, without dashes.
+const RECURSIVE: [&str; 7] = ["R", "Rf", "fR", "fr", "r", "recursive", "rf"];
+/// Maximum number of words and directory entries that are examined to find committed directories.
+const ENTRIES_MAX: usize = 4_096;
 /// The arguments of shell tools that are known not to select another repository. The node checks
 /// `workdir` itself.
 const KNOWN_ARGUMENTS: [&str; 6] =
@@ -43,23 +47,28 @@ const REDIRECTIONS: [&str; 4] = ["GIT_COMMON_DIR", "GIT_DIR", "GIT_INDEX_FILE", 
 /// working directory. A command that is missed here merely needs approval.
 pub fn may_discard(input: &Value) -> bool {
     let Some(fields) = input.as_object() else { return false };
-    let command = input["command"].as_str().map_or_else(|| input["command"].to_string(), str::to_owned);
+    let command = command_in(input);
     let words = || command.split(|letter: char| !letter.is_ascii_alphanumeric());
+    let has =
+        |program: &str, any: &[&str]| words().any(|word| word == program) && words().any(|word| any.contains(&word));
     fields.keys().all(|name| KNOWN_ARGUMENTS.contains(&name.as_str()))
-        && words().any(|word| word == "git")
-        && words().any(|word| DISCARDING.contains(&word))
+        && (has("git", &DISCARDING) || has("rm", &RECURSIVE))
+}
+
+fn command_in(input: &Value) -> String {
+    input["command"].as_str().map_or_else(|| input["command"].to_string(), str::to_owned)
 }
 
 /// Returns the status of the repository that contains `directory`, or `None` if Git fails or does
-/// not answer within [`DEADLINE`].
-pub async fn status(directory: &Path) -> Option<GitStatus> {
+/// not answer within [`DEADLINE`]. `input` is the input of the tool that is about to run there.
+pub async fn status(directory: &Path, input: &Value) -> Option<GitStatus> {
     if !directory.is_absolute() || REDIRECTIONS.iter().any(|name| std::env::var_os(name).is_some()) {
         return None;
     }
-    tokio::time::timeout(DEADLINE, Box::pin(collect(directory))).await.ok()?
+    tokio::time::timeout(DEADLINE, Box::pin(collect(directory, &command_in(input)))).await.ok()?
 }
 
-async fn collect(directory: &Path) -> Option<GitStatus> {
+async fn collect(directory: &Path, command: &str) -> Option<GitStatus> {
     let mut git = Git { directory, overrides: vec![("core.fsmonitor".to_owned(), "")] };
     let keys = git.run("config --list --name-only -z").await?;
     for key in keys.split('\0') {
@@ -90,18 +99,63 @@ async fn collect(directory: &Path) -> Option<GitStatus> {
     // `git status` does not check files that are marked as unchanged or as outside a sparse checkout.
     let unchecked = index.split('\0').filter(|entry| !entry.starts_with("H ")).filter_map(|entry| entry.get(2..));
 
+    let changed: Vec<&str> = changed.chain(unchecked).collect();
+    let prefix = prefix.strip_suffix('\n')?;
+    let mut committed: BTreeSet<&str> =
+        index.split('\0').filter_map(|entry| entry.strip_prefix("H ")?.strip_prefix(prefix)).collect();
+    for path in changed.iter().filter_map(|path| path.strip_prefix(prefix)) {
+        committed.remove(path);
+    }
+
     let unmerged: BTreeSet<&str> = unmerged.lines().collect();
     let branches = refs.lines().filter_map(|line| line.split_once("refs/heads/"));
     let merged = branches.filter(|(tip, _)| !unmerged.contains(tip)).map(|(_, name)| name);
     Some(GitStatus {
-        prefix: prefix.strip_suffix('\n')?.to_owned(),
-        changed: complete(changed.chain(unchecked)),
+        prefix: prefix.to_owned(),
+        changed: complete(changed.into_iter()),
         untracked: complete(paths("?? ")),
         ignored: complete(paths("!! ")),
+        committed_directories: committed_directories(directory, command, &committed),
         merged_branches: first(merged).0,
         is_head_pushed: unpushed.is_empty(),
         has_stash: refs.lines().any(|line| line.ends_with("refs/stash")),
     })
+}
+
+/// Returns the words of `command` that name a directory below `directory` in which all files are
+/// `committed`. The paths in `committed` are relative to `directory`.
+///
+/// The directories are read from the disk, because `git status` shows neither nested repositories
+/// nor what is behind a symbolic link.
+fn committed_directories(directory: &Path, command: &str, committed: &BTreeSet<&str>) -> Vec<String> {
+    let Ok(root) = directory.canonicalize() else { return Vec::new() };
+    let mut entries_left = ENTRIES_MAX;
+    let words = command.split(|sign: char| !sign.is_alphanumeric() && !"/._-".contains(sign));
+    let words: BTreeSet<&str> = words.filter(|word| !word.is_empty()).take(ENTRIES_MAX).collect();
+    let names = words.into_iter().filter(|word| {
+        let path = root.join(word);
+        let is_below = path != root && path.starts_with(&root) && path.canonicalize().is_ok_and(|real| real == path);
+        is_below && is_committed(&root, &path, committed, &mut entries_left) == Some(true)
+    });
+    first(names).0
+}
+
+/// Returns whether all files below `top` are `committed`, or `None` if they cannot all be examined.
+fn is_committed(root: &Path, top: &Path, committed: &BTreeSet<&str>, entries_left: &mut usize) -> Option<bool> {
+    let mut pending = vec![top.components().collect::<PathBuf>()];
+    while let Some(directory) = pending.pop() {
+        for entry in std::fs::read_dir(directory).ok()? {
+            *entries_left = entries_left.checked_sub(1)?;
+            let entry = entry.ok()?;
+            let path = entry.path();
+            if entry.file_type().ok()?.is_dir() {
+                pending.push(path);
+            } else if !committed.contains(path.strip_prefix(root).ok()?.to_str()?) {
+                return Some(false);
+            }
+        }
+    }
+    Some(true)
 }
 
 /// Returns the names that fit into [`LIST_BYTES_MAX`], and whether those are all names.
@@ -199,17 +253,31 @@ mod tests {
             changed: names(&["src/a", "b"]),
             untracked: names(&["src/n 1"]),
             ignored: names(&["local.db"]),
+            committed_directories: Vec::new(),
             merged_branches: vec!["main".to_owned(), "old".to_owned()],
             is_head_pushed: false,
             has_stash: true,
         };
-        assert_eq!(collect(&directory.path().join("src")).await, Some(expected));
+        assert_eq!(collect(&directory.path().join("src"), "").await, Some(expected));
+    }
+
+    #[tokio::test]
+    async fn a_directory_is_committed_only_if_git_can_restore_all_of_it() {
+        let directory = repository(
+            "for d in edited extra ignored hidden nested staged; do mkdir -p $d/in; echo a > $d/in/a; done
+            ln -s src link; git add .; git commit -qm two; git clone -q . module; git add module 2> /dev/null
+            git commit -qm three; echo b > edited/in/a; touch extra/in/b ignored/in/a.db; git init -q nested
+            git update-index --assume-unchanged hidden/in/a; echo b > hidden/in/a; touch staged/b; git add staged",
+        );
+        let command = "rm -rf ./src/ edited extra ignored hidden nested staged module link/ src/.. . .. .git b";
+        let status = collect(directory.path(), command).await.expect("a status");
+        assert_eq!(status.committed_directories, ["./src/"]);
     }
 
     #[tokio::test]
     async fn a_list_that_is_too_long_is_unknown() {
         let directory = repository("for n in $(seq 300); do : > untracked-$n; done");
-        let status = collect(directory.path()).await.expect("a status");
+        let status = collect(directory.path(), "").await.expect("a status");
         assert_eq!((status.changed, status.untracked), (names(&[]), None));
     }
 
@@ -227,7 +295,7 @@ mod tests {
             touch -t 200001010000 b src/a sub/b"#,
         );
         let ran = directory.path().join(".git/ran");
-        assert!(collect(directory.path()).await.is_some());
+        assert!(collect(directory.path(), "").await.is_some());
         assert!(!ran.exists());
 
         let unprotected = Git { directory: directory.path(), overrides: Vec::new() };
@@ -239,6 +307,7 @@ mod tests {
     fn git_is_only_asked_about_a_command_in_the_working_directory() {
         assert!(may_discard(&json!({"command": "ls\ngit restore a", "description": "Undo"})));
         assert!(may_discard(&json!({"command": ["bash", "-lc", "git clean -fd"]})));
+        assert!(may_discard(&json!({"command": "rm -rf docs"})));
         assert!(!may_discard(&json!({"command": "git log"})));
         assert!(!may_discard(&json!({"command": "git restore a", "dir_path": "../other"})));
     }
