@@ -53,7 +53,8 @@ fn a_grant_from_a_closed_prompt_covers_only_its_project_danger_and_object() {
     let id = closed["approvals"][0]["id"].as_str().expect("an id");
     assert!(question.contains(&format!("nethical approval approve {id} --always")), "{question}");
 
-    let created = ok(&cluster, &["approval", "approve", id, "--approver", "ann", "--always"]);
+    let created = ok(&cluster, &["approval", "approve", id, "--always"]);
+    assert_eq!(created["grant"]["approver"], "developer");
     let target = json!({ "danger": "reads_secrets", "object": "/home/dev/shop/.env", "is_exact_call": false });
     assert_eq!(created["grant"]["scope"], json!({ "project": SHOP, "is_workspace": true, "targets": [target] }));
     assert_eq!(ok(&cluster, &["approval", "grants"])["grants"], json!([created["grant"]]));
