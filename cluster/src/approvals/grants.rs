@@ -9,7 +9,7 @@ use futures::future::join_all;
 use nethical_audit_store::body::BodyV1;
 use nethical_ledger::outcome::ApprovalState;
 use nethical_protocol::api::{
-    ApprovalScope, GrantList, GrantQuery, GrantRequest, GrantScope, GrantView, NewGrant, check_bytes, check_name,
+    ApprovalScope, GrantList, GrantQuery, GrantRequest, GrantScope, GrantView, NewGrant, check_bytes,
 };
 use nethical_protocol::control::caller::Caller;
 use nethical_protocol::error::{Code, Problem};
@@ -36,8 +36,7 @@ pub async fn create(
 ) -> Result<NewGrant, Problem> {
     let GrantRequest { approver, reason, ttl_s } = request;
     check_bytes("reason", &reason, REASON_BYTES_MAX)?;
-    let approver = caller.person("approver", approver)?;
-    check_name("approver", &approver)?;
+    let approver = review::approver_name(&caller, approver)?;
     let ttl_s = if ttl_s == 0 { GRANT_TTL_S_DEFAULT } else { ttl_s };
     if ttl_s > GRANT_TTL_S_MAX {
         let detail = format!("ttl_s is {ttl_s}; it must be at most {GRANT_TTL_S_MAX} seconds");

@@ -88,14 +88,23 @@ pub async fn decide(
     mut request: ResolveApprovalRequestV1,
 ) -> Result<ApprovalView, Problem> {
     check_bytes("reason", &request.reason, REASON_BYTES_MAX)?;
-    request.approver = caller.person("approver", request.approver)?;
-    check_name("approver", &request.approver)?;
+    request.approver = approver_name(&caller, request.approver)?;
     request.scope.check()?;
     let id = request.approval;
     check_group(&approvals, id)?;
     check_approver(&approvals, &caller, id).await?;
     let (approval, replayed) = call_leader(&approvals.replicas, id.log.group, &request, TIMEOUT).await?;
     Ok(ApprovalView { replayed, ..approval_view(&approvals, id, approval.policy_rev, &approval).await })
+}
+
+/// Returns the name to record as the approver, which is the caller's own name if `typed` is empty.
+///
+/// # Errors
+/// Fails if the caller may not use the name, or if the name is too long.
+pub(super) fn approver_name(caller: &Caller, typed: String) -> Result<String, Problem> {
+    let name = caller.person("approver", if typed.is_empty() { caller.name.clone() } else { typed })?;
+    check_name("approver", &name)?;
+    Ok(name)
 }
 
 /// Checks that the caller may decide this approval. For every escalating rule that names approver

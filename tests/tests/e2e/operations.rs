@@ -68,7 +68,7 @@ fn handlers_refuse_invalid_requests() {
         ("POST", "/v1/holds", json!({ "scope": "all", "approvers": 2, "approver_names": ["a", "a"] }), 422),
         ("POST", "/v1/holds", json!({ "scope": "agent", "tenant": "t", "agent": "" }), 400),
         ("POST", "/v1/agents/t/a/quarantine", json!({ "reason": "x".repeat(2049) }), 413),
-        ("POST", "/v1/approvals/2.1.42/approve", json!({ "approver": "" }), 400),
+        ("POST", "/v1/approvals/2.1.42/approve", json!({ "approver": "x".repeat(2049) }), 413),
         ("POST", "/v1/approvals/2.1.42/deny", json!({ "approver": "a", "reason": "x".repeat(1025) }), 413),
         ("GET", "/v1/audit/entries?agent=a", Value::Null, 400),
         ("GET", "/v1/audit/entries?session=s", Value::Null, 400),
