@@ -92,6 +92,18 @@ fn a_grant_from_a_closed_prompt_covers_only_its_project_danger_and_object() {
 }
 
 #[test]
+fn revoking_a_grant_leaves_no_approval_behind() {
+    let cluster = Cluster::start().expect("a cluster");
+    let read = || shell(&cluster, "coder", SHOP, "cat .env");
+    let grant = always(&cluster, &read());
+    assert_eq!(ok(&cluster, &["approval", "list"])["approvals"], json!([]));
+
+    ok(&cluster, &["approval", "revoke", &grant]);
+
+    assert_eq!(read()["verdict"], "escalate");
+}
+
+#[test]
 fn a_grant_for_a_program_or_a_tool_does_not_spread() {
     let cluster = Cluster::start().expect("a cluster");
     let push = "git push --force origin topic";
