@@ -8,22 +8,20 @@ use futures::future::join_all;
 
 use nethical_audit_store::body::BodyV1;
 use nethical_ledger::outcome::ApprovalState;
-use nethical_protocol::api::{
-    ApprovalScope, GrantList, GrantQuery, GrantRequest, GrantScope, GrantView, NewGrant, check_bytes,
-};
+use nethical_protocol::api::{GrantList, GrantQuery, GrantRequest, GrantScope, GrantView, NewGrant, check_bytes};
 use nethical_protocol::control::caller::Caller;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{ControlRevision, DecisionId};
 use nethical_protocol::limits::{GRANT_TTL_S_DEFAULT, GRANT_TTL_S_MAX, GRANTS_PER_TENANT_MAX, REASON_BYTES_MAX};
 
-use crate::approvals::messages::ResolveApprovalRequestV1;
 use crate::approvals::{Approvals, review};
 use crate::audit::reader::entry::recorded;
 use crate::control::change::commit;
 use crate::rules::ControlCommandV1;
 use crate::rules::grants::GrantV1;
 
-/// Creates a grant for the causes of the escalation `id`, and approves it if it is still pending.
+/// Creates a grant for the causes of the escalation `id`, and closes its approval if that is still
+/// pending. Approving it instead would allow one more action after the grant has been revoked.
 ///
 /// # Errors
 /// Returns `invalid-change` if the escalation cannot be granted, and `approval-conflict` if an
@@ -53,8 +51,12 @@ pub async fn create(
     let targets = seen.grant.as_ref().map(|recorded| recorded.targets.clone()).unwrap_or_default();
     let grant = GrantV1 { tenant: tenant.clone(), approval: id, targets, approver, reason, until_ns: 0 };
 
-    approve_if_pending(&approvals, &caller, &grant).await?;
+    let is_pending = is_pending_unless_denied(&approvals, id).await?;
     let ack = commit(approvals.control.clone(), caller, ControlCommandV1::PutGrant { grant, ttl_s }).await?;
+    // The grant takes precedence over a pending approval, so a failure to close it is harmless.
+    if is_pending && let Err(problem) = review::close(&approvals, id, "an always-allow grant covers the action").await {
+        tracing::debug!(%problem, "failed to close an approval request that a grant covers");
+    }
 
     let view = approvals.rules.view();
     let known = view.grants().list(Some(&tenant));
@@ -66,29 +68,21 @@ pub async fn create(
     Ok(NewGrant { grant: view_of(*number, grant, Some(scope)), ack })
 }
 
-/// Answers the approval from which `grant` is created, so that a waiting agent continues. An
-/// approval that has ended is left as it is, unless it was denied, which is an error.
-async fn approve_if_pending(approvals: &Arc<Approvals>, caller: &Arc<Caller>, grant: &GrantV1) -> Result<(), Problem> {
-    let approval = match review::one(approvals.clone(), grant.approval).await {
+/// Returns `true` if the approval `id` is still pending.
+///
+/// # Errors
+/// Returns `approval-conflict` if an approver has denied it.
+async fn is_pending_unless_denied(approvals: &Arc<Approvals>, id: DecisionId) -> Result<bool, Problem> {
+    let approval = match review::one(approvals.clone(), id).await {
         Ok(approval) => approval,
-        Err(problem) if problem.code == Code::NotFound => return Ok(()),
+        Err(problem) if problem.code == Code::NotFound => return Ok(false),
         Err(problem) => return Err(problem),
     };
     if approval.state == ApprovalState::Denied.as_str() {
-        let detail = format!("{} cannot be always allowed: an approver has denied it", approval.id);
+        let detail = format!("{id} cannot be always allowed: an approver has denied it");
         return Err(Problem::new(Code::ApprovalConflict, detail));
     }
-    if approval.state == ApprovalState::Pending.as_str() && !approval.invalidated {
-        let answer = ResolveApprovalRequestV1 {
-            approval: approval.id,
-            approves: true,
-            approver: grant.approver.clone(),
-            reason: grant.reason.clone(),
-            scope: ApprovalScope::default(),
-        };
-        review::decide(approvals.clone(), caller.clone(), answer).await?;
-    }
-    Ok(())
+    Ok(approval.state == ApprovalState::Pending.as_str())
 }
 
 /// Returns one page of the grants that have not expired by this node's clock.

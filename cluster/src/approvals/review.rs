@@ -148,10 +148,10 @@ async fn check_approver(approvals: &Approvals, caller: &Caller, id: DecisionId) 
 
 /// Closes a pending approval that is no longer needed. A closed approval cannot authorize any
 /// action.
-pub async fn close(approvals: &Arc<Approvals>, id: DecisionId) -> Result<(), Problem> {
+pub async fn close(approvals: &Arc<Approvals>, id: DecisionId, reason: &str) -> Result<(), Problem> {
     check_group(approvals, id)?;
     let approver = String::new();
-    let reason = "the agent's hook reported that the agent's user has already handled this approval request".to_owned();
+    let reason = reason.to_owned();
     let request =
         ResolveApprovalRequestV1 { approval: id, approves: false, approver, reason, scope: ApprovalScope::default() };
     call_leader(&approvals.replicas, id.log.group, &request, TIMEOUT).await?;

@@ -120,7 +120,7 @@ fn a_grant_for_a_program_or_a_tool_does_not_spread() {
         submit(&cluster, 2, &action)
     };
     always(&cluster, &call("butler", "delete_reminder", 1));
-    assert_eq!(call("butler", "delete_reminder", 1)["approval"]["state"], "used", "the pending request is approved");
+    assert_eq!(call("butler", "delete_reminder", 1)["verdict"], "allow");
     assert_eq!(call("butler", "delete_reminder", 2)["verdict"], "allow");
     assert_eq!(call("clerk", "delete_reminder", 2)["verdict"], "escalate");
 

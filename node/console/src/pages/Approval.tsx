@@ -23,7 +23,7 @@ const OUTCOMES: Record<Schemas["ApprovalState"], string> = {
   used: "The action was approved, and the agent has used the approval.",
   denied: "Denied. The action is blocked until this request expires, and the agent is told the reason.",
   expired: "This request has expired. The agent must submit the action again.",
-  closed: "Closed. The agent's user responded directly, so no review is needed.",
+  closed: "Closed. The agent's user responded directly, or an always-allow grant was created.",
 };
 
 export function Approval() {
