@@ -196,6 +196,31 @@ fn the_hook_command_is_constant_and_only_a_person_can_weaken_the_hook() {
 }
 
 #[test]
+fn a_mistyped_endpoint_does_not_replace_a_working_one() {
+    let cluster = Cluster::start().expect("a cluster");
+    let user = User::new();
+    user.succeed(&format!("hook install claude-code --endpoint {}", cluster.http(1)));
+    let profile = user.profile();
+
+    let output = user.run("hook install --endpoint http://127.0.0.1:1");
+
+    assert_eq!(output.status.code(), Some(3), "{output:?}");
+    assert_eq!(user.profile(), profile);
+}
+
+#[test]
+fn the_installer_says_when_a_hook_stops_or_starts_enforcing() {
+    let user = User::new();
+    let install = |flags: &str| {
+        let output = user.run(&format!("hook install claude-code --endpoint http://127.0.0.1:1{flags}"));
+        String::from_utf8_lossy(&output.stderr).into_owned()
+    };
+    assert!(install(" --observe").contains("only records calls"));
+    assert!(install("").contains("now enforces"));
+    assert!(!install("").contains("now enforces"));
+}
+
+#[test]
 fn environment_variables_cannot_redirect_an_installed_hook() {
     let user = User::new();
     let other = User::new();
