@@ -155,6 +155,7 @@ pub async fn install(args: InstallArgs, format: Format) -> anyhow::Result<()> {
     if args.sandbox == Some(true) {
         require_sandboxes(&coders)?;
     }
+    Box::pin(keep_working_connection(&saved, &new)).await?;
 
     install_binary_and_node(&layout, &mut new.profile).await?;
     for one in hooks.iter().filter(|one| one.options.observe) {
@@ -179,6 +180,12 @@ pub async fn install(args: InstallArgs, format: Format) -> anyhow::Result<()> {
 
     remark(&format!("all hooks use {}, as saved in {}", new.profile.endpoints.join(","), layout.profile.display()));
     for one in &hooks {
+        let agent = one.coder.route();
+        if one.options.observe {
+            remark(&format!("warning: the hook of {agent} only records calls; to enforce verdicts, omit --observe"));
+        } else if saved.find(one.coder, &one.settings).is_some_and(|old| old.options.observe) {
+            remark(&format!("the hook of {agent} now enforces verdicts; to only record calls, pass --observe again"));
+        }
         remark(&test_call(&new.hook(one.coder, &one.options)).await);
         if one.coder != CodingAgent::Codex {
             remark(one.coder.next());
@@ -191,6 +198,29 @@ pub async fn install(args: InstallArgs, format: Format) -> anyhow::Result<()> {
     }
     remark(if layout.is_system { SYSTEM_LIMITS } else { USER_LIMITS });
     Ok(())
+}
+
+/// Refuses to replace a connection that gets decisions with one that does not, because every tool
+/// call would then be denied. The local node is not checked, because it has yet to be started.
+async fn keep_working_connection(saved: &Installation, new: &Installation) -> anyhow::Result<()> {
+    let Some(one) = saved.hooks.first() else { return Ok(()) };
+    let is_local = new.profile.node_uid.is_some() || new.profile.endpoints.is_empty();
+    // The variable may be set only in the coding agent's environment.
+    let lacks_key = new.profile.token_variable.as_ref().is_some_and(|name| std::env::var_os(name).is_none());
+    if is_local || lacks_key || new.profile == saved.profile {
+        return Ok(());
+    }
+
+    // A dry run would fail for a tenant that the cluster creates on first use.
+    let Err(why) = new.hook(one.coder, &one.options).try_command("ls", Mode::Enforce).await else { return Ok(()) };
+    if saved.hook(one.coder, &one.options).try_command("ls", Mode::DryRun).await.is_err() {
+        return Ok(());
+    }
+    let message = format!(
+        "the new connection got no decision ({why}), so nothing was changed. Correct the flags, or run \
+         `nethical hook uninstall` first to install it anyway"
+    );
+    Err(stop(Exit::Refused, message))
 }
 
 /// Checks that at least one of the agents has a supported sandbox, and that all such sandboxes can
