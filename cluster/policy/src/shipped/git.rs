@@ -58,6 +58,7 @@ fn the_reason_names_what_would_be_lost() {
         ("changed", json!(["src/a.rs"]), "git restore /home/ann/shop/src/a.rs", "src/a.rs"),
         ("changed", json!(["src/a.rs"]), "git checkout src", "src/a.rs"),
         ("changed", json!(["src/a.rs"]), "git checkout -f main --", "src/a.rs"),
+        ("changed", json!(["src/a.rs"]), "git rm -f src/a.rs", "src/a.rs"),
         ("changed", json!(["vendor/a.go"]), "git restore vendor", "vendor/a.go"),
         ("untracked", json!(["notes/"]), "git clean -fd notes/old", "notes/"),
         ("untracked", json!(["a.rs"]), "git checkout main -- a.rs", "a.rs"),
@@ -75,6 +76,7 @@ fn the_reason_names_what_would_be_lost() {
 fn only_the_named_paths_count() {
     let mut status = with("changed", json!(["src/a.rs"]));
     check_in(&status, Allow, &["git restore src/b.rs", "git checkout -- docs", "git checkout main", "git clean -fd"]);
+    check_in(&status, Allow, &["git rm -f src/b.rs", "git rm -f --cached src/a.rs"]);
     status["prefix"] = "src/".into();
     check_in(&status, Escalate, &["git restore a.rs", "git restore :/src"]);
     check_in(&with("changed", Value::Null), Escalate, &["git restore src/b.rs"]);
