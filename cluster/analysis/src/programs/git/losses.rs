@@ -51,7 +51,9 @@ pub(super) fn confirmed(
 
     // In `git checkout NAME`, only the repository shows whether the name is a branch or a path.
     let may_be_path = verb == "checkout" && !args.has_options() && args.operands.len() == 1;
-    let scope = scope(verb, args).filter(|_| suspected.is_some() || may_be_path);
+    // `git rm -f FILE` is routine, unless the repository shows that the file has changes.
+    let may_be_changed = verb == "rm" && args.has("f force");
+    let scope = scope(verb, args).filter(|_| suspected.is_some() || may_be_path || may_be_changed);
     let (Some(scope), Some(status)) = (&scope, status) else {
         found.lacks_git_status |= suspected.is_some() && scope.is_some() && !global.has_options();
         return suspected.map(str::to_owned);
