@@ -159,6 +159,21 @@ fn a_result_closes_its_approval_even_if_it_reaches_another_node() {
 }
 
 #[test]
+fn the_list_of_approvals_tells_shell_commands_apart() {
+    let cluster = Cluster::start().expect("a cluster");
+    let event = json!({
+        "hook_event_name": "PreToolUse", "session_id": "s", "cwd": "/home/dev/shop", "tool_name": "Bash",
+        "tool_input": { "command": "git push --force origin hotfix" }, "tool_use_id": "toolu_0123456789abcdef",
+    });
+    cluster.post(1, "/hooks/claude-code", event.to_string().as_bytes()).expect("an answer");
+
+    let list =
+        User::new().succeed(&format!("approval list --endpoint {} --token {}", cluster.http(1), cluster.token()));
+
+    assert!(list.contains("hotfix"), "{list}");
+}
+
+#[test]
 fn the_hook_command_is_constant_and_only_a_person_can_weaken_the_hook() {
     let user = User::new();
     let settings = AGENTS[1].1;
