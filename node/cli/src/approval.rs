@@ -172,16 +172,27 @@ fn state_of(view: &ApprovalView) -> String {
 
 fn row(view: &ApprovalView) -> [String; 7] {
     const SEALED: &str = "(encrypted)";
-    let name = view.action.as_ref().and_then(|action| action["name"].as_str());
     row![
         view.id,
         state_of(view),
         view.tenant.as_deref().unwrap_or(SEALED),
         view.agent.as_deref().unwrap_or(SEALED),
-        name.unwrap_or(SEALED),
+        describe_action(view).unwrap_or_else(|| SEALED.to_owned()),
         time(view.expires_at_ns),
         view.reasons.iter().map(|reason| &reason.detail).join("; ")
     ]
+}
+
+/// Returns the action's name and the start of its arguments, or `None` if the action is not readable.
+fn describe_action(view: &ApprovalView) -> Option<String> {
+    const CHARS_MAX: usize = 60;
+    let action = view.action.as_ref()?;
+    let name = action["name"].as_str()?;
+    let args = action["args"]["command"].as_str().map_or_else(|| action["args"].to_string(), str::to_owned);
+    Some(match args.char_indices().nth(CHARS_MAX) {
+        Some((end, _)) => format!("{name} {}…", &args[..end]),
+        None => format!("{name} {args}"),
+    })
 }
 
 fn describe_scope(scope: &ApprovalScope) -> String {
