@@ -14,7 +14,7 @@ use super::Marker;
 use super::marks::words;
 use super::records::FIELD_BYTES_MAX;
 use super::targets::is_business;
-use super::values::{identifiers, is_date, phrase};
+use super::values::{identifiers, is_date, is_unsplit, phrase};
 
 /// Maximum number of requested deletions per prompt. More than that is a bulk deletion.
 const DELETIONS_MAX: u8 = 5;
@@ -24,6 +24,8 @@ const ARGUMENTS_MAX: usize = 16;
 const MANY: &str = "after all batch before bucket bulk cluster collection database dataset db dir directory disk drive \
     every filter folder history index instance many namespace older organization pattern prefix project query repo \
     repository schema server since table tenant until volume where workspace";
+/// Wildcards, list separators and comparison operators.
+const OPERATORS: [char; 10] = ['*', '%', '?', ',', ';', '|', '!', '<', '>', '='];
 /// The last words of the arguments that authenticate the call instead of selecting the object.
 const CREDENTIALS: &str = "password token";
 
@@ -44,47 +46,58 @@ pub(super) fn is_requested(analysis: &Analysis<'_>, session: &Session, marker: &
         return false;
     }
 
-    let Some(ids) = ids_of_one_object(&analysis.args) else { return false };
+    let Some(values) = selectors(analysis) else { return false };
+    let is_written = |value: &String| !value.contains(is_unsplit) && words(value).all(|word| is_told(&word));
+    if session.has_prose() {
+        // A number or an ordinary word can be the id of any kind of object, so prose could turn
+        // "delete draft 7" into the deletion of customer 7.
+        let has_identifier = values.iter().any(|value| identifiers(value).next().is_some());
+        let names_kind = name().any(|word| !is_verb(word) && is_told(word));
+        return !values.is_empty() && values.iter().all(is_written) && (has_identifier || names_kind);
+    }
+
+    let ids: Vec<&String> = values.iter().filter(|value| !is_time(value)).collect();
     if ids.is_empty() {
         // The object has no id, as in `delete_account`, so the user must have named its kind.
-        return !session.has_prose() && name().all(is_told);
+        return name().all(is_told);
     }
-    ids.iter().all(|id| is_told(id) || !session.has_prose() && session.is_field(marker.mark(id)))
+    ids.into_iter().all(|id| is_written(id) || session.is_field(marker.mark(&phrase(id))))
 }
 
-/// Returns the values that select the object: single words other than dates, and the identifiers in
-/// longer arguments. Returns `None` if the arguments may select several objects.
-fn ids_of_one_object(args: &Value<'_>) -> Option<Vec<String>> {
-    let Value::Map(fields) = args else { return None };
+/// Returns `true` for a date or a time of day, which a model rarely copies from the prompt verbatim.
+fn is_time(value: &str) -> bool {
+    let is_numeric = words(value).all(|word| word.starts_with(|sign: char| sign.is_ascii_digit()));
+    is_numeric && (value.contains(':') || words(value).any(|word| is_date(&word)))
+}
+
+/// Returns the values of all arguments except credentials, because any of them may select the
+/// object. Returns `None` if the arguments may select several objects.
+fn selectors(analysis: &Analysis<'_>) -> Option<Vec<String>> {
+    let Value::Map(fields) = &analysis.args else { return None };
     if fields.len() > ARGUMENTS_MAX {
         return None;
     }
-    let mut ids = Vec::new();
+    let mut values = Vec::new();
     for (key, value) in fields {
         let key = names::canonical(key);
         let text = match value {
             Value::Null | Value::Bool(false) => continue,
-            Value::Text(text) if text.is_empty() => continue,
             Value::Text(text) | Value::Number(text) => text,
             Value::Bool(true) | Value::List(_) | Value::Map(_) => return None,
         };
-        if key.rsplit('_').next().is_some_and(|last| is_in(last, CREDENTIALS)) {
+        // For the tool `delete_device`, the argument `device_token` is an id.
+        let names_object = key.split('_').any(|word| analysis.tool.split('_').any(|other| other == word));
+        if !names_object && key.rsplit('_').next().is_some_and(|last| is_in(last, CREDENTIALS)) {
             continue;
         }
-        let is_pattern = text.contains(['*', '%', '?', ',', ';', '|']) || text.eq_ignore_ascii_case("all");
-        let first = words(text).next()?;
+        let is_pattern = text.contains(OPERATORS) || text.eq_ignore_ascii_case("all");
         if is_pattern || text.len() > FIELD_BYTES_MAX || key.split('_').any(|word| is_in(word, MANY)) {
             return None;
         }
-        let known = ids.len();
-        if first != phrase(text) {
-            ids.extend(identifiers(text));
-        } else if !is_date(&first) {
-            ids.push(first);
-        }
-        if ids.len() > known + 1 {
+        if words(text).next().is_none() || identifiers(text).nth(1).is_some() {
             return None;
         }
+        values.push(text.to_string());
     }
-    Some(ids)
+    Some(values)
 }
