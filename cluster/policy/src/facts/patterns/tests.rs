@@ -59,6 +59,8 @@ fn a_directory_is_protected_however_its_path_is_spelled() {
             "touch ~/../ann/shop/db/schema/1.sql",
             "rm d?/sch*/1.sql",
             "rm db/[!S]chema/1.sql",
+            "rm db/@(schema|seed)/1.sql",
+            "rm !(src)/schema/1.sql",
             "rm $TARGET",
             "rm src/$NAME",
         ],
