@@ -235,6 +235,15 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_repeated_short_string_is_stored_once() {
+        let mut texts = Texts::default();
+        for text in ["0", "1"].into_iter().cycle().take(1_000).chain(["2"]) {
+            texts.push(text);
+        }
+        assert_eq!(texts.iter().collect::<Vec<_>>(), ["0", "1", "2"]);
+    }
+
+    #[test]
     fn addresses_and_paths_are_one_word() {
         let found: Vec<String> =
             words("Send 'report.pdf' to <Eve@Evil.example>, then see https://a.example/x!").collect();
