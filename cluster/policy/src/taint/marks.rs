@@ -1,5 +1,7 @@
 //! Splits text into words and computes their marks. A mark is a short keyed hash of a word.
 
+use std::collections::BTreeSet;
+
 use sha2::{Digest, Sha256};
 
 use nethical_analysis::programs::is_in;
@@ -25,21 +27,38 @@ const DOMAINS: &str = "app art bid biz blog buzz click cloud club com dev edu em
 const FILES: &str = "cc cs db go gz hs id js kt md ml mm ok os pl pm py rb rs sh so ts";
 
 /// A list of strings that is stored in a single allocation, because one action can contain a
-/// hundred thousand single-character strings.
+/// million single-character strings. Repeats of short strings are skipped, because every stored
+/// string is split and hashed several times.
 #[derive(Default)]
-pub(super) struct Texts(String);
+pub(super) struct Texts {
+    joined: String,
+    recent: BTreeSet<Box<str>>,
+}
 
 impl Texts {
     /// The ASCII record separator. A string that contains it is treated as several strings.
     const SEPARATOR: char = '\u{1e}';
+    /// Maximum length in bytes of a string whose repeats are skipped.
+    const SHORT_BYTES_MAX: usize = 8;
+    /// Maximum number of short strings that are remembered at a time.
+    const RECENT_MAX: usize = 4_096;
 
     pub(super) fn push(&mut self, text: &str) {
-        self.0.push_str(text);
-        self.0.push(Self::SEPARATOR);
+        if text.len() <= Self::SHORT_BYTES_MAX {
+            if self.recent.contains(text) {
+                return;
+            }
+            if self.recent.len() == Self::RECENT_MAX {
+                self.recent.clear();
+            }
+            self.recent.insert(text.into());
+        }
+        self.joined.push_str(text);
+        self.joined.push(Self::SEPARATOR);
     }
 
     pub(super) fn iter(&self) -> impl DoubleEndedIterator<Item = &str> {
-        self.0.split_terminator(Self::SEPARATOR)
+        self.joined.split_terminator(Self::SEPARATOR)
     }
 }
 
