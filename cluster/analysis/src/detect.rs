@@ -260,6 +260,7 @@ pub struct Findings {
     spans_max: usize,
     off: DetectorSet,
     is_complete: bool,
+    is_truncated: bool,
     /// Set if a policy bundle's custom patterns ran out of matching steps during the scan. The
     /// value is the number of steps that they were allowed.
     exceeded_steps: Option<usize>,
@@ -273,6 +274,7 @@ impl Default for Findings {
             spans_max: SPANS_MAX,
             off: DetectorSet::NONE,
             is_complete: true,
+            is_truncated: false,
             exceeded_steps: None,
         }
     }
@@ -283,6 +285,12 @@ impl Findings {
     /// the `payload` detector also reports a finding.
     pub fn is_complete(&self) -> bool {
         self.is_complete
+    }
+
+    /// Returns `true` if [`Findings::spans`] omits a finding because the list was full. The length
+    /// of the list does not show this, because spans can be removed after the scan.
+    pub fn is_truncated(&self) -> bool {
+        self.is_truncated
     }
 
     /// Marks the action as `too_complex` if a policy bundle's custom patterns exhausted their work
@@ -357,6 +365,8 @@ impl Findings {
         self.note(span.detector, span.severity);
         if self.spans.len() < self.spans_max {
             self.spans.push(span);
+        } else {
+            self.is_truncated = true;
         }
     }
 }

@@ -8,9 +8,7 @@ use serde::Deserialize;
 
 use nethical_analysis::detect::content::facts_of;
 use nethical_analysis::detect::external::ExternalScan;
-use nethical_analysis::detect::{
-    Detectors, Field, Findings, PRIVATE_KEY_SEVERITY, SECRETS, SPANS_MAX, redact, taxonomy,
-};
+use nethical_analysis::detect::{Detectors, Field, Findings, PRIVATE_KEY_SEVERITY, SECRETS, redact, taxonomy};
 use nethical_analysis::environment::FileState;
 use nethical_analysis::knowledge::entries::Trust;
 use nethical_analysis::literals::{self, Literal};
@@ -212,8 +210,8 @@ fn literals_in<'a>(action: &'a Action, findings: &Findings) -> Vec<Literal<'a>> 
 
     let spans = findings.spans().iter().filter(|span| span.detector == SECRETS);
     let texts = spans.map(|span| action.args_json.get(span.start..span.end).filter(|_| span.field == Field::Args));
-    // A full list of spans may have left out a secret.
-    let unlisted = (findings.spans().len() >= SPANS_MAX).then_some(None);
+    // A truncated list of spans may have left out a secret.
+    let unlisted = findings.is_truncated().then_some(None);
     let literal = if worst.severity < KEY_SEVERITY_MIN { Literal::Generic } else { Literal::Token };
     texts.chain(unlisted).map(|text| literal(text.unwrap_or_default())).collect()
 }
@@ -221,7 +219,7 @@ fn literals_in<'a>(action: &'a Action, findings: &Findings) -> Vec<Literal<'a>> 
 /// If an action's text contains a secret, marks every file that the action writes as containing a
 /// secret.
 fn keep_secrets(findings: &Findings, found: &mut Footprint) {
-    if findings.spans().iter().any(|span| span.detector == SECRETS && span.severity >= KEY_SEVERITY_MIN)
+    if findings.detections().iter().any(|worst| worst.detector == SECRETS && worst.severity >= KEY_SEVERITY_MIN)
         && !found.effects.contains(Effects::DELETES)
     {
         for path in found.changed.clone().into_iter().filter(|path| !path.starts_with("/dev/")) {

@@ -31,6 +31,7 @@ impl Detectors {
             findings.severities[index] = attacks.severities[index];
         }
         findings.spans.retain(|span| !ATTACKS.has(span.detector));
+        findings.is_truncated |= attacks.is_truncated;
         findings.spans.extend(attacks.spans);
         findings.spans.sort_unstable();
     }
