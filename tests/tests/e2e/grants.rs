@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 
+use nethical_protocol::limits::GRANTS_PER_TENANT_MAX;
 use nethical_tests::cluster::Cluster;
 
 const SHOP: &str = "/home/dev/shop";
@@ -101,6 +102,26 @@ fn revoking_a_grant_leaves_no_approval_behind() {
     ok(&cluster, &["approval", "revoke", &grant]);
 
     assert_eq!(read()["verdict"], "escalate");
+}
+
+#[test]
+fn a_refused_grant_approves_nothing() {
+    let cluster = Cluster::start().expect("a cluster");
+    let call = |number: usize| {
+        let agent = format!("clerk-{number}");
+        let action = json!({ "tenant": "default", "agent_id": agent, "kind": "tool_call", "name": "delete_reminder" });
+        submit(&cluster, 1, &action)
+    };
+    let grant = |number: usize| {
+        let decision = call(number);
+        let path = format!("/v1/approvals/{}/grant", decision["approval"]["id"].as_str().expect("an approval"));
+        cluster.post(1, &path, br#"{"approver": "ann"}"#).expect("an answer").1
+    };
+    let created: Vec<Value> = (0..GRANTS_PER_TENANT_MAX).map(|number| grant(number)["grant"].take()).collect();
+    assert_eq!(ok(&cluster, &["approval", "grants"])["grants"], json!(created));
+
+    assert_eq!(grant(GRANTS_PER_TENANT_MAX)["code"], "invalid-change");
+    assert_eq!(call(GRANTS_PER_TENANT_MAX)["approval"]["state"], "pending");
 }
 
 #[test]
