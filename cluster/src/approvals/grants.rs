@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use futures::future::join_all;
+use futures::{StreamExt, stream};
 
 use nethical_audit_store::body::BodyV1;
 use nethical_ledger::outcome::ApprovalState;
@@ -19,6 +19,9 @@ use crate::audit::reader::entry::recorded;
 use crate::control::change::commit;
 use crate::rules::ControlCommandV1;
 use crate::rules::grants::GrantV1;
+
+/// Maximum number of audit records that one listing reads concurrently.
+const READS_AT_ONCE: usize = 8;
 
 /// Creates a grant for the causes of the escalation `id`, and closes its approval if that is still
 /// pending. Approving it instead would allow one more action after the grant has been revoked.
@@ -101,7 +104,7 @@ pub async fn list(approvals: Arc<Approvals>, query: GrantQuery) -> Result<GrantL
     for (id, grant) in found {
         reads.push(describe(&approvals, id, grant));
     }
-    let grants = join_all(reads).await;
+    let grants: Vec<GrantView> = stream::iter(reads).buffered(READS_AT_ONCE).collect().await;
     let cursor = grants.last().filter(|_| has_more).map(|last| last.id.to_string());
     Ok(GrantList { grants, cursor })
 }
