@@ -62,6 +62,15 @@ fn a_grant_belongs_to_its_tenant_and_stays_revoked_after_compaction() {
 }
 
 #[test]
+fn revoking_a_replaced_grant_fails() {
+    let mut state = control();
+    let old = submit(&mut state, 1, grant("bank", 1, 60)).expect("a grant");
+    submit(&mut state, 2, grant("bank", 1, 600)).expect("it replaces the grant");
+    let revoke = ControlCommandV1::RevokeGrant { id: old, tenant: None };
+    assert_eq!(submit(&mut state, 3, revoke), Err(Code::InvalidChange));
+}
+
+#[test]
 fn the_lifetime_and_the_number_of_grants_are_bounded() {
     let mut state = control();
     assert_eq!(submit(&mut state, 1, grant("bank", 0, GRANT_TTL_S_MAX + 1)), Err(Code::InvalidChange));
