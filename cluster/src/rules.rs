@@ -450,6 +450,8 @@ pub enum EventV1 {
         id: ControlRevision,
         /// The tenant that the grant belonged to.
         tenant: String,
+        /// Whether a new grant with the same scope took its place.
+        is_replaced: bool,
     },
     /// Automatic quarantine rules were set. An empty list removes the existing rules.
     Quarantine(QuarantineSpec),

@@ -48,7 +48,7 @@ impl Grants {
     pub fn fold(&mut self, event: &RevisedEventV1) {
         if let EventV1::Grant(grant) = &event.event {
             self.0.entry(grant.tenant.clone()).or_default().insert(event.revision, Arc::new(grant.clone()));
-        } else if let EventV1::GrantRemoved { id, tenant } = &event.event
+        } else if let EventV1::GrantRemoved { id, tenant, .. } = &event.event
             && let Some(of_tenant) = self.0.get_mut(tenant)
         {
             of_tenant.remove(id);
@@ -90,7 +90,8 @@ pub(super) fn put(state: &ControlState, asked: &GrantV1, ttl_s: u64) -> Result<O
 }
 
 /// Returns the event that revokes a grant, or `None` if it was already removed. If `tenant` is set,
-/// the grants of other tenants are not found.
+/// the grants of other tenants are not found. Fails for a replaced grant, because its replacement
+/// may still allow the same actions.
 pub(super) fn revoke(
     state: &ControlState,
     id: ControlRevision,
@@ -99,8 +100,13 @@ pub(super) fn revoke(
     let events = state.events().iter().rev();
     for revised in events.filter(|revised| tenant.is_none_or(|tenant| revised.event.tenant() == tenant)) {
         match &revised.event {
+            EventV1::GrantRemoved { id: removed, is_replaced: true, .. } if *removed == id => {
+                return Err(invalid(format!(
+                    "grant {id} was replaced by a newer grant with the same scope; run `nethical approval grants` to find it"
+                )));
+            }
             EventV1::GrantRemoved { id: removed, .. } if *removed == id => return Ok(None),
-            EventV1::Grant(grant) if revised.revision == id => return Ok(Some(removal(id, grant))),
+            EventV1::Grant(grant) if revised.revision == id => return Ok(Some(removal(id, grant, false))),
             _ => {}
         }
     }
@@ -110,18 +116,19 @@ pub(super) fn revoke(
 /// Returns the events that remove the tenant's expired grants, and the grant that `new` replaces.
 pub(super) fn superseded(state: &ControlState, new: &GrantV1) -> Vec<EventV1> {
     let known = Grants::of(state).list(Some(&new.tenant));
-    known.iter().filter(|(_, old)| is_superseded(state, old, new)).map(|(id, old)| removal(*id, old)).collect()
+    let ended = known.iter().filter(|(_, old)| is_superseded(state, old, new));
+    ended.map(|(id, old)| removal(*id, old, old.targets == new.targets)).collect()
 }
 
 /// Returns the events that remove all grants of a tenant, or of all tenants.
 pub(super) fn cleanup_events(state: &ControlState, tenant: Option<&str>) -> Vec<EventV1> {
-    Grants::of(state).list(tenant).iter().map(|(id, grant)| removal(*id, grant)).collect()
+    Grants::of(state).list(tenant).iter().map(|(id, grant)| removal(*id, grant, false)).collect()
 }
 
 fn is_superseded(state: &ControlState, old: &GrantV1, new: &GrantV1) -> bool {
     old.until_ns <= state.now_ns() || old.targets == new.targets
 }
 
-fn removal(id: ControlRevision, grant: &GrantV1) -> EventV1 {
-    EventV1::GrantRemoved { id, tenant: grant.tenant.clone() }
+fn removal(id: ControlRevision, grant: &GrantV1, is_replaced: bool) -> EventV1 {
+    EventV1::GrantRemoved { id, tenant: grant.tenant.clone(), is_replaced }
 }
