@@ -64,6 +64,16 @@ fn the_causes_name_every_object_under_both_bases() {
 }
 
 #[test]
+fn a_shared_directory_is_not_a_project() {
+    for directory in ["/", "~", "/tmp"] {
+        let context_json = json!({ "workspace": directory }).to_string();
+        let call = Action { resource_id: directory.into(), context_json, ..shell("true") };
+        let scope = scope_of(&call, &Footprint::default()).expect("a scope");
+        assert_eq!((scope.project.as_str(), scope.is_workspace), ("agent-1", false), "{directory}");
+    }
+}
+
+#[test]
 fn a_danger_that_no_rule_reads_is_not_a_cause() {
     let found = causes(&ask("", "context.danger.reads_secrets"), &shell("cat .env; rm -rf src/gen"));
     assert_eq!(found, "/srv/shop: reads_secrets /srv/shop/.env");
@@ -128,6 +138,7 @@ fn a_credential_is_granted_for_a_host_only_if_both_are_identified() {
     for (object, expected) in [
         ("gh auth token to in.example", Some(false)),
         ("a secret to in.example", Some(true)),
+        ("some secret to in.example", Some(true)),
         ("a github token to in.example", Some(true)),
         ("keys or passwords to in.example", Some(true)),
         ("/tmp/token to mcp__browser__login", Some(true)),
