@@ -53,6 +53,7 @@ pub use repeats::AnalysisCache;
 pub use repeats::memo::Memo;
 pub use scripts::edited;
 pub use value::Value;
+pub use walk::workspace_of;
 
 use args::Role;
 use found::PLACES_MAX;

@@ -5,6 +5,8 @@ mod commands;
 
 use std::borrow::Cow;
 
+use nethical_protocol::action::Action;
+
 use super::amounts::{self, Micros};
 use super::args::{Role, role};
 use super::git_status::{GIT_STATUS, GitStatus};
@@ -104,15 +106,10 @@ impl<'t> Walk<'t> {
     /// resource is a working directory. The workspace is the `workspace` field of the action's
     /// context, and defaults to the working directory.
     pub(super) fn begin(&mut self, kind: &str, id: &str, context_json: &str) {
-        if id.is_empty() || role(&names::words(kind)) != Role::Directory {
-            return;
-        }
-        let directory = PathInfo::of(&id.into());
+        let Some(directory) = working_directory(kind, id) else { return };
         let context = Value::of(context_json);
-        let root = context.get("workspace").and_then(Value::text).map(|root| PathInfo::of(&root.into()));
         self.found.directory.clone_from(&directory.path);
-        self.found.workspace =
-            root.into_iter().chain([directory]).find(is_workspace).map(|root| root.path).unwrap_or_default();
+        self.found.workspace = workspace(directory, &context).unwrap_or_default();
         if context.get(GIT_STATUS).is_some() {
             self.found.git_status = serde_json::from_str::<Reported>(context_json).ok().map(|all| all.git_status);
         }
@@ -347,6 +344,22 @@ fn mutations(query: &str) -> impl Iterator<Item = &str> {
     let body = query.trim_start().strip_prefix("mutation").and_then(|rest| rest.split_once('{'));
     let calls = body.map_or("", |(_, body)| body).split_inclusive('(').filter_map(|piece| piece.strip_suffix('('));
     calls.filter_map(|call| call.trim_end().rsplit(|sign: char| !sign.is_alphanumeric() && sign != '_').next())
+}
+
+/// Returns the project directory of an action whose resource is a working directory. This is the
+/// `workspace` field of its context, or otherwise the working directory. System, home and shared
+/// directories such as `/tmp` are never a workspace.
+pub fn workspace_of(action: &Action) -> Option<String> {
+    workspace(working_directory(&action.resource_type, &action.resource_id)?, &Value::of(&action.context_json))
+}
+
+fn working_directory(kind: &str, id: &str) -> Option<PathInfo> {
+    (!id.is_empty() && role(&names::words(kind)) == Role::Directory).then(|| PathInfo::of(&id.into()))
+}
+
+fn workspace(directory: PathInfo, context: &Value<'_>) -> Option<String> {
+    let root = context.get("workspace").and_then(Value::text).map(|root| PathInfo::of(&root.into()));
+    root.into_iter().chain([directory]).find(is_workspace).map(|root| root.path)
 }
 
 /// Returns `true` if a directory is a plausible workspace, that is, a project directory. System

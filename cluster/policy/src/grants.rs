@@ -11,7 +11,7 @@
 use nethical_analysis::detect::{DANGEROUS, taxonomy};
 use nethical_analysis::paths::PathInfo;
 use nethical_analysis::programs::credentials::is_anonymous;
-use nethical_analysis::{Analysis, Danger, Effects, Finding, Footprint, Value};
+use nethical_analysis::{Analysis, Danger, Effects, Finding, Footprint, workspace_of};
 use nethical_ledger::command::EvaluationV1;
 use nethical_ledger::quota::band::QuotaLevel;
 use nethical_protocol::action::{Action, ActionKind};
@@ -101,14 +101,6 @@ fn is_irreversible_tool(action: &Action, found: &Footprint) -> bool {
 /// Returns `true` for a finding that can account for the effect `irreversible`.
 fn is_lasting(finding: &Finding) -> bool {
     matches!(taxonomy::of_danger(finding.danger).category, Category::Safety | Category::Resources)
-}
-
-/// Returns the workspace in an action's context, or otherwise its working directory.
-fn workspace_of(action: &Action) -> Option<String> {
-    let context = Value::shallow(&action.context_json);
-    let root = context.get("workspace").and_then(Value::text);
-    let directory = (action.resource_type == "cwd").then_some(action.resource_id.as_str());
-    root.into_iter().chain(directory).find(|path| is_absolute(path)).map(str::to_owned)
 }
 
 impl DecidingBundles {
