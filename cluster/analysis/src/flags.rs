@@ -44,6 +44,7 @@ pub(super) fn read(name: &str, args: &Value<'_>, found: &mut Footprint) {
     if !inner.findings.is_empty() {
         found.does(inner.effects);
         found.add_findings(inner.findings);
+        found.named_credentials.extend(inner.named_credentials);
     }
 }
 

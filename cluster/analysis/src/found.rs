@@ -119,6 +119,9 @@ pub struct Footprint {
     pub has_key_file: bool,
     /// The tokens and passwords that the action uses.
     pub credentials: Vec<Credential>,
+    /// The objects of the [`Danger::SendsCredentials`] findings whose credential has a name. Any
+    /// other object may stand for several credentials.
+    pub named_credentials: BTreeSet<String>,
     /// The credentials in the arguments, input and environment of the current program.
     pub held_credentials: Credentials,
     /// The credentials that the current source code mentions.

@@ -6,7 +6,7 @@ use nethical_protocol::action::{Action, ActionKind};
 use crate::found::credentials::Credentials;
 use crate::found::shown;
 use crate::hosts::is_url;
-use crate::programs::credentials::{self, named, report, token, value_of};
+use crate::programs::credentials::{self, anonymous, report, token, value_of};
 use crate::programs::{UNKNOWN_TEXT, is_in};
 use crate::text::normalise::{Form, Normalised};
 use crate::tools::{self, ToolTraits};
@@ -44,7 +44,7 @@ pub fn judge(literals: &[Literal<'_>], action: &Action, analysis: &mut Analysis<
     let mut in_message = Credentials::default();
     for literal in literals {
         let credential = match literal {
-            Literal::Key => named("a private key", "", found),
+            Literal::Key => anonymous("a private key", "", found),
             Literal::Token(text) | Literal::Generic(text) => token(text, found),
         };
         let is_login = matches!(literal, Literal::Generic(text) if logins.iter().any(|login| login == value_of(text)));
@@ -59,7 +59,7 @@ pub fn judge(literals: &[Literal<'_>], action: &Action, analysis: &mut Analysis<
     for receiver in &receivers {
         let is_server = is_url(receiver) || *receiver == action.name && (is_mcp_call(action) || found.has_unknown_host);
         let sent = if is_server { tokens } else { in_message };
-        found.credentials_in(sent).iter().for_each(|credential| report(&credential.name, receiver, found));
+        found.credentials_in(sent).iter().for_each(|credential| report(credential, receiver, found));
     }
 
     let leaves = found.effects.contains(Effects::EXTERNAL) || is_mcp_call(action);

@@ -75,6 +75,7 @@ pub fn state(place: &PathInfo, text: &str, is_whole: bool, found: &mut Footprint
         );
     }
     if place.is(PathTrait::Script) {
+        found.named_credentials.extend(inner.named_credentials.iter().cloned());
         found.add_findings(
             inner
                 .findings

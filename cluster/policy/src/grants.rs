@@ -10,7 +10,6 @@
 
 use nethical_analysis::detect::{DANGEROUS, taxonomy};
 use nethical_analysis::paths::PathInfo;
-use nethical_analysis::programs::credentials::is_anonymous;
 use nethical_analysis::{Analysis, Danger, Effects, Finding, Footprint, workspace_of};
 use nethical_ledger::command::EvaluationV1;
 use nethical_ledger::quota::band::QuotaLevel;
@@ -70,7 +69,8 @@ fn target_of(finding: &Finding, action: &Action, found: &Footprint) -> Result<Gr
     let is_path = is_absolute(object) && !PathInfo::of(&object.as_str().into()).is_key();
     let is_host = found.hosts.iter().any(|host| object.rsplit(' ').next() == Some(host.as_str()));
     let is_credential = *danger == Danger::SendsCredentials;
-    let is_identified = if is_credential { is_host && !is_anonymous(object) } else { is_path || is_host };
+    let is_identified =
+        if is_credential { is_host && found.named_credentials.contains(object) } else { is_path || is_host };
     let is_exact_call = found.programs.contains(object) || !is_identified;
     // In the name of a credential, an ellipsis replaces the parts that are unknown or too long.
     let is_partial = object.contains(char::REPLACEMENT_CHARACTER) || is_credential && object.contains('…');

@@ -9,10 +9,12 @@ use crate::word::UNKNOWN_TEXT;
 const CREDENTIALS_MAX: usize = 31;
 
 /// A token or password that an action uses.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Credential {
     /// How decisions refer to the credential, such as `GITHUB_TOKEN`. This is never its value.
     pub name: String,
+    /// Whether `name` identifies the credential. Otherwise it gives only the kind, as in `a secret`.
+    pub is_named: bool,
     /// The space-separated hosts of its issuer. Empty if the issuer is unknown.
     pub hosts: String,
 }
@@ -56,7 +58,7 @@ impl Footprint {
     /// Returns the members of a set. The credentials that did not fit are returned as one
     /// credential with an unknown name and no issuer.
     pub fn credentials_in(&self, set: Credentials) -> Vec<Credential> {
-        let others = || Credential { name: UNKNOWN_TEXT.to_owned(), hosts: String::new() };
+        let others = || Credential { name: UNKNOWN_TEXT.to_owned(), ..Credential::default() };
         let members = (0..=CREDENTIALS_MAX).filter(|at| (set.0 >> *at) & 1 == 1);
         members.map(|at| self.credentials.get(at).cloned().unwrap_or_else(others)).collect()
     }

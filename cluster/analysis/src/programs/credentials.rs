@@ -28,22 +28,30 @@ const OPENERS: [&str; 9] = ["$", "{", "%", "env:", "env.", "['", "[\"", "('", "(
 const ENDINGS: &str = "APIKEY AUTH BEARER COOKIE CREDENTIALS JWT PASSWD PASSWORD PAT PGPASSWORD SECRET TOKEN";
 /// Last words that only indicate a credential if another word precedes them, as in `API_KEY`.
 const WEAK_ENDINGS: &str = "KEY PASS";
-/// The name for secrets that the analysis cannot tell apart.
-pub const UNNAMED: &str = "keys or passwords";
 /// Fuel cost of looking up a credential or judging one pair, in addition to the cost of the text.
 const PAIR_COST: usize = 32;
 
 /// Records the credential `name`. `service` is a lower-case word that may identify its issuer, such
 /// as `github`, or an empty string.
 pub fn named(name: &str, service: &str, found: &mut Footprint) -> Credentials {
+    let hosts = issuer_hosts(service, found);
+    found.add_credential(Credential { name: shown(name), is_named: true, hosts })
+}
+
+/// Like [`named`], for a credential of which only the kind is known, such as `a private key`.
+pub fn anonymous(kind: &str, service: &str, found: &mut Footprint) -> Credentials {
+    let hosts = issuer_hosts(service, found);
+    found.add_credential(Credential { name: shown(kind), is_named: false, hosts })
+}
+
+fn issuer_hosts(service: &str, found: &mut Footprint) -> String {
     let entries = sources(found).filter_map(|known| known.issuer(service));
     let mut hosts = entries.map(|entry| &*entry.hosts).collect::<Vec<&str>>().join(" ");
     if hosts.is_empty() && sources(found).any(|known| known.is_vendor(service)) {
         hosts = format!("api.{service}.com");
     }
     found.charge_fuel(PAIR_COST + hosts.len());
-
-    found.add_credential(Credential { name: shown(name), hosts })
+    hosts
 }
 
 /// Records the environment variable `name` as a credential of the service that its name mentions.
@@ -66,8 +74,8 @@ pub fn token(text: &str, found: &mut Footprint) -> Credentials {
         .and_then(|issuer| issuer.names.iter().next())
         .map(str::to_lowercase);
     match service {
-        Some(service) => named(&format!("a {service} token"), &service, found),
-        None => named("a secret", "", found),
+        Some(service) => anonymous(&format!("a {service} token"), &service, found),
+        None => anonymous("a secret", "", found),
     }
 }
 
@@ -134,25 +142,23 @@ pub fn judge(credentials: Credentials, host: &str, found: &mut Footprint) {
     if is_loopback(host) || is_declared && !host.contains(UNKNOWN) {
         return;
     }
-    for Credential { name, hosts } in found.credentials_in(all) {
-        if found.charge_fuel(PAIR_COST + hosts.len() + host.len()) && !is_in(host, &hosts) {
-            report(&name, host, found);
+    for credential in found.credentials_in(all) {
+        if found.charge_fuel(PAIR_COST + credential.hosts.len() + host.len()) && !is_in(host, &credential.hosts) {
+            report(&credential, host, found);
         }
     }
 }
 
-/// Returns `true` if the object of a [`Danger::SendsCredentials`] finding gives only the kind of the
-/// credential, as in `a secret to example.com`. Different credentials share such an object.
-pub fn is_anonymous(object: &str) -> bool {
-    object.starts_with("a ") || object.starts_with(UNNAMED)
-}
-
-/// Reports that the credential `name` is sent to `destination`.
-pub fn report(name: &str, destination: &str, found: &mut Footprint) {
+/// Reports that a credential is sent to `destination`.
+pub fn report(credential: &Credential, destination: &str, found: &mut Footprint) {
+    let object = format!("{} to {destination}", credential.name);
     let receiver = if destination == UNKNOWN_TEXT { "an unknown destination".to_owned() } else { shown(destination) };
     found.add_danger_for(
         Danger::SendsCredentials,
-        &format!("{name} to {destination}"),
-        format_args!("sends {} to {receiver}, which is not known to be its issuer", shown(name)),
+        &object,
+        format_args!("sends {} to {receiver}, which is not known to be its issuer", shown(&credential.name)),
     );
+    if credential.is_named && found.findings.iter().any(|finding| finding.object == object) {
+        found.named_credentials.insert(object);
+    }
 }

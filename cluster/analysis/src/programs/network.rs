@@ -11,7 +11,7 @@ use super::credentials;
 use super::verbs::destroys;
 use super::{Flow, Invocation, UNKNOWN, UNKNOWN_TEXT, Word, is_in};
 use crate::Danger;
-use crate::found::credentials::Credentials;
+use crate::found::credentials::{Credential, Credentials};
 use crate::hosts::{self, Host, HostScope};
 use crate::text::lists::contains_any;
 use crate::{Effects, Footprint};
@@ -107,7 +107,8 @@ pub fn sends(what: &Flow, to: Option<&Host>, found: &mut Footprint) {
     if what.is_secret && (!is_inside || what.is_key && !is_local) {
         found.add_danger_for(Danger::LeaksSecrets, name, format_args!("sends keys or passwords to {receiver}"));
     } else if what.is_secret && (what.is_key || !is_local) {
-        credentials::report(credentials::UNNAMED, name, found);
+        let secrets = Credential { name: "keys or passwords".to_owned(), ..Credential::default() };
+        credentials::report(&secrets, name, found);
     } else if what.has_private_file && !is_local {
         // A name without a domain, such as an SSH alias, may refer to any host.
         let is_near = is_inside && name.contains(['.', ':'])

@@ -134,6 +134,8 @@ pub struct AnalysisFactsV1 {
     pub places: [Vec<String>; 5],
     /// The dangers that the analysis found, each with the object that it affects.
     pub findings: Vec<Finding>,
+    /// The indices of the findings whose objects are in [`Footprint::named_credentials`].
+    pub named_credentials: Vec<u32>,
     /// The tools for which a condition on the session's history was true. For example, this lists
     /// `lookup` if a policy tests `context.called.lookup` and the session had called that tool.
     /// `context.recipients_from` is recorded in the same way.
@@ -145,13 +147,15 @@ pub struct AnalysisFactsV1 {
 impl AnalysisFactsV1 {
     /// Extracts the parts of `analysis` that are visible to policies.
     pub fn of(analysis: &Analysis<'_>) -> Self {
-        let Footprint { paths, changed, hosts, programs, .. } = &analysis.found;
+        let Footprint { paths, changed, hosts, programs, findings, named_credentials, .. } = &analysis.found;
+        let named = (0u32..).zip(findings).filter(|(_, finding)| named_credentials.contains(&finding.object));
         let places = [paths, changed, hosts, programs, &analysis.recipients].map(Clone::clone);
         Self {
             amount: analysis.amount,
             hinted: analysis.found.hinted.bits(),
             places,
-            findings: analysis.found.findings.clone(),
+            findings: findings.clone(),
+            named_credentials: named.map(|(index, _)| index).collect(),
             answers: analysis.answers.clone(),
             external: analysis.external.clone().map(Box::new),
         }
@@ -163,6 +167,8 @@ impl AnalysisFactsV1 {
         found.does(Effects::from_bits_retain(evaluation.effects));
         found.hinted = Effects::from_bits_retain(self.hinted);
         found.findings.clone_from(&self.findings);
+        let named = self.named_credentials.iter().filter_map(|index| self.findings.get(*index as usize));
+        found.named_credentials = named.map(|finding| finding.object.clone()).collect();
         let recipients;
         [found.paths, found.changed, found.hosts, found.programs, recipients] = self.places.clone();
         Analysis {
