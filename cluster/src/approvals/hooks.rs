@@ -144,11 +144,13 @@ mod tests {
 
     use super::*;
 
+    const BANK: u64 = 7;
+    const SHOP: u64 = 8;
     const ID: DecisionId = DecisionId { log: LogId { group: GroupId(2), era: 1 }, leaf_index: 42 };
 
     fn waiting(is_at_keyboard: bool) -> HookHistory {
         let mut history = HookHistory::default();
-        history.record(1, &HookEvent::Asked { call: "a".into(), pending: Some(ID), is_at_keyboard });
+        history.record(BANK, 1, &HookEvent::Asked { call: "a".into(), pending: Some(ID), is_at_keyboard });
         history
     }
 
@@ -160,29 +162,40 @@ mod tests {
     fn an_approval_shown_at_the_terminal_is_closed_once_by_the_result_or_the_next_prompt() {
         for next in [ran("a"), HookEvent::Prompted] {
             let mut history = waiting(true);
-            assert_eq!(history.record(1, &next), (vec![ID], false));
-            assert_eq!(history.record(1, &next), (vec![], false));
+            assert_eq!(history.record(BANK, 1, &next), (vec![ID], false));
+            assert_eq!(history.record(BANK, 1, &next), (vec![], false));
         }
     }
 
     #[test]
     fn no_event_closes_the_approval_of_another_call_or_session_or_of_an_approver() {
         for (session, forged) in [(1, ran("b")), (2, ran("a")), (2, HookEvent::Prompted)] {
-            assert!(waiting(true).record(session, &forged).0.is_empty(), "{forged:?}");
+            assert!(waiting(true).record(BANK, session, &forged).0.is_empty(), "{forged:?}");
         }
-        assert!(waiting(false).record(1, &HookEvent::Prompted).0.is_empty());
+        assert!(waiting(false).record(BANK, 1, &HookEvent::Prompted).0.is_empty());
     }
 
     #[test]
     fn an_evicted_tool_call_is_not_reported_as_unchecked() {
         let mut history = HookHistory::default();
-        assert!(!history.record(1, &ran("0")).1, "the term may just have begun");
-        history.record(1, &HookEvent::Prompted);
-        assert!(history.record(1, &ran("0")).1);
+        assert!(!history.record(BANK, 1, &ran("0")).1, "the term may just have begun");
+        history.record(BANK, 1, &HookEvent::Prompted);
+        assert!(history.record(BANK, 1, &ran("0")).1);
         for call in 0..=ENTRIES_MAX {
-            history.record(1, &HookEvent::Asked { call: call.to_string(), pending: None, is_at_keyboard: false });
+            history.record(BANK, 1, &HookEvent::Asked { call: call.to_string(), pending: None, is_at_keyboard: false });
         }
-        assert!(!history.record(1, &ran("0")).1);
-        assert_eq!(history.0.len(), ENTRIES_MAX);
+        assert!(!history.record(BANK, 1, &ran("0")).1);
+        assert_eq!(history.entries.len(), ENTRIES_MAX);
+    }
+
+    #[test]
+    fn a_busy_tenant_does_not_silence_the_alarm_of_another() {
+        let mut history = HookHistory::default();
+        history.record(BANK, 1, &HookEvent::Prompted);
+        for call in 0..2 * ENTRIES_MAX {
+            history.record(SHOP, 2, &HookEvent::Asked { call: call.to_string(), pending: None, is_at_keyboard: false });
+        }
+        assert!(history.record(BANK, 1, &ran("0")).1);
+        assert_eq!(history.entries.len(), ENTRIES_MAX);
     }
 }
