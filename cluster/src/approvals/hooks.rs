@@ -9,7 +9,7 @@
 //! leader change, obsolete approvals stay pending until they expire, and a tool that ran without a
 //! decision raises no alarm until the session's next prompt.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,7 +25,8 @@ use crate::approvals::{Approvals, review};
 use crate::replicas::leaders::{call_leader, group_of_agent, local_leader};
 
 /// Maximum number of prompts and tool calls in the history, across all sessions (about 60 bytes
-/// each). The oldest entry is evicted first.
+/// each). The oldest entry of the tenant with the most entries is evicted first, so every tenant
+/// keeps at least an equal share (max-min fairness).
 const ENTRIES_MAX: usize = 4_096;
 /// Timeout for reporting an event to the leader. It is short, because the agent is waiting.
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -44,8 +45,9 @@ pub async fn report(
 ) -> Result<bool, Problem> {
     let group = group_of_agent(&approvals.replicas, tenant, agent)?;
     let parts = [b"hook session".as_slice(), agent.as_bytes(), session.as_bytes()];
-    let session = approvals.rules.tenant(tenant)?.keys.content_digest(&parts);
-    let request = HookEventRequestV1 { group, session, event };
+    let tenant = approvals.rules.tenant(tenant)?;
+    let session = tenant.keys.content_digest(&parts);
+    let request = HookEventRequestV1 { group, tenant: tenant.id, session, event };
     let (obsolete, is_unchecked) = call_leader(&approvals.replicas, group, &request, TIMEOUT).await?;
 
     // A failure to close an approval is harmless. An approval that was already approved or denied
@@ -65,12 +67,14 @@ impl HookEventRequestV1 {
         // Entries from an earlier term must not match, because another leader may have received
         // some of the session's events since then.
         let session = digest((self.group.0, leader_state.term, self.session.0));
-        Ok(approvals.hooks.lock().record(session, &self.event))
+        Ok(approvals.hooks.lock().record(digest(self.tenant), session, &self.event))
     }
 }
 
 #[derive(Debug)]
 struct Entry {
+    /// Hash of the tenant.
+    tenant: u64,
     /// Hash of the tenant, the agent, the session id and the leader's term.
     session: u64,
     /// Hash of the tool call id, or `None` for a prompt.
@@ -81,15 +85,20 @@ struct Entry {
 
 /// The most recent prompts and tool calls.
 #[derive(Debug, Default)]
-pub struct HookHistory(VecDeque<Entry>);
+pub struct HookHistory {
+    entries: VecDeque<Entry>,
+    /// The number of entries of each tenant that has any.
+    counts: BTreeMap<u64, usize>,
+}
 
 impl HookHistory {
     /// Records an event. Returns the approvals that are now obsolete, and whether it is certain
     /// that a tool ran without a decision.
-    fn record(&mut self, session: u64, event: &HookEvent) -> (Vec<DecisionId>, bool) {
+    fn record(&mut self, tenant: u64, session: u64, event: &HookEvent) -> (Vec<DecisionId>, bool) {
         match event {
             HookEvent::Asked { call, pending, is_at_keyboard } => {
                 self.keep(Entry {
+                    tenant,
                     session,
                     call: Some(digest(call)),
                     pending: *pending,
@@ -98,13 +107,14 @@ impl HookHistory {
                 (Vec::new(), false)
             }
             HookEvent::Prompted => {
-                self.keep(Entry { session, call: None, pending: None, is_at_keyboard: false });
+                self.keep(Entry { tenant, session, call: None, pending: None, is_at_keyboard: false });
                 (self.take_pending(|entry| entry.session == session && entry.is_at_keyboard), false)
             }
             HookEvent::Ran { call } => {
                 let call = Some(digest(call));
-                // A missing call may simply have been evicted. Entries are evicted oldest first, so
-                // that is ruled out if the history still contains a prompt from the call's session.
+                // A missing call may simply have been evicted. A tenant's entries are evicted oldest
+                // first, so that is ruled out if the history still contains a prompt from the call's
+                // session.
                 let is_unchecked = !self.contains(session, call) && self.contains(session, None);
                 (self.take_pending(|entry| entry.session == session && entry.call == call), is_unchecked)
             }
@@ -112,11 +122,11 @@ impl HookHistory {
     }
 
     fn contains(&self, session: u64, call: Option<u64>) -> bool {
-        self.0.iter().rev().any(|entry| entry.session == session && entry.call == call)
+        self.entries.iter().rev().any(|entry| entry.session == session && entry.call == call)
     }
 
     fn take_pending(&mut self, is_obsolete: impl Fn(&Entry) -> bool) -> Vec<DecisionId> {
-        let obsolete = self.0.iter_mut().filter(|entry| is_obsolete(entry));
+        let obsolete = self.entries.iter_mut().filter(|entry| is_obsolete(entry));
         let mut ids: Vec<DecisionId> = obsolete.filter_map(|entry| entry.pending.take()).collect();
         // Identical calls share an approval.
         ids.sort_unstable_by_key(|id| id.leaf_index);
@@ -125,10 +135,19 @@ impl HookHistory {
     }
 
     fn keep(&mut self, entry: Entry) {
-        if self.0.len() >= ENTRIES_MAX {
-            self.0.pop_front();
+        *self.counts.entry(entry.tenant).or_default() += 1;
+        self.entries.push_back(entry);
+
+        if self.entries.len() > ENTRIES_MAX
+            && let Some((&busiest, count)) = self.counts.iter_mut().max_by_key(|(_, count)| **count)
+            && let Some(oldest) = self.entries.iter().position(|entry| entry.tenant == busiest)
+        {
+            self.entries.remove(oldest);
+            *count -= 1;
+            if *count == 0 {
+                self.counts.remove(&busiest);
+            }
         }
-        self.0.push_back(entry);
     }
 }
 

@@ -47,6 +47,8 @@ message! {
     struct HookEventRequestV1 {
         /// The agent's partition.
         pub group: GroupId,
+        /// Keyed id of the agent's tenant.
+        pub tenant: KeyedId,
         /// Keyed digest of the agent and its session.
         pub session: KeyedId,
         /// What happened in the session.
