@@ -95,4 +95,20 @@ mod tests {
             );
         }
     }
+
+    #[test]
+    fn commands_findings_and_large_contexts_are_not_cached() {
+        let is_cached = |action: &Action| {
+            let repeats = AnalysisCache::default();
+            repeats.read(action, &Environment::default());
+            format!("{:?}", repeats.0).contains("Analysis")
+        };
+        let read = action(ActionKind::ToolCall, "read_file", r#"{"path": "/srv/shop/a.txt"}"#);
+        assert!(is_cached(&read));
+
+        let status = format!(r#"{{"git_status": {{"changed": ["{}"]}}}}"#, "a".repeat(5_000));
+        assert!(!is_cached(&Action { context_json: status, ..read }));
+        assert!(!is_cached(&action(ActionKind::ToolCall, "bash", r#"{"command": "mysql -pq7Lw2x shop"}"#)));
+        assert!(!is_cached(&action(ActionKind::ToolCall, "run_sql", r#"{"sql": "DROP TABLE customers"}"#)));
+    }
 }
