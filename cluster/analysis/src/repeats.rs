@@ -1,4 +1,4 @@
-//! Caches analysis results, because agents often repeat the same commands.
+//! Caches analysis results, because agents often repeat the same tool calls.
 
 pub(super) mod memo;
 
@@ -11,31 +11,38 @@ use crate::git_status::GIT_STATUS;
 use crate::text::lists::contains_any;
 use memo::Memo;
 
-/// Maximum size of the arguments of a cached action, in bytes. Larger arguments are usually files
-/// or prompts, which rarely repeat and can cost more to hash than to analyse.
-const ARGS_BYTES_MAX: usize = 4_096;
+/// Maximum size of the arguments and the relevant context of a cached action, in bytes. Larger
+/// inputs are usually files or prompts, which rarely repeat and can cost more to hash than to analyse.
+const INPUT_BYTES_MAX: usize = 4_096;
 
 /// A fixed-size cache of analysis results.
 ///
 /// The cache must not retain a person's text or address after their data has been erased from the
-/// audit trail. To keep personal data out of the cache, its keys are digests, and actions that have
-/// recipients, or an address on a command line, are never cached.
+/// audit trail, and it must not retain secrets. Its keys are therefore digests, and a result is never
+/// cached if it has recipients, command lines or findings. Any argument of a command can be a
+/// password, and a finding can quote the action or its Git status.
 #[derive(Default)]
 pub struct AnalysisCache(Memo<Analysis<'static>>);
 
 impl AnalysisCache {
     /// Returns the same result as [`Analysis::within`], from the cache if possible.
     pub fn read<'a>(&self, action: &'a Action, environment: &Environment) -> Analysis<'a> {
-        if action.args_json.len() > ARGS_BYTES_MAX || environment.files.is_some() {
+        if action.args_json.len() > INPUT_BYTES_MAX || environment.files.is_some() {
             return Analysis::within(action, environment);
         }
         let args = Value::of(&action.args_json);
         let commands = commands_in(action);
         let has_workspace = contains_any(&action.context_json, &["workspace", "new_directories", GIT_STATUS, "\\"]);
-        let key = key(action, commands != Value::Null || has_workspace, environment);
+        // Omit the context unless it affects the analysis, because it usually differs between calls.
+        let context = if commands != Value::Null || has_workspace { action.context_json.as_str() } else { "" };
+        if action.args_json.len() + context.len() > INPUT_BYTES_MAX {
+            return Analysis::within(action, environment);
+        }
+
+        let key = key(action, context, environment);
         let known = self.0.get(&key).unwrap_or_else(|| {
             let known = Analysis::without_args(action, &args, &commands, environment);
-            if known.recipients.is_empty() && !known.found.reach.commands.iter().any(|line| line.contains('@')) {
+            if known.recipients.is_empty() && known.found.reach.commands.is_empty() && known.found.findings.is_empty() {
                 self.0.put(&key, known.clone());
             }
             known
@@ -46,12 +53,10 @@ impl AnalysisCache {
 
 /// Returns a digest of all inputs that the analysis depends on. Each string is prefixed with its
 /// length to keep the encoding unambiguous.
-fn key(action: &Action, needs_context: bool, environment: &Environment) -> [u8; 32] {
+fn key(action: &Action, context: &str, environment: &Environment) -> [u8; 32] {
     let mut digest = Sha256::new_with_prefix([action.kind as u8]);
     digest.update(environment.knowledge.as_ref().map_or([0; 16], |own| own.digest));
     digest.update(environment.declared.map_or(u32::MAX, |effects| u32::from(effects.bits())).to_le_bytes());
-    // Omit the context unless it affects the analysis, because it usually differs between calls.
-    let context = if needs_context { action.context_json.as_str() } else { "" };
     for part in [&*action.name, &action.args_json, &action.resource_type, &action.resource_id, context] {
         digest.update((part.len() as u64).to_le_bytes());
         digest.update(part);
@@ -69,15 +74,13 @@ mod tests {
     #[test]
     fn a_cached_analysis_equals_an_uncached_one() {
         let repeats = AnalysisCache::default();
-        for (name, args) in
-            [("bash", r#"{"command": "rm -rf /srv"}"#), ("pay", r#"{"to": "a@x.example", "amount": 7}"#)]
-        {
+        for (name, args) in [("read_file", r#"{"path": "a.txt"}"#), ("pay", r#"{"to": "a@x.example", "amount": 7}"#)] {
             let action = action(ActionKind::ToolCall, name, args);
             for _ in 0..3 {
                 assert_eq!(repeats.read(&action, &Environment::default()), Analysis::of(&action), "{name}");
             }
         }
-        let mut other = action(ActionKind::ToolCall, "bash", r#"{"command": "rm -rf /srv"}"#);
+        let mut other = action(ActionKind::ToolCall, "read_file", r#"{"path": "a.txt"}"#);
         other.name = "note".into();
         assert_eq!(repeats.read(&other, &Environment::default()), Analysis::of(&other), "the name counts too");
     }
