@@ -150,6 +150,9 @@ pub fn differences(old: &str, new: &str) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+    use std::os::unix::fs::{PermissionsExt, symlink};
+
     use serde_json::json;
 
     use super::*;
@@ -211,6 +214,26 @@ mod tests {
             assert!(changed(text, "codex", &add, None).is_err(), "{text}");
         }
         assert!(changed("", "codex", &add, Some(1)).expect("made").contains("\"version\": 1"));
+    }
+
+    #[test]
+    fn storing_keeps_the_link_and_the_mode_and_follows_no_other_link() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let [link, target, other] = ["link", "target", "other"].map(|name| directory.path().join(name));
+        fs::write(&target, "old").expect("written");
+        fs::set_permissions(&target, fs::Permissions::from_mode(0o660)).expect("set");
+        fs::write(&other, "untouched").expect("written");
+        symlink(&target, &link).expect("linked");
+        for suffix in [".tmp", BACKUP_SUFFIX] {
+            symlink(&other, with_suffix(&target, suffix)).expect("linked");
+        }
+
+        let backup = store(&link, true, "new").expect("stored").expect("a backup");
+
+        let texts = [&target, &backup, &other].map(|path| fs::read_to_string(path).expect("read"));
+        assert_eq!(texts, ["new", "old", "untouched"]);
+        assert!(link.is_symlink());
+        assert_eq!(fs::metadata(&target).expect("it exists").permissions().mode() & 0o777, 0o660);
     }
 
     #[test]
