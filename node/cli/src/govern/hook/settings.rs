@@ -1,6 +1,7 @@
 //! Edits the hooks in a coding agent's settings file, preserving the comments, order and whitespace
 //! of all other settings.
 
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use jsonc_parser::ParseOptions;
@@ -9,7 +10,7 @@ use reqwest::Url;
 use serde_json::Value;
 use similar::{ChangeTag, TextDiff};
 
-use crate::files::with_suffix;
+use crate::files::{replace_durably, with_suffix};
 
 /// The suffix of the backup of a settings file.
 pub const BACKUP_SUFFIX: &str = ".before-nethical";
@@ -120,24 +121,26 @@ pub fn input(value: &Value) -> CstInputValue {
     }
 }
 
-/// Replaces a settings file atomically. If `keeps_copy` is set, backs up the old file and returns
-/// the backup's path. If `path` is a symbolic link, its target is replaced and the link is
-/// preserved.
+/// Replaces a settings file atomically and keeps its mode. If `keeps_copy` is set, backs up the old
+/// file and returns the backup's path. If `path` is a symbolic link, its target is replaced and the
+/// link is preserved.
 pub fn store(path: &Path, keeps_copy: bool, new: &str) -> std::io::Result<Option<PathBuf>> {
     let path = std::fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
     if let Some(directory) = path.parent() {
         std::fs::create_dir_all(directory)?;
     }
+    let old = std::fs::metadata(&path).ok().map(|old| old.permissions());
+    let mode = old.as_ref().map_or(0o666, |old| old.mode() & 0o777);
+
     let backup = keeps_copy.then(|| with_suffix(&path, BACKUP_SUFFIX));
     if let Some(backup) = &backup {
-        std::fs::copy(&path, backup)?;
+        replace_durably(backup, &std::fs::read(&path)?, mode)?;
     }
-    let draft = with_suffix(&path, ".nethical-draft");
-    std::fs::write(&draft, new)?;
-    if let Ok(old) = std::fs::metadata(&path) {
-        std::fs::set_permissions(&draft, old.permissions())?;
+    replace_durably(&path, new.as_bytes(), mode)?;
+    // The umask may have removed some of the old permissions.
+    if let Some(old) = old {
+        std::fs::set_permissions(&path, old)?;
     }
-    std::fs::rename(&draft, &path)?;
     Ok(backup)
 }
 
@@ -151,7 +154,7 @@ pub fn differences(old: &str, new: &str) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use std::fs;
-    use std::os::unix::fs::{PermissionsExt, symlink};
+    use std::os::unix::fs::symlink;
 
     use serde_json::json;
 
