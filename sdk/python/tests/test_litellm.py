@@ -82,6 +82,7 @@ def started(tmp_path_factory: Any) -> Iterator[Proxy]:
         (place / "config.yaml").write_text(CONFIG.format(url=models.url, key=os.urandom(16).hex()))
         (place / "keys.py").write_text(KEYS)
         settings = {"NETHICAL_ENDPOINT": node.url, "NETHICAL_TENANT": "other", "LITELLM_LOCAL_MODEL_COST_MAP": "True"}
+        settings["XDG_CONFIG_HOME"] = str(place)
         command = [Path(sys.executable).with_name("litellm"), "--config", place / "config.yaml"]
         process = subprocess.Popen([*command, "--host", "127.0.0.1", "--port", str(port)], env=os.environ | settings)
         try:

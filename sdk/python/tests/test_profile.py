@@ -18,9 +18,7 @@ Save = Callable[..., None]
 
 
 @pytest.fixture
-def save(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Save:
-    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
-    monkeypatch.setattr(profile, "_SYSTEM_PROFILE", tmp_path / "system.json")
+def save(tmp_path: Path) -> Save:
     (tmp_path / "nethical").mkdir()
 
     def write(url: str, file: str = "nethical/profile.json", **more: Any) -> None:

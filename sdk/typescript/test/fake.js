@@ -1,7 +1,16 @@
 /** A fake single-node cluster that returns scripted responses and records every request. */
 
+import fs from "node:fs";
 import { createServer } from "node:http";
+import { syncBuiltinESMExports } from "node:module";
 import { Nethical } from "../dist/index.js";
+
+// Every test imports this module, so hide the developer's own connection profiles and settings here.
+process.env.XDG_CONFIG_HOME = "/nonexistent";
+for (const name of ["ENDPOINT", "TOKEN", "TENANT", "AGENT"]) delete process.env[`NETHICAL_${name}`];
+const { readFileSync } = fs;
+fs.readFileSync = (path, options) => readFileSync(path === "/etc/nethical/profile.json" ? "/nonexistent" : path, options);
+syncBuiltinESMExports();
 
 /** A script entry that closes the connection without a response. */
 export const CUT = [0, ""];
