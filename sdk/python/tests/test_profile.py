@@ -59,6 +59,17 @@ def test_the_system_profile_overrides_the_users_profile(save: Save) -> None:
     assert profile.connection(None, None, None).endpoints == ["http://system:1"]
 
 
+def test_an_unreadable_profile_and_empty_variables_count_as_missing(
+    save: Save, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    save("http://n1:1")
+    (tmp_path / "system.json").mkdir()
+    monkeypatch.setenv("NETHICAL_TENANT", "")
+    for empty in ("", " , "):
+        monkeypatch.setenv("NETHICAL_ENDPOINT", empty)
+        assert profile.connection(None, None, None) == profile.Connection(["http://n1:1"], "nth_saved", "coding")
+
+
 def test_a_corrupt_profile_is_an_error(save: Save) -> None:
     save("http://n1:1", endpoints=7)
     with pytest.raises(Misconfigured, match="corrupt"):

@@ -43,6 +43,16 @@ test("settings take precedence, and a saved key does not serve another tenant", 
   assert.throws(() => connection({}), /corrupt/);
 });
 
+test("empty variables count as missing", (t) => {
+  save("http://n1:1");
+  t.after(() => ["ENDPOINT", "TENANT"].forEach((name) => delete process.env[`NETHICAL_${name}`]));
+  process.env.NETHICAL_TENANT = "";
+  for (const empty of ["", " , "]) {
+    process.env.NETHICAL_ENDPOINT = empty;
+    assert.deepEqual(connection({}), { endpoints: ["http://n1:1"], key: "nth_saved", tenant: "coding", ca: undefined });
+  }
+});
+
 test("another user's listener is refused", { skip: process.platform !== "linux" }, async (t) => {
   const node = await fakeNode(t, allows);
   save(node.url, { node_uid: process.geteuid() });

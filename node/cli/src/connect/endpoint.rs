@@ -95,3 +95,15 @@ impl EndpointArgs {
         Self { endpoint: endpoint.unwrap_or_else(|| ENDPOINT_DEFAULT.to_owned()), token }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_empty_list_of_endpoints_selects_the_default() {
+        for (endpoint, is_default) in [("", true), (" , ", true), ("local", true), ("n1:1,", false)] {
+            assert_eq!(EndpointArgs { endpoint: endpoint.into(), token: None }.is_default(), is_default, "{endpoint}");
+        }
+    }
+}

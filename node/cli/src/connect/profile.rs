@@ -128,4 +128,16 @@ mod tests {
         }
         assert!(!profile.covers(&[]));
     }
+
+    #[test]
+    fn an_unreadable_profile_is_skipped_but_a_corrupt_one_is_an_error() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let [valid, corrupt] = ["valid", "corrupt"].map(|name| directory.path().join(name));
+        std::fs::write(&valid, r#"{"endpoints": []}"#).expect("written");
+        std::fs::write(&corrupt, b"\xff").expect("written");
+
+        // Not even root can read a directory as a file.
+        assert!(first_readable([directory.path(), valid.as_path()]).expect("no error").is_some());
+        assert!(first_readable([corrupt.as_path(), valid.as_path()]).is_err());
+    }
 }

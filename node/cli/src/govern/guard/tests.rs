@@ -103,6 +103,7 @@ fn the_key_in_the_profile_is_sent_only_to_the_endpoints_in_the_profile() {
     };
     for (endpoints, tenant, used, has_key) in [
         ("", None, "http://n1:1", true),
+        (" ,", None, "http://n1:1", true),
         ("http://n1:1", Some("coding"), "http://n1:1", true),
         ("http://n2:1", None, "http://n2:1", false),
         ("http://n1:1,http://n2:1", None, "http://n1:1,http://n2:1", false),
