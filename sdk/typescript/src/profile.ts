@@ -41,10 +41,11 @@ export function connection(settings: {
   tenant?: string | undefined;
 }): Connection {
   const env = process.env;
-  const given = settings.endpoints ?? env.NETHICAL_ENDPOINT;
-  const nodes = typeof given === "string" ? given.split(",").filter((endpoint) => endpoint.trim()) : given;
-  const key = settings.key ?? checked(env.NETHICAL_TOKEN, "NETHICAL_TOKEN");
-  const tenant = settings.tenant ?? env.NETHICAL_TENANT;
+  const given = settings.endpoints?.length ? settings.endpoints : (env.NETHICAL_ENDPOINT ?? "");
+  const list = typeof given === "string" ? given.split(",").filter((endpoint) => endpoint.trim()) : given;
+  const nodes = list.length > 0 ? list : undefined;
+  const key = settings.key || checked(env.NETHICAL_TOKEN, "NETHICAL_TOKEN");
+  const tenant = settings.tenant || env.NETHICAL_TENANT || undefined;
 
   const profile = read();
   const listed = profile?.endpoints.map(origin) ?? [];

@@ -69,9 +69,9 @@ impl EndpointArgs {
         self.http_listeners().into_iter().map(|server| http::Admin::new(server, self.token.clone())).collect()
     }
 
-    /// Returns `true` if the endpoint is the default, `local`.
+    /// Returns `true` if the endpoint is the default, `local`, or an empty list.
     pub fn is_default(&self) -> bool {
-        self.endpoint == ENDPOINT_DEFAULT
+        self.endpoint == ENDPOINT_DEFAULT || self.endpoint.split(',').all(|server| server.trim().is_empty())
     }
 
     /// Returns the HTTP endpoints in `--endpoint`. If there are none, returns the flag's whole

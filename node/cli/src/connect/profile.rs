@@ -37,13 +37,13 @@ impl Profile {
     /// Reads the profile that applies to this process, if there is one.
     ///
     /// # Errors
-    /// Fails if the file is unreadable or corrupt.
+    /// Fails if the file is corrupt.
     pub fn current() -> anyhow::Result<Option<Self>> {
-        Layout::installed().first().map_or(Ok(None), |layout| read(&layout.profile))
+        first_readable(Layout::installed().iter().map(|layout| layout.profile.as_path()))
     }
 
-    /// Like [`Profile::current`], but returns the profile only if it lists all of `endpoints`. An
-    /// unreadable profile counts as missing.
+    /// Like [`Profile::current`], but returns the profile only if it lists all of `endpoints`. A
+    /// corrupt profile counts as missing.
     pub fn covering(endpoints: &[String]) -> Option<Self> {
         Self::current().ok().flatten().filter(|profile| profile.covers(endpoints))
     }
@@ -101,9 +101,17 @@ impl Profile {
 /// # Errors
 /// Fails if the file is unreadable or corrupt.
 pub fn read<T: DeserializeOwned>(path: &Path) -> anyhow::Result<Option<T>> {
-    let Some(text) = read_text_if_exists(path)? else { return Ok(None) };
+    read_text_if_exists(path)?.map(|text| parse(path, text.as_bytes())).transpose()
+}
+
+/// Parses the first of `paths` that can be read. A sandbox may deny access to a profile that exists.
+fn first_readable<'a>(paths: impl IntoIterator<Item = &'a Path>) -> anyhow::Result<Option<Profile>> {
+    paths.into_iter().find_map(|path| Some(parse(path, &std::fs::read(path).ok()?))).transpose()
+}
+
+fn parse<T: DeserializeOwned>(path: &Path, bytes: &[u8]) -> anyhow::Result<T> {
     let corrupt = || format!("the profile {} is corrupt; delete it and run `nethical hook install`", path.display());
-    serde_json::from_str(&text).map(Some).with_context(corrupt)
+    serde_json::from_slice(bytes).with_context(corrupt)
 }
 
 fn url(endpoint: &str) -> Option<Url> {

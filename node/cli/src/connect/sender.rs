@@ -89,7 +89,8 @@ pub struct TargetArgs {
 
 impl TargetArgs {
     fn endpoints(&self) -> &[String] {
-        if self.endpoint.is_empty() { local::default_endpoints() } else { &self.endpoint }
+        let is_empty = self.endpoint.iter().all(|endpoint| endpoint.trim().is_empty());
+        if is_empty { local::default_endpoints() } else { &self.endpoint }
     }
 
     /// Returns the CA certificates in `--ca`. If the flag has its default value, the profile's CA

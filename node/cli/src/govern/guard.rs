@@ -107,6 +107,7 @@ impl GuardArgs {
     /// docs/reference/profile.md.
     fn complete(&mut self, profile: Option<&Profile>) -> anyhow::Result<()> {
         self.token = self.token.take().filter(|token| !token.is_empty());
+        self.endpoint.retain(|endpoint| !endpoint.trim().is_empty());
         let applies = |profile: &&Profile| {
             if !self.endpoint.is_empty() {
                 return profile.covers(&self.endpoint);
