@@ -371,6 +371,21 @@ mod tests {
         }
     }
 
+    #[tokio::test]
+    async fn the_advice_depends_on_the_error_code_and_not_on_the_message() {
+        for (head, body, advice) in [
+            ("200 OK\r\nnethical-decision: failed\r\nnethical-error: too-large", "{}", TOO_LARGE_REMEDY),
+            (
+                "200 OK\r\nnethical-decision: failed\r\nnethical-error: unknown-tenant",
+                r#"{"hookSpecificOutput": {"permissionDecisionReason": "there is no tenant too-large"}}"#,
+                "Start the node",
+            ),
+        ] {
+            let answer = hook(vec![answering(head, body)]).answer(CALL).await;
+            assert!(answer.contains(advice), "{answer}");
+        }
+    }
+
     #[test]
     fn a_variable_that_could_hold_the_admin_token_is_rejected() {
         // Any value that is not an API key or a JWT could be the admin token. `PATH` serves as the

@@ -282,6 +282,12 @@ async fn the_decision_header_contains_the_id_or_failed_or_none() {
 }
 
 #[tokio::test]
+async fn a_failure_has_its_error_code_in_a_header() {
+    let rig = rig(Scripted::deciding(vec![Err(overloaded())])).await;
+    assert_eq!(rig.post("/hooks/claude-code", &shell("a")).await.header("nethical-error"), Some("overloaded"));
+}
+
+#[tokio::test]
 async fn prompts_calls_and_results_are_reported_to_the_cluster() {
     for (path, who, is_at_keyboard) in [
         ("claude-code", "default/claude-code", true),
