@@ -38,6 +38,9 @@ pub const TENANT_DEFAULT: &str = "default";
 /// the event needed no decision, or `failed`. The header shows that the response came from a
 /// Nethical node. The body cannot show this, because it may be just `{}`.
 pub const HOOK_DECISION_HEADER: &str = "nethical-decision";
+/// Header with the error code in a node's response to a hook, if no decision was made. The body has
+/// the coding agent's format, which has no field for the code.
+pub const HOOK_ERROR_HEADER: &str = "nethical-error";
 /// Value of [`HOOK_DECISION_HEADER`] in the response to a dry run.
 pub const HOOK_DRY_RUN: &str = "dry-run";
 /// Name of the event that notifies a node that a hook was removed from an agent's settings.

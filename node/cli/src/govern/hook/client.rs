@@ -5,6 +5,7 @@
 //! `https://` endpoints. It takes its configuration from the profile and never from the environment,
 //! because the project that the agent works on can set environment variables.
 
+use std::fmt;
 use std::io::Read;
 use std::time::Duration;
 
@@ -18,7 +19,7 @@ use serde_json::{Value, json};
 use nethical_protocol::error::Code;
 use nethical_protocol::ids::DecisionId;
 use nethical_protocol::limits::{BODY_BYTES_DEFAULT, OBSERVATION_BYTES_MAX};
-use nethical_protocol::request::{HOOK_DECISION_HEADER, HOOK_DRY_RUN, HOOK_REMOVED_EVENT, Mode};
+use nethical_protocol::request::{HOOK_DECISION_HEADER, HOOK_DRY_RUN, HOOK_ERROR_HEADER, HOOK_REMOVED_EVENT, Mode};
 
 use super::coder::{self, CodingAgent, WAIT_S};
 use super::event::Event;
@@ -46,6 +47,26 @@ pub const NO_DECISION: &str = "Nethical could not make a decision";
 const SENT_BYTES_MAX: usize = BODY_BYTES_DEFAULT + OBSERVATION_BYTES_MAX;
 /// The advice for an event that is too large.
 const TOO_LARGE_REMEDY: &str = "Read or write less at once, for example one range of lines at a time.";
+
+/// The reason why a hook got no decision.
+#[derive(Debug)]
+pub struct Failure {
+    why: String,
+    /// Whether the event was refused with the error code `too-large`.
+    is_too_large: bool,
+}
+
+impl From<String> for Failure {
+    fn from(why: String) -> Self {
+        Self { why, is_too_large: false }
+    }
+}
+
+impl fmt::Display for Failure {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(&self.why)
+    }
+}
 
 /// The configuration of a hook.
 #[derive(Debug, Clone)]
@@ -139,29 +160,31 @@ impl Hook {
     ///
     /// # Errors
     /// If no node returns a decision, returns a message that lists the failure of each node.
-    pub async fn ask(&self, event: &Event, mode: Mode) -> Result<String, String> {
+    pub async fn ask(&self, event: &Event, mode: Mode) -> Result<String, Failure> {
         let mut waiting = self.profile.endpoints.iter();
         let mut asked = FuturesUnordered::new();
         let mut failures = Vec::new();
+        let mut is_too_large = false;
         let deadline = tokio::time::Instant::now() + DEADLINE;
         while tokio::time::Instant::now() < deadline {
             if let Some(endpoint) = waiting.next() {
-                asked.push(async move {
-                    self.ask_one(endpoint, event, mode).await.map_err(|why| format!("{endpoint}: {why}"))
-                });
+                asked.push(async move { (endpoint, self.ask_one(endpoint, event, mode).await) });
             }
             match tokio::time::timeout(HEDGE_AFTER, asked.next()).await {
-                Ok(Some(Ok(answer))) => return Ok(answer),
-                Ok(Some(Err(why))) => failures.push(why),
-                Ok(None) => return Err(failures.join("; ")),
+                Ok(Some((_, Ok(answer)))) => return Ok(answer),
+                Ok(Some((endpoint, Err(failure)))) => {
+                    is_too_large |= failure.is_too_large;
+                    failures.push(format!("{endpoint}: {failure}"));
+                }
+                Ok(None) => return Err(Failure { why: failures.join("; "), is_too_large }),
                 Err(_) => {}
             }
         }
         failures.push("timed out".to_owned());
-        Err(failures.join("; "))
+        Err(Failure { why: failures.join("; "), is_too_large })
     }
 
-    async fn ask_one(&self, endpoint: &str, event: &Event, mode: Mode) -> Result<String, String> {
+    async fn ask_one(&self, endpoint: &str, event: &Event, mode: Mode) -> Result<String, Failure> {
         let node = self.connect(endpoint).map_err(|error| format!("{error:#}"))?;
         let mut query = self.options.query(&self.profile);
         if mode == Mode::DryRun {
@@ -176,23 +199,27 @@ impl Hook {
                 request.header("x-claude-entrypoint", &std::env::var("CLAUDE_CODE_ENTRYPOINT").unwrap_or_default());
         }
         let response = request.response().await.map_err(|error| cause(&error))?;
-        let response = response.ok_or("the nodes that decide for this agent did not respond")?;
+        let response = response.ok_or_else(|| "the nodes that decide for this agent did not respond".to_owned())?;
         let Some(named) = response.headers().get(HOOK_DECISION_HEADER).and_then(|value| value.to_str().ok()) else {
-            return Err(format!("the response (status {}) is not from a Nethical node", response.status().as_u16()));
+            let status = response.status().as_u16();
+            return Err(format!("the response (status {status}) is not from a Nethical node").into());
         };
         let is_answer = match mode {
             Mode::Enforce => named.parse::<DecisionId>().is_ok(),
             Mode::DryRun => named == HOOK_DRY_RUN,
         };
         let is_decided = response.status().is_success() && is_answer;
+        let is_too_large = response
+            .headers()
+            .get(HOOK_ERROR_HEADER)
+            .is_some_and(|code| code.as_bytes() == Code::TooLarge.as_str().as_bytes());
         let body = response.bytes().await.map_err(|error| cause(&error))?;
         let body = String::from_utf8_lossy(&body).into_owned();
-        match is_decided {
-            true if Event::read(&body).is_ok() => Ok(body),
-            _ => Err(coder::reason_in(&serde_json::from_str::<Value>(&body).unwrap_or_default())
-                .unwrap_or("no decision")
-                .into()),
+        if is_decided && Event::read(&body).is_ok() {
+            return Ok(body);
         }
+        let denial: Value = serde_json::from_str(&body).unwrap_or_default();
+        Err(Failure { why: coder::reason_in(&denial).unwrap_or("no decision").to_owned(), is_too_large })
     }
 
     /// Requests a decision for a shell command without running it. Returns the response that the
@@ -200,14 +227,14 @@ impl Hook {
     ///
     /// # Errors
     /// Fails in the same cases as [`Hook::ask`].
-    pub async fn try_command(&self, command: &str, mode: Mode) -> Result<Value, String> {
+    pub async fn try_command(&self, command: &str, mode: Mode) -> Result<Value, Failure> {
         let event = json!({
             "hook_event_name": "PreToolUse", "session_id": "nethical-hook-test",
             "cwd": std::env::current_dir().unwrap_or_default().to_string_lossy(),
             "tool_name": "Bash", "tool_input": { "command": command },
         });
         let event = Event::read(&event.to_string()).map_err(|error| error.to_string())?;
-        serde_json::from_str(&self.ask(&event, mode).await?).map_err(|error| error.to_string())
+        serde_json::from_str(&self.ask(&event, mode).await?).map_err(|error| Failure::from(error.to_string()))
     }
 
     /// Reports to the first reachable node that this hook was removed from its settings file. The
@@ -238,11 +265,14 @@ impl Hook {
     async fn answer(&self, text: &str) -> String {
         let mut event = Event::read(text);
         let answered = match &mut event {
-            Ok(_) if text.len() > SENT_BYTES_MAX => Err(format!(
-                "{}: the event has {} bytes; at most {SENT_BYTES_MAX} are accepted",
-                Code::TooLarge,
-                text.len()
-            )),
+            Ok(_) if text.len() > SENT_BYTES_MAX => Err(Failure {
+                why: format!(
+                    "{}: the event has {} bytes; at most {SENT_BYTES_MAX} are accepted",
+                    Code::TooLarge,
+                    text.len()
+                ),
+                is_too_large: true,
+            }),
             Ok(event) if event.test_command().is_some() => {
                 let answer = self.try_command(&event.test_command().unwrap_or_default(), Mode::DryRun).await;
                 answer.map(|answer| answer.to_string())
@@ -255,13 +285,12 @@ impl Hook {
                 event.add_git_status().await;
                 self.ask(event, Mode::Enforce).await
             }
-            Err(error) => Err(format!("the agent's event cannot be parsed: {error}")),
+            Err(error) => Err(format!("the agent's event cannot be parsed: {error}").into()),
         };
         let why = match answered {
             Ok(_) if self.options.observe => return "{}".to_owned(),
             Ok(answer) => return answer,
-            Err(why) => {
-                let is_too_large = why.contains(&Code::TooLarge.to_string());
+            Err(Failure { why, is_too_large }) => {
                 let remedy = if is_too_large { TOO_LARGE_REMEDY.to_owned() } else { self.remedy() };
                 format!("{NO_DECISION} ({why}). {remedy}")
             }

@@ -21,7 +21,9 @@ use nethical_protocol::api::openapi::Description;
 use nethical_protocol::decision::{ItemAnswer, Reason, Verdict};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::json::Json;
-use nethical_protocol::request::{HOOK_DECISION_HEADER, HOOK_DRY_RUN, HOOK_REMOVED_EVENT, TENANT_DEFAULT};
+use nethical_protocol::request::{
+    HOOK_DECISION_HEADER, HOOK_DRY_RUN, HOOK_ERROR_HEADER, HOOK_REMOVED_EVENT, TENANT_DEFAULT,
+};
 use nethical_protocol::schema::Object;
 
 use super::ruling::{Capabilities, EnforcedDecision, Ruling, enforce, with_new_id};
@@ -276,11 +278,13 @@ async fn decide(call: &Call, action: Action, can: &Capabilities) -> EnforcedDeci
 }
 
 /// Adds a header with the id of the decision, or `failed` if there is none. The header lets a hook
-/// distinguish Nethical's responses from responses of another program.
+/// distinguish Nethical's responses from responses of another program. A failure also gets a header
+/// with its error code.
 fn with_decision(reply: Reply, answer: &ItemAnswer) -> Reply {
-    let value =
-        answer.result.as_ref().map_or_else(|_| "failed".to_owned(), |decision| decision.decision_id.to_string());
-    reply.header(HOOK_DECISION_HEADER, &value)
+    match &answer.result {
+        Ok(decision) => reply.header(HOOK_DECISION_HEADER, &decision.decision_id.to_string()),
+        Err(problem) => reply.header(HOOK_DECISION_HEADER, "failed").header(HOOK_ERROR_HEADER, problem.code.as_str()),
+    }
 }
 
 impl Protocol {
