@@ -44,7 +44,7 @@ jobs:
 
   all:
     runs-on: ubuntu-24.04
-    timeout-minutes: 150
+    timeout-minutes: 300
     steps:
       - uses: actions/checkout@v5
       - uses: dtolnay/rust-toolchain@stable
