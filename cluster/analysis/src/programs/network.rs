@@ -150,7 +150,7 @@ pub fn requests_from(candidates: &[Host], method: &str, url: &str, body: &Flow, 
         true => found.does(Effects::READS),
         false => sends(body, host, found),
     }
-    let is_here = host.is_some_and(|host| ["localhost", "127.0.0.1", "0.0.0.0", "::1", ""].contains(&&*host.name));
+    let is_here = host.is_some_and(|host| host.name.is_empty() || credentials::is_loopback(&host.name));
     let is_test = is_here && !contains_any(url, &STORES);
     let path = url.split(['?', '#']).next().unwrap_or_default();
     let is_delete = method.eq_ignore_ascii_case("delete");
