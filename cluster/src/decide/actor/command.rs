@@ -25,7 +25,7 @@ use nethical_ledger::ledger::ActivePolicy;
 use nethical_ledger::quota::Subject;
 use nethical_ledger::quota::band::QuotaLevel;
 use nethical_ledger::taint::Session;
-use nethical_policy::taint::{Marker, SessionView, SourceNames, classifier_score};
+use nethical_policy::taint::{SessionView, SourceNames, classifier_score};
 use nethical_policy::{AgentFacts, Bundle, DecidingBundles, LocalTime, RuleText, evaluate_in_session, input};
 use nethical_protocol::action::Action;
 use nethical_protocol::decision::Verdict;
@@ -152,7 +152,7 @@ impl Builder {
         // the action can later be evaluated against both bundles.
         let other = view.bundle_at(policy.revision, !by_canary);
         let bands = capacity.under(bundles.each().chain(&other).chain(view.shadow()));
-        let marker = Marker::new(self.id(tenant, "marks", "key"));
+        let marker = tenant.marker();
         let time = LocalTime::at(now_ns, tenant.time_zone());
         let mut seen = PolicyFactsV1 { time, bands, bundle: bundles.cluster.id(), ..agent };
         let wanted = leader_state.context().prepared.detectors.without(tenant.detectors_off());

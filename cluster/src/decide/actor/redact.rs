@@ -16,7 +16,6 @@ use nethical_analysis::detect::{Detectors, Field, INJECTION, SECRETS};
 use nethical_analysis::text::normalise::{Form, boundary_before};
 use nethical_audit_store::body::AnalysisFactsV1;
 use nethical_ledger::command::EvaluationV1;
-use nethical_policy::taint::Marker;
 use nethical_policy::{TOO_COMPLEX, dotenv, rule_hash};
 use nethical_protocol::action::{Action, ActionKind};
 use nethical_protocol::control::Redaction;
@@ -177,7 +176,7 @@ fn transform(
         ModeName::Drop => Mode::Drop,
     };
     let is_observation = action.kind == ActionKind::Observation;
-    let tag = is_observation.then(|| Marker::new(tenant.keys.keyed_id("marks", "key")).placeholder_tag());
+    let tag = is_observation.then(|| tenant.marker().placeholder_tag());
     let notice = is_observation.then(|| NOTICE.to_owned());
     if let Some(tag) = &tag
         && dotenv::masked_path(action).is_some()

@@ -4,6 +4,7 @@
 use nethical_analysis::detect::{self, DetectorSet};
 use nethical_analysis::names::with_server;
 use nethical_audit::keys::TenantKeys;
+use nethical_policy::taint::Marker;
 use nethical_protocol::action::Action;
 use nethical_protocol::control::{Redaction, TenantSpec};
 use nethical_protocol::fields::JsonFields;
@@ -30,6 +31,11 @@ pub struct Tenant {
 }
 
 impl Tenant {
+    /// Returns the keyed hash function for the tenant's taint marks and placeholder tags.
+    pub fn marker(&self) -> Marker {
+        Marker::new(self.keys.keyed_id("marks", "key"))
+    }
+
     /// If the action calls a tool by an alias, replaces the alias with the tool's name and records
     /// the alias in the action's context.
     pub fn resolve_alias(&self, action: &mut Action) {
