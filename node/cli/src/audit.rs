@@ -24,7 +24,7 @@ use nethical_protocol::ids::LogId;
 
 use crate::audit::verify::files;
 use crate::connect::endpoint::EndpointArgs;
-use crate::output::{self, Format};
+use crate::output::{self, Exit, Format, stop};
 
 pub mod cluster_log;
 pub mod compare;
@@ -50,7 +50,8 @@ pub enum AuditCommand {
     #[command(
         after_help = "Recomputes the root hash of every audit log and compares it with the log's checkpoints, which \
         are signed statements of the log's size and root hash. Exits with 0 only if all logs pass. Otherwise, reports \
-        the first record that fails verification.\n\n\
+        the first record that fails verification. Exits with 10 if the node reports permanently lost records and \
+        all other records pass.\n\n\
         Examples:\n  \
         nethical audit verify --data nethical-data            (offline, on the files of stopped or running nodes)\n  \
         nethical audit verify --endpoint http://127.0.0.1:8002  (over HTTP)\n  \
@@ -187,7 +188,7 @@ pub struct VerifyReport {
     /// was restored from a backup.
     pub checkpoints_lost: u64,
     /// Permanently lost records, which could not be verified. They count as `entries`, and do not
-    /// affect `ok`.
+    /// affect `ok`, but the command exits with 10.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub lost_records: Vec<LostRecords>,
     /// The verification result of each log.
@@ -302,7 +303,12 @@ async fn verify(args: VerifyArgs, format: Format) -> anyhow::Result<()> {
     format.print(&report, || print(&report))?;
     output::warn_of_lost(&report.lost_records);
     match &report.first_bad {
-        None if report.ok => Ok(()),
+        None if report.ok && report.lost_records.is_empty() => Ok(()),
+        None if report.ok => Err(stop(
+            Exit::Unhealthy,
+            "the verification is incomplete: the node reports lost records, and their ranges are not signed. \
+             Compare them with the output of the restore",
+        )),
         None => bail!("the audit trail does not verify"),
         Some(BadEntry { group, leaf_index, segment, reason, .. }) => {
             let place = if segment.is_empty() { String::new() } else { format!(" ({segment})") };
