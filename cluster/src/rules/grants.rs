@@ -102,7 +102,8 @@ pub(super) fn revoke(
         match &revised.event {
             EventV1::GrantRemoved { id: removed, is_replaced: true, .. } if *removed == id => {
                 return Err(invalid(format!(
-                    "grant {id} was replaced by a newer grant with the same scope; run `nethical approval grants` to find it"
+                    "grant {id} was replaced by a newer grant with the same scope; \
+                     run `nethical approval grants` to find it"
                 )));
             }
             EventV1::GrantRemoved { id: removed, .. } if *removed == id => return Ok(None),

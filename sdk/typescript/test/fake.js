@@ -9,7 +9,8 @@ import { Nethical } from "../dist/index.js";
 process.env.XDG_CONFIG_HOME = "/nonexistent";
 for (const name of ["ENDPOINT", "TOKEN", "TENANT", "AGENT"]) delete process.env[`NETHICAL_${name}`];
 const { readFileSync } = fs;
-fs.readFileSync = (path, options) => readFileSync(path === "/etc/nethical/profile.json" ? "/nonexistent" : path, options);
+fs.readFileSync = (path, options) =>
+  readFileSync(path === "/etc/nethical/profile.json" ? "/nonexistent" : path, options);
 syncBuiltinESMExports();
 
 /** A script entry that closes the connection without a response. */
