@@ -100,7 +100,10 @@ def doctor_fails_until_codex_trusts_the_hook(box: Container) -> None:
     assert report.code == 10 and "ungoverned" in report.text, report.text
     trust_codex_hooks(box, "ann")
     report = box.run("ann", f"{INSTALLED} doctor")
-    assert report.code == 0 and "warning" not in report.out, report.text
+    assert report.code == 0, report.text
+    # Sandboxes are optional, and this installation has not enabled them.
+    warnings = [line for line in report.out.splitlines() if line.startswith("warning")]
+    assert len(warnings) == 2 and all("no sandbox" in line for line in warnings), report.text
 
 
 def the_sdk_needs_no_setup(box: Container) -> None:
