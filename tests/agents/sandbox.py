@@ -126,7 +126,8 @@ def check_codex(home):
 
 def check(agent, leaving, no_sandbox, check_more):
     with Home() as home:
-        home.write(".claude/settings.json", {"env": {"EDITOR": "ed"}})
+        # Claude Code would otherwise add the second setting itself, from the harness's first-run answers.
+        home.write(".claude/settings.json", {"env": {"EDITOR": "ed"}, "skipDangerousModePermissionPrompt": True})
         home.write(".codex/config.toml", 'sandbox_mode = "workspace-write"\n')
         settings = home.path / SETTINGS[agent][1]
         original = settings.read_text()
