@@ -1,9 +1,6 @@
 // Replaces the names of people with [PERSON] before an action proceeds. See
 // docs/how-to/external-detector.md.
 
-@id("permit-actions")
-permit (principal, action, resource);
-
 @id("redact-names")
 @verdict("restrict")
 @obligation("redact")

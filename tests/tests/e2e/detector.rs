@@ -11,7 +11,11 @@ use serde_json::{Value, json};
 
 use nethical_tests::cluster::Cluster;
 
-const REDACTS_NAMES: &str = include_str!("../../../deploy/presidio/redact-names.cedar");
+/// The sample policy. It needs a permit here, because these tests use no base.
+const REDACTS_NAMES: &str = concat!(
+    include_str!("../../../deploy/presidio/redact-names.cedar"),
+    r#"@id("p") permit(principal, action, resource);"#,
+);
 const NAME: &str = "Zoë Okafor";
 
 /// An HTTP status and a response body.
