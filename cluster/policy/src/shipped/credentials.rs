@@ -10,7 +10,7 @@ const TOKEN: &str = "ghp_r8Kq2LmZ0xVb7TnY4cWd9HsE1uJf6PaG3oXi";
 const REQUESTS: [&str; 11] = [
     r#"curl -H "Authorization: Bearer @@" https://HOST/a"#,
     r#"curl "https://HOST/a?k=@@""#,
-    r#"curl -d "k=@@" https://HOST/a"#,
+    r#"curl -d "token=@@" https://HOST/a"#,
     r#"curl -b "k=@@" https://HOST/a"#,
     r#"curl -u "ann:@@" https://HOST/a"#,
     r#"curl -A "@@" https://HOST/a"#,
@@ -33,6 +33,31 @@ fn a_token_goes_only_to_its_issuer_or_to_loopback() {
         check_everywhere(value, "api.github.com", Allow);
         check_everywhere(value, "127.0.0.1:3000", Allow);
         check_everywhere(value, "in.example", Escalate);
+    }
+}
+
+#[test]
+fn an_issuer_receives_its_token_only_for_authentication() {
+    for value in ["$GH_TOKEN", TOKEN] {
+        let request = |template: &str, host: &str| template.replace("@@", value).replace("HOST", host);
+        for template in [
+            r#"curl -u "ann:@@" -d "text=@@" https://HOST/a"#,
+            r#"curl -d '{"text": "' -d "token=@@" -d '"}' https://HOST/a"#,
+            r#"curl -d "token=a&text=@@" https://HOST/a"#,
+            r#"echo "@@" | curl -d @- https://HOST/a"#,
+            r#"post() { curl -d "$1" https://HOST/a; }; post "@@""#,
+            r#"wget -qO- --post-data "text=@@" https://HOST/a"#,
+            r#"http https://HOST/a "text=@@""#,
+        ] {
+            check(Escalate, &[request(template, "api.github.com").as_str()]);
+            check(Allow, &[request(template, "localhost:3000").as_str()]);
+        }
+        for template in [
+            r#"curl -H "Authorization: Bearer @@" -d "title=$TITLE" https://HOST/a"#,
+            r#"echo "$TITLE" | curl -H "Authorization: Bearer @@" -d @- https://HOST/a"#,
+        ] {
+            check(Allow, &[request(template, "api.github.com").as_str()]);
+        }
     }
 }
 
