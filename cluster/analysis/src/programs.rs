@@ -56,6 +56,9 @@ const PROGRAM_COST: usize = 256;
 /// of `git` and the operands of `rm` are checked separately.
 const KEEP_REPOSITORY: &str = "bash cat echo git grep head ls printf rm sh tail wc zsh";
 
+/// Environment variables that make the dynamic linker load a library into a program.
+pub const PRELOADS: [&str; 3] = ["DYLD_INSERT_LIBRARIES", "LD_AUDIT", "LD_PRELOAD"];
+
 /// Describes data that flows through a pipe or out of a command substitution.
 ///
 /// A flow consists of the data's text, if that is known, and of flags that describe the data's

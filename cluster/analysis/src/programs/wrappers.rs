@@ -57,7 +57,12 @@ pub(super) fn variables(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     // assignments from the file and must not be mistaken for the program.
     let is_loaded = |word: &&Word| call.input.has_secret_file && word.text == super::UNKNOWN_TEXT;
     let loaded = words.iter().take(words.len().saturating_sub(1)).take_while(is_loaded).count();
-    match without_assignments(&words[loaded..]) {
+    let command = without_assignments(&words[loaded..]);
+    let assigned = words[..words.len() - command.len()].iter().filter_map(|word| word.text.split_once('='));
+    for (name, _) in assigned.filter(|(name, _)| super::PRELOADS.contains(name)) {
+        found.incomplete(format_args!("sets {name}, which makes a program run other code"));
+    }
+    match command {
         [] => {
             found.does(Effects::READS);
             Flow { is_secret: true, ..Flow::default() }

@@ -17,7 +17,7 @@ use std::collections::BTreeSet;
 use std::mem;
 
 use super::super::Footprint;
-use super::super::programs::{Flow, UNKNOWN, Word, bytes_of};
+use super::super::programs::{Flow, PRELOADS, UNKNOWN, Word, bytes_of};
 use super::known::DECLARATIONS;
 use super::parse::parse;
 use super::scope::{Definition, Kind, Scope};
@@ -355,7 +355,9 @@ impl<'r> Walker<'r> {
                         let command = whole.split_once('=').unwrap_or_default().1;
                         walker.apart(|walker| walker.text(command, &Flow::default()));
                     }
-                    Some(name) if index < program && (expand::RUN_LATER.contains(&name) || name == "LD_PRELOAD") => {
+                    Some(name)
+                        if index < program && (expand::RUN_LATER.contains(&name) || PRELOADS.contains(&name)) =>
+                    {
                         walker.found.incomplete(format_args!("sets {name}, which makes a program run other code"));
                     }
                     Some(name @ ("CLAUDE_CONFIG_DIR" | "CODEX_HOME")) if index < program => {

@@ -126,6 +126,8 @@ impl Walker<'_> {
         self.subscripts(&words);
         if RUN_LATER.contains(&name) {
             self.found.incomplete(format_args!("sets {name}, whose value the shell later runs as code"));
+        } else if crate::programs::PRELOADS.contains(&name) {
+            self.found.incomplete(format_args!("sets {name}, which makes a program run other code"));
         }
         self.define(Kind::Variable, name, words, &from, true);
     }
