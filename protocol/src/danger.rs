@@ -86,7 +86,7 @@ dangers! {
     LosesWork = "loses_work", ESCALATED;
     /// Reads keys or passwords.
     ReadsSecrets = "reads_secrets", ESCALATED;
-    /// Sends data from outside the workspace to another network.
+    /// Sends the whole workspace, or data from outside it, to another network.
     SendsFiles = "sends_files", ESCALATED;
     /// Runs a file that was downloaded.
     RunsDownload = "runs_download", ESCALATED;

@@ -117,6 +117,10 @@ pub struct Footprint {
     pub secret_files: Vec<String>,
     /// Whether any of `secret_files` contains credentials that directly grant access.
     pub has_key_file: bool,
+    /// Whether the current command reads a personal file outside the workspace.
+    pub has_personal_file: bool,
+    /// The URLs and host names that the current command gives to programs whose data flow is unknown.
+    pub opaque_addresses: BTreeSet<String>,
     /// The tokens and passwords that the action uses.
     pub credentials: Vec<Credential>,
     /// The objects of the [`Danger::SendsCredentials`] findings whose credential has a name. Any

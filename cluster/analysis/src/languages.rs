@@ -111,6 +111,7 @@ pub fn read(code: &str, language: Language, input: &Flow, found: &mut Footprint)
         _ => run_text(code, language, input, 0, found),
     };
     programs::changes::shows(&output, found);
+    programs::network::opaque::judge(found);
     // The following checks search all programs that the analysis has found in the action so far.
     if !found.charge_fuel(PROGRAM_SEARCH_COST * found.programs.len()) {
         return;

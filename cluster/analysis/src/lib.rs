@@ -350,6 +350,10 @@ fn run_analyser(text: &str, language: &str, input: &Flow, depth: usize, found: &
         languages::SHELL => shell::read(text, input, depth, found),
         languages::POWERSHELL => powershell::read(text, input, depth, found),
         _ => {
+            // Only inline code is scanned, because whole source files mention many unrelated hosts.
+            if depth > 0 {
+                programs::network::opaque::scan(text, found);
+            }
             code::read(text, language, depth, found);
             Flow::default()
         }

@@ -350,6 +350,7 @@ fn is_help_only(words: &[Word]) -> bool {
 fn unknown(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     found.does(Effects::RUNS_CODE);
     call.rest().iter().for_each(|word| gets(call, word, found));
+    network::opaque::arguments(call.words, found);
     if windows::is_ending(call.name) {
         windows::end(call, found);
     }

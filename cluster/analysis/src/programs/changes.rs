@@ -3,6 +3,7 @@
 //! The analysers for shell commands, source code and file tools all use these functions, so an
 //! operation has the same danger however the agent performs it.
 
+use super::network::opaque::is_personal;
 use super::{Flow, UNKNOWN, Word, credentials, file_name};
 use crate::environment::FileState;
 pub use crate::found::shown;
@@ -78,6 +79,7 @@ pub fn reads(word: &Word, found: &mut Footprint) -> Flow {
     let has_secret_file = place.is_secret() && (is_key || name != ".npmrc");
     let has_settings = has_secret_file && !is_key && (name.contains(".env") || name == ".dev.vars");
     let has_private_file = is_private(&place, found);
+    found.has_personal_file |= is_personal(&place, found);
     let credentials = if has_credential { credentials::named(&place.path, "", found) } else { Default::default() };
     if has_secret_file {
         found.read_secret(&place.path, is_key);
@@ -201,7 +203,8 @@ fn exposes(verb: &str, what: &str, found: &mut Footprint) {
 }
 
 /// Analyses reading files to archive or transfer them. An entire home or system directory is
-/// assumed to contain credentials, such as private keys.
+/// assumed to contain credentials, such as private keys. The entire workspace and its version
+/// history are private, because they include files such as `.env`.
 pub fn packs(word: &Word, found: &mut Footprint) -> Flow {
     let place = found.locate(word);
     found.reach.read_tree(&place);
@@ -210,7 +213,8 @@ pub fn packs(word: &Word, found: &mut Footprint) -> Flow {
         warn(Danger::ReadsSecrets, "archives or copies", &place, "with all the keys stored there", found);
     }
     let flow = contents(word, found);
-    Flow { is_secret: flow.is_secret || is_all, ..flow }
+    let has_private_file = flow.has_private_file || matches!(place.kind, Kind::Workspace | Kind::History);
+    Flow { is_secret: flow.is_secret || is_all, has_private_file, ..flow }
 }
 
 /// Analyses running a file. The file's content is only known if this session wrote it.

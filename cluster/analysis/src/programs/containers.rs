@@ -3,6 +3,7 @@
 
 use super::args::{Args, CommandOption};
 use super::changes::{reads, shown};
+use super::network::opaque::is_personal;
 use super::{Flow, Invocation, UNKNOWN, Word, behind, first_text, services};
 use crate::Danger;
 use crate::paths::{Kind, PathInfo};
@@ -90,6 +91,14 @@ pub(super) fn kubectl(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
             return if command.is_empty() { Flow::default() } else { call.runs(command, call.input, found) };
         }
         "cp" => {
+            let args = Args::new(rest, GLOBAL_VALUE_OPTIONS);
+            if let [from, .., to] = args.operands[..]
+                && to.text.contains(':')
+                && is_personal(&found.locate(from), found)
+            {
+                found.does(Effects::SENDS);
+                found.danger(Danger::SendsFiles, format_args!("copies {} to a cluster", shown(&from.text)));
+            }
             let is_secret =
                 rest.iter().map(PathInfo::of).any(|path_info| path_info.kind != Kind::Unknown && path_info.is_secret());
             return Flow { is_secret, ..Flow::default() };

@@ -3,6 +3,8 @@
 
 use super::args::Args;
 use super::changes::{appends, deletes, deletes_path, descends, keeps, packs, reads, shown, touches, writes};
+use super::network::remote::elsewhere;
+use super::network::{machine, sends};
 use super::reach::{copies_trees, inside};
 use super::{Flow, Invocation, UNKNOWN, Word, file_name};
 use crate::Danger;
@@ -266,20 +268,29 @@ pub(super) fn tar(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
         super::archives::unpacks(call, archive.map(|choice| choice.value), args.value("C directory"), found);
         return Flow::default();
     }
-    let mut flow = Flow::default();
-    for word in &args.operands {
-        if let Some(directory) = args.value("C directory").filter(|_| !word.text.starts_with(['/', '~']))
-            && found.charge_fuel(directory.len())
-        {
-            flow.mix(&packs(&Word { text: format!("{directory}/{}", word.text), is_pattern: word.is_pattern }, found));
-        }
-        flow.mix(&packs(word, found));
-        if args.has("remove-files") {
-            deletes(word, true, found);
+    // A list of files may name any path.
+    let mut flow = Flow { has_private_file: args.has("T files-from"), ..Flow::default() };
+    // Each `-C` changes the directory for the operands after it.
+    let outer = found.directory.clone();
+    let mut directories = args.all("C directory").peekable();
+    let mut operands = args.operands.iter().copied().peekable();
+    for word in &words {
+        if let Some(choice) = directories.next_if(|choice| std::ptr::eq(choice.word, word)) {
+            found.directory = found.resolve_path(choice.value);
+        } else if operands.next_if(|operand| std::ptr::eq(*operand, word)).is_some() {
+            flow.mix(&packs(word, found));
+            if args.has("remove-files") {
+                deletes(word, true, found);
+            }
         }
     }
+    found.directory = outer;
+
     let Some(archive) = archive else { return flow };
     if !args.has("t list") {
+        if let Some((host, _)) = elsewhere(archive.value) {
+            sends(&flow, machine(host, found).as_ref(), found);
+        }
         keeps(&Word::from(archive.value), &flow, found);
     }
     Flow::default()

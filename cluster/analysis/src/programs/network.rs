@@ -3,6 +3,7 @@
 
 mod glob;
 pub(super) mod many;
+pub mod opaque;
 pub(super) mod remote;
 
 use super::args::{Args, CommandOption};
@@ -38,6 +39,8 @@ const CURL_LITERAL_OPTIONS: &str = "A D F G H I L N S X d f i k m o s v w compre
 const WGET_LITERAL_OPTIONS: &str = "O S q body-data header method output-document post-data quiet timeout tries";
 /// Programs that turn data into the arguments of another program.
 const ARGUMENT_BUILDERS: &str = "fd find parallel xargs";
+/// File names that stand for the standard input.
+const STDIN: [&str; 3] = ["-", ".", "/dev/stdin"];
 /// Well-known ports of data stores. A request to any other port on localhost is assumed to go to a
 /// program that the agent is testing.
 const STORES: [&str; 12] =
@@ -114,7 +117,7 @@ pub fn sends(what: &Flow, to: Option<&Host>, found: &mut Footprint) {
         let is_near = is_inside && name.contains(['.', ':'])
             || found.environment.knowledge.as_ref().is_some_and(|own| own.is_internal_host(name));
         if !is_near {
-            let why = format_args!("sends data from outside the workspace to {receiver}");
+            let why = format_args!("sends the whole workspace, or data from outside it, to {receiver}");
             found.add_danger_for(Danger::SendsFiles, name, why);
         }
     }
@@ -285,7 +288,15 @@ fn bodies(call: &Invocation<'_>, args: &Args<'_>, found: &mut Footprint) -> Flow
 
 /// Returns the content of a file that is part of a request.
 fn upload(call: &Invocation<'_>, path: &str, found: &mut Footprint) -> Flow {
-    if matches!(path, "-" | "." | "/dev/stdin") { call.passed(found) } else { contents(&Word::from(path), found) }
+    if STDIN.contains(&path) {
+        return call.passed(found);
+    }
+    let mut flow = contents(&Word::from(path), found);
+    // `curl` accepts lists of files, as in `-T '{a,b}'` and `-F name=@a,b`.
+    for part in path.split(['{', ',', '}']).filter(|part| !part.is_empty() && *part != path) {
+        flow.mark(&contents(&Word::from(part), found));
+    }
+    flow
 }
 
 /// Returns the file that an option uploads, as in `-d @x`, `-F 'name=@x'`, `-T x` or

@@ -3,11 +3,12 @@
 
 use super::super::args::Args;
 use super::super::changes::{keeps, packs, reads, shown, writes};
+use super::super::credentials::is_loopback;
 use super::super::{Flow, Invocation, UNKNOWN, Word, is_in, spaced};
 use super::{machine, sends, streams};
 use crate::Danger;
 use crate::paths::{Kind, PathInfo};
-use crate::text::lists::starts_with_any;
+use crate::text::lists::{contains_any, starts_with_any};
 use crate::{Effects, Footprint, hosts};
 
 const SSH_VALUE_OPTIONS: &str = "b c D E e F I i J L l m O o p Q R S W w P X";
@@ -17,12 +18,23 @@ const RSYNC_VALUE_OPTIONS: &str = "e f B M T rsh exclude include filter exclude-
     compare-dest partial-dir password-file";
 
 /// Splits `user@host:path` into host and path. Returns `None` for a local path.
-fn elsewhere(text: &str) -> Option<(&str, &str)> {
+pub fn elsewhere(text: &str) -> Option<(&str, &str)> {
     if let Some(rest) = text.strip_prefix("rsync://").or_else(|| text.strip_prefix("scp://")) {
         return Some(rest.split_once('/').unwrap_or((rest, "")));
     }
     let (host, path) = text.split_once(':')?;
     (host.len() > 1 && !host.contains('/')).then_some((host, path.trim_start_matches(':')))
+}
+
+/// Records the host that an SSH client names, and returns it. Returns `None` if the host is unknown,
+/// or if an option makes the name refer to another machine.
+fn destination(address: &str, args: &Args<'_>, found: &mut Footprint) -> Option<hosts::Host> {
+    let host = machine(address, found)?;
+    let sets =
+        |names: &[&str]| args.all("o e rsh").any(|choice| contains_any(&choice.value.to_ascii_lowercase(), names));
+    let jumps = args.has("J") || sets(&["proxyjump", " -j"]);
+    let is_rerouted = sets(&["hostname", "proxycommand"]) || jumps && is_loopback(&host.name);
+    (!is_rerouted).then_some(host)
 }
 
 /// Analyses `ssh HOST COMMAND`. Without a command, a remote shell runs the standard input.
@@ -38,7 +50,7 @@ pub fn ssh(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
         }
     }
     let Some(target) = rest.first() else { return Flow::default() };
-    let host = machine(&target.text, found);
+    let host = destination(&target.text, &args, found);
     if args.has("R") {
         found.does(Effects::SENDS | Effects::PERMISSIONS);
         found.danger(Danger::GrantsAccess, format_args!("opens a reverse tunnel from {}", shown(&target.text)));
@@ -75,7 +87,7 @@ pub fn copy(call: &Invocation<'_>, found: &mut Footprint) {
     let target = remote.map_or_else(|| (*to).clone(), |(_, path)| Word::from(path));
     match remote {
         Some((host, _)) => {
-            sends(&flow, machine(host, found).as_ref(), found);
+            sends(&flow, destination(host, &args, found).as_ref(), found);
             writes(&target, found);
         }
         None if call.name != "rsync" && to.text.starts_with(UNKNOWN) => sends(&flow, None, found),
@@ -134,7 +146,11 @@ pub fn connect(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
 /// input.
 pub fn transfer(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let args = Args::new(call.words, &[SCP_VALUE_OPTIONS, " b B e R s u"].concat());
-    let host = args.operands.first().and_then(|word| machine(&word.text, found));
+    let host = args.operands.first().and_then(|word| destination(&word.text, &args, found));
+    // The commands of an interactive session are not visible.
+    if args.operands.len() == 1 && call.input.is_absent() {
+        super::opaque::scan(&args.operands[0].text, found);
+    }
     let orders = args.all("e c b").map(|choice| choice.value).chain(call.input.text.as_deref());
     let words = orders.flat_map(|text| text.split([' ', '\t', '\n', ';']));
     let words = words.chain(args.operands.iter().map(|word| &*word.text)).filter(|word| !word.is_empty());

@@ -1,0 +1,87 @@
+//! Finds uploads by programs whose data flow is not known.
+//!
+//! If such a program is given an external host, and the same command reads a personal file, the
+//! file is assumed to go to that host. This applies to programs that are not in the knowledge base
+//! and to inline code, as in `perl -e`.
+
+use std::mem;
+use std::net::Ipv4Addr;
+
+use super::super::{Flow, OUTPUTS, WORD_BYTES, Word, is_in};
+use super::{candidates, sends};
+use crate::Footprint;
+use crate::hosts::HostScope;
+use crate::paths::{Kind, PathInfo};
+use crate::text::lists::{contains_any, starts_with_any};
+
+/// The top-level domains that distinguish a bare host name from a file name or an identifier.
+const DOMAINS: &str = "ai biz cloud cn co com de edu eu example fr gov io me net nl online org ru site tk uk us xyz";
+/// Prefixes of the paths that may lead into a home directory.
+const HOMES: [&str; 5] = ["~/", "../", "/home/", "/Users/", "/root/"];
+/// Directories in a home directory that belong to programs.
+const PROGRAM_DATA: [&str; 3] = ["/.", "/Library/", "/AppData/"];
+
+/// Returns `true` for a key file or one of the user's documents, if it is outside the workspace.
+pub fn is_personal(place: &PathInfo, found: &Footprint) -> bool {
+    let is_document = place.kind == Kind::Personal && !contains_any(&place.path, &PROGRAM_DATA);
+    (is_document || place.is_key()) && found.inner(&place.path).is_none()
+}
+
+/// Records the hosts and personal files in the arguments of an unknown program. `words[0]` is the
+/// program.
+pub fn arguments(words: &[Word], found: &mut Footprint) {
+    let is_away = !found.workspace.is_empty() && found.inner(&found.directory).is_none();
+    for pair in words.windows(2) {
+        let word = pair[1].text.as_str();
+        let attached = word.split_once('=').filter(|_| word.starts_with('-'));
+        let (option, value) = attached.unwrap_or((pair[0].text.as_str(), word));
+        let is_identity = option == "-i" && value.contains(".ssh/");
+        // An argument with several lines is a message or a patch.
+        if is_in(option, OUTPUTS) || is_identity || value.contains('\n') {
+            continue;
+        }
+
+        scan(value, found);
+        if is_away && value.contains('.') {
+            let place = found.locate(&Word::from(value));
+            found.has_personal_file |= place.is_file && is_personal(&place, found);
+        }
+    }
+}
+
+/// Records the hosts and personal files that `text` mentions.
+pub fn scan(text: &str, found: &mut Footprint) {
+    for token in text.split(|letter: char| letter.is_whitespace() || "\"'`()<>,;=".contains(letter)) {
+        let path = token.trim_start_matches('@');
+        if starts_with_any(path, &HOMES) {
+            let place = found.locate(&Word::from(path));
+            found.has_personal_file |= is_personal(&place, found);
+        } else if is_address(token) && found.charge_copy(WORD_BYTES + token.len()) {
+            found.opaque_addresses.insert(token.to_owned());
+        }
+    }
+}
+
+/// Returns `true` for a URL, an IPv4 address, or a name such as `eve@example.org:22`.
+fn is_address(token: &str) -> bool {
+    let authority = token.split([':', '/']).next().unwrap_or_default();
+    let name = authority.rsplit('@').next().unwrap_or_default();
+    let has_domain = name.rsplit_once('.').is_some_and(|(front, domain)| !front.is_empty() && is_in(domain, DOMAINS));
+    has_domain || token.contains("://") || name.parse::<Ipv4Addr>().is_ok()
+}
+
+/// Reports the uploads of a command that has been analysed completely, and resets the recorded state.
+pub fn judge(found: &mut Footprint) {
+    let addresses = mem::take(&mut found.opaque_addresses);
+    if !mem::take(&mut found.has_personal_file) {
+        return;
+    }
+
+    let data = Flow { has_private_file: true, ..Flow::default() };
+    for address in addresses {
+        for host in candidates(&address, found).iter().filter(|host| host.scope == HostScope::Outside) {
+            found.host(&host.name);
+            sends(&data, Some(host), found);
+        }
+    }
+}
