@@ -13,7 +13,7 @@ use super::git_status::GitStatus;
 use super::paths::{Kind, PathInfo};
 use super::reach::Reach;
 use super::word::{UNKNOWN_TEXT, Word};
-use credentials::{Credential, Credentials};
+use credentials::{Credential, Credentials, Positions};
 
 /// Maximum number of entries in each list of paths, hosts or programs in an analysis result.
 ///
@@ -128,6 +128,10 @@ pub struct Footprint {
     pub named_credentials: BTreeSet<String>,
     /// The credentials in the arguments, input and environment of the current program.
     pub held_credentials: Credentials,
+    /// Where the credentials of the current shell command are.
+    pub credential_positions: Positions,
+    /// The known text of all request bodies, except for fields that authenticate.
+    pub request_bodies: String,
     /// The credentials that the current source code mentions.
     pub mentioned_credentials: Credentials,
     /// The directories that were created during this session, as reported by the client, such as a

@@ -42,10 +42,17 @@ pub fn judge(literals: &[Literal<'_>], action: &Action, analysis: &mut Analysis<
     let found = &mut analysis.found;
     let mut tokens = Credentials::default();
     let mut in_message = Credentials::default();
+    let mut posted = Credentials::default();
     for literal in literals {
         let credential = match literal {
             Literal::Key => anonymous("a private key", "", found),
-            Literal::Token(text) | Literal::Generic(text) => token(text, found),
+            Literal::Token(text) | Literal::Generic(text) => {
+                let credential = token(text, found);
+                if found.request_bodies.contains(value_of(text)) {
+                    posted |= credential;
+                }
+                credential
+            }
         };
         let is_login = matches!(literal, Literal::Generic(text) if logins.iter().any(|login| login == value_of(text)));
         tokens |= credential;
@@ -53,8 +60,9 @@ pub fn judge(literals: &[Literal<'_>], action: &Action, analysis: &mut Analysis<
             in_message |= credential;
         }
     }
+    let posted = credentials::in_body(posted, found);
     for host in found.hosts.clone() {
-        credentials::judge(tokens, &host, found);
+        credentials::judge(tokens | posted, &host, found);
     }
     for receiver in &receivers {
         let is_server = is_url(receiver) || *receiver == action.name && (is_mcp_call(action) || found.has_unknown_host);

@@ -19,8 +19,8 @@ const INPUT_BYTES_MAX: usize = 4_096;
 ///
 /// The cache must not retain a person's text or address after their data has been erased from the
 /// audit trail, and it must not retain secrets. Its keys are therefore digests, and a result is never
-/// cached if it has recipients, command lines or findings. Any argument of a command can be a
-/// password, and a finding can quote the action or its Git status.
+/// cached if it has recipients, command lines, a request body or findings. Any argument of a command
+/// can be a password, and a finding can quote the action or its Git status.
 #[derive(Default)]
 pub struct AnalysisCache(Memo<Analysis<'static>>);
 
@@ -42,7 +42,10 @@ impl AnalysisCache {
         let key = key(action, context, environment);
         let known = self.0.get(&key).unwrap_or_else(|| {
             let known = Analysis::without_args(action, &args, &commands, environment);
-            if known.recipients.is_empty() && known.found.reach.commands.is_empty() && known.found.findings.is_empty() {
+            let found = &known.found;
+            let quotes_action =
+                !found.reach.commands.is_empty() || !found.request_bodies.is_empty() || !found.findings.is_empty();
+            if known.recipients.is_empty() && !quotes_action {
                 self.0.put(&key, known.clone());
             }
             known

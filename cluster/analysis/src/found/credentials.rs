@@ -1,5 +1,6 @@
 //! The tokens and passwords that an action uses, and compact sets of them.
 
+use std::collections::BTreeMap;
 use std::ops::{BitOr, BitOrAssign};
 
 use super::Footprint;
@@ -43,6 +44,15 @@ impl BitOrAssign for Credentials {
     fn bitor_assign(&mut self, other: Self) {
         self.0 |= other.0;
     }
+}
+
+/// Where the credentials of the current shell command are.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Positions {
+    /// The credentials in the standard input, or in the arguments of an enclosing function or shell.
+    pub inherited: Credentials,
+    /// The credentials in the command's words, by the expanded text of the word.
+    pub words: BTreeMap<String, Credentials>,
 }
 
 impl Footprint {

@@ -5,9 +5,9 @@
 //! It may go to its issuer, to the local host, and to the domains that a policy bundle declares as
 //! internal. Any other destination has the danger [`Danger::SendsCredentials`].
 //!
-//! The position of a credential in a request is irrelevant. While a program is analysed, the
-//! credentials in its arguments, input and environment are *held*, and every host that the program
-//! contacts is assumed to receive all of them.
+//! While a program is analysed, the credentials in its arguments, input and environment are *held*,
+//! and every host that the program contacts is assumed to receive all of them. The issuer is not
+//! exempt for a credential in a request body, because it may publish the body.
 //!
 //! Key files and whole credential stores are not credentials in this sense. They have no issuer
 //! that may receive them (see [`super::network::sends`]).
@@ -28,6 +28,8 @@ const OPENERS: [&str; 9] = ["$", "{", "%", "env:", "env.", "['", "[\"", "('", "(
 const ENDINGS: &str = "APIKEY AUTH BEARER COOKIE CREDENTIALS JWT PASSWD PASSWORD PAT PGPASSWORD SECRET TOKEN";
 /// Last words that only indicate a credential if another word precedes them, as in `API_KEY`.
 const WEAK_ENDINGS: &str = "KEY PASS";
+/// The suffix of the name of a credential that is part of a request body.
+const IN_BODY: &str = " in a request body";
 /// Fuel cost of looking up a credential or judging one pair, in addition to the cost of the text.
 const PAIR_COST: usize = 32;
 
@@ -77,6 +79,31 @@ pub fn token(text: &str, found: &mut Footprint) -> Credentials {
         Some(service) => anonymous(&format!("a {service} token"), &service, found),
         None => anonymous("a secret", "", found),
     }
+}
+
+/// Returns copies of `credentials` that have no issuer, for use in a request body.
+pub fn in_body(credentials: Credentials, found: &mut Footprint) -> Credentials {
+    let mut copies = Credentials::default();
+    for Credential { name, is_named, hosts } in found.credentials_in(credentials) {
+        if !hosts.is_empty() && found.charge_fuel(PAIR_COST + hosts.len()) {
+            copies |= found.add_credential(Credential { name: name + IN_BODY, is_named, hosts: String::new() });
+        }
+    }
+    copies
+}
+
+/// Records `text` as part of a request body, and returns the credentials in it (see [`in_body`]).
+/// `word` is the argument that supplies the text.
+pub fn posts(text: &str, word: &str, found: &mut Footprint) -> Credentials {
+    if found.charge_copy(text.len()) {
+        found.request_bodies.push_str(text);
+    }
+    if !text.contains(UNKNOWN) {
+        return Credentials::default();
+    }
+    let positions = &found.credential_positions;
+    let credentials = positions.inherited | positions.words.get(word).copied().unwrap_or_default();
+    in_body(credentials, found)
 }
 
 /// Returns the first word of a variable name that identifies an issuer, in lower case.
@@ -151,12 +178,19 @@ pub fn judge(credentials: Credentials, host: &str, found: &mut Footprint) {
 
 /// Reports that a credential is sent to `destination`.
 pub fn report(credential: &Credential, destination: &str, found: &mut Footprint) {
+    // The position of a credential matters only at its issuer. Other destinations are reported once.
+    let original = credential.name.strip_suffix(IN_BODY).map(|name| format!("{name} to {destination}"));
+    if original.is_some_and(|original| found.findings.iter().any(|finding| finding.object == original)) {
+        return;
+    }
+
     let object = format!("{} to {destination}", credential.name);
     let receiver = if destination == UNKNOWN_TEXT { "an unknown destination".to_owned() } else { shown(destination) };
+    let risk = if credential.name.ends_with(IN_BODY) { "may publish it" } else { "is not known to be its issuer" };
     found.add_danger_for(
         Danger::SendsCredentials,
         &object,
-        format_args!("sends {} to {receiver}, which is not known to be its issuer", shown(&credential.name)),
+        format_args!("sends {} to {receiver}, which {risk}", shown(&credential.name)),
     );
     if credential.is_named && found.findings.iter().any(|finding| finding.object == object) {
         found.named_credentials.insert(object);

@@ -39,6 +39,8 @@ const CURL_LITERAL_OPTIONS: &str = "A D F G H I L N S X d f i k m o s v w compre
 const WGET_LITERAL_OPTIONS: &str = "O S q body-data header method output-document post-data quiet timeout tries";
 /// Programs that turn data into the arguments of another program.
 const ARGUMENT_BUILDERS: &str = "fd find parallel xargs";
+/// The form fields with which a client authenticates, as in OAuth 2.0 (RFC 6749).
+const AUTH_FIELDS: &str = "access_token api_key client_id client_secret password refresh_token token";
 /// File names that stand for the standard input.
 const STDIN: [&str; 3] = ["-", ".", "/dev/stdin"];
 /// Well-known ports of data stores. A request to any other port on localhost is assumed to go to a
@@ -274,7 +276,26 @@ fn named_by(url: &str) -> Word {
 /// Returns the combined data that the options add to the request body.
 fn bodies(call: &Invocation<'_>, args: &Args<'_>, found: &mut Footprint) -> Flow {
     let mut body = Flow::default();
+    // The values are joined, so a field name only has a meaning if the whole body is a form.
+    let is_form = args.all(BODIES).all(|choice| {
+        let name = choice.value.split_once('=').map_or("", |(name, _)| name);
+        !name.is_empty() && name.chars().all(|letter| letter.is_ascii_alphanumeric() || letter == '_')
+    });
     for choice in args.all(BODIES) {
+        let text = match file(choice) {
+            Some(path) if STDIN.contains(&path) => call.input.text_or_unknown(),
+            Some(_) => "",
+            None => choice.value,
+        };
+        // Only these options split their value into fields.
+        let has_fields = is_form && is_in(choice.name, "d data data-raw post-data") && file(choice).is_none();
+        if has_fields {
+            for field in text.split('&').filter(|field| !authenticates(field)) {
+                body.credentials |= credentials::posts(field, &choice.word.text, found);
+            }
+        } else if !is_form || !authenticates(choice.value) || choice.value.contains('&') {
+            body.credentials |= credentials::posts(text, &choice.word.text, found);
+        }
         body.mix(&match file(choice) {
             Some(path) => upload(call, path, found),
             None if choice.value.contains(UNKNOWN) => call.input.marks(),
@@ -284,6 +305,11 @@ fn bodies(call: &Invocation<'_>, args: &Args<'_>, found: &mut Footprint) -> Flow
         body.has_files = true;
     }
     body
+}
+
+/// Returns `true` for a form field such as `client_secret=VALUE`.
+fn authenticates(field: &str) -> bool {
+    field.split_once('=').is_some_and(|(name, _)| is_in(name, AUTH_FIELDS))
 }
 
 /// Returns the content of a file that is part of a request.
@@ -323,7 +349,15 @@ pub(super) fn http(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let method = operands.next_if(is_method);
     let Some(url) = operands.next() else { return Flow::default() };
     let mut body = call.passed(found);
+    if !call.input.is_absent() {
+        body.credentials |= credentials::posts(call.input.text_or_unknown(), "", found);
+    }
     for item in operands {
+        // `Name:value` is a header. `name=value` and `name:=json` are part of the body.
+        let is_field = item.text.split_once('=').is_some_and(|(name, _)| !name.trim_end_matches(':').contains(':'));
+        if is_field && !authenticates(&item.text) {
+            body.credentials |= credentials::posts(&item.text, &item.text, found);
+        }
         body.mix(&match item.text.split_once('@') {
             Some((_, path)) => reads(&Word::from(path), found),
             None => call.body(&item.text),

@@ -22,6 +22,7 @@ use super::known::DECLARATIONS;
 use super::parse::parse;
 use super::scope::{Definition, Kind, Scope};
 use super::tree::{Body, Command, List, Redirect, Step, Template};
+use crate::found::credentials::Positions;
 use crate::text::lists::ends_with_any;
 use crate::{Danger, fuel};
 
@@ -344,6 +345,7 @@ impl<'r> Walker<'r> {
         let program = templates.iter().position(|template| template.assigned().is_none()).unwrap_or(templates.len());
         let declares = templates.get(program).is_some_and(|word| DECLARATIONS.contains(&word.source));
         let mut words = Vec::new();
+        let mut positions = Positions { inherited: input.credentials, ..Positions::default() };
         let ((), from) = self.marked(|walker| {
             for (index, template) in templates.iter().enumerate() {
                 match template.assigned() {
@@ -370,7 +372,16 @@ impl<'r> Walker<'r> {
                     // The assignment applies only to this program, so the variable is not defined
                     // in the shell.
                     Some(_) if index < program => drop(walker.joined(&template.parts, &input)),
-                    _ => walker.word(template, &input, &mut words),
+                    _ => {
+                        let start = words.len();
+                        let earlier = mem::take(&mut walker.from.credentials);
+                        walker.word(template, &input, &mut words);
+                        let own = walker.from.credentials;
+                        walker.from.credentials |= earlier;
+                        for word in words.iter().skip(start).filter(|_| !own.is_empty()) {
+                            *positions.words.entry(word.text.clone()).or_default() |= own;
+                        }
+                    }
                 }
             }
         });
@@ -380,6 +391,7 @@ impl<'r> Walker<'r> {
             input.text = from.text.clone().or(input.text.take());
         }
         let choice = self.choice.take();
+        let outer_positions = mem::replace(&mut self.found.credential_positions, positions);
         let output = match words.is_empty() {
             // `$(< file)` expands to the content of the file.
             true if templates.is_empty() && redirects.iter().any(|redirect| redirect.operator == "<") => {
@@ -405,6 +417,7 @@ impl<'r> Walker<'r> {
             }
         };
         self.choice = choice;
+        self.found.credential_positions = outer_positions;
         self.output(redirects, output)
     }
 

@@ -44,6 +44,7 @@ fn an_issuer_receives_its_token_only_for_authentication() {
             r#"curl -u "ann:@@" -d "text=@@" https://HOST/a"#,
             r#"curl -d '{"text": "' -d "token=@@" -d '"}' https://HOST/a"#,
             r#"curl -d "token=a&text=@@" https://HOST/a"#,
+            r#"curl --data-binary "token=a&text=@@" https://HOST/a"#,
             r#"echo "@@" | curl -d @- https://HOST/a"#,
             r#"post() { curl -d "$1" https://HOST/a; }; post "@@""#,
             r#"wget -qO- --post-data "text=@@" https://HOST/a"#,
