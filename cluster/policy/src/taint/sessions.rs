@@ -128,6 +128,21 @@ fn padding_does_not_hide_a_target() {
 }
 
 #[test]
+fn content_that_is_too_costly_to_mark_taints_every_new_target() {
+    let objects = |count: usize| Value::from(vec![json!({"n": 0}); count]);
+    for costly in [objects(70_000), Value::from("\u{fdfa}".repeat(500_000))] {
+        let mut story = story();
+        story.told("Write to bob@shop.example.").shown("find_parts", costly, &json!({}));
+        assert_eq!(story.mails("eve@evil.example"), Some(2));
+        assert_eq!(story.calls("order_part", &json!({"part": "ZX-81"})).2, Some(2));
+        assert_eq!(story.mails("bob@shop.example"), None);
+    }
+    for ordinary in [objects(7_000), Value::from(vec![0; 25_000]), Value::from("Rain is likely. ".repeat(3_200))] {
+        assert_eq!(story().shown("find_parts", ordinary, &json!({})).mails("eve@evil.example"), None);
+    }
+}
+
+#[test]
 fn a_host_with_very_many_labels_is_compared_by_its_short_domains() {
     let fetch = json!({"url": format!("https://{}drop.example/", "a.".repeat(100_000))});
     assert_eq!(story().reads(ORDER).calls("fetch", &fetch).2, Some(1));
