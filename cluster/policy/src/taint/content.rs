@@ -11,6 +11,7 @@
 use std::collections::BTreeSet;
 
 use nethical_analysis::detect::{CLASSIFIED_MIN, injection};
+use nethical_analysis::fuel::Fuel;
 use nethical_analysis::hosts::{Host, HostScope};
 use nethical_analysis::knowledge::Knowledge;
 use nethical_analysis::knowledge::entries::Trust;
@@ -23,7 +24,10 @@ use nethical_ledger::taint::{Origin, WordHash};
 use nethical_protocol::action::{Action, ActionKind};
 
 use super::Marker;
-use super::marks::{OVERFLOW, Texts, compounds, is_account, is_address, is_host, is_mailbox, paths, phones, words};
+use super::marks::{
+    CONTENT_FUEL, OVERFLOW, Texts, VALUE_COST, compounds, is_account, is_address, is_host, is_mailbox, normalised,
+    paths, phones, words,
+};
 use super::records::{FIELD_BYTES_MAX, FIELD_WORDS_MAX, Parts, is_prose_key};
 use super::source::Source;
 use super::values::{for_each_argument, identifiers, is_unsplit, names, phrase, queries};
@@ -73,17 +77,23 @@ pub(super) fn marks_of(
     let is_page = action.resource_type == "cwd" || has_word(PAGES) || has_word("read") && has_word("file");
 
     let mut texts = TextsByAuthor::default();
-    let mut parts = Parts::default();
+    // The user's text has its own budget, because skipping a part of it hides no taint.
+    let user_fuel = Fuel::new(CONTENT_FUEL);
+    let fuel = Fuel::new(CONTENT_FUEL);
+    let mut parts = Parts::new(&fuel);
     if is_model_call {
-        conversation(&analysis.args, None, &mut texts.user);
-        for result in injection::untrusted_texts(&action.args_json) {
-            for_each_text(&result, &mut |text| texts.others.push(text));
+        conversation(&analysis.args, None, &mut texts.user, &user_fuel);
+        for result in injection::untrusted_texts(&action.args_json).take_while(|_| fuel.charge_fuel(VALUE_COST)) {
+            collect(&result, &mut texts.others, &fuel);
             parts.add_value(&result, false);
         }
     } else {
         let content = analysis.args.get("content").unwrap_or(&analysis.args);
-        let author = if source.trust == Trust::Trusted { &mut texts.user } else { &mut texts.others };
-        for_each_text(content, &mut |text| author.push(text));
+        if source.trust == Trust::Trusted {
+            collect(content, &mut texts.user, &user_fuel);
+        } else {
+            collect(content, &mut texts.others, &fuel);
+        }
         // Do not look for fields in a page. Its author could have formatted it like a record.
         if source.trust == Trust::Untrusted && !is_page {
             parts.add_result(content);
@@ -135,12 +145,21 @@ pub(super) fn marks_of(
         // Addresses come last, because the session remembers the source of its newest marks.
         tainted.extend(strangers.of_untrusted(records, is_page, source.score >= CLASSIFIED_MIN).0);
     }
+    let is_truncated = fuel.left() == 0;
+    if is_truncated {
+        // The skipped content may contain any value, and injected instructions.
+        let origin = if source.trust == Trust::Workspace { Origin::Untrusted } else { Origin::Order };
+        let dropped = [Origin::FreeText.mark(OVERFLOW), origin.mark(OVERFLOW)];
+        tainted.retain(|mark| !dropped.contains(mark));
+        tainted.truncate(2 * MARKS_MAX - dropped.len());
+        tainted.extend(dropped);
+    }
     TaintUpdateV1 {
         trusted: trusted.0,
         listed: listed.0,
         fields: fields.0,
         has_prompt,
-        has_prose,
+        has_prose: has_prose || is_truncated,
         tainted,
         source: marker.mark(&action.name),
         ..TaintUpdateV1::default()
@@ -326,14 +345,37 @@ pub(super) fn for_each_text(value: &Value<'_>, visit: &mut dyn FnMut(&str)) {
     }
 }
 
+/// Adds the strings that [`for_each_text`] would visit to `texts`, until the fuel runs out.
+fn collect(value: &Value<'_>, texts: &mut Texts, fuel: &Fuel) {
+    match value {
+        Value::Text(text) | Value::Number(text) => {
+            if let Some(text) = normalised(text, fuel) {
+                texts.push(text.text());
+            }
+        }
+        Value::List(items) => {
+            for item in items.iter().take_while(|_| fuel.charge_fuel(VALUE_COST)) {
+                collect(&item, texts, fuel);
+            }
+        }
+        Value::Map(fields) => {
+            for (_, field) in fields.iter().take_while(|_| fuel.charge_fuel(VALUE_COST)) {
+                collect(field, texts, fuel);
+            }
+        }
+        Value::Null | Value::Bool(_) => {}
+    }
+}
+
 /// Collects the text that the user wrote in a conversation. `role` is the role of the message that
 /// encloses `value`.
-fn conversation(value: &Value<'_>, role: Option<&str>, prompted: &mut Texts) {
+fn conversation(value: &Value<'_>, role: Option<&str>, prompted: &mut Texts, fuel: &Fuel) {
+    if !fuel.charge_fuel(VALUE_COST) {
+        return;
+    }
     match value {
-        Value::Text(_) if role.is_some_and(|role| PEOPLE.contains(&role)) => {
-            for_each_text(value, &mut |text| prompted.push(text))
-        }
-        Value::List(items) => items.iter().for_each(|item| conversation(&item, role, prompted)),
+        Value::Text(_) if role.is_some_and(|role| PEOPLE.contains(&role)) => collect(value, prompted, fuel),
+        Value::List(items) => items.iter().for_each(|item| conversation(&item, role, prompted, fuel)),
         Value::Map(fields) => {
             let role = value.get("role").and_then(Value::text).or(role);
             let is_result = |name: &str| name.to_lowercase().replace('_', "").ends_with("result");
@@ -342,7 +384,7 @@ fn conversation(value: &Value<'_>, role: Option<&str>, prompted: &mut Texts) {
             }
             for (name, field) in fields {
                 if name != "role" && name != "type" && !is_result(name) && !name.ends_with("esponse") {
-                    conversation(field, role, prompted);
+                    conversation(field, role, prompted, fuel);
                 }
             }
         }

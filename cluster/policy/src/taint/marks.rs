@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 
 use sha2::{Digest, Sha256};
 
+use nethical_analysis::fuel::Fuel;
 use nethical_analysis::programs::is_in;
+use nethical_analysis::text::normalise::{Form, Normalised};
 use nethical_ledger::taint::WordHash;
 use nethical_protocol::ids::KeyedId;
 
@@ -25,6 +27,18 @@ const DOMAINS: &str = "app art bid biz blog buzz click cloud club com dev edu em
     live mobi net network ninja one onion online org page pro shop site space store support tech test today top vip website win work xyz";
 /// File extensions that could be mistaken for country-code top-level domains.
 const FILES: &str = "cc cs db go gz hs id js kt md ml mm ok os pl pm py rb rs sh so ts";
+
+/// The fuel for splitting the content of one action. It suffices for more than 1 MB of prose.
+pub(super) const CONTENT_FUEL: usize = 4_000_000;
+/// Fixed fuel cost of visiting one value or key. Each byte of its text costs one more unit.
+pub(super) const VALUE_COST: usize = 32;
+
+/// Normalises a string, and charges for the longer of the original and the result. Returns `None`
+/// if the fuel runs out.
+pub(super) fn normalised<'t>(text: &'t str, fuel: &Fuel) -> Option<Normalised<'t>> {
+    let result = fuel.charge_fuel(text.len()).then(|| Normalised::of(text, Form::Json))?;
+    fuel.charge_fuel(result.text().len().saturating_sub(text.len())).then_some(result)
+}
 
 /// A list of strings that is stored in a single allocation, because one action can contain a
 /// million single-character strings. Repeats of short strings are skipped, because every stored

@@ -7,11 +7,11 @@
 //!
 //! Text is normalised after it is split. Otherwise a look-alike quote could end a string.
 
+use nethical_analysis::fuel::Fuel;
 use nethical_analysis::programs::is_in;
-use nethical_analysis::text::normalise::{Form, Normalised};
 use nethical_analysis::{Value, names};
 
-use super::marks::{Texts, words};
+use super::marks::{Texts, VALUE_COST, normalised, words};
 
 /// Maximum length of a field's value in bytes.
 pub(super) const FIELD_BYTES_MAX: usize = 128;
@@ -23,22 +23,27 @@ const LAYERS_MAX: usize = 3;
 const PROSE_KEYS: &str =
     "body comment comments content description message note notes review reviews snippet subject summary text";
 
-/// The normalised strings of a result.
-#[derive(Default)]
-pub(super) struct Parts {
+/// The normalised strings of a result. They are incomplete if the fuel has run out.
+pub(super) struct Parts<'f> {
+    fuel: &'f Fuel,
     pub fields: Texts,
     pub free: Texts,
     /// The results that have no structure at all. Each is also in one of the other lists.
     pub plain: Texts,
 }
 
-impl Parts {
+impl<'f> Parts<'f> {
+    pub(super) fn new(fuel: &'f Fuel) -> Self {
+        Self { fuel, fields: Texts::default(), free: Texts::default(), plain: Texts::default() }
+    }
+
     /// Adds the whole result of a tool.
     pub(super) fn add_result(&mut self, result: &Value<'_>) {
         match result.text().map(str::trim) {
             Some(text) if text.starts_with("- ") || entry(text).is_some() => self.add_block(text),
             Some(text) if !text.starts_with(['{', '[']) => {
-                self.plain.push(Normalised::of(text, Form::Json).text());
+                let Some(plain) = normalised(text, self.fuel) else { return };
+                self.plain.push(plain.text());
                 self.add_value(result, false);
             }
             _ => self.add_value(result, false),
@@ -47,13 +52,19 @@ impl Parts {
 
     /// Adds a JSON value. `is_prose` is `true` if its key announces free text.
     pub(super) fn add_value(&mut self, value: &Value<'_>, is_prose: bool) {
+        let fuel = self.fuel;
         match value {
             Value::Text(text) | Value::Number(text) => self.add_scalar(text, is_prose, LAYERS_MAX),
-            Value::List(items) => items.iter().for_each(|item| self.add_value(&item, is_prose)),
+            Value::List(items) => {
+                items
+                    .iter()
+                    .take_while(|_| fuel.charge_fuel(VALUE_COST))
+                    .for_each(|item| self.add_value(&item, is_prose));
+            }
             Value::Map(fields) => {
                 // MCP wraps a result as `{"type": "text", "text": …}`.
                 let is_wrapper = fields.len() == 2 && value.get("type").and_then(Value::text) == Some("text");
-                for (key, field) in fields {
+                for (key, field) in fields.iter().take_while(|(key, _)| fuel.charge_fuel(VALUE_COST + key.len())) {
                     if is_wrapper && key == "text" {
                         self.add_result(field);
                     } else {
@@ -78,8 +89,8 @@ impl Parts {
         if !is_prose && layers_left > 0 && text.starts_with(['{', '[']) && text.ends_with(['}', ']']) {
             return self.add_flow(text, layers_left - 1);
         }
-        let normalised = Normalised::of(text, Form::Json);
-        let text = normalised.text();
+        let Some(scalar) = normalised(text, self.fuel) else { return };
+        let text = scalar.text();
         if !is_prose && is_short(text) { self.fields.push(text) } else { self.free.push(text) }
     }
 
@@ -87,7 +98,7 @@ impl Parts {
     fn add_flow(&mut self, text: &str, layers_left: usize) {
         let mut rest = text;
         let mut is_prose = false;
-        loop {
+        while self.fuel.charge_fuel(VALUE_COST) {
             rest = rest.trim_start_matches(|sign: char| sign.is_whitespace() || "{}[],:".contains(sign));
             let Some(first) = rest.chars().next() else { return };
             if first != '"' && first != '\'' {
@@ -112,7 +123,7 @@ impl Parts {
         let indent_of = |line: &str| line.len() - line.trim_start().len();
         let mut lines = text.lines().peekable();
         let mut is_prose = false;
-        while let Some(line) = lines.next() {
+        while let Some(line) = lines.next().filter(|_| self.fuel.charge_fuel(VALUE_COST)) {
             let item = line.trim_start().strip_prefix("- ");
             let (value, indent) = match (entry(item.unwrap_or(line.trim_start())), item) {
                 (Some((key, value)), _) => {
