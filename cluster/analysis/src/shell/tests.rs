@@ -246,7 +246,22 @@ fn patterns_are_marked() {
     };
     let text = "rm *.a b? [cd] 'e*' \"f?\" \\* g; X='h*'; rm $X \"$X\"; for f in i*; do rm \"$f\"; done; rm !(j|k)";
     Walker::new(&mut run, 0, &mut Footprint::default()).text(text, &Flow::default());
-    assert_eq!(marks, ["*.a", "b?", "[cd]", "h*", "i*", "!(j|k)"]);
+    assert_eq!(marks, ["*.a", "b?", "[cd]", "h*", "i*", "*"]);
+}
+
+#[test]
+fn extended_globs_expand_to_their_alternatives() {
+    for (text, expected) in [
+        ("cat @(.env)", "cat .env"),
+        ("rm a.@(b|@(c|d))", "rm a.b a.c a.d"),
+        ("rm a?(b) c+(d) e!(f)", "rm a ab cd cd* e*"),
+        ("X='@(a|b)'; rm $X \"$X\" '@(c)'*", "rm a b @(a|b) @(c)*"),
+        ("rm @(a|')')", "rm @(a|)) \u{fffd}"),
+        ("X='1*(f(2))'; calc $X", "calc 1*(f(2)) \u{fffd}"),
+    ] {
+        assert_eq!(seen(text).0, expected, "{text}");
+    }
+    assert!(seen(&format!("rm {}", "@(a|b)".repeat(40))).1.is_too_complex());
 }
 
 #[test]

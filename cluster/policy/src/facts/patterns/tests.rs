@@ -76,6 +76,13 @@ fn a_directory_is_protected_however_its_path_is_spelled() {
 }
 
 #[test]
+fn an_extended_glob_hides_neither_a_danger_nor_a_command() {
+    check("danger.reads_secrets", &["cat @(.env)", "cat .e+(nv|x)", "cat < @(.env)"], &["cat @(a|b).txt"]);
+    check("danger.destroys_system", &["rm -rf /@(tmp|usr)"], &["rm -rf @(build|dist)"]);
+    check(r#"command_matches["git push"]"#, &["git @(push)"], &["git add @(a|b)"]);
+}
+
+#[test]
 fn a_recursive_operation_on_a_parent_matches() {
     check(
         r#"changes_path["db/schema/"]"#,
