@@ -9,6 +9,7 @@
 
 mod builtin;
 mod expand;
+mod extglob;
 mod redirect;
 mod start;
 mod variable;

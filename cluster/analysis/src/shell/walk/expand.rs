@@ -6,13 +6,15 @@ use std::mem;
 use super::super::super::programs::{Flow, UNKNOWN_TEXT, WORD_BYTES, Word};
 use super::super::scope::Kind;
 use super::super::tree::{Part, Template};
-use super::Walker;
+use super::{Walker, extglob};
 use crate::{Danger, Footprint};
 
 /// Fixed fuel cost of one word. Its text is charged separately.
 const WORD_COST: usize = 32;
 /// Fixed fuel cost of one part of a word. Its text is charged separately.
 const PART_COST: usize = 4;
+/// The reason why the analysis is incomplete if an extended glob cannot be rewritten.
+const UNKNOWN_GLOB: &str = "contains an extended glob whose matches are only known at run time";
 
 /// Variables that disable the shell history if they are unset or empty.
 pub(super) const HISTORY: [&str; 3] = ["HISTFILE", "HISTSIZE", "HISTFILESIZE"];
@@ -31,9 +33,17 @@ pub(super) struct Words<'w> {
     done: &'w mut Vec<Word>,
     /// Whether further text is appended to the last word instead of starting a new word.
     is_open: bool,
+    /// Whether unquoted text contained `(`, which may start an extended glob.
+    has_group: bool,
+    /// Whether quoted text contained a character that would delimit an extended glob if unquoted.
+    has_quoted_delimiter: bool,
 }
 
-impl Words<'_> {
+impl<'w> Words<'w> {
+    fn new(done: &'w mut Vec<Word>, is_open: bool) -> Self {
+        Self { done, is_open, has_group: false, has_quoted_delimiter: false }
+    }
+
     fn last(&mut self) -> &mut Word {
         let is_open = mem::replace(&mut self.is_open, true);
         if !is_open || self.done.is_empty() {
@@ -43,11 +53,13 @@ impl Words<'_> {
     }
 
     fn push(&mut self, text: &str) {
+        self.has_quoted_delimiter |= text.contains(['(', '|', ')']);
         self.last().text.push_str(text);
     }
 
     /// Appends unquoted text, which may turn the word into a glob pattern.
     fn push_plain(&mut self, text: &str) {
+        self.has_group |= text.contains('(');
         let word = self.last();
         word.text.push_str(text);
         word.is_pattern |= text.contains(['*', '?', '(']) || (text.contains(']') && word.text.contains('['));
@@ -73,22 +85,54 @@ impl Walker<'_> {
 
     /// Expands one shell word and appends the resulting words to `done`.
     pub(super) fn word(&mut self, template: &Template<'_>, input: &Flow, done: &mut Vec<Word>) {
-        let mut words = Words { done, is_open: false };
-        if !template.parts.iter().any(|part| matches!(part, Part::Braces(_))) {
+        let first = done.len();
+        let mut words = Words::new(done, false);
+        if template.parts.iter().any(|part| matches!(part, Part::Braces(_))) {
+            for parts in spread(&template.parts, self.found) {
+                self.found.charge_fuel(WORD_COST);
+                words.is_open = false;
+                parts.into_iter().for_each(|part| self.part(part, false, input, &mut words));
+            }
+        } else {
             self.found.charge_fuel(WORD_COST);
-            return template.parts.iter().for_each(|part| self.part(part, false, input, &mut words));
+            template.parts.iter().for_each(|part| self.part(part, false, input, &mut words));
         }
-        for parts in spread(&template.parts, self.found) {
-            self.found.charge_fuel(WORD_COST);
-            words.is_open = false;
-            parts.into_iter().for_each(|part| self.part(part, false, input, &mut words));
+        if !words.has_group {
+            return;
         }
+
+        let is_ambiguous = words.has_quoted_delimiter;
+        for word in done.split_off(first) {
+            if !word.is_pattern || extglob::last_group(&word.text).is_none() {
+                done.push(word);
+            } else if !is_ambiguous && let Some(globs) = extglob::expand(&word.text, self.found) {
+                done.extend(globs.into_iter().map(|text| Word { text, is_pattern: true }));
+            } else {
+                self.found.incomplete(UNKNOWN_GLOB);
+                done.extend([word, Word::from(UNKNOWN_TEXT)]);
+            }
+        }
+    }
+
+    /// Returns the file that a redirection opens. `path` is the result of joining `parts`.
+    pub(super) fn redirected(&mut self, parts: &[Part<'_>], path: String) -> String {
+        let may_be_group = |part: &Part<'_>| {
+            matches!(part, Part::Plain("(") | Part::Variable(_) | Part::Output(_) | Part::Backquoted(_))
+        };
+        if !parts.iter().any(may_be_group) || extglob::last_group(&path).is_none() {
+            return path;
+        }
+        if let Some([only]) = extglob::expand(&path, self.found).as_deref() {
+            return only.clone();
+        }
+        self.found.incomplete(UNKNOWN_GLOB);
+        UNKNOWN_TEXT.to_owned()
     }
 
     /// Expands `parts` into a single string, without word splitting.
     pub(super) fn joined(&mut self, parts: &[Part<'_>], input: &Flow) -> String {
         let mut done = Vec::new();
-        parts.iter().for_each(|part| self.part(part, true, input, &mut Words { done: &mut done, is_open: true }));
+        parts.iter().for_each(|part| self.part(part, true, input, &mut Words::new(&mut done, true)));
         done.into_iter().map(|word| word.text).collect()
     }
 

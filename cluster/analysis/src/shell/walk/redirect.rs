@@ -55,6 +55,7 @@ impl Walker<'_> {
 
     /// Returns the content of the file or descriptor that an input redirection opens.
     fn opened(&mut self, redirect: &Redirect<'_>, path: String, from: Flow) -> Flow {
+        let path = self.redirected(&redirect.target.parts, path);
         let path = if redirect.operator == "<&" { format!("/dev/fd/{path}") } else { path };
         if let Some(host) = host(&path) {
             self.connects(host);
@@ -75,7 +76,8 @@ impl Walker<'_> {
         for redirect in redirects.iter().filter(|redirect| redirect.operator.contains('>')) {
             let is_error = redirect.descriptor == "2";
             let output = if is_error { &nothing() } else { &output };
-            let mut path = self.joined(&redirect.target.parts, output);
+            let text = self.joined(&redirect.target.parts, output);
+            let mut path = self.redirected(&redirect.target.parts, text);
             if redirect.operator == ">&" && path.bytes().all(|byte| byte.is_ascii_digit() || byte == b'-') {
                 path.insert_str(0, "/dev/fd/");
             }

@@ -22,8 +22,6 @@ const ANY_DEPTH: &str = "**";
 const HOMES: [&str; 4] = ["/home/*", "/Users/*", "/root", "?:/Users/*"];
 /// Maximum length of a path in bytes (`PATH_MAX` on Linux). A longer path is treated as unknown.
 const PATH_BYTES_MAX: usize = 4_096;
-/// The starts of Bash's extended globs, such as `!(src)`. A path that has one is treated as unknown.
-const EXTENDED_GLOBS: [&str; 5] = ["?(", "*(", "+(", "@(", "!("];
 
 /// The case-folded file names of a path.
 type Names = Vec<String>;
@@ -142,8 +140,7 @@ pub fn targets(named: &[String], reached: &BTreeSet<(String, Extent)>, found: &F
 
 impl Target {
     fn new(path: &str, extent: Extent, found: &Footprint) -> Self {
-        let is_unknown = path.len() > PATH_BYTES_MAX || EXTENDED_GLOBS.iter().any(|start| path.contains(*start));
-        let path = if is_unknown { UNKNOWN_TEXT } else { path };
+        let path = if path.len() > PATH_BYTES_MAX { UNKNOWN_TEXT } else { path };
         let inner = found.inner(path);
         let is_disposable = PathInfo::of(&Word::from(inner.unwrap_or(path))).kind.is_disposable();
         let inner = inner.filter(|_| is_disposable || !path.contains(UNKNOWN));
