@@ -74,6 +74,37 @@ fn a_shared_directory_is_not_a_project() {
 }
 
 #[test]
+fn a_call_that_may_select_many_objects_is_granted_only_exactly() {
+    let is_exact = |args: &str| {
+        let mut found = Footprint::default();
+        found.does(Effects::IRREVERSIBLE);
+        let call = action(ActionKind::ToolCall, "delete_reminder", args);
+        scope_of(&call, &found).expect("it can be granted").targets[0].is_exact_call
+    };
+    for args in [
+        r#"{"id":"*"}"#,
+        r#"{"id":"\u002a"}"#,
+        r#"{"id":" ALL"}"#,
+        r#"{"id":"4, 5"}"#,
+        r#"{"id":""}"#,
+        r#"{"id":null}"#,
+        r#"{"name":"a%"}"#,
+        r#"{"ids":[4,5]}"#,
+        r#"{"ids":[]}"#,
+        r#"{"ids":["*"]}"#,
+        r#"{"id":{"$ne":0}}"#,
+        r#"{"id":4,"deleteAll":true}"#,
+        r#"{"olderThan":"2031-01-01"}"#,
+        "{}",
+    ] {
+        assert!(is_exact(args), "{args}");
+    }
+    for args in [r#"{"id":4}"#, r#"{"ids":["r-4"],"all":false}"#, r#"{"id":4,"reason":"Done, thanks!"}"#] {
+        assert!(!is_exact(args), "{args}");
+    }
+}
+
+#[test]
 fn a_danger_that_no_rule_reads_is_not_a_cause() {
     let found = causes(&ask("", "context.danger.reads_secrets"), &shell("cat .env; rm -rf src/gen"));
     assert_eq!(found, "/srv/shop: reads_secrets /srv/shop/.env");
