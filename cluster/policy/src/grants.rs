@@ -6,11 +6,13 @@
 //!
 //! An absolute path or a host identifies what is affected. Other objects do not: `git` is the
 //! object of both `git reset --hard` and `git push --force`, and a table name says nothing about
-//! the database. Such a target stands for the exact call.
+//! the database. Such a target stands for the exact call. So does a call of an irreversible
+//! tool whose arguments may select several objects.
 
 use nethical_analysis::detect::{DANGEROUS, taxonomy};
 use nethical_analysis::paths::PathInfo;
-use nethical_analysis::{Analysis, Danger, Effects, Finding, Footprint, workspace_of};
+use nethical_analysis::programs::is_in;
+use nethical_analysis::{Analysis, Danger, Effects, Finding, Footprint, Value, names, workspace_of};
 use nethical_ledger::command::EvaluationV1;
 use nethical_ledger::quota::band::QuotaLevel;
 use nethical_protocol::action::{Action, ActionKind};
@@ -26,6 +28,11 @@ mod tests;
 
 /// Takes the place of a danger's name for a tool whose calls cannot be undone.
 const IRREVERSIBLE: &str = "irreversible";
+/// Words in the name of an argument that indicate a selection of objects.
+const SELECTIONS: &str =
+    "after all batch before bulk every filter glob older pattern prefix query range recursive regex since until where";
+/// Maximum length in bytes of an argument's name. A longer name may indicate anything.
+const KEY_BYTES_MAX: usize = 128;
 
 /// Returns the project of an action and all of its targets, whether or not a rule reads them.
 ///
@@ -46,7 +53,8 @@ pub fn scope_of(action: &Action, found: &Footprint) -> Result<GrantScope, String
     }
     if is_irreversible_tool(action, found) {
         let object = action.name.clone();
-        targets.push(GrantTarget { danger: IRREVERSIBLE.to_owned(), object, is_exact_call: false });
+        let is_exact_call = may_select_many("", &Value::of(&action.args_json));
+        targets.push(GrantTarget { danger: IRREVERSIBLE.to_owned(), object, is_exact_call });
     }
     if targets.len() > GRANT_TARGETS_MAX {
         return Err(format!("the action puts more than {GRANT_TARGETS_MAX} objects at risk"));
@@ -96,6 +104,38 @@ fn is_absolute(path: &str) -> bool {
 fn is_irreversible_tool(action: &Action, found: &Footprint) -> bool {
     let runs_code = action.kind == ActionKind::CodeExecution || !found.programs.is_empty();
     found.effects.contains(Effects::IRREVERSIBLE) && !runs_code
+}
+
+/// Returns `true` if an argument is a wildcard, a list or a filter, or lacks an id. `key` is the
+/// argument's canonical name, or empty for the arguments as a whole.
+fn may_select_many(key: &str, value: &Value<'_>) -> bool {
+    let is_id = key.is_empty() || matches!(key.rsplit('_').next(), Some("id" | "ids"));
+    match value {
+        Value::Null => is_id,
+        Value::Bool(is_set) => *is_set && is_id,
+        Value::Number(_) => false,
+        Value::Text(text) => {
+            let text = text.trim();
+            let is_phrase = text.contains(char::is_whitespace);
+            let has_operator = text.contains(['%', '?', ',', ';', '|', '!', '<', '>']) || text.contains("..");
+            let is_all = ["all", "any", "everything"].iter().any(|word| text.eq_ignore_ascii_case(word));
+            is_all || text.contains('*') || (has_operator && !is_phrase) || (is_id && (is_phrase || text.is_empty()))
+        }
+        Value::List(items) => {
+            let mut items = items.iter();
+            items.next().map_or(is_id, |first| items.next().is_some() || may_select_many(key, &first))
+        }
+        // An object in place of an id is a condition, as in `{"gt": 0}`.
+        Value::Map(fields) if is_id && (fields.is_empty() || !key.is_empty()) => true,
+        Value::Map(fields) => fields.iter().any(|(name, field)| {
+            if name.len() > KEY_BYTES_MAX || name.starts_with('$') {
+                return true;
+            }
+            let name = names::canonical(name);
+            let is_set = !matches!(field, Value::Null | Value::Bool(false));
+            (is_set && name.split('_').any(|word| is_in(word, SELECTIONS))) || may_select_many(&name, field)
+        }),
+    }
 }
 
 /// Returns `true` for a finding that can account for the effect `irreversible`.
