@@ -115,6 +115,17 @@ mod tests {
     }
 
     #[test]
+    fn the_summary_of_an_allowlist_says_that_everything_else_is_blocked() {
+        let message = |layer: &str| {
+            let bundle = expand(&ControlView::default(), None, layer).expect("it expands");
+            summarize("", &bundle, ReplaySummary::default()).message
+        };
+        let narrow = message(&FORBID.replace("forbid", "permit"));
+        assert!(narrow.contains("replace the permits of the base, so every other action is blocked"), "{narrow}");
+        assert!(!message(FORBID).contains("blocked"));
+    }
+
+    #[test]
     fn only_the_cluster_needs_a_permit() {
         assert_eq!(check(None, "", FORBID).expect_err("it blocks everything").code, Code::PolicyTooRestrictive);
         assert!(check(Some("bank"), "", FORBID).is_ok());
