@@ -74,7 +74,7 @@ pub(super) fn summarize(active: &str, candidate: &str, mut summary: ReplaySummar
     let layered = Layered::of(candidate);
     summary.message += &format!("; its base is {}", base_of(candidate));
     if layered.base.is_some() && layer::has_permit(layered.layer) {
-        summary.message += "; its permits replace the permits of the base";
+        summary.message += "; its permits replace the permits of the base, so every other action is blocked";
     }
     summary.message += &describe(&changes);
     summary.removed_rules = changes.removed;
