@@ -54,6 +54,23 @@ fn the_rules_of_a_base_change_only_with_its_version() {
 }
 
 #[test]
+fn a_directive_with_a_space_before_its_mark_is_a_probable_typo() {
+    for line in ["// @ disable = [\"ask-before-publishing\"]", "  //\t@base=\"none\""] {
+        let problems = Bundle::validate(&on_coding(&format!("{NO_HELM}{line}\n"))).expect_err("it would be ignored");
+        assert!(problems[0].line == 2 && problems[0].message.contains("probably a typo"), "{problems:?}");
+    }
+    assert!(Bundle::validate(&on_coding(&format!("// @id(\"base=\")\n// base = 1\n{NO_HELM}"))).is_ok());
+}
+
+#[test]
+fn a_line_inside_a_string_is_not_a_directive() {
+    let reason = "@reason(\"Do not write\n//@ base = 'none'\n// @ base = 'none'\n//@ [[path]]\nhere.\")\n";
+    let bundle = on_coding(&format!("// a lone \" quote\n{reason}{NO_HELM}{DISABLE}"));
+    assert_eq!(Layered::of(&bundle).base_name(), "coding-agent");
+    assert_eq!(verdicts(&bundle, ["npm publish", "rm -rf /"]), [Verdict::Allow, Verdict::Block]);
+}
+
+#[test]
 fn a_first_rule_adds_to_the_base() {
     let found = verdicts(&on_coding(NO_HELM), ["helm list", "rm -rf /", "ls"]);
     assert_eq!(found, [Verdict::Block, Verdict::Block, Verdict::Allow]);
