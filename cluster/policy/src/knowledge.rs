@@ -19,9 +19,8 @@ use nethical_protocol::action::{Action, ActionKind};
 use serde_json::json;
 
 use super::error::PolicyError;
-use super::read::Checks;
+use super::read::{Checks, tokens};
 
-const MARK: &str = "//@";
 /// Maximum total size of a bundle's knowledge entries.
 const BYTES_MAX: usize = 64 * 1024;
 /// Maximum number of regular expressions in a bundle. Each one may scan every string of every
@@ -52,12 +51,9 @@ impl CustomKnowledge {
     /// runs their examples.
     pub fn of(text: &str, checks: Checks) -> Result<Self, Vec<PolicyError>> {
         if checks == Checks::All
-            && let Some(at) = mistyped_mark(text)
+            && let Some(problem) = mistyped_mark(text)
         {
-            let problem = PolicyError::at(text, at, "missing space after `//@`, so this line would be ignored");
-            return Err(vec![problem.with_help(
-                "write `//@ ` to describe a program, path, tool or secret, or `// @` for an ordinary comment",
-            )]);
+            return Err(vec![problem]);
         }
 
         let toml = blanked(text, Section::Knowledge);
@@ -235,17 +231,41 @@ pub(super) fn first_entry(text: &str) -> Option<usize> {
     blanked(text, Section::Knowledge).find(|letter: char| !letter.is_whitespace())
 }
 
-/// Returns the offset of the first line that looks like a knowledge entry but is an ordinary
-/// comment, because there is no space after `//@`.
-fn mistyped_mark(text: &str) -> Option<usize> {
-    let mut at = 0;
-    for line in text.split_inclusive('\n') {
-        if line.trim_start().strip_prefix(MARK).is_some_and(|entry| entry.starts_with('[') || is_unspaced_pair(entry)) {
-            return Some(at);
-        }
-        at += line.len();
-    }
-    None
+/// Returns each line of a bundle with its offset, and with the text after `//` if the whole line is
+/// a comment. A line that starts inside a string literal is not a comment.
+fn lines(text: &str) -> impl Iterator<Item = (usize, &str, Option<&str>)> {
+    let strings = tokens(text).filter(|(_, token)| token.starts_with(b"\""));
+    let mut strings = strings.map(|(at, token)| at..at + token.len()).peekable();
+    let mut end = 0;
+    text.split_inclusive('\n').map(move |line| {
+        let at = end;
+        end += line.len();
+        while strings.next_if(|string| string.end <= at).is_some() {}
+        let is_quoted = strings.peek().is_some_and(|string| string.start < at);
+        (at, line, line.trim_start().strip_prefix("//").filter(|_| !is_quoted))
+    })
+}
+
+/// Returns an error for the first line that looks like a directive or a knowledge entry but is an
+/// ordinary comment, because a space is missing or misplaced.
+fn mistyped_mark(text: &str) -> Option<PolicyError> {
+    lines(text).find_map(|(at, _, comment)| {
+        let comment = comment?;
+        let entry = comment.trim_start().strip_prefix('@')?;
+        let message = if comment.starts_with('@') {
+            (entry.starts_with('[') || is_unspaced_pair(entry))
+                .then_some("missing space after `//@`, so this line would be ignored")
+        } else {
+            is_directive(entry).then_some("the space before `@` is probably a typo, and this line would be ignored")
+        }?;
+        let help = "begin the line with `//@ `, or remove the `@` to make it an ordinary comment";
+        Some(PolicyError::at(text, at, message).with_help(help))
+    })
+}
+
+/// Returns `true` if `entry` sets `base` or `disable`.
+fn is_directive(entry: &str) -> bool {
+    entry.split_once('=').is_some_and(|(key, _)| matches!(key.trim(), "base" | "disable"))
 }
 
 /// Returns `true` if `entry` has the form `key = value`. A commented-out annotation such as
@@ -270,14 +290,15 @@ pub(super) fn blanked(text: &str, section: Section) -> String {
     let mut toml = String::with_capacity(text.len());
     // Whether the array of a directive continues on the next line.
     let mut is_open = false;
-    for line in text.split_inclusive('\n') {
+    for (_, line, comment) in lines(text) {
         let mut kept = &line[line.trim_end_matches('\n').len()..];
-        if let Some(entry) = line.trim_start().strip_prefix(MARK).filter(|entry| entry.starts_with(' ')) {
+        if let Some(entry) =
+            comment.and_then(|comment| comment.strip_prefix('@')).filter(|entry| entry.starts_with(' '))
+        {
             let code = entry.split_once('#').map_or(entry, |(code, _)| code);
-            let key = code.split_once('=').map_or("", |(key, _)| key.trim());
-            let is_directive = is_open || matches!(key, "base" | "disable");
-            is_open = is_directive && (is_open || code.contains('[')) && !code.contains(']');
-            if is_directive == (section == Section::Directives) {
+            let in_directive = is_open || is_directive(code);
+            is_open = in_directive && (is_open || code.contains('[')) && !code.contains(']');
+            if in_directive == (section == Section::Directives) {
                 kept = entry;
             }
         }
