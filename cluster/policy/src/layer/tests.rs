@@ -64,7 +64,7 @@ fn a_directive_with_a_space_before_its_mark_is_a_probable_typo() {
 
 #[test]
 fn a_line_inside_a_string_is_not_a_directive() {
-    let reason = "@reason(\"Do not write\n//@ base = 'none'\n// @ base = 'none'\n//@ [[path]]\nhere.\")\n";
+    let reason = "@reason(\"Do not write\n//@ base = 'none'\n// @ base = 'none'\n//@ [[path]]\n//@tool x\nhere.\")\n";
     let bundle = on_coding(&format!("// a lone \" quote\n{reason}{NO_HELM}{DISABLE}"));
     assert_eq!(Layered::of(&bundle).base_name(), "coding-agent");
     assert_eq!(verdicts(&bundle, ["npm publish", "rm -rf /"]), [Verdict::Allow, Verdict::Block]);
