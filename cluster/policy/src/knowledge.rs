@@ -233,7 +233,7 @@ pub(super) fn first_entry(text: &str) -> Option<usize> {
 
 /// Returns each line of a bundle with its offset, and with the text after `//` if the whole line is
 /// a comment. A line that starts inside a string literal is not a comment.
-fn lines(text: &str) -> impl Iterator<Item = (usize, &str, Option<&str>)> {
+pub(crate) fn lines(text: &str) -> impl Iterator<Item = (usize, &str, Option<&str>)> {
     let strings = tokens(text).filter(|(_, token)| token.starts_with(b"\""));
     let mut strings = strings.map(|(at, token)| at..at + token.len()).peekable();
     let mut end = 0;

@@ -24,6 +24,7 @@ use nethical_protocol::fields::letters;
 
 use super::given::{Kind, field, is_ambiguous, is_same_name, is_too_wide};
 use crate::error::{PROBLEMS_MAX, PolicyError};
+use crate::knowledge::lines;
 
 pub use effects::{ANNOTATIONS_FIELD, Annotations};
 pub use schema::{Imported, Untyped, import};
@@ -100,9 +101,8 @@ impl Tools {
     pub fn of(text: &str) -> Result<Self, Vec<PolicyError>> {
         let mut tools = Self::default();
         let mut problems = Vec::new();
-        let mut at = 0;
-        for line in text.split_inclusive('\n') {
-            if let Some(declared) = line.strip_prefix(MARK) {
+        for (at, line, comment) in lines(text) {
+            if let Some(declared) = comment.and(line.strip_prefix(MARK)) {
                 let declared: Result<ToolSignature, _> = serde_json::from_str(declared);
                 match declared.map_err(|error| error.to_string()) {
                     Ok(_) if tools.count() >= TOOLS_MAX => {
@@ -123,7 +123,6 @@ impl Tools {
             if problems.len() >= PROBLEMS_MAX {
                 break;
             }
-            at += line.len();
         }
         if problems.is_empty() { Ok(tools) } else { Err(problems) }
     }
@@ -144,7 +143,10 @@ impl Tools {
 
     /// Returns the bundle text with its existing tool declarations replaced by these declarations.
     pub fn put_into(&self, text: &str) -> String {
-        let kept: String = text.split_inclusive('\n').filter(|line| !line.starts_with(MARK)).collect();
+        let kept: String = lines(text)
+            .filter(|(_, line, comment)| comment.is_none() || !line.starts_with(MARK))
+            .map(|(_, line, _)| line)
+            .collect();
         let line = |tool: &ToolSignature| {
             format!("{MARK}{}\n", serde_json::to_string(tool).expect("plain data has a JSON form"))
         };
