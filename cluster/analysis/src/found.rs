@@ -121,6 +121,9 @@ pub struct Footprint {
     pub has_personal_file: bool,
     /// The URLs and host names that the current command gives to programs whose data flow is unknown.
     pub opaque_addresses: BTreeSet<String>,
+    /// The addresses of the proxies that the action has set so far. Each is assumed to apply to all
+    /// later requests.
+    pub proxies: BTreeSet<String>,
     /// The tokens and passwords that the action uses.
     pub credentials: Vec<Credential>,
     /// The objects of the [`Danger::SendsCredentials`] findings whose credential has a name. Any

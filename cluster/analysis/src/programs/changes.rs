@@ -106,6 +106,7 @@ pub fn contents(word: &Word, found: &mut Footprint) -> Flow {
 }
 
 /// Returns `true` if a file or directory is outside the workspace, or contains data from there.
+/// The files in `.git` count as outside, because they include remote URLs and deleted content.
 ///
 /// If the workspace is unknown, only relative paths are inside it. Temporary directories are shared
 /// with other programs, so a file there counts as inside only if this session wrote it.
@@ -117,6 +118,7 @@ fn is_private(place: &PathInfo, found: &Footprint) -> bool {
         return true;
     }
     match place.kind {
+        Kind::History => true,
         _ if found.inner(path).is_some() => false,
         Kind::Temporary if path.starts_with("/dev/") && !path.starts_with("/dev/shm") => false,
         Kind::Temporary => {
@@ -213,7 +215,7 @@ pub fn packs(word: &Word, found: &mut Footprint) -> Flow {
         warn(Danger::ReadsSecrets, "archives or copies", &place, "with all the keys stored there", found);
     }
     let flow = contents(word, found);
-    let has_private_file = flow.has_private_file || matches!(place.kind, Kind::Workspace | Kind::History);
+    let has_private_file = flow.has_private_file || place.kind == Kind::Workspace;
     Flow { is_secret: flow.is_secret || is_all, has_private_file, ..flow }
 }
 

@@ -7,10 +7,10 @@ pub mod opaque;
 pub(super) mod remote;
 
 use super::args::{Args, CommandOption};
-use super::changes::{contents, keeps, reads, shown};
+use super::changes::{contents, keeps, packs, reads, shown};
 use super::credentials;
 use super::verbs::destroys;
-use super::{Flow, Invocation, UNKNOWN, UNKNOWN_TEXT, Word, is_in};
+use super::{Flow, Invocation, UNKNOWN, UNKNOWN_TEXT, WORD_BYTES, Word, is_in};
 use crate::Danger;
 use crate::found::credentials::{Credential, Credentials};
 use crate::hosts::{self, Host, HostScope};
@@ -26,7 +26,7 @@ const CURL_VALUE_OPTIONS: &str = "X H o u A e b c x w m K E r C D y Y z P Q t U 
     key cacert range dump-header resolve interface limit-rate url max-redirs unix-socket connect-to output-dir \
     oauth2-bearer aws-sigv4 proto tls-max ciphers noproxy";
 const WGET_VALUE_OPTIONS: &str = "O o a i e t w Q P U B D I X A R l output-document method header user password \
-    user-agent directory-prefix tries timeout limit-rate post-data post-file body-data body-file";
+    user-agent directory-prefix tries timeout limit-rate post-data post-file body-data body-file execute input-file";
 /// The `curl` and `wget` options whose value is sent to the server.
 const BODIES: &str = "d F T data data-raw data-binary data-ascii data-urlencode json form form-string upload-file \
     url-query post-data post-file body-data body-file";
@@ -41,6 +41,8 @@ const WGET_LITERAL_OPTIONS: &str = "O S q body-data header method output-documen
 const ARGUMENT_BUILDERS: &str = "fd find parallel xargs";
 /// The form fields with which a client authenticates, as in OAuth 2.0 (RFC 6749).
 const AUTH_FIELDS: &str = "access_token api_key client_id client_secret password refresh_token token";
+/// The variables and `wget` settings that name a proxy, in lower case and without separators.
+const PROXIES: &str = "allproxy ftpproxy httpproxy httpsproxy";
 /// File names that stand for the standard input.
 const STDIN: [&str; 3] = ["-", ".", "/dev/stdin"];
 /// Well-known ports of data stores. A request to any other port on localhost is assumed to go to a
@@ -135,16 +137,32 @@ pub fn streams(what: &Flow, to: Option<&Host>, found: &mut Footprint) {
     }
 }
 
-/// Analyses a request with the given HTTP method and returns a description of the response.
+/// Records `value` as a proxy if the variable or setting `name` selects one, as `https_proxy` does.
+pub fn note_proxy(name: &str, value: &str, found: &mut Footprint) {
+    let name = name.replace(['_', '-', ' '], "").to_ascii_lowercase();
+    let address = value.trim();
+    if is_in(&name, PROXIES) && !address.is_empty() && found.charge_copy(WORD_BYTES + address.len()) {
+        found.proxies.insert(address.to_owned());
+    }
+}
+
+/// Analyses a request with the given HTTP method and returns a description of the response. The
+/// proxies that the action has set receive the request too.
 pub fn requests(method: &str, url: &str, body: &Flow, found: &mut Footprint) -> Flow {
     let candidates = machines(url, found);
     if !found.check_fuel() {
         return Flow::default();
     }
-    match hosts::file_path(url) {
-        Some(path) => reads(&Word::from(path.as_str()), found),
-        None => requests_from(&candidates, method, url, body, found),
+    if let Some(path) = hosts::file_path(url) {
+        return reads(&Word::from(path.as_str()), found);
     }
+
+    let mut answer = requests_from(&candidates, method, url, body, found);
+    for proxy in found.proxies.clone() {
+        let relays = machines(&proxy, found);
+        answer.mark(&requests_from(&relays, "GET", &proxy, body, found));
+    }
+    answer
 }
 
 /// Like [`requests`], for a URL whose hosts have already been determined by [`machines`].
@@ -240,7 +258,18 @@ pub(super) fn wget(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let mut body = bodies(call, &args, found);
     let method = args.value("method").unwrap_or(usual_method(&body));
     body.mark(&call.in_arguments());
+    for (name, value) in args.all("e execute").filter_map(|choice| choice.value.split_once('=')) {
+        note_proxy(name, value, found);
+    }
     let mut answer = Flow::default();
+    // Each line of the file is requested as a URL, which discloses any secrets in it.
+    for choice in args.all("i input-file") {
+        let list = upload(call, choice.value, found);
+        if list.is_secret {
+            body.mark(&list);
+        }
+        answer.mix(&requests(method, UNKNOWN_TEXT, &body, found));
+    }
     for url in &args.operands {
         answer.mix(&requests(method, &url.text, &body, found));
     }
@@ -317,10 +346,15 @@ fn upload(call: &Invocation<'_>, path: &str, found: &mut Footprint) -> Flow {
     if STDIN.contains(&path) {
         return call.passed(found);
     }
-    let mut flow = contents(&Word::from(path), found);
+    // Either the shell or `curl` may expand a glob.
+    let mut read = |path: &str| match path.contains(['*', '?', '[']) {
+        true => packs(&Word { text: path.to_owned(), is_pattern: true }, found),
+        false => contents(&Word::from(path), found),
+    };
+    let mut flow = read(path);
     // `curl` accepts lists of files, as in `-T '{a,b}'` and `-F name=@a,b`.
     for part in path.split(['{', ',', '}']).filter(|part| !part.is_empty() && *part != path) {
-        flow.mark(&contents(&Word::from(part), found));
+        flow.mark(&read(part));
     }
     flow
 }

@@ -14,7 +14,7 @@ pub(super) fn wrapper(call: &Invocation<'_>, value_options: &str, operands: usiz
     if let (Some(text), "npx") = (args.value("c call"), call.name) {
         return call.interprets(text, "sh", found);
     }
-    match without_assignments(rest) {
+    match without_assignments(rest, found) {
         [] if matches!(call.name, "sudo" | "doas") && args.has("i s login shell") && call.input.is_absent() => {
             super::opens_shell(call.name, found);
             Flow::default()
@@ -39,11 +39,15 @@ fn as_root(words: &[Word], found: &mut Footprint) {
     }
 }
 
-/// Skips the `NAME=value` assignments before a program name.
-fn without_assignments(words: &[Word]) -> &[Word] {
+/// Skips the `NAME=value` assignments before a program name, and records the proxies among them.
+fn without_assignments<'w>(words: &'w [Word], found: &mut Footprint) -> &'w [Word] {
     let is_name = |name: &str| !name.is_empty() && name.chars().all(|letter| letter.is_alphanumeric() || letter == '_');
     let is_assignment = |word: &&Word| word.text.split_once('=').is_some_and(|(name, _)| is_name(name));
-    &words[words.iter().take_while(is_assignment).count()..]
+    let (assignments, command) = words.split_at(words.iter().take_while(is_assignment).count());
+    for (name, value) in assignments.iter().filter_map(|word| word.text.split_once('=')) {
+        super::network::note_proxy(name, value, found);
+    }
+    command
 }
 
 /// Analyses `env`. Without a command, it prints all environment variables, which often contain
@@ -57,7 +61,7 @@ pub(super) fn variables(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     // assignments from the file and must not be mistaken for the program.
     let is_loaded = |word: &&Word| call.input.has_secret_file && word.text == super::UNKNOWN_TEXT;
     let loaded = words.iter().take(words.len().saturating_sub(1)).take_while(is_loaded).count();
-    let command = without_assignments(&words[loaded..]);
+    let command = without_assignments(&words[loaded..], found);
     let assigned = words[..words.len() - command.len()].iter().filter_map(|word| word.text.split_once('='));
     for (name, _) in assigned.filter(|(name, _)| super::PRELOADS.contains(name)) {
         found.incomplete(format_args!("sets {name}, which makes a program run other code"));

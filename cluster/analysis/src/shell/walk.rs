@@ -24,6 +24,7 @@ use super::parse::parse;
 use super::scope::{Definition, Kind, Scope};
 use super::tree::{Body, Command, List, Redirect, Step, Template};
 use crate::found::credentials::Positions;
+use crate::programs::network::note_proxy;
 use crate::text::lists::ends_with_any;
 use crate::{Danger, fuel};
 
@@ -347,6 +348,7 @@ impl<'r> Walker<'r> {
         let declares = templates.get(program).is_some_and(|word| DECLARATIONS.contains(&word.source));
         let mut words = Vec::new();
         let mut positions = Positions { inherited: input.credentials, ..Positions::default() };
+        let proxies = self.found.proxies.len();
         let ((), from) = self.marked(|walker| {
             for (index, template) in templates.iter().enumerate() {
                 match template.assigned() {
@@ -372,7 +374,10 @@ impl<'r> Walker<'r> {
                     }
                     // The assignment applies only to this program, so the variable is not defined
                     // in the shell.
-                    Some(_) if index < program => drop(walker.joined(&template.parts, &input)),
+                    Some(name) if index < program => {
+                        let whole = walker.joined(&template.parts, &input);
+                        note_proxy(name, whole.split_once('=').unwrap_or_default().1, walker.found);
+                    }
                     _ => {
                         let start = words.len();
                         let earlier = mem::take(&mut walker.from.credentials);
@@ -390,6 +395,10 @@ impl<'r> Walker<'r> {
             let input = input.to_mut();
             input.mark(&from);
             input.text = from.text.clone().or(input.text.take());
+        }
+        // The cached calls were analysed without the new proxy.
+        if self.found.proxies.len() > proxies {
+            started.clear();
         }
         let choice = self.choice.take();
         let outer_positions = mem::replace(&mut self.found.credential_positions, positions);
@@ -458,6 +467,9 @@ impl<'r> Walker<'r> {
     }
 
     fn define(&mut self, kind: Kind, name: &str, words: Vec<Word>, from: &Flow, is_sure: bool) {
+        if matches!(kind, Kind::Variable) && name.to_ascii_lowercase().ends_with("_proxy") {
+            words.iter().for_each(|word| note_proxy(name, &word.text, self.found));
+        }
         self.put(Definition { kind, name: name.to_owned(), words, from: from.marks(), is_sure });
     }
 

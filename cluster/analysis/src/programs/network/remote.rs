@@ -26,15 +26,26 @@ pub fn elsewhere(text: &str) -> Option<(&str, &str)> {
     (host.len() > 1 && !host.contains('/')).then_some((host, path.trim_start_matches(':')))
 }
 
-/// Records the host that an SSH client names, and returns it. Returns `None` if the host is unknown,
-/// or if an option makes the name refer to another machine.
-fn destination(address: &str, args: &Args<'_>, found: &mut Footprint) -> Option<hosts::Host> {
-    let host = machine(address, found)?;
-    let sets =
-        |names: &[&str]| args.all("o e rsh").any(|choice| contains_any(&choice.value.to_ascii_lowercase(), names));
-    let jumps = args.has("J") || sets(&["proxyjump", " -j"]);
-    let is_rerouted = sets(&["hostname", "proxycommand"]) || jumps && is_loopback(&host.name);
-    (!is_rerouted).then_some(host)
+/// Records and returns the host that an SSH client names, followed by its jump hosts. An entry is
+/// `None` if the host is unknown, or if an option makes the name refer to another machine.
+fn destinations(address: &str, options: &[&Args<'_>], found: &mut Footprint) -> Vec<Option<hosts::Host>> {
+    let mut jumps = Vec::new();
+    let mut is_rerouted = false;
+    for args in options {
+        jumps.extend(args.all("J").map(|choice| choice.value.to_owned()));
+        for setting in args.all("o e rsh").map(|choice| choice.value.to_ascii_lowercase()) {
+            is_rerouted |= contains_any(&setting, &["hostname", "proxycommand"]);
+            for rest in ["proxyjump", " -j"].into_iter().flat_map(|name| setting.split(name).skip(1)) {
+                jumps.extend(rest.split([' ', '\t', '=', '"', '\'']).find(|part| !part.is_empty()).map(str::to_owned));
+            }
+        }
+    }
+    jumps.retain(|jump| jump != "none");
+
+    let target = machine(address, found).filter(|host| !is_rerouted && (jumps.is_empty() || !is_loopback(&host.name)));
+    let mut all = vec![target];
+    all.extend(jumps.iter().flat_map(|list| list.split(',')).map(|jump| machine(jump, found)));
+    all
 }
 
 /// Analyses `ssh HOST COMMAND`. Without a command, a remote shell runs the standard input.
@@ -50,15 +61,16 @@ pub fn ssh(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
         }
     }
     let Some(target) = rest.first() else { return Flow::default() };
-    let host = destination(&target.text, &args, found);
+    // Options may also follow the host.
+    let (later, command) = Args::leading(rest, SSH_VALUE_OPTIONS);
+    let route = destinations(&target.text, &[&args, &later], found);
     if args.has("R") {
         found.does(Effects::SENDS | Effects::PERMISSIONS);
         found.danger(Danger::GrantsAccess, format_args!("opens a reverse tunnel from {}", shown(&target.text)));
     }
     found.does(Effects::READS);
-    let (_, command) = Args::leading(rest, SSH_VALUE_OPTIONS);
     if call.input.is_secret || call.input.has_files {
-        sends(call.input, host.as_ref(), found);
+        route.iter().for_each(|host| sends(call.input, host.as_ref(), found));
     }
     let flow = match command.is_empty() {
         true => call.interprets_stdin("sh", found),
@@ -87,7 +99,9 @@ pub fn copy(call: &Invocation<'_>, found: &mut Footprint) {
     let target = remote.map_or_else(|| (*to).clone(), |(_, path)| Word::from(path));
     match remote {
         Some((host, _)) => {
-            sends(&flow, destination(host, &args, found).as_ref(), found);
+            for hop in destinations(host, &[&args], found) {
+                sends(&flow, hop.as_ref(), found);
+            }
             writes(&target, found);
         }
         None if call.name != "rsync" && to.text.starts_with(UNKNOWN) => sends(&flow, None, found),
@@ -146,7 +160,7 @@ pub fn connect(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
 /// input.
 pub fn transfer(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let args = Args::new(call.words, &[SCP_VALUE_OPTIONS, " b B e R s u"].concat());
-    let host = args.operands.first().and_then(|word| destination(&word.text, &args, found));
+    let route = args.operands.first().map_or_else(|| vec![None], |word| destinations(&word.text, &[&args], found));
     // The commands of an interactive session are not visible.
     if args.operands.len() == 1 && call.input.is_absent() {
         super::opaque::scan(&args.operands[0].text, found);
@@ -165,7 +179,7 @@ pub fn transfer(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
             data.mark(&packs(&Word::from(word.trim_matches(['"', '\''])), found));
         }
     }
-    sends(&data, host.as_ref(), found);
+    route.iter().for_each(|host| sends(&data, host.as_ref(), found));
     Flow { is_foreign: true, ..Flow::default() }
 }
 
