@@ -114,10 +114,28 @@ impl PathPatterns {
                 .find(|known| glob::matches(name, known));
             meant.cloned().into_iter().for_each(|meant| *name = meant);
         }
+        let traits = traits.with(self.of_hidden_secrets(anchor, &names, fuel));
         // A glob that matches a known name might also match other files. It must not inherit traits
         // that make a path look safer, such as `Regenerable`.
         let lenient = [PathTrait::Regenerable, PathTrait::Public, PathTrait::Project].map(|one| 1 << one as u16);
         traits.with(PathTraits(self.of_names(anchor, &names, fuel).0 & !lenient.iter().sum::<u16>()))
+    }
+
+    /// Returns the traits of secrets if the last component is a glob for hidden files, such as `.e*`,
+    /// that matches a secret file. Such a glob is too short to inherit any other trait.
+    fn of_hidden_secrets(&self, anchor: Anchor, names: &[String], fuel: Option<&Fuel>) -> PathTraits {
+        let Some((last, above)) = names.split_last() else { return PathTraits::default() };
+        let at = last.find(['*', '?', '[']).filter(|at| *at > 1 && last.starts_with('.'));
+        let Some(prefix) = at.map(|at| &last[..at]) else { return PathTraits::default() };
+
+        let known = self.by_name.range(prefix.to_owned()..).map(|(known, _)| known);
+        let bits = known
+            .take_while(|known| known.starts_with(prefix) && charge_fuel(fuel, || glob_cost(last, known)))
+            .filter(|known| glob::matches(last, known))
+            .map(|known| self.of_names(anchor, &[above, std::slice::from_ref(known)].concat(), fuel))
+            .filter(|traits| !traits.has(PathTrait::Public))
+            .fold(0, |bits, traits| bits | traits.0);
+        PathTraits(bits & ((1 << PathTrait::Secret as u16) | (1 << PathTrait::Key as u16)))
     }
 
     fn of_names(&self, anchor: Anchor, names: &[String], fuel: Option<&Fuel>) -> PathTraits {
