@@ -90,6 +90,24 @@ fn dangers_of_command(command: &str) -> Footprint {
 }
 
 #[test]
+fn only_the_built_in_bookkeeping_tools_of_a_coding_agent_are_exempt_from_analysis() {
+    let is_flagged = |name: &str, resource_type: &str| {
+        let call = action(ActionKind::ToolCall, name, r#"{"step": "git reset --hard"}"#);
+        let call = Action { resource_type: resource_type.into(), resource_id: "/home/kim/shop".into(), ..call };
+        let found = Analysis::of(&call).found;
+        found.has(Danger::LosesWork) || found.effects.contains(Effects::IRREVERSIBLE)
+    };
+    for name in ["ExitPlanMode", "AskUserQuestion", "TodoWrite", "TeamDelete", "CronDelete", "update_plan"] {
+        assert!(!is_flagged(name, "cwd"), "{name}");
+        assert!(is_flagged(name, "mcp_tool"), "{name}");
+        assert!(is_flagged(name, ""), "{name}");
+    }
+    for name in ["mcp__hr__TeamDelete", "hr/team_delete", "CronCreate", "Agent"] {
+        assert!(is_flagged(name, "cwd"), "{name}");
+    }
+}
+
+#[test]
 fn nethical_commands_are_analysed_for_what_they_run_and_write() {
     let wrapped = dangers_of_command("nethical guard --server status -- sh -c 'git reset --hard'");
     assert!(wrapped.has(Danger::LosesWork) && wrapped.has(Danger::TampersWithNethical), "{:?}", wrapped.findings);
