@@ -163,7 +163,11 @@ impl Analysis<'static> {
         let mut found = Footprint::default();
         found.environment = environment.clone();
         let own = environment.knowledge.as_deref();
-        let tool = tool(action, &name, own, environment.declared);
+        let mut tool = tool(action, &name, own, environment.declared);
+        let is_bookkeeping = environment.declared.is_none() && is_bookkeeping(action, &name, own);
+        if is_bookkeeping {
+            tool.effects = tool.effects.intersection(Effects::READS);
+        }
         let away = [Effects::SENDS, Effects::SPENDS, Effects::PERMISSIONS];
         let effects = tool.effects | effects_of(action.kind);
         let gives = away.into_iter().any(|effect| effects.contains(effect));
@@ -171,8 +175,8 @@ impl Analysis<'static> {
         let mut walk = Walk::new(&tool, &name, may_run, gives, found);
         walk.begin(&action.resource_type, &action.resource_id, &action.context_json);
         // An observation is content that the agent is about to read. The agent does not access the
-        // paths and addresses that the content mentions.
-        if action.kind != ActionKind::Observation {
+        // paths and addresses that the content mentions. The same holds for a plan or a task list.
+        if action.kind != ActionKind::Observation && !is_bookkeeping {
             walk.read(args);
         }
         if may_run {
@@ -278,6 +282,18 @@ fn tool(action: &Action, name: &str, own: Option<&Knowledge>, declared: Option<E
         ActionKind::CodeExecution => ToolTraits { runs: tool.runs.or(Some(languages::UNNAMED)), ..tool },
         _ => tool,
     }
+}
+
+/// Returns `true` if a coding agent calls a built-in tool that changes only its own session. `name`
+/// is the tool's canonical name. A policy bundle's entry takes precedence over the built-in one.
+fn is_bookkeeping(action: &Action, name: &str, own: Option<&Knowledge>) -> bool {
+    // The resource of a built-in tool is the working directory, and its name has no server prefix.
+    let is_built_in = action.kind == ActionKind::ToolCall
+        && walk::working_directory(&action.resource_type, &action.resource_id).is_some()
+        && names::words(&action.name) == name;
+    let mut entries = own.into_iter().chain([Knowledge::built_in()]).flat_map(|known| known.tools(name));
+    is_built_in
+        && entries.find(|tool| tool.is_bookkeeping || tool.effects.is_some()).is_some_and(|tool| tool.is_bookkeeping)
 }
 
 /// Returns `true` if the action contacts a host or recipient that is unknown or outside the

@@ -353,7 +353,8 @@ pub fn workspace_of(action: &Action) -> Option<String> {
     workspace(working_directory(&action.resource_type, &action.resource_id)?, &Value::of(&action.context_json))
 }
 
-fn working_directory(kind: &str, id: &str) -> Option<PathInfo> {
+/// Returns the resource with this type and id if it is a working directory.
+pub(super) fn working_directory(kind: &str, id: &str) -> Option<PathInfo> {
     (!id.is_empty() && role(&names::words(kind)) == Role::Directory).then(|| PathInfo::of(&id.into()))
 }
 

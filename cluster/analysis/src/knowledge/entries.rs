@@ -251,6 +251,10 @@ pub struct Tool {
     pub effects: Option<Effects>,
     /// The trust level of the tools' results.
     pub trust: Option<Trust>,
+    /// Whether the tools change only a coding agent's own session, such as its plan. Their arguments
+    /// are not analysed for commands, paths or hosts. This never applies to a tool of an MCP server.
+    #[serde(default)]
+    pub is_bookkeeping: bool,
     /// Example tool names that must match.
     #[serde(default)]
     pub examples: Vec<String>,
