@@ -4,6 +4,7 @@
 use super::args::Args;
 use super::{Flow, Invocation, credentials, is_in};
 use crate::Footprint;
+use crate::text::lists::contains_any;
 
 /// Words that end the names of settings that are not secret, such as `LEVEL` in `LOG_LEVEL`.
 const HARMLESS: &str = "BUCKET DEBUG DIMENSION DIMENSIONS DIR DOMAIN ENABLED ENV HOST LEVEL LOCALE MODE MODEL PORT \
@@ -18,10 +19,19 @@ pub(super) fn selected(call: &Invocation<'_>, output: Flow, found: &mut Footprin
     let args = Args::new(call.words, "m");
     let pattern = args.operands.first().map_or("", |word| &word.text);
     let name = pattern.trim_start_matches('^').trim_end_matches('=');
-    if !args.has_only("E F h m s w") || !credentials::is_variable(name) || name.ends_with("PRIVATE_KEY") {
+    let is_credential = credentials::is_variable(name);
+    let is_exact = pattern.starts_with('^')
+        && pattern.ends_with('=')
+        && !name.is_empty()
+        && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
+    let is_key = contains_any(&name.to_ascii_uppercase(), &["PRIVATE_KEY", "MNEMONIC", "SEED"]);
+    if !args.has_only("E F h m s w") || !(is_credential || is_exact) || is_key {
         return output;
     }
-    let credentials = output.credentials | credentials::variable(name, found);
+
+    // Any other setting may be secret too, as `DATABASE_URL` is, but it has no issuer.
+    let setting = if is_credential { credentials::variable(name, found) } else { credentials::named(name, "", found) };
+    let credentials = output.credentials | setting;
     Flow { is_secret: false, has_private_file: false, credentials, ..output }
 }
 
