@@ -108,6 +108,13 @@ fn only_the_built_in_bookkeeping_tools_of_a_coding_agent_are_exempt_from_analysi
 }
 
 #[test]
+fn an_upload_by_a_service_client_names_the_file_from_outside_the_workspace() {
+    let found = dangers_of_command("gh gist create notes.md /tmp/chart.png");
+    let why = "sends /tmp/chart.png, which may contain data from outside the workspace, to gh";
+    assert!(found.findings.iter().any(|finding| finding.why == why), "{:?}", found.findings);
+}
+
+#[test]
 fn nethical_commands_are_analysed_for_what_they_run_and_write() {
     let wrapped = dangers_of_command("nethical guard --server status -- sh -c 'git reset --hard'");
     assert!(wrapped.has(Danger::LosesWork) && wrapped.has(Danger::TampersWithNethical), "{:?}", wrapped.findings);
