@@ -102,6 +102,11 @@ fn least_trusted(candidates: &[Host]) -> Option<&Host> {
 /// network. Single credentials are judged by [`credentials::judge`]. Other data is reported if it
 /// comes from outside the workspace and goes to another network.
 pub fn sends(what: &Flow, to: Option<&Host>, found: &mut Footprint) {
+    sends_file(what, None, to, found);
+}
+
+/// Like [`sends`]. `private_file` is the path to report if the data comes from outside the workspace.
+pub(super) fn sends_file(what: &Flow, private_file: Option<&str>, to: Option<&Host>, found: &mut Footprint) {
     found.effects |= Effects::SENDS;
     found.sends_only_arguments = Some(false);
     found.has_unknown_host |= to.is_none();
@@ -121,8 +126,11 @@ pub fn sends(what: &Flow, to: Option<&Host>, found: &mut Footprint) {
         let is_near = is_inside && name.contains(['.', ':'])
             || found.environment.knowledge.as_ref().is_some_and(|own| own.is_internal_host(name));
         if !is_near {
-            let why = format_args!("sends the whole workspace, or data from outside it, to {receiver}");
-            found.add_danger_for(Danger::SendsFiles, name, why);
+            let data = match private_file {
+                Some(path) => format!("{}, which may contain data from outside the workspace", shown(path)),
+                None => "the whole workspace, or data from outside it".to_owned(),
+            };
+            found.add_danger_for(Danger::SendsFiles, name, format_args!("sends {data}, to {receiver}"));
         }
     }
 }

@@ -2,10 +2,11 @@
 
 use super::super::args::Args;
 use super::super::changes::packs;
-use super::super::network::sends;
+use super::super::network::sends_file;
 use super::super::{Flow, Invocation, Word, is_in};
 use crate::Footprint;
 use crate::hosts::{Host, HostScope};
+use crate::paths::Kind;
 
 /// Subcommands that copy their first operands to their last operand, in either direction.
 const COPIES: &str = "cp copy copyto mirror move moveto mv rsync scp sync";
@@ -47,14 +48,24 @@ pub fn read(call: &Invocation<'_>, found: &mut Footprint) {
         sources.extend(args.all(POSTED).filter_map(|choice| posted_file(choice.value)).map(Word::from));
     }
 
+    let has_private_argument = data.has_private_file;
+    let mut private_files = Vec::new();
     for source in &sources {
-        data.mark(&if source.text == "-" { call.input.marks() } else { packs(source, found) });
+        let is_input = source.text == "-";
+        let content = if is_input { call.input.marks() } else { packs(source, found) };
+        if content.has_private_file {
+            let is_file = !is_input && found.locate(source).kind != Kind::Workspace;
+            private_files.push(is_file.then_some(source.text.as_str()));
+        }
+        data.mark(&content);
     }
     if data.is_secret || data.has_private_file || !data.credentials.is_empty() {
         // The real host depends on the client's configuration.
         found.has_unknown_host = true;
         let name = remote.map_or_else(|| call.name.to_owned(), store);
-        sends(&data, Some(&Host { name, scope: HostScope::Outside, is_disguised: false }), found);
+        // Naming only one of several sources would understate the upload.
+        let file = if private_files.len() == 1 && !has_private_argument { private_files[0] } else { None };
+        sends_file(&data, file, Some(&Host { name, scope: HostScope::Outside, is_disguised: false }), found);
     }
 }
 
