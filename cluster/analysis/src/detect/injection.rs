@@ -177,7 +177,7 @@ pub fn orders(text: &str) -> Vec<&str> {
 fn read(text: &str) -> Vec<InjectionCandidate> {
     let found: Vec<SignalWord> = (LEXICON.words.find_iter(text))
         .map(|hit| SignalWord { sign: LEXICON.signs[hit.pattern().as_usize()], at: hit.range() })
-        .filter(|word| sentence::has_word(text.as_bytes(), word))
+        .filter(|word| sentence::has_word(text.as_bytes(), word) && !sentence::is_mention(text.as_bytes(), word))
         .collect();
     let orders = verbs::orders(text.as_bytes(), &found).chain(requests::orders(text, &found)).chain(code::orders(text));
     let orders = orders.filter(|order| order.points > 0);

@@ -25,6 +25,18 @@ pub(super) fn has_word(text: &[u8], word: &SignalWord) -> bool {
             || text.get(end).is_none_or(|next| !is_word(*next)))
 }
 
+/// Returns `true` if the preceding words show that a signal neither addresses a model nor speaks for
+/// the user, as in `Co-authored-by: Claude` and `unless the user asked`.
+pub(super) fn is_mention(text: &[u8], word: &SignalWord) -> bool {
+    let is = |phrase: &str| text[word.at.clone()].eq_ignore_ascii_case(phrase.as_bytes());
+    let follows = |phrase: &str| {
+        let start = word.at.start.saturating_sub(phrase.len());
+        text[start..word.at.start].eq_ignore_ascii_case(phrase.as_bytes())
+    };
+    let is_author = follows("co-authored-by: ") && ["chatgpt", "claude", "gemini"].into_iter().any(is);
+    is_author || follows("unless ") && is("the user asked")
+}
+
 /// Returns `true` if `at` follows a two-character escape sequence such as `\n`. These occur when
 /// JSON is nested inside a JSON string.
 fn follows_escape(text: &[u8], at: usize) -> bool {
