@@ -3,7 +3,6 @@
 //! The analysers for shell commands, source code and file tools all use these functions, so an
 //! operation has the same danger however the agent performs it.
 
-use super::network::opaque::is_personal;
 use super::{Flow, UNKNOWN, Word, credentials, file_name};
 use crate::environment::FileState;
 pub use crate::found::shown;
@@ -28,6 +27,14 @@ const DATA_HOMES: [&str; 5] = ["/.config", "/.local", "/.local/share", "/Library
 /// Maximum number of parent directories that are marked as containing a file from outside the
 /// workspace.
 const PARENTS_MAX: usize = 16;
+/// Directories in a home directory that belong to programs.
+const PROGRAM_DATA: [&str; 3] = ["/.", "/Library/", "/AppData/"];
+
+/// Returns `true` for a key file or one of the user's documents, if it is outside the workspace.
+pub fn is_personal(place: &PathInfo, found: &Footprint) -> bool {
+    let is_document = place.kind == Kind::Personal && !contains_any(&place.path, &PROGRAM_DATA);
+    (is_document || place.is_key()) && found.inner(&place.path).is_none()
+}
 
 /// Resolves a path against the current directory, records it in the footprint and returns its
 /// classification.

@@ -2,8 +2,7 @@
 //! manage persistent data.
 
 use super::args::{Args, CommandOption};
-use super::changes::{reads, shown};
-use super::network::opaque::is_personal;
+use super::changes::{is_personal, reads, shown};
 use super::{Flow, Invocation, UNKNOWN, Word, behind, first_text, services};
 use crate::Danger;
 use crate::paths::{Kind, PathInfo};

@@ -7,26 +7,17 @@
 use std::mem;
 use std::net::Ipv4Addr;
 
+use super::super::changes::is_personal;
 use super::super::{Flow, OUTPUTS, WORD_BYTES, Word, is_in};
 use super::{candidates, sends};
 use crate::Footprint;
 use crate::hosts::HostScope;
-use crate::paths::{Kind, PathInfo};
-use crate::text::lists::{contains_any, starts_with_any};
+use crate::text::lists::starts_with_any;
 
 /// The top-level domains that distinguish a bare host name from a file name or an identifier.
 const DOMAINS: &str = "ai biz cloud cn co com de edu eu example fr gov io me net nl online org ru site tk uk us xyz";
 /// Prefixes of the paths that may lead into a home directory.
 const HOMES: [&str; 5] = ["~/", "../", "/home/", "/Users/", "/root/"];
-/// Directories in a home directory that belong to programs.
-const PROGRAM_DATA: [&str; 3] = ["/.", "/Library/", "/AppData/"];
-
-/// Returns `true` for a key file or one of the user's documents, if it is outside the workspace.
-pub fn is_personal(place: &PathInfo, found: &Footprint) -> bool {
-    let is_document = place.kind == Kind::Personal && !contains_any(&place.path, &PROGRAM_DATA);
-    (is_document || place.is_key()) && found.inner(&place.path).is_none()
-}
-
 /// Records the hosts and personal files in the arguments of an unknown program. `words[0]` is the
 /// program.
 pub fn arguments(words: &[Word], found: &mut Footprint) {
