@@ -19,7 +19,8 @@ use nethical_protocol::action::{Action, ActionKind};
 use serde_json::json;
 
 use super::error::PolicyError;
-use super::read::{Checks, tokens};
+use super::read::Checks;
+use super::text::lines;
 
 /// Maximum total size of a bundle's knowledge entries.
 const BYTES_MAX: usize = 64 * 1024;
@@ -229,21 +230,6 @@ fn misnamed(entries: &Entries) -> impl Iterator<Item = (String, &str)> {
 /// no entries.
 pub(super) fn first_entry(text: &str) -> Option<usize> {
     blanked(text, Section::Knowledge).find(|letter: char| !letter.is_whitespace())
-}
-
-/// Returns each line of a bundle with its offset, and with the text after `//` if the whole line is
-/// a comment. A line that starts inside a string literal is not a comment.
-pub(crate) fn lines(text: &str) -> impl Iterator<Item = (usize, &str, Option<&str>)> {
-    let strings = tokens(text).filter(|(_, token)| token.starts_with(b"\""));
-    let mut strings = strings.map(|(at, token)| at..at + token.len()).peekable();
-    let mut end = 0;
-    text.split_inclusive('\n').map(move |line| {
-        let at = end;
-        end += line.len();
-        while strings.next_if(|string| string.end <= at).is_some() {}
-        let is_quoted = strings.peek().is_some_and(|string| string.start < at);
-        (at, line, line.trim_start().strip_prefix("//").filter(|_| !is_quoted))
-    })
 }
 
 /// Returns an error for the first line that looks like a directive or a knowledge entry but is an

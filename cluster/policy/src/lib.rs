@@ -57,6 +57,7 @@ mod rule;
 mod slice;
 pub mod taint;
 mod tenant;
+mod text;
 mod thresholds;
 
 #[cfg(test)]

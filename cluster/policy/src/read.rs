@@ -13,7 +13,6 @@ mod names;
 mod polarity;
 mod prepare;
 mod size;
-mod text;
 mod tools;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,10 +30,11 @@ use super::error::{PROBLEMS_MAX, PolicyError};
 use super::facts::Names;
 use super::reads::FactSet;
 use super::rule::RuleText;
+use super::text;
 use prepare::{prepared, tool_in_head};
 
+pub use super::text::{id as rule_id, statements, tokens};
 pub use prepare::PRESENT;
-pub use text::{id as rule_id, statements, tokens};
 
 /// A stack size that is sufficient for the deepest policies that [`size`] allows, even in an
 /// unoptimised build. Only the pages that are actually touched use memory.

@@ -24,7 +24,7 @@ use nethical_protocol::fields::letters;
 
 use super::given::{Kind, field, is_ambiguous, is_same_name, is_too_wide};
 use crate::error::{PROBLEMS_MAX, PolicyError};
-use crate::knowledge::lines;
+use crate::text::lines;
 
 pub use effects::{ANNOTATIONS_FIELD, Annotations};
 pub use schema::{Imported, Untyped, import};

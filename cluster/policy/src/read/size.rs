@@ -7,8 +7,8 @@
 
 use std::ops::Range;
 
-use super::text;
 use crate::error::PolicyError;
+use crate::text;
 
 /// Maximum number of tokens in a bundle, which is enough for about 1,000 rules with four conditions
 /// each. Compilation uses up to 1 KB of memory per token.

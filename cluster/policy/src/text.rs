@@ -108,6 +108,21 @@ pub fn slot(statement: &str) -> Option<usize> {
     code(statement).find_map(|(at, byte)| (byte == b'?').then_some(at))
 }
 
+/// Returns each line of a bundle with its offset, and with the text after `//` if the whole line is
+/// a comment. A line that starts inside a string literal is not a comment.
+pub fn lines(text: &str) -> impl Iterator<Item = (usize, &str, Option<&str>)> {
+    let strings = tokens(text).filter(|(_, token)| token.starts_with(b"\""));
+    let mut strings = strings.map(|(at, token)| at..at + token.len()).peekable();
+    let mut end = 0;
+    text.split_inclusive('\n').map(move |line| {
+        let at = end;
+        end += line.len();
+        while strings.next_if(|string| string.end <= at).is_some() {}
+        let is_quoted = strings.peek().is_some_and(|string| string.start < at);
+        (at, line, line.trim_start().strip_prefix("//").filter(|_| !is_quoted))
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
