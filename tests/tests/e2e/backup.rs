@@ -254,7 +254,7 @@ fn slow_a_restore_resets_a_wrong_log_time_that_an_operator_confirmed() {
     assert_eq!(zoo.ask("late", "read", leaked["key"].as_str().expect("a key"))["status"], 401);
     assert!(zoo.ok("nethical cluster revert --to $(date +%s%N)").contains("are as they were"));
     zoo.ok("nethical policy show >now.cedar");
-    let replayed = zoo.ok("nethical policy replay --bundle now.cedar --since 1h -o json | tail -n 1");
+    let replayed = zoo.ok("nethical policy replay --bundle now.cedar --since 1h -o json 2>/dev/null | tail -n 1");
     let replayed: Value = serde_json::from_str(&replayed).expect("a summary");
     assert!(replayed["summary"]["decisions"].as_u64() >= Some(2), "{replayed}");
     let decided_s =
@@ -411,11 +411,14 @@ fn slow_a_cluster_that_was_restored_without_a_segment_works_and_reports_the_loss
     const LOST: &str = "of partition 2 are permanently lost";
 
     let mut zoo = Zoo::with_partitions(1, "--backup $BACKUP", None);
-    let receiver = TcpListener::bind("127.0.0.1:0").expect("a port");
-    let address = receiver.local_addr().expect("an address");
+    zoo.machines.kill("zoo");
+    zoo.machines.set("NETHICAL_NOTIFICATIONS_PRIVATE_NETWORKS", "127.0.0.0/8");
+    zoo.machines.start("zoo", ALL);
+    zoo.until("nethical status -o json", HEALTHY);
+    let address = format!("{}:8080", Machines::new_host());
     zoo.ok(&format!("echo '{POLICY}' >ask.cedar && nethical policy put ask.cedar --activate --force"));
     zoo.ok(&format!("nethical channel put ops --tenant bank --webhook http://{address}/"));
-    // The nodes may not reach the receiver yet, so this notification is lost with its record.
+    // The receiver is not listening yet, so this notification is lost with its record.
     assert_eq!(zoo.verdict("early", "wire"), "deny");
     let has_segment = (0..90).any(|_| {
         zoo.run("nethical load --agents 1000 --rps 0 --in-flight 4 --batch 256 --duration 10");
@@ -431,7 +434,7 @@ fn slow_a_cluster_that_was_restored_without_a_segment_works_and_reports_the_loss
     zoo.ok("nethical init zoo2 --restore $BACKUP --cluster zoo --region eu-west-1 --host $HOSTS \
          --without-missing-records");
     zoo.machines.set("NETHICAL_ENDPOINT", format!("http://{}:8000", zoo.successor));
-    zoo.machines.set("NETHICAL_NOTIFICATIONS_PRIVATE_NETWORKS", "127.0.0.0/8");
+    let receiver = TcpListener::bind(&address).expect("a port");
     zoo.machines.start("zoo2", ALL);
     zoo.until("nethical status -o json", HEALTHY);
     zoo.ok("nethical hold lift --all");
