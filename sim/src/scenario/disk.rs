@@ -186,7 +186,7 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &[MANGLED, REPLICA_REPAIRED, "a damaged log was repaired with entries from another replica"],
         bounds: LONG,
         build: |seed| {
-            let everywhere = |plan: PlanBuilder, node| plan.each(3, 8_000, 6_000, 600, |_| rot(node, "wal"));
+            let everywhere = |plan: PlanBuilder, node| plan.each(5, 8_000, 4_500, 600, |_| rot(node, "wal"));
             (1..=3).fold(PlanBuilder::three(seed), everywhere).done()
         },
     },
