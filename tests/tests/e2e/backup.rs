@@ -410,11 +410,12 @@ fn slow_a_cluster_that_was_restored_without_a_segment_works_and_reports_the_loss
         @id("ask") @verdict("escalate") forbid(principal, action, resource == Tool::"wire");"#;
     const LOST: &str = "of partition 2 are permanently lost";
 
-    let mut zoo = Zoo::with_partitions(1, "--backup $BACKUP", None);
+    let mut zoo = Zoo::with_partitions(1, "", None);
     zoo.machines.kill("zoo");
     zoo.machines.set("NETHICAL_NOTIFICATIONS_PRIVATE_NETWORKS", "127.0.0.0/8");
-    zoo.machines.start("zoo", ALL);
-    zoo.until("nethical status -o json", HEALTHY);
+    // With node 3 down, node 1 stores everything that is acknowledged.
+    zoo.machines.start("zoo", &[1, 2]);
+    zoo.until("nethical tenant put bank && echo done", "done");
     let address = format!("{}:8080", Machines::new_host());
     zoo.ok(&format!("echo '{POLICY}' >ask.cedar && nethical policy put ask.cedar --activate --force"));
     zoo.ok(&format!("nethical channel put ops --tenant bank --webhook http://{address}/"));
@@ -422,12 +423,12 @@ fn slow_a_cluster_that_was_restored_without_a_segment_works_and_reports_the_loss
     assert_eq!(zoo.verdict("early", "wire"), "deny");
     let has_segment = (0..90).any(|_| {
         zoo.run("nethical load --agents 1000 --rps 0 --in-flight 4 --batch 256 --duration 10");
-        zoo.run(&format!("ls {SEGMENT_FILES}")).0 == 0
+        zoo.ok("ls zoo/node-1/data/audit/00002-1/*.seg").lines().count() > 1
     });
-    assert!(has_segment, "no closed segment reached the backup");
+    assert!(has_segment, "no audit segment was closed");
     assert_eq!(zoo.verdict("survivor", "read"), "allow");
-    zoo.until("nethical backup status --wait", "contains all decisions and changes");
     zoo.machines.kill("zoo");
+    zoo.ok("nethical backup save --config zoo/node-1/config.toml --to $BACKUP");
     zoo.ok(&format!("rm {SEGMENT_FILES}"));
 
     zoo.refuses("--restore $BACKUP --cluster zoo", "--without-missing-records");
