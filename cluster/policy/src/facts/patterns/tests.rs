@@ -125,7 +125,7 @@ fn only_the_unnamed_content_of_generated_directories_is_exempt() {
         &["rm -rf node_modules", "rm -rf build/*", "rm -rf /tmp/scratch"],
     );
     check(r#"changes_path["build/keep"]"#, &["rm -rf build"], &["rm -rf dist"]);
-    check_in("/tmp/work/shop", r#"changes_path["schema/"]"#, &["rm -rf db", "rm -rf /tmp/work"], &["rm -rf /tmp/x"]);
+    check_in("/tmp/site/shop", r#"changes_path["schema/"]"#, &["rm -rf db", "rm -rf /tmp/site"], &["rm -rf /tmp/x"]);
 }
 
 #[test]
