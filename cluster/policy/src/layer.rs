@@ -211,7 +211,7 @@ fn check_disabled(
     disabled.iter().filter_map(check).take(PROBLEMS_MAX).collect()
 }
 
-/// Returns a hint for an id that is not among the rules `of_base`.
+/// Suggests a correction for a rule id that the base does not contain.
 fn suggestion(id: &str, of_base: &[RuleSource<'_>]) -> String {
     if let Some(other) = Base::ALL.iter().find(|base| base.rules().iter().any(|rule| rule.id == id)) {
         return format!("it is a rule of another base; to use that base, add `//@ base = \"{}\"`", other.name);

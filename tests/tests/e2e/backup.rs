@@ -403,7 +403,7 @@ fn receive_webhook(listener: &TcpListener, fragment: &str) {
 #[test]
 #[ignore = "slow: fills an audit segment and restores a cluster"]
 fn slow_a_cluster_that_was_restored_without_a_segment_works_and_reports_the_loss() {
-    /// Matches the objects of segment files. The names of seals have fewer parts.
+    /// Glob for the segment files in the backup. It excludes seals, whose names have fewer fields.
     const SEGMENT_FILES: &str = "backup/zoo/backup/00002/segments/*-*-*-*-*-*-*";
     const POLICY: &str = r#"//@ base = "none"
         @id("all") permit(principal, action, resource);

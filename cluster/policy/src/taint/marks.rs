@@ -54,7 +54,7 @@ impl Texts {
     const SEPARATOR: char = '\u{1e}';
     /// Maximum length in bytes of a string whose repeats are skipped.
     const SHORT_BYTES_MAX: usize = 8;
-    /// Maximum number of short strings that are remembered at a time.
+    /// Capacity of the set that is used to skip repeated short strings.
     const RECENT_MAX: usize = 4_096;
 
     pub(super) fn push(&mut self, text: &str) {
