@@ -124,7 +124,7 @@ function History({ stats, period, tenant }: { stats: StatsRead; period: BillingP
               <Incomplete of={[stats]} />
               {units.length === 0 && isComplete(stats) && (
                 <Empty>
-                  No spend was recorded in this period. <a href="/docs/how-to/budgets.html">Set up cost tracking</a>
+                  No spend was recorded in this period. <a href="/docs/how-to/budgets.html">How spend is tracked</a>
                 </Empty>
               )}
               {units.map((unit) => (
