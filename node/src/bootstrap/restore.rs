@@ -40,7 +40,7 @@ use crate::config::keys::parse_home_stores;
 pub const REPORT: &str = "restore-report.json";
 /// If the backup appears older than this, the machine's clock may be wrong, so the operator must
 /// confirm that the clock is correct.
-const CLOCK_JUMP_MAX_NS: u64 = 2 * 24 * 3_600 * 1_000_000_000;
+const CLOCK_JUMP_MAX_NS: u64 = 14 * 24 * 3_600 * 1_000_000_000;
 
 /// The options of `nethical init` that restore a cluster.
 #[derive(Debug, Args)]
@@ -62,7 +62,7 @@ pub struct RestoreArgs {
     /// files are lost.
     #[arg(long, requires = "restore")]
     pub without_missing_records: bool,
-    /// Restore even if the backup's last timestamp is in the future or more than two days old.
+    /// Restore even if the backup's last timestamp is in the future or more than 14 days old.
     /// Check that this machine's clock is correct first.
     #[arg(long, requires = "restore")]
     pub confirm_clock: bool,
@@ -147,7 +147,7 @@ fn check_confirmed(report: &RestoreReport, args: &RestoreArgs, now_ns: u64) -> a
     if now_ns.saturating_sub(ended_ns) > CLOCK_JUMP_MAX_NS && !args.confirm_clock {
         let [now, ended] = [now_ns, ended_ns].map(second);
         let why = format!(
-            "this machine's clock reads {now}, more than two days after the backup ends at {ended}. Fix the \
+            "this machine's clock reads {now}, more than 14 days after the backup ends at {ended}. Fix the \
              clock, or add --confirm-clock if it is correct"
         );
         return Err(stop(Exit::Refused, why));

@@ -150,7 +150,7 @@ declare_settings! {
         "Whether this node was invited to join an existing cluster. Set by `nethical node join`.";
     restored: Option<[u8; 32]> = "cluster.restored", Id, OPTIONAL,
         "Id of a cluster created by `nethical init --restore`. Its nodes load their initial state from the backup.";
-    clock_jump_max_s: u64 = "cluster.clock_jump_max_s", Integer(0, 1 << 32), default("172800"),
+    clock_jump_max_s: u64 = "cluster.clock_jump_max_s", Integer(0, 1 << 32), default("1209600"),
         "Largest forward clock jump that the cluster accepts, in seconds since the last timestamp in the Raft log. \
         After a larger jump, the cluster waits until an operator runs `nethical cluster confirm clock`. Must be above \
         86400, or 0 for no limit.";

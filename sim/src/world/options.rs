@@ -45,7 +45,7 @@ impl Fleet {
             // configured only for the log from before the restore.
             witnesses: restored.is_none().then(|| self.inner.witness.config()).into_iter().collect(),
             detector: None,
-            clock_jump_max_s: 2 * 24 * 60 * 60,
+            clock_jump_max_s: 14 * 24 * 60 * 60,
             backup: self.inner.backup.location(),
             restored,
             first_policy: default_bundle_text().to_owned(),
