@@ -16,7 +16,7 @@ use crate::decide::observers::Observers;
 use crate::rules::cache::Rules;
 use crate::rules::compiled::Prepared;
 use crate::runtime::backup_state::BackupState;
-use crate::runtime::log_time::{self, ClockMonitor};
+use crate::runtime::log_time::ClockMonitor;
 use crate::runtime::machine::MachineStatus;
 use crate::runtime::options::Options;
 use crate::runtime::topology::TopologyWatch;
@@ -51,7 +51,6 @@ impl LeaderContext {
     /// request ids that this node generates contain a timestamp. With a wrong clock, those ids
     /// would be refused as too old or as dated in the future.
     pub fn check_clock(&self) -> Result<(), Problem> {
-        let Some(off_ms) = self.clock_monitor.skew_ms(&*self.env.clock, self.topology.size()) else { return Ok(()) };
-        Err(log_time::off(off_ms))
+        self.clock_monitor.check_skew(&*self.env.clock, self.topology.size())
     }
 }

@@ -8,6 +8,7 @@ pub mod key_file;
 mod leader_searches;
 pub mod log_time;
 pub mod machine;
+mod marzullo;
 pub mod message;
 pub mod options;
 pub mod problem;

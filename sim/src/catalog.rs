@@ -68,7 +68,7 @@ pub const PLANTED: &[(&str, &str)] = &[
     ),
     (
         "expiry-without-clock-quorum",
-        "A clock that is behind the only other known clock is used to compute expiry times.",
+        "A clock that no other clock agrees with is trusted, and is used to compute expiry times.",
     ),
     ("clock-compared-at-probe-time", "A wall clock jump is not detected until the next round of clock probes."),
     (
@@ -427,6 +427,7 @@ pub const SOMETIMES: &[&str] = &[
     "leases on several limits were granted in one round",
     "leases on several limits were too small for an action",
     "log time was ahead of a new leader's clock",
+    "no majority of the clocks agreed",
     "several parents refused in one round",
     "the agent changed while its action was evaluated",
     "the listener shed load because the segment writer lagged",

@@ -25,7 +25,7 @@ use crate::engine::clock::{EPOCH_NS, SimClock};
 /// earlier ones.
 const VIOLATIONS_MAX: usize = 200;
 /// Maximum amount by which an entry's timestamp may be ahead of true time. A leader's clock may
-/// differ from the cluster's median by 250 ms, and the median may differ from true time by another
+/// differ from the majority's by 250 ms, and the majority may differ from true time by another
 /// 250 ms. The last 100 ms are needed because timestamps follow the leader's clock only gradually.
 const LOG_TIME_AHEAD_NS_MAX: u64 = 600_000_000;
 

@@ -87,7 +87,7 @@ fn stamp(client: &ControlClient, change: &ControlCommandV1) -> Result<u64, Probl
         ControlCommandV1::PutCredential { ttl_s, replaces, .. } => *ttl_s > 0 || replaces.is_some(),
         _ => false,
     };
-    match client.clock_monitor.agreed_ns(clock, nodes) {
+    match client.clock_monitor.now_ns(clock, nodes) {
         Err(_) if probe::planted("expiry-from-unchecked-clock") => Ok(clock.wall_ns()),
         Err(problem) if needs_time => Err(problem),
         stamp => Ok(stamp.unwrap_or(0)),

@@ -1,20 +1,16 @@
 //! Generates log time, the timestamp that a leader writes into each Raft entry, and checks whether
 //! this node's clock is reliable.
 //!
-//! Within a Raft term, log time is `max(last + 1 ns, base + monotonic elapsed)`. Here, `last` is
-//! the previous timestamp and `base` is the leader's wall clock at the start of the term. Log time
-//! is slewed (adjusted gradually) towards the wall clock by at most 500 ppm, so it does not follow
-//! wall clock jumps. A node may not lead if its wall clock differs from the median clock of a
-//! quorum of nodes by more than ε, the permitted clock error ([`CLOCK_ERROR_MS_MAX`]).
+//! One rule decides which clocks are reliable. Each clock is an interval: its offset from this
+//! node's clock, ± half of the probe's round trip, ± a tolerance. Marzullo's algorithm
+//! reduces these intervals to the *agreed interval*, on which a majority of the members agree. A
+//! clock is *trusted* if its interval overlaps the agreed interval. Without a majority there is no
+//! agreed interval, and no clock is trusted.
 //!
-//! Log time jumps forward instead of slewing in two cases:
-//!
-//! - In a single-node cluster, such as on a laptop, log time follows forward jumps of the wall
-//!   clock, because monotonic time stops while the host is suspended. So does a cluster whose nodes
-//!   share one clock ([`Clock::is_shared`]).
-//! - If a term begins before a majority of nodes have confirmed the leader's clock, log time may
-//!   start behind the true time. It then jumps forward once, as soon as a majority agrees with the
-//!   leader's clock.
+//! A leader begins a Raft term only with a trusted clock. Within the term, log time advances with
+//! the monotonic clock, and follows the wall clock only while that clock is trusted. It is slewed
+//! (adjusted gradually) by at most 500 ppm, or jumps forward if it is behind by more than
+//! [`CLOCK_ERROR_MS_MAX`], for example after the host was suspended.
 //!
 //! Only a restore from a backup can move log time backwards, so a wrong forward jump is hard to
 //! undo. A multi-node cluster therefore makes a large forward jump only after an operator has
@@ -35,6 +31,18 @@ use nethical_protocol::time::rfc3339;
 use nethical_protocol::topology::survival::has_clock_quorum;
 use nethical_protocol::{probe, sometimes};
 
+use crate::runtime::marzullo::{self, Interval};
+
+/// The permitted difference between two clocks, in nanoseconds.
+const CLOCK_ERROR_NS_MAX: u64 = CLOCK_ERROR_MS_MAX * 1_000_000;
+/// The radius of a clock's interval, apart from the measurement error. The intervals of two clocks
+/// overlap if the clocks differ by at most twice this value.
+const TOLERANCE_NS: i128 = CLOCK_ERROR_NS_MAX as i128 / 2;
+/// The interval of this node's own clock, which has no offset and no measurement error.
+const OWN: Interval = Interval { low_ns: -TOLERANCE_NS, high_ns: TOLERANCE_NS };
+/// Minimum time between two gradual adjustments of log time, which keeps the comparison of clocks
+/// off the path of most entries.
+const SLEW_EVERY: Duration = Duration::from_secs(1);
 /// Maximum adjustment towards the wall clock, in parts per million of elapsed time.
 const SLEW_PPM: u128 = 500;
 /// Maximum age of a probe, which is a reading of a peer's clock. Older probes are ignored, because
@@ -46,8 +54,8 @@ const PROBE_AGE_MAX: Duration = Duration::from_secs(2);
 const OFF_RETRY_MS: u64 = 5_000;
 
 /// Tracks the wall clocks of the other nodes and compares this node's clock with them.
-#[derive(Default)]
 pub struct ClockMonitor {
+    own: NodeId,
     probes: Mutex<BTreeMap<NodeId, Probe>>,
     /// Largest forward jump of log time that does not need an operator's confirmation. 0 means no
     /// limit.
@@ -65,14 +73,22 @@ struct Probe {
     /// time gives the peer's current time. The local wall clock is not used, because it could jump
     /// after the probe.
     origin_ns: i128,
+    /// The maximum error of `origin_ns`, which is half of the round trip.
+    error_ns: i128,
     at: Duration,
 }
 
 impl ClockMonitor {
-    /// Creates a monitor that allows log time to jump forward by up to `jump_max_s` seconds. 0
-    /// means no limit.
-    pub fn new(jump_max_s: u64) -> Self {
-        Self { jump_max_ns: jump_max_s.saturating_mul(1_000_000_000), ..Self::default() }
+    /// Creates the monitor of node `own`. It allows log time to jump forward by up to `jump_max_s`
+    /// seconds. 0 means no limit.
+    pub fn new(own: NodeId, jump_max_s: u64) -> Self {
+        Self {
+            own,
+            probes: Mutex::default(),
+            jump_max_ns: jump_max_s.saturating_mul(1_000_000_000),
+            latest_ns: AtomicU64::new(0),
+            own_origin_ns: AtomicU64::new(0),
+        }
     }
 
     /// Records a time that is known not to be in the future: either a log time or a time that an
@@ -122,151 +138,141 @@ impl ClockMonitor {
     /// Records a reading of a peer's wall clock. `sent` and `answered` are the monotonic times at
     /// which the probe was sent and its response arrived.
     pub fn probed(&self, peer: NodeId, peer_wall_ns: u64, sent: Duration, answered: Duration) {
-        let half = answered.saturating_sub(sent).as_nanos() as i128 / 2;
-        let origin_ns = i128::from(peer_wall_ns) + half - answered.as_nanos() as i128;
-        self.probes.lock().insert(peer, Probe { origin_ns, at: answered });
+        let error_ns = answered.saturating_sub(sent).as_nanos() as i128 / 2;
+        let origin_ns = i128::from(peer_wall_ns) + error_ns - answered.as_nanos() as i128;
+        self.probes.lock().insert(peer, Probe { origin_ns, error_ns, at: answered });
     }
 
-    /// Returns the base time for a new term, which is this node's wall clock in nanoseconds since
-    /// the Unix epoch. Fails with `clock-uncertain` if the clock differs from the median clock of a
-    /// quorum by more than the permitted clock error. Also fails if the clock is ahead of log time
-    /// by more than the permitted jump.
-    pub fn base_ns(&self, clock: &dyn Clock, cluster_nodes: usize) -> Result<u64, Problem> {
-        let walls = self.walls(clock, cluster_nodes);
-        let Some(median_ns) = walls.median_ns else {
-            sometimes!(true, "a node had too few clock samples to lead");
-            return Err(Problem::new(Code::ClockUncertain, walls.too_few(cluster_nodes)).retry_after_ms(500));
+    /// Returns the current time in nanoseconds since the Unix epoch. This is the point of the
+    /// agreed interval that is closest to this node's wall clock, and normally equals that clock.
+    ///
+    /// Fails with `clock-uncertain` if this node's clock is not trusted, or if it is ahead of log
+    /// time by more than the permitted jump.
+    pub fn now_ns(&self, clock: &dyn Clock, cluster_nodes: usize) -> Result<u64, Problem> {
+        let reading = Reading::of(clock);
+        let (agreed, known) = self.agreed(reading, cluster_nodes);
+        let Some(agreed) = agreed else {
+            sometimes!(!has_clock_quorum(known, cluster_nodes), "a node had too few clock samples to lead");
+            sometimes!(has_clock_quorum(known, cluster_nodes), "no majority of the clocks agreed");
+            return Err(Problem::new(Code::ClockUncertain, no_majority(known, cluster_nodes)).retry_after_ms(500));
         };
-        if is_far(median_ns) {
-            let median_ms = median_ns / 1_000_000;
-            sometimes!(true, "a node's clock was too far off to lead");
-            tracing::error!(
-                median_ms,
-                "this node cannot lead a partition: its wall clock differs too much from the \
-                clocks of most other nodes"
-            );
-            return Err(off(median_ms));
-        }
-        self.check_gap_to(walls.own_ns, cluster_nodes).map(|()| walls.own_ns)
+
+        sometimes!(!agreed.overlaps(OWN), "a node's clock was too far off to lead");
+        check_own(agreed)?;
+        self.check_gap_to(reading.wall_ns, cluster_nodes)?;
+
+        // A slow probe widens the range of trusted clocks. Staying inside the agreed interval
+        // limits how much of a barely trusted clock's error reaches log time.
+        let offset_ns = 0i128.clamp(agreed.low_ns, agreed.high_ns);
+        Ok(u64::try_from(i128::from(reading.wall_ns) + offset_ns).unwrap_or(reading.wall_ns))
     }
 
-    /// Like [`ClockMonitor::base_ns`], but also requires a quorum of clocks to agree with this
-    /// node's clock. `base_ns` only compares with the median. If two clocks are known, the median
-    /// is the earlier one, so `base_ns` accepts a local clock that is far behind.
-    pub fn agreed_ns(&self, clock: &dyn Clock, cluster_nodes: usize) -> Result<u64, Problem> {
-        let own_ns = self.base_ns(clock, cluster_nodes)?;
-        let agreeing = self.walls(clock, cluster_nodes).agreeing();
-        if !has_clock_quorum(agreeing, cluster_nodes) && !probe::planted("expiry-without-clock-quorum") {
-            let detail = format!(
-                "the current time is uncertain: only {agreeing} of {cluster_nodes} clocks are known \
-                to agree with this node's; check the nodes' clocks"
-            );
-            return Err(Problem::new(Code::ClockUncertain, detail).retry_after_ms(OFF_RETRY_MS));
-        }
-        Ok(own_ns)
-    }
-
-    /// Returns this node's wall clock time if more than half of all nodes agree with it. In a
-    /// two-node cluster, both clocks must agree, whereas the other clock checks accept a single
-    /// clock.
-    fn majority_ns(&self, clock: &dyn Clock, cluster_nodes: usize) -> Option<u64> {
-        let walls = self.walls(clock, cluster_nodes);
-        let is_plausible = || self.check_gap_to(walls.own_ns, cluster_nodes).is_ok();
-        (walls.agreeing() > cluster_nodes / 2 && is_plausible()).then_some(walls.own_ns)
-    }
-
-    /// Returns an explanation if this node cannot begin a term because it has clock readings from
-    /// too few nodes.
+    /// Returns an explanation if there is no agreed interval, so that no term can begin.
     pub fn missing_quorum(&self, clock: &dyn Clock, cluster_nodes: usize) -> Option<String> {
-        let walls = self.walls(clock, cluster_nodes);
-        walls.median_ns.is_none().then(|| walls.too_few(cluster_nodes))
+        let (agreed, known) = self.agreed(Reading::of(clock), cluster_nodes);
+        agreed.is_none().then(|| no_majority(known, cluster_nodes))
     }
 
-    /// Returns `true` if this node's clock deviates from the median clock and a majority of all
-    /// nodes disagree with this node. A majority is required because when just two clocks differ,
-    /// either one may be wrong.
+    /// Fails with `clock-uncertain` if this node's clock is outside the agreed interval. Succeeds
+    /// if there is no agreed interval, because it is then unknown which clock is wrong.
+    pub fn check_skew(&self, clock: &dyn Clock, cluster_nodes: usize) -> Result<(), Problem> {
+        let (agreed, _) = self.agreed(Reading::of(clock), cluster_nodes);
+        agreed.map_or(Ok(()), check_own)
+    }
+
+    /// Returns `true` if [`ClockMonitor::check_skew`] fails.
     pub fn is_skewed(&self, clock: &dyn Clock, cluster_nodes: usize) -> bool {
-        self.skew_ms(clock, cluster_nodes).is_some()
+        self.check_skew(clock, cluster_nodes).is_err()
     }
 
-    /// Returns how far the median is ahead of this node's clock, in milliseconds (negative if it is
-    /// behind). Returns `None` unless [`ClockMonitor::is_skewed`] is true.
-    pub fn skew_ms(&self, clock: &dyn Clock, cluster_nodes: usize) -> Option<i128> {
-        let walls = self.walls(clock, cluster_nodes);
-        let against = walls.ahead_ns.values().filter(|ahead_ns| is_far(**ahead_ns)).count();
-        let median_ns = walls.median_ns.filter(|median_ns| is_far(*median_ns))?;
-        (against > cluster_nodes / 2).then_some(median_ns / 1_000_000)
+    /// Returns `true` if the clock of `node`, which may be this node, overlaps the agreed interval.
+    /// Returns `false` if that clock is unknown or there is no agreed interval.
+    pub fn trusts(&self, node: NodeId, clock: &dyn Clock, cluster_nodes: usize) -> bool {
+        let reading = Reading::of(clock);
+        let (agreed, _) = self.agreed(reading, cluster_nodes);
+        let interval = if node == self.own {
+            Some(OWN)
+        } else {
+            self.probes.lock().get(&node).and_then(|probe| self.interval_of(probe, reading))
+        };
+        agreed.zip(interval).is_some_and(|(agreed, interval)| agreed.overlaps(interval))
     }
 
-    /// Returns `true` if a peer's clock is known and is close enough to the median for the peer to
-    /// lead.
-    pub fn trusts(&self, peer: NodeId, clock: &dyn Clock, cluster_nodes: usize) -> bool {
-        let walls = self.walls(clock, cluster_nodes);
-        walls
-            .ahead_ns
-            .get(&peer)
-            .zip(walls.median_ns)
-            .is_some_and(|(ahead_ns, median_ns)| !is_far(median_ns - ahead_ns))
+    /// Returns the agreed interval, relative to this node's clock, and the number of known clocks.
+    fn agreed(&self, reading: Reading, cluster_nodes: usize) -> (Option<Interval>, usize) {
+        let intervals: Vec<Interval> =
+            self.probes.lock().values().filter_map(|probe| self.interval_of(probe, reading)).chain([OWN]).collect();
+        let known = intervals.len();
+
+        // The quorum must also be a majority of the known clocks. In a two-node cluster, one clock
+        // is therefore enough only while the other one is unknown.
+        let smallest = if probe::planted("expiry-without-clock-quorum") {
+            Some(1)
+        } else {
+            (known / 2 + 1..=known).find(|count| has_clock_quorum(*count, cluster_nodes))
+        };
+        (smallest.and_then(|quorum| marzullo::intersect(&intervals, quorum)), known)
     }
 
-    fn walls(&self, clock: &dyn Clock, cluster_nodes: usize) -> WallClocks {
-        let now = clock.now();
-        let own_ns = clock.wall_ns();
+    /// Returns the interval of a peer's clock relative to this node's clock, or `None` if the probe
+    /// is too old.
+    fn interval_of(&self, sample: &Probe, reading: Reading) -> Option<Interval> {
+        if reading.now.saturating_sub(sample.at) > PROBE_AGE_MAX {
+            return None;
+        }
+        if reading.is_shared {
+            return Some(OWN);
+        }
+
         let own_origin_ns = if probe::planted("clock-compared-at-probe-time") {
             i128::from(self.own_origin_ns.load(Ordering::Relaxed))
         } else {
-            i128::from(own_ns) - now.as_nanos() as i128
+            i128::from(reading.wall_ns) - reading.now.as_nanos() as i128
         };
-        let ahead = |probe: &Probe| if clock.is_shared() { 0 } else { probe.origin_ns - own_origin_ns };
-        let probes = self.probes.lock();
-        let fresh = probes.iter().filter(|(_, probe)| now.saturating_sub(probe.at) <= PROBE_AGE_MAX);
-        let ahead_ns: BTreeMap<NodeId, i128> = fresh.map(|(node, probe)| (*node, ahead(probe))).collect();
-        let mut all: Vec<i128> = ahead_ns.values().copied().chain([0]).collect();
-        all.sort_unstable();
-        let median_ns = has_clock_quorum(all.len(), cluster_nodes).then(|| all[(all.len() - 1) / 2]);
-        WallClocks { own_ns, ahead_ns, median_ns }
+        Some(Interval::around(sample.origin_ns - own_origin_ns, sample.error_ns + TOLERANCE_NS))
     }
 }
 
-/// A snapshot of all known wall clocks.
-struct WallClocks {
-    own_ns: u64,
-    /// How far each peer's clock is ahead of this node's clock.
-    ahead_ns: BTreeMap<NodeId, i128>,
-    /// How far the median is ahead of this node's clock. It is `None` if fewer than a quorum of
-    /// clocks are known.
-    median_ns: Option<i128>,
+/// This node's clocks at one instant. Each check reads them once, so that the wall clock cannot
+/// jump between the check and the use of its value.
+#[derive(Clone, Copy)]
+struct Reading {
+    now: Duration,
+    wall_ns: u64,
+    /// Whether all nodes read the same wall clock. See [`Clock::is_shared`].
+    is_shared: bool,
 }
 
-impl WallClocks {
-    /// Returns the number of clocks that differ from this node's clock by at most the permitted
-    /// clock error, including this node's clock itself.
-    fn agreeing(&self) -> usize {
-        1 + self.ahead_ns.values().filter(|ahead_ns| !is_far(**ahead_ns)).count()
+impl Reading {
+    fn of(clock: &dyn Clock) -> Self {
+        Self { now: clock.now(), wall_ns: clock.wall_ns(), is_shared: clock.is_shared() }
     }
+}
 
-    fn too_few(&self, cluster_nodes: usize) -> String {
+/// Explains why there is no agreed interval, given the number of known clocks.
+fn no_majority(known: usize, cluster_nodes: usize) -> String {
+    if has_clock_quorum(known, cluster_nodes) {
         format!(
-            "only {} of {cluster_nodes} nodes have reported their clocks; a new leader needs a majority",
-            self.ahead_ns.len() + 1
+            "the current time is uncertain: {known} of {cluster_nodes} nodes have reported their clocks, but no \
+             majority of the nodes agree to within {CLOCK_ERROR_MS_MAX} ms; check the nodes' clocks"
         )
+    } else {
+        format!("only {known} of {cluster_nodes} nodes have reported their clocks; a new leader needs a majority")
     }
 }
 
-/// Returns the `clock-uncertain` error for a skewed clock. `lead_ms` is how far the majority is
-/// ahead of this node's clock, in milliseconds.
-pub fn off(lead_ms: i128) -> Problem {
-    let way = if lead_ms < 0 { "ahead of" } else { "behind" };
-    let by_ms = lead_ms.abs();
-    let detail = format!(
-        "this node's clock is {by_ms} ms {way} the majority of the nodes (maximum \
-        {CLOCK_ERROR_MS_MAX} ms)"
-    );
-    Problem::new(Code::ClockUncertain, detail).retry_after_ms(OFF_RETRY_MS)
-}
+/// Fails with `clock-uncertain` if this node's clock is outside the agreed interval.
+fn check_own(agreed: Interval) -> Result<(), Problem> {
+    if agreed.overlaps(OWN) {
+        return Ok(());
+    }
 
-fn is_far(off_ns: i128) -> bool {
-    (off_ns / 1_000_000).unsigned_abs() > u128::from(CLOCK_ERROR_MS_MAX)
+    let offset_ms = (agreed.low_ns + agreed.high_ns) / 2_000_000;
+    let way = if offset_ms < 0 { "ahead of" } else { "behind" };
+    let by_ms = offset_ms.abs();
+    let detail =
+        format!("this node's clock is {by_ms} ms {way} the majority of the nodes (maximum {CLOCK_ERROR_MS_MAX} ms)");
+    Err(Problem::new(Code::ClockUncertain, detail).retry_after_ms(OFF_RETRY_MS))
 }
 
 /// Generates the log timestamps for one Raft term. It is owned by the task that proposes the
@@ -275,16 +281,15 @@ pub struct LogTimeStamper {
     last_ns: u64,
     estimate_ns: u64,
     at: Duration,
-    /// Whether a majority of a multi-node cluster has agreed with this node's clock during the
-    /// term.
-    is_confirmed: bool,
+    /// The monotonic time of the last comparison with the agreed interval.
+    corrected_at: Duration,
     monitor: Arc<ClockMonitor>,
     cluster_nodes: Box<dyn Fn() -> usize + Send + Sync>,
 }
 
 impl LogTimeStamper {
     /// Begins a term. `last_ns` is the latest applied log time, and `cluster_nodes` returns the
-    /// current number of members. Fails with `clock-uncertain` if [`ClockMonitor::base_ns`] fails,
+    /// current number of members. Fails with `clock-uncertain` if [`ClockMonitor::now_ns`] fails,
     /// or if log time is ahead of this node's clock by more than the permitted clock error.
     pub fn begin(
         last_ns: u64,
@@ -293,7 +298,7 @@ impl LogTimeStamper {
         clock: &dyn Clock,
     ) -> Result<Self, Problem> {
         monitor.record_past_time(last_ns);
-        let base_ns = monitor.base_ns(clock, cluster_nodes())?;
+        let base_ns = monitor.now_ns(clock, cluster_nodes())?;
         let ahead_ms = last_ns.saturating_sub(base_ns) / 1_000_000;
         if ahead_ms > CLOCK_ERROR_MS_MAX {
             sometimes!(true, "log time was ahead of a new leader's clock");
@@ -305,48 +310,45 @@ impl LogTimeStamper {
             return Err(Problem::new(Code::ClockUncertain, detail).retry_after_ms(ahead_ms));
         }
         let cluster_nodes = Box::new(cluster_nodes);
-        let mut stamp =
-            Self { last_ns, estimate_ns: base_ns, at: clock.now(), is_confirmed: false, monitor, cluster_nodes };
-        stamp.step_to_majority(clock);
-        Ok(stamp)
+        let at = clock.now();
+        Ok(Self { last_ns, estimate_ns: base_ns, at, corrected_at: at, monitor, cluster_nodes })
     }
 
     /// Returns the next timestamp, in nanoseconds since the Unix epoch. Timestamps are strictly
     /// increasing.
     pub fn next(&mut self, clock: &dyn Clock) -> u64 {
         let now = clock.now();
-        let wall_ns = clock.wall_ns();
-        self.advance(now, wall_ns);
-        let is_behind = is_far(i128::from(wall_ns.saturating_sub(self.estimate_ns)));
-        if !self.is_confirmed || (is_behind && (clock.is_shared() || (self.cluster_nodes)() == 1)) {
-            self.step_to_majority(clock);
+        self.estimate_ns = self.estimate_ns.saturating_add(now.saturating_sub(self.at).as_nanos() as u64);
+        self.at = now;
+
+        let is_behind = clock.wall_ns().saturating_sub(self.estimate_ns) > CLOCK_ERROR_NS_MAX;
+        if is_behind || now.saturating_sub(self.corrected_at) >= SLEW_EVERY {
+            self.correct(clock);
         }
+
         sometimes!(self.estimate_ns <= self.last_ns, "a timestamp was clamped to keep log time increasing");
-        self.last_ns = match probe::planted("log-time-from-wall-clock") {
-            true => clock.wall_ns(),
-            false => self.estimate_ns.max(self.last_ns + 1),
+        self.last_ns = if probe::planted("log-time-from-wall-clock") {
+            clock.wall_ns()
+        } else {
+            self.estimate_ns.max(self.last_ns + 1)
         };
         self.last_ns
     }
 
-    fn advance(&mut self, now: Duration, wall_ns: u64) {
-        let elapsed = now.saturating_sub(self.at).as_nanos();
-        self.at = now;
-        let straight = u128::from(self.estimate_ns) + elapsed;
-        let pull = (elapsed * SLEW_PPM / 1_000_000).min(u128::from(wall_ns).abs_diff(straight));
-        let slewed = if u128::from(wall_ns) > straight { straight + pull } else { straight - pull };
-        self.estimate_ns = u64::try_from(slewed).unwrap_or(u64::MAX);
-    }
+    /// Moves log time towards the current time, unless this node's clock is untrusted. Log time
+    /// jumps if it is far behind, because slewing would take 83 days to make up one hour.
+    fn correct(&mut self, clock: &dyn Clock) {
+        let elapsed = self.at.saturating_sub(self.corrected_at);
+        self.corrected_at = self.at;
+        let Ok(now_ns) = self.monitor.now_ns(clock, (self.cluster_nodes)()) else { return };
 
-    /// Moves log time forward to the time that a majority of nodes agree on, in a single jump.
-    /// Gradual adjustment (slewing) would take 83 days to make up one hour.
-    fn step_to_majority(&mut self, clock: &dyn Clock) {
-        let cluster_nodes = (self.cluster_nodes)();
-        let Some(majority_ns) = self.monitor.majority_ns(clock, cluster_nodes) else { return };
-        self.is_confirmed = cluster_nodes > 1;
-        if majority_ns > self.estimate_ns && !probe::planted("log-time-stays-behind") {
-            self.estimate_ns = majority_ns;
+        if now_ns.saturating_sub(self.estimate_ns) > CLOCK_ERROR_NS_MAX && !probe::planted("log-time-stays-behind") {
+            self.estimate_ns = now_ns;
             self.at = clock.now();
+        } else {
+            let slew_ns = (elapsed.as_nanos() * SLEW_PPM / 1_000_000) as u64;
+            self.estimate_ns =
+                now_ns.clamp(self.estimate_ns.saturating_sub(slew_ns), self.estimate_ns.saturating_add(slew_ns));
         }
     }
 }
@@ -393,169 +395,157 @@ mod tests {
         }
     }
 
+    const MS_NS: u64 = 1_000_000;
+    const SECOND_NS: u64 = 1_000 * MS_NS;
+    const HOUR_NS: u64 = 3_600 * SECOND_NS;
+    const DAY_NS: u64 = 24 * HOUR_NS;
+    const DAWN_NS: u64 = 1_700_000_000 * SECOND_NS;
+    const HOUR_MS: i64 = 3_600_000;
+
+    /// Returns a clock that is `ahead_ms` ahead of the true time, `second` seconds after
+    /// [`DAWN_NS`].
+    fn at(second: u64, ahead_ms: i64) -> Still {
+        Still(Duration::from_secs(second), (DAWN_NS + second * SECOND_NS).saturating_add_signed(ahead_ms * 1_000_000))
+    }
+
+    /// Records instantaneous probes of nodes 2, 3 and so on, whose clocks are ahead by `peers_ms`.
+    fn probe_peers(monitor: &ClockMonitor, second: u64, peers_ms: &[i64]) {
+        for (peer, ahead_ms) in (2..).zip(peers_ms) {
+            let Still(now, wall_ns) = at(second, *ahead_ms);
+            monitor.probed(NodeId(peer), wall_ns, now, now);
+        }
+    }
+
+    /// Returns the monitor of node 1 after one round of probes at [`DAWN_NS`].
+    fn monitor_with(peers_ms: &[i64]) -> Arc<ClockMonitor> {
+        let monitor = Arc::new(ClockMonitor::new(NodeId(1), 14 * 86_400));
+        probe_peers(&monitor, 0, peers_ms);
+        monitor
+    }
+
+    /// Returns the ids of the nodes whose clocks node 1 trusts.
+    fn trusted(own_ms: i64, peers_ms: &[i64], nodes: usize) -> Vec<u64> {
+        let monitor = monitor_with(peers_ms);
+        (1..=nodes as u64).filter(|node| monitor.trusts(NodeId(*node), &at(0, own_ms), nodes)).collect()
+    }
+
     #[test]
-    fn log_time_follows_a_jump_only_if_the_clock_is_shared() {
-        const BEFORE_NS: u64 = 1_700_000_000_000_000_000;
-        const AFTER_NS: u64 = BEFORE_NS + 86_400_000_000_000;
-        let after_jump = |before: &dyn Clock, after: &dyn Clock| {
-            let monitor = Arc::new(ClockMonitor::default());
-            for peer in [2, 3] {
-                monitor.probed(NodeId(peer), BEFORE_NS, Duration::ZERO, Duration::ZERO);
-            }
-            LogTimeStamper::begin(0, monitor, || 3, before).expect("the clocks agree").next(after)
-        };
-        assert_eq!(after_jump(&Shared(BEFORE_NS), &Shared(AFTER_NS)), AFTER_NS);
-        assert_eq!(after_jump(&Still(Duration::ZERO, BEFORE_NS), &Still(Duration::ZERO, AFTER_NS)), BEFORE_NS);
+    fn one_wrong_clock_is_outvoted() {
+        assert_eq!(trusted(0, &[40, 900], 3), [1, 2]);
+        assert_eq!(trusted(-5_000, &[40, 0], 3), [2, 3], "a skewed node can still pick a leader");
+        assert_eq!(trusted(0, &[0, 0, -HOUR_MS], 4), [1, 2, 3]);
+        assert_eq!(trusted(60, &[0, -240], 3), [1, 2, 3], "node 3 cannot make node 1 look wrong");
+
+        let problem = monitor_with(&[0, 0]).check_skew(&at(0, 5_000), 3).expect_err("it is wrong");
+        assert!(problem.detail.contains("5000 ms ahead of the majority"), "{problem}");
+    }
+
+    #[test]
+    fn an_unreachable_node_does_not_affect_the_other_clocks() {
+        assert_eq!(trusted(0, &[250], 3), [1, 2]);
+    }
+
+    #[test]
+    fn of_two_disagreeing_clocks_neither_begins_a_term_and_neither_is_skewed() {
+        for (nodes, peer_ms) in [(2, 251), (2, -251), (3, HOUR_MS), (3, -HOUR_MS)] {
+            let monitor = monitor_with(&[peer_ms]);
+            assert!(!monitor.is_skewed(&at(0, 0), nodes));
+            assert!(monitor.missing_quorum(&at(0, 0), nodes).is_some_and(|why| why.contains("no majority")));
+            assert!(LogTimeStamper::begin(0, monitor, move || nodes, &at(0, 0)).is_err());
+        }
+    }
+
+    #[test]
+    fn one_clock_is_enough_only_in_a_cluster_of_one_or_two_nodes() {
+        assert_eq!([1, 2, 3].map(|nodes| monitor_with(&[]).now_ns(&at(0, 0), nodes).is_ok()), [true, true, false]);
+    }
+
+    #[test]
+    fn a_slow_probe_does_not_make_a_correct_clock_look_wrong() {
+        let monitor = monitor_with(&[]);
+        for peer in [2, 3] {
+            // The peers are 100 ms ahead, and the requests were delayed but the responses were not.
+            monitor.probed(NodeId(peer), at(1, 100).1, Duration::from_millis(520), Duration::from_secs(1));
+        }
+        assert_eq!(monitor.now_ns(&at(1, 0), 3), Ok(at(1, 0).1));
+    }
+
+    #[test]
+    fn a_barely_trusted_clock_is_clamped_to_the_agreed_interval() {
+        assert_eq!(monitor_with(&[0, 0]).now_ns(&at(0, 240), 3), Ok(DAWN_NS + 125 * MS_NS));
     }
 
     #[test]
     fn a_wall_clock_that_jumps_after_the_probes_is_rejected() {
-        const WALL_NS: u64 = 1_700_000_000_000_000_000;
-        let clock_monitor = ClockMonitor::default();
-        let sent = Duration::from_millis(900);
-        let answered = Duration::from_millis(1_100);
-        for peer in [2, 3] {
-            // The response took 100 ms to arrive.
-            clock_monitor.probed(NodeId(peer), WALL_NS - 100_000_000, sent, answered);
-        }
-        let later = Duration::from_millis(2_100);
-        let true_ns = WALL_NS + 1_000_000_000;
-        assert_eq!(clock_monitor.base_ns(&Still(later, true_ns), 3), Ok(true_ns));
-        let jumped = clock_monitor.base_ns(&Still(later, true_ns + 60_000_000_000), 3);
-        assert_eq!(jumped.expect_err("it is a minute ahead").code, Code::ClockUncertain);
+        let monitor = monitor_with(&[0, 0]);
+        assert_eq!(monitor.now_ns(&at(1, 0), 3), Ok(DAWN_NS + SECOND_NS));
+        assert_eq!(monitor.now_ns(&at(1, 60_000), 3).expect_err("it is a minute ahead").code, Code::ClockUncertain);
     }
 
     #[test]
     fn a_stale_probe_of_a_wrong_clock_does_not_confirm_another_wrong_clock() {
-        const WALL_NS: u64 = 1_700_000_000_000_000_000;
-        const WRONG_NS: u64 = 40_000_000_000;
-        let clock_monitor = ClockMonitor::default();
-        let second = Duration::from_secs(1);
-        clock_monitor.probed(NodeId(3), WALL_NS + WRONG_NS, second, second);
-        clock_monitor.probed(NodeId(2), WALL_NS + 2_200_000_000, second * 16 / 5, second * 16 / 5);
-        let jumped = Still(second * 16 / 5, WALL_NS + 2_200_000_000 + WRONG_NS);
-        let problem = clock_monitor.base_ns(&jumped, 3).expect_err("it is wrong");
-        assert_eq!(problem.code, Code::ClockUncertain);
-        assert!(problem.detail.contains(" ms ahead of the majority"), "{problem}");
-    }
-
-    #[test]
-    fn a_single_skewed_clock_is_distinguished_from_the_correct_clocks() {
-        const WALL_NS: u64 = 1_700_000_000_000_000_000;
-        let clock_monitor = ClockMonitor::default();
-        let sent = Duration::from_millis(998);
-        let answered = Duration::from_secs(1);
-        let clock = Still(answered, WALL_NS);
-        assert!(!clock_monitor.is_skewed(&clock, 3), "no other clock is known");
-        clock_monitor.probed(NodeId(2), WALL_NS + 40_000_000, sent, answered);
-        clock_monitor.probed(NodeId(3), WALL_NS + 900_000_000, sent, answered);
-        assert!(!clock_monitor.is_skewed(&clock, 3));
-        assert!(clock_monitor.trusts(NodeId(2), &clock, 3));
-        assert!(!clock_monitor.trusts(NodeId(3), &clock, 3));
-        assert!(!clock_monitor.trusts(NodeId(4), &clock, 3), "its clock is not known");
-        let behind = Still(answered, WALL_NS - 5_000_000_000);
-        assert!(clock_monitor.is_skewed(&behind, 3));
-        assert!(clock_monitor.trusts(NodeId(2), &behind, 3), "a skewed node can still pick a leader");
-        let alone = ClockMonitor::default();
-        alone.probed(NodeId(2), WALL_NS - 900_000_000, sent, answered);
-        assert!(
-            alone.base_ns(&clock, 3).is_err() && !alone.is_skewed(&clock, 3),
-            "either of the two clocks may be wrong"
-        );
-    }
-
-    /// Regression test for simulator seed 9819272402849313746.
-    #[test]
-    fn a_clock_behind_the_only_known_peer_is_not_used_for_expiry_times() {
-        const WALL_NS: u64 = 1_700_000_000_000_000_000;
-        let monitor = ClockMonitor::default();
-        let clock = Still(Duration::ZERO, WALL_NS);
-        monitor.probed(NodeId(2), WALL_NS + 50_000_000_000, Duration::ZERO, Duration::ZERO);
-        assert_eq!(monitor.base_ns(&clock, 3), Ok(WALL_NS));
-        assert_eq!(monitor.agreed_ns(&clock, 3).expect_err("one of them is wrong").code, Code::ClockUncertain);
-        monitor.probed(NodeId(3), WALL_NS, Duration::ZERO, Duration::ZERO);
-        assert_eq!(monitor.agreed_ns(&clock, 3), Ok(WALL_NS));
+        let monitor = monitor_with(&[0, 40_000]);
+        probe_peers(&monitor, 3, &[0]);
+        assert!(monitor.now_ns(&at(3, 40_000), 3).is_err());
     }
 
     #[test]
     fn clocks_that_agree_on_a_date_far_ahead_need_operator_confirmation() {
-        const DAY_NS: u64 = 86_400_000_000_000;
-        let monitor = ClockMonitor::new(2 * 86_400);
-        let at = |day| Still(Duration::ZERO, day * DAY_NS);
-        assert!(monitor.check_gap(&at(20_000), 3).is_ok(), "a new cluster has no log time");
-        monitor.record_past_time(20_000 * DAY_NS);
-        monitor.probed(NodeId(2), 20_365 * DAY_NS, Duration::ZERO, Duration::ZERO);
-        assert!(monitor.check_gap(&at(20_002), 3).is_ok() && monitor.check_gap(&at(20_365), 1).is_ok());
-        let problem = monitor.base_ns(&at(20_365), 3).expect_err("a year ahead");
-        assert!(problem.detail.contains("nethical cluster confirm clock"), "{problem}");
-        monitor.record_past_time(20_365 * DAY_NS);
-        assert_eq!(monitor.base_ns(&at(20_365), 3), Ok(20_365 * DAY_NS));
+        let after = |days: i64, nodes: usize| {
+            let ahead_ms = days * 24 * HOUR_MS;
+            let monitor = monitor_with(&[ahead_ms; 2][..nodes - 1]);
+            monitor.record_past_time(DAWN_NS);
+            (monitor.now_ns(&at(0, ahead_ms), nodes), monitor)
+        };
+        assert_eq!(after(4, 3).0, Ok(DAWN_NS + 4 * DAY_NS));
+        assert_eq!(after(365, 1).0, Ok(DAWN_NS + 365 * DAY_NS));
+
+        let (result, monitor) = after(365, 3);
+        assert!(result.is_err_and(|problem| problem.detail.contains("nethical cluster confirm clock")));
+        monitor.record_past_time(DAWN_NS + 365 * DAY_NS);
+        assert!(monitor.now_ns(&at(0, 365 * 24 * HOUR_MS), 3).is_ok());
+    }
+
+    /// Begins a term at [`DAWN_NS`] in a cluster whose clocks are all correct.
+    fn term(nodes: usize) -> LogTimeStamper {
+        LogTimeStamper::begin(DAWN_NS - 1, monitor_with(&[0; 2][..nodes - 1]), move || nodes, &at(0, 0)).unwrap()
+    }
+
+    /// Stamps an entry `second` seconds into a [`term`], with the leader's and the peers' clocks
+    /// set ahead by the given amounts. Returns how far the timestamp is ahead of the true time.
+    fn lead_ns(stamp: &mut LogTimeStamper, second: u64, own_ms: i64, peers_ms: &[i64]) -> u64 {
+        probe_peers(&stamp.monitor, second, peers_ms);
+        stamp.next(&at(second, own_ms)) - at(second, 0).1
     }
 
     #[test]
-    fn a_single_node_follows_its_clock_forward_after_a_suspend_but_never_backwards() {
-        let mut stamp = LogTimeStamper::begin(0, Arc::default(), || 1, &Still(Duration::ZERO, 1_000_000_000)).unwrap();
-        assert_eq!(stamp.next(&Still(Duration::from_secs(1), 28_800_000_000_000)), 28_800_000_000_000);
-        assert_eq!(stamp.next(&Still(Duration::from_secs(2), 5)), 28_800_999_500_000);
-    }
-
-    const SECOND_NS: u64 = 1_000_000_000;
-    const HOUR_NS: u64 = 3_600 * SECOND_NS;
-    const DAWN_NS: u64 = 1_700_000_000 * SECOND_NS;
-
-    /// Begins a term at [`DAWN_NS`] on the leader's clock. The only known peer's clock is ahead by
-    /// `peer_ahead_ns`.
-    fn term(cluster_nodes: usize, peer_ahead_ns: u64) -> LogTimeStamper {
-        let monitor = Arc::new(ClockMonitor::new(2 * 86_400));
-        monitor.probed(NodeId(2), DAWN_NS + peer_ahead_ns, Duration::ZERO, Duration::ZERO);
-        LogTimeStamper::begin(DAWN_NS - 1, monitor, move || cluster_nodes, &Still(Duration::ZERO, DAWN_NS)).unwrap()
-    }
-
-    /// Stamps an entry `second` seconds into a [`term`], with the leader's and the peer's clocks
-    /// set ahead by the given amounts. Returns how far the timestamp is ahead of `DAWN_NS` plus the
-    /// elapsed time.
-    fn lead_ns(stamp: &mut LogTimeStamper, second: u64, own_ahead_ns: u64, peer_ahead_ns: u64) -> u64 {
-        let now = Duration::from_secs(second);
-        let straight_ns = DAWN_NS + second * SECOND_NS;
-        stamp.monitor.probed(NodeId(2), straight_ns + peer_ahead_ns, now, now);
-        stamp.next(&Still(now, straight_ns + own_ahead_ns)) - straight_ns
+    fn log_time_ignores_an_untrusted_clock() {
+        let mut stamp = term(3);
+        assert_eq!(lead_ns(&mut stamp, 1, HOUR_MS, &[0, 0]), 0);
+        assert_eq!(lead_ns(&mut stamp, 1_000, HOUR_MS, &[0]), 0, "node 3 is down");
+        assert_eq!(lead_ns(&mut stamp, 2_000, -HOUR_MS, &[0]), 0);
     }
 
     #[test]
-    fn a_wall_clock_jump_within_a_term_has_no_effect_beyond_the_slew() {
-        let mut stamp = term(3, 0);
-        assert_eq!(lead_ns(&mut stamp, 1, HOUR_NS, HOUR_NS), 500_000, "500 ppm of a second");
-        let back_ns = stamp.next(&Still(Duration::from_secs(2), 0));
-        assert_eq!(back_ns, DAWN_NS + 2 * SECOND_NS, "back by 500 ppm at most, never backwards");
-    }
-
-    #[test]
-    fn a_term_that_began_behind_steps_once_to_the_time_of_a_majority() {
-        for cluster_nodes in [2, 3] {
-            let mut stamp = term(cluster_nodes, HOUR_NS);
-            assert_eq!(lead_ns(&mut stamp, 1, 0, HOUR_NS), 0, "either clock may be the wrong one");
-            assert_eq!(lead_ns(&mut stamp, 2, HOUR_NS / 2, HOUR_NS), 500_000, "one clock is no majority");
-            assert_eq!(lead_ns(&mut stamp, 3, HOUR_NS, HOUR_NS), HOUR_NS);
-            assert_eq!(lead_ns(&mut stamp, 4, 2 * HOUR_NS, 2 * HOUR_NS), HOUR_NS + 500_000);
+    fn log_time_jumps_forward_to_a_trusted_clock_and_otherwise_slews() {
+        for nodes in [1, 2, 3] {
+            let mut stamp = term(nodes);
+            let mut lead = |second, ahead_ms: i64| lead_ns(&mut stamp, second, ahead_ms, &[ahead_ms; 2][..nodes - 1]);
+            assert_eq!(lead(1, 100), 500_000, "500 ppm of a second");
+            assert_eq!(lead(2, 8 * HOUR_MS), 8 * HOUR_NS);
+            assert_eq!(lead(3, 0), 8 * HOUR_NS - 500_000, "it never jumps backwards");
         }
     }
 
     #[test]
-    fn a_clock_that_is_corrected_gradually_leaves_log_time_within_the_allowed_error() {
-        let mut stamp = term(3, 480_000_000);
-        assert_eq!(lead_ns(&mut stamp, 1, 235_000_000, 480_000_000), 235_000_000);
+    fn log_time_makes_no_jump_that_needs_operator_confirmation() {
+        let year_ms = 365 * 24 * HOUR_MS;
+        assert_eq!(lead_ns(&mut term(3), 1, year_ms, &[year_ms; 2]), 0);
     }
 
     #[test]
-    fn a_term_that_began_alone_steps_to_the_time_of_the_grown_cluster() {
-        let mut stamp = term(1, HOUR_NS);
-        stamp.cluster_nodes = Box::new(|| 2);
-        assert_eq!(lead_ns(&mut stamp, 1, 0, HOUR_NS), 0);
-        assert_eq!(lead_ns(&mut stamp, 2, HOUR_NS, HOUR_NS), HOUR_NS);
-    }
-
-    #[test]
-    fn a_term_that_began_behind_makes_no_jump_that_needs_operator_confirmation() {
-        assert_eq!(lead_ns(&mut term(3, HOUR_NS), 1, 72 * HOUR_NS, 72 * HOUR_NS), 500_000);
+    fn log_time_follows_a_shared_clock_without_waiting_for_probes() {
+        assert_eq!(term(3).next(&Shared(DAWN_NS + DAY_NS)), DAWN_NS + DAY_NS);
+        assert_eq!(term(3).next(&Still(Duration::ZERO, DAWN_NS + DAY_NS)), DAWN_NS);
     }
 }

@@ -59,9 +59,9 @@ impl Topology {
     }
 }
 
-/// Returns `true` if `known` clock readings are enough to trust their median, which requires
-/// readings from a majority of the members. In a two-member cluster one reading is enough, because
-/// a second reading could not show which of the two clocks is wrong.
+/// Returns `true` if `known` agreeing clocks are enough to establish the time, which requires a
+/// majority of the members. In a two-member cluster one clock is enough, so that the cluster
+/// survives the failure of the node that hosts no Raft groups.
 pub fn has_clock_quorum(known: usize, members: usize) -> bool {
     known > members / 2 || (members == 2 && known == 1)
 }

@@ -10,6 +10,7 @@ use crate::plan::fault::Fault;
 use crate::plan::{AdminOpKind, Plan};
 
 const OFF: &str = "a leader stepped down because of clock skew";
+const NO_MAJORITY: &str = "no majority of the clocks agreed";
 const HOUR_MS: i64 = 3_600_000;
 
 fn jump(node: u64, by_ms: i64) -> Fault {
@@ -31,16 +32,17 @@ fn off_to_lead(seed: u64, by_ms: i64) -> Plan {
         .done()
 }
 
-/// Gets node 1 elected while its clock is behind by `behind_ms` and is the median of the known
-/// clocks. All nodes are killed after 8 seconds. Node 1 restarts first, node 2 restarts after
-/// `outage_ms`, and node 3 stays down. The clock is corrected six seconds after node 2 restarts,
-/// and node 3 restarts shortly afterwards.
+/// Elects leaders while a majority of the clocks are behind by `behind_ms`. All nodes are killed
+/// after 8 seconds. Node 1 restarts first, node 2 restarts after `outage_ms`, and node 3 stays
+/// down. The clocks of nodes 1 and 2 are corrected six seconds after node 2 restarts, and node 3
+/// restarts shortly afterwards.
 fn elected_while_behind(seed: u64, behind_ms: i64, outage_ms: u64) -> PlanBuilder {
     PlanBuilder::of(seed, &[0, 1, 2], 6)
         .at(8_000, 1_000, Fault::Kill { node: 1 })
         .at(8_000, outage_ms, Fault::Kill { node: 2 })
         .at(8_000, outage_ms + 7_000, Fault::Kill { node: 3 })
         .at(8_500, outage_ms + 5_500, jump(1, -behind_ms))
+        .at(8_500, outage_ms + 5_500, jump(2, -behind_ms))
 }
 
 /// The clock scenarios, in the order in which they are listed.
@@ -66,7 +68,7 @@ pub const SCENARIOS: &[Scenario] = &[
         what: "A new leader's clock jumps an hour ahead between two clock probes, and the leader must not begin its \
                term with that time.",
         expected: Expected::Good,
-        seen: &["log time was ahead of a new leader's clock", "a node's clock was too far off to lead"],
+        seen: &["log time was ahead of a new leader's clock", NO_MAJORITY],
         bounds: LONG,
         build: |seed| {
             // Log time is ahead of node 1's clock, so the node tries to begin its terms every
@@ -76,7 +78,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "slow-clock-is-corrected",
-        what: "A leader begins its term with a slow clock that is then corrected, and the next leader must \
+        what: "Leaders begin their terms with slow clocks that are then corrected, and the next leaders must \
                recognize retries of the requests that were decided afterwards.",
         expected: Expected::Good,
         seen: &["a request with a future timestamp was decided", "a duplicate request was detected during apply"],
@@ -110,6 +112,20 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
+        name: "wrong-clock-while-a-node-is-down",
+        what: "A leader's clock jumps an hour ahead while another node is down, and log time must ignore that \
+               clock until the node returns and outvotes it.",
+        expected: Expected::Good,
+        seen: &[NO_MAJORITY, OFF],
+        bounds: LONG,
+        build: |seed| {
+            let draft = PlanBuilder::three(seed);
+            let dead = draft.leader(0);
+            let wrong = draft.leader(1);
+            draft.at(8_000, 8_000, Fault::Kill { node: dead }).at(11_000, 15_000, jump(wrong, HOUR_MS)).done()
+        },
+    },
+    Scenario {
         name: "temporary-hold-on-a-slow-clock",
         what: "A temporary hold is requested while one node is down and the control group's leader has a clock that \
                is an hour behind, and the hold must not expire early.",
@@ -120,7 +136,7 @@ pub const SCENARIOS: &[Scenario] = &[
             let draft = PlanBuilder::three(seed);
             let control = draft.placed(GroupId::CONTROL);
             // The clock jumps after the elections have ended and the readings of the third node's
-            // clock have expired. The wrong clock is then the median of the two known clocks.
+            // clock have expired. Either of the two known clocks could then be the wrong one.
             draft
                 .at(8_000, 12_000, Fault::Kill { node: control[2] })
                 .at(13_000, 4_000, jump(control[0], -HOUR_MS))

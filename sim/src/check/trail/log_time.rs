@@ -7,8 +7,7 @@ use crate::check::{Findings, Log};
 use crate::engine::clock::EPOCH_NS;
 
 /// Maximum amount by which log time may be ahead of true time. A leader's clock may differ from the
-/// median of the nodes' clocks by 250 ms, and that median may differ from true time by another 250
-/// ms.
+/// majority's by 250 ms, and the majority may differ from true time by another 250 ms.
 const AHEAD_NS_MAX: u64 = 600_000_000;
 
 /// Finds leaves with impossible timestamps or terms.
