@@ -89,6 +89,10 @@ impl Nemesis {
         let store = |fault: StoreFault| fleet.backup().begin_fault(id, fault);
         match &entry.fault {
             Fault::Cut { from, to } => link(from, to, Effect::Cut(None)),
+            Fault::BrokenLink { ends } => {
+                link(&[ends[0]], &[ends[1]], Effect::Cut(None));
+                link(&[ends[1]], &[ends[0]], Effect::Cut(None));
+            }
             Fault::Flap { from, to, period_ms } => {
                 link(from, to, Effect::Cut(Some(Duration::from_millis(*period_ms))));
             }
@@ -108,6 +112,10 @@ impl Nemesis {
             }
             Fault::Rot { node, file } => {
                 self.damage_file(NodeId(*node), id, file, |disk, path, rng| disk.rot(path, rng))
+            }
+            Fault::LiveRot { node, file } => {
+                fleet.begin_fault(NodeId(*node), id);
+                self.corrupt(NodeId(*node), id, file, |disk, path, rng| disk.rot(path, rng));
             }
             Fault::Misdirected { node, file } => {
                 self.damage_file(NodeId(*node), id, file, |disk, path, rng| disk.misdirect(path, rng));
@@ -151,6 +159,7 @@ impl Nemesis {
         let id = entry.id;
         match &entry.fault {
             Fault::Cut { .. }
+            | Fault::BrokenLink { .. }
             | Fault::Flap { .. }
             | Fault::Loss { .. }
             | Fault::Duplicate { .. }
@@ -170,6 +179,13 @@ impl Nemesis {
             | Fault::Vanished { node, .. }
             | Fault::Truncated { node, .. } => {
                 fleet.power_on(NodeId(*node), id);
+                self.recover_later(NodeId(*node), id);
+            }
+            Fault::LiveRot { node, file } => {
+                if file != "segment" {
+                    fleet.power_off(NodeId(*node), id, CrashKind::Clean);
+                    fleet.power_on(NodeId(*node), id);
+                }
                 self.recover_later(NodeId(*node), id);
             }
             Fault::ClockJump { node, by_ms } => fleet.machine_clock(NodeId(*node)).jump(-by_ms),
@@ -223,9 +239,14 @@ impl Nemesis {
     /// Powers off a machine and corrupts a random durable file of the given kind while the machine
     /// is off.
     fn damage_file(&self, node: NodeId, id: u32, kind: &str, damage: FileDamage) {
+        self.fleet.begin_fault(node, id);
+        self.fleet.power_off(node, id, CrashKind::Clean);
+        self.corrupt(node, id, kind, damage);
+    }
+
+    /// Corrupts a random durable file of the given kind. Does nothing if there is no such file.
+    fn corrupt(&self, node: NodeId, id: u32, kind: &str, damage: FileDamage) {
         let fleet = &self.fleet;
-        fleet.begin_fault(node, id);
-        fleet.power_off(node, id, CrashKind::Clean);
         let mut rng = rng::fork(self.seed, &format!("fault {id}"));
         let disk = fleet.disk(node);
         let files = files_of(&disk, kind);
@@ -237,7 +258,7 @@ impl Nemesis {
         sometimes!(done, "a durable file was damaged");
         if done {
             fleet.event(Some(node), "mangled", &[("what", Field::Text(path))]);
-            fleet.watch().forget(node);
+            fleet.mark_corrupt(node);
         }
     }
 

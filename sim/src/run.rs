@@ -32,6 +32,7 @@ use crate::history::{DecisionResponse, History};
 use crate::monitor::{Monitor, leaderships, members, placement, residency};
 use crate::nemesis::Nemesis;
 use crate::plan::Plan;
+use crate::plan::fault::Entry;
 use crate::probes::SimProbes;
 use crate::trace::{Field, Trace};
 use crate::watch::{Invariants, Violation};
@@ -177,6 +178,7 @@ impl Run {
     async fn through(mut self, plan: &Plan) -> Report {
         let fleet = self.workload.fleet.clone();
         self.trace_fleet(plan);
+        self.start_initial_faults(plan);
         fleet.nodes().into_iter().for_each(|node| fleet.start(node));
         let monitor = self.outside.spawn(self.monitor.clone().watch(fleet.clone()));
         drop(self.outside.spawn(self.workload.callers.clone().watch(fleet.clone())));
@@ -229,6 +231,16 @@ impl Run {
         self.workload.fleet.event(None, "fleet", &fields);
     }
 
+    /// Injects the faults that begin at 0 ms. They have their own task, because they must begin and
+    /// end on time while the cluster bootstraps.
+    fn start_initial_faults(&self, plan: &Plan) {
+        for entry in plan.faults.iter().filter(|entry| entry.at_ms == 0) {
+            let nemesis = self.nemesis.clone();
+            let faults = [entry.clone()];
+            drop(self.outside.spawn(async move { nemesis.run(&faults).await }));
+        }
+    }
+
     fn violated(&self, check: &'static str, what: String) {
         self.workload.fleet.watch().violated(check, what);
     }
@@ -262,7 +274,8 @@ impl Run {
     /// until all Raft groups had leaders, or `None` if that took too long.
     async fn work(&mut self, plan: &Plan) -> Option<Duration> {
         let tasks = self.start_clients(plan);
-        self.nemesis.clone().run(&plan.faults).await;
+        let faults: Vec<Entry> = plan.faults.iter().filter(|entry| entry.at_ms > 0).cloned().collect();
+        self.nemesis.clone().run(&faults).await;
         self.workload.fleet.clock().reach(plan.healed_at()).await;
         let healed_at = self.now();
         let led = self.until(|run| run.not_leading().is_empty()).await;

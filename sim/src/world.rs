@@ -100,6 +100,8 @@ struct Machine {
     /// Until this time, an exit of the node is attributed to a recent disk fault and is not a
     /// violation.
     forgiven_until: Duration,
+    /// Whether a file was corrupted since the node last stopped.
+    is_corrupt: bool,
     incarnations: u64,
 }
 
@@ -185,6 +187,7 @@ impl Fleet {
                     dark: if is_spare(node) { BTreeSet::from([SPARE]) } else { BTreeSet::new() },
                     ailing: BTreeSet::new(),
                     forgiven_until: Duration::ZERO,
+                    is_corrupt: false,
                     incarnations: 0,
                 },
             );
@@ -375,6 +378,16 @@ impl Fleet {
         self.with(node, |machine| machine.ailing.insert(fault));
     }
 
+    /// Records that a file on a machine's disk is corrupt. Once the node has stopped, the checks no
+    /// longer expect it to have the data that it reported as durable.
+    pub fn mark_corrupt(&self, node: NodeId) {
+        if self.scope(node).is_some() {
+            self.with(node, |machine| machine.is_corrupt = true);
+        } else {
+            self.inner.watch.forget(node);
+        }
+    }
+
     /// Marks the end of a disk fault. The effects of the fault can appear late, so an exit of the
     /// node in the next five seconds is not a violation either.
     pub fn recover(&self, node: NodeId, fault: u32) {
@@ -455,9 +468,10 @@ impl Fleet {
         let machine = machines.get_mut(&node).expect("looked up above");
         let running = machine.node.take();
         let scope = machine.scope.take();
+        let is_corrupt = std::mem::take(&mut machine.is_corrupt);
         self.crash_disk(machine, crash_kind);
         drop(machines);
-        if crash_kind == CrashKind::Wipe {
+        if is_corrupt || crash_kind == CrashKind::Wipe {
             self.inner.watch.forget(node);
         }
         // The actors that handle agents are spawned by the `ractor` crate, so they do not belong to

@@ -25,7 +25,7 @@ const THEMES = {
 // Opacity and hatch pattern of the areas that do not have a solid fill.
 const STYLES = { net: [.1, '/'], disk: [.22], clock: [.16, '.'], power: [.14, 'x'], other: [.14, '-'], starting: [.18, '/'], unknown: [.08, '/'] };
 const FAULTS = [['disk', /disk|rot|misdirect/], ['clock', /clock|drift/], ['power', /power|crash|kill|wipe|stop/],
-  ['net', /cut|flap|loss|lost|duplicate|reorder|gray|slow|delay|bandwidth|net|partition/], ['other', /^/]];
+  ['net', /cut|link|flap|loss|lost|duplicate|reorder|gray|slow|delay|bandwidth|net|partition/], ['other', /^/]];
 // Rare and severe verdicts come last, so that they are drawn on top when operations overlap.
 const VERDICTS = ['allow', 'restrict', 'escalate', 'problem', 'block', 'terminate', 'open'];
 const MESSAGES = ['deliver', 'answer', 'answer-lost', 'lost'];

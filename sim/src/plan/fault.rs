@@ -14,7 +14,8 @@ use crate::plan::{FleetSpec, Plan};
 pub struct Entry {
     /// Id of the fault. It also seeds the fault's random number generator.
     pub id: u32,
-    /// Start of the fault, in milliseconds since the start of the run.
+    /// Start of the fault, in milliseconds since the start of the run. A fault at 0 ms is active
+    /// when the nodes first start. All other faults wait until the workload has been set up.
     pub at_ms: u64,
     /// Duration of the fault, in milliseconds. A machine that the fault powers off stays off for
     /// this long.
@@ -33,6 +34,11 @@ pub enum Fault {
         from: Vec<u64>,
         /// The receiving nodes.
         to: Vec<u64>,
+    },
+    /// Cuts the link between two nodes in both directions. Both still reach all other nodes.
+    BrokenLink {
+        /// The nodes at the two ends of the link.
+        ends: [u64; 2],
     },
     /// Like [`Fault::Cut`], but the links alternate between being cut for one period and working
     /// for one period.
@@ -149,6 +155,14 @@ pub enum Fault {
         /// The affected machine.
         node: u64,
         /// Kind of file: `wal`, `audit`, `segment` (a closed audit segment) or `snapshot`.
+        file: String,
+    },
+    /// Like [`Fault::Rot`], but the node keeps running. The scrubber must find a corrupt `segment`.
+    /// Other files may not be read before the next start, so the node restarts when the fault ends.
+    LiveRot {
+        /// The affected machine.
+        node: u64,
+        /// Kind of file.
         file: String,
     },
     /// Powers off a machine and copies some sectors of a file to another offset in that file (a
@@ -279,7 +293,7 @@ impl Entry {
         ensure!(self.until_ms() <= plan.length_ms, "the fault ends at {} ms, after the run ends", self.until_ms());
         ensure!(self.for_ms > 0, "for_ms must be positive");
         match &self.fault {
-            Fault::Rot { file, .. } | Fault::Misdirected { file, .. } => {
+            Fault::Rot { file, .. } | Fault::LiveRot { file, .. } | Fault::Misdirected { file, .. } => {
                 let is_known = SCENARIO_ONLY_FILES.contains(&file.as_str()) || FILES.contains(&file.as_str());
                 ensure!(is_known, "unknown file kind {file:?}; use one of {FILES:?} or {SCENARIO_ONLY_FILES:?}");
             }
@@ -291,6 +305,7 @@ impl Entry {
                 );
             }
             Fault::ZoneLost { .. } | Fault::RegionLost { .. } => ensure!(!named.is_empty(), "location has no nodes"),
+            Fault::BrokenLink { ends } => ensure!(ends[0] != ends[1], "a link needs two different nodes"),
             Fault::Flap { period_ms, .. } => ensure!(*period_ms > 0, "period_ms must be positive"),
             Fault::Bandwidth { bytes_per_s, .. } => ensure!(*bytes_per_s > 0, "bytes_per_s must be positive"),
             Fault::ClockDrift { ppm, .. } => ensure!(ppm.abs() <= 500_000, "drift of {ppm} ppm exceeds ±500000"),
@@ -330,6 +345,7 @@ impl Fault {
     pub fn name(&self) -> &'static str {
         match self {
             Self::Cut { .. } => "cut",
+            Self::BrokenLink { .. } => "broken-link",
             Self::Flap { .. } => "flap",
             Self::Loss { .. } => "loss",
             Self::Duplicate { .. } => "duplicate",
@@ -348,6 +364,7 @@ impl Fault {
             Self::FullDisk { .. } => "full-disk",
             Self::LyingDisk { .. } => "lying-disk",
             Self::Rot { .. } => "rot",
+            Self::LiveRot { .. } => "live-rot",
             Self::Misdirected { .. } => "misdirected",
             Self::Vanished { .. } => "vanished",
             Self::Truncated { .. } => "truncated",
@@ -370,6 +387,7 @@ impl Fault {
             self,
             Self::Wipe { .. }
                 | Self::Rot { .. }
+                | Self::LiveRot { .. }
                 | Self::Misdirected { .. }
                 | Self::Vanished { .. }
                 | Self::Truncated { .. }
@@ -391,6 +409,7 @@ impl Fault {
             | Self::Loss { from, to, .. }
             | Self::Gray { from, to, .. }
             | Self::Bandwidth { from, to, .. } => from.iter().chain(to).copied().collect(),
+            Self::BrokenLink { ends } => ends.to_vec(),
             Self::Power { nodes } | Self::LyingDisk { nodes } | Self::AwayStore { nodes } => nodes.clone(),
             Self::StopAt { node: 0, .. } | Self::WaitAt { node: 0, .. } => Vec::new(),
             Self::Kill { node }
@@ -401,6 +420,7 @@ impl Fault {
             | Self::FailingDisk { node }
             | Self::FullDisk { node }
             | Self::Rot { node, .. }
+            | Self::LiveRot { node, .. }
             | Self::Misdirected { node, .. }
             | Self::Vanished { node, .. }
             | Self::Truncated { node, .. }
@@ -421,6 +441,7 @@ impl Fault {
         let list = |nodes: &[u64]| nodes.iter().map(u64::to_string).collect::<Vec<_>>().join(",");
         match self {
             Self::Cut { from, to } => format!("cut {}>{}", list(from), list(to)),
+            Self::BrokenLink { ends } => format!("link {}-{} is broken", ends[0], ends[1]),
             Self::Flap { from, to, period_ms } => format!("flap {}>{} every {period_ms} ms", list(from), list(to)),
             Self::Loss { from, to, permille } => format!("loss {}>{} {permille} ‰", list(from), list(to)),
             Self::Duplicate { permille } => format!("duplicate {permille} ‰"),
@@ -443,6 +464,7 @@ impl Fault {
                 format!("disks of nodes {} acknowledge syncs without persisting data", list(nodes))
             }
             Self::Rot { node, file } => format!("bit flip in {file} of node {node}"),
+            Self::LiveRot { node, file } => format!("bit flip in {file} of running node {node}"),
             Self::Misdirected { node, file } => format!("misdirected write in {file} of node {node}"),
             Self::Vanished { node, file } => format!("{file} of node {node} deleted"),
             Self::Truncated { node, file } => format!("{file} of node {node} truncated"),

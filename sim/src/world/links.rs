@@ -50,6 +50,7 @@ pub enum Effect {
 
 /// An active effect, with the links that it applies to and its start time.
 struct Active {
+    fault: u32,
     from: BTreeSet<NodeId>,
     to: BTreeSet<NodeId>,
     effect: Effect,
@@ -61,7 +62,7 @@ struct Active {
 pub struct Links {
     clock: SimClock,
     latency_ms: Arc<BTreeMap<(NodeId, NodeId), u64>>,
-    active: Arc<Mutex<BTreeMap<u32, Active>>>,
+    active: Arc<Mutex<Vec<Active>>>,
 }
 
 impl Links {
@@ -71,16 +72,16 @@ impl Links {
     }
 
     /// Applies `effect` to the links from the nodes in `from` to the nodes in `to`. An empty list
-    /// means all nodes.
+    /// means all nodes. A fault may have several effects.
     pub fn begin(&self, fault: u32, from: &[u64], to: &[u64], effect: Effect) {
         let set = |nodes: &[u64]| nodes.iter().copied().map(NodeId).collect();
-        let active = Active { from: set(from), to: set(to), effect, since: self.clock.now() };
-        self.active.lock().insert(fault, active);
+        let active = Active { fault, from: set(from), to: set(to), effect, since: self.clock.now() };
+        self.active.lock().push(active);
     }
 
-    /// Removes the effect of the fault with the id `fault`.
+    /// Removes all effects of the fault with the id `fault`.
     pub fn end(&self, fault: u32) {
-        self.active.lock().remove(&fault);
+        self.active.lock().retain(|active| active.fault != fault);
     }
 
     /// Returns the current condition of a link. If several faults apply, their delays add up, and
@@ -90,7 +91,7 @@ impl Links {
         let mut link = Link { latency_ms, ..Link::default() };
         let active = self.active.lock();
         let touches = |set: &BTreeSet<NodeId>, node: NodeId| set.is_empty() || set.contains(&node);
-        for fault in active.values().filter(|fault| touches(&fault.from, from) && touches(&fault.to, to)) {
+        for fault in active.iter().filter(|fault| touches(&fault.from, from) && touches(&fault.to, to)) {
             match fault.effect {
                 Effect::Cut(None) => link.is_cut = true,
                 Effect::Cut(Some(period)) => {
@@ -138,5 +139,18 @@ mod tests {
         assert!(!links.condition(one, two).is_cut, "a flapping link works in its second period");
         links.end(3);
         assert_eq!(links.condition(one, two).latency_ms, 40);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn all_effects_of_a_fault_apply_and_end_together() {
+        let links = Links::new(SimClock::begin(), BTreeMap::new());
+        let cuts = || [(1, 2), (2, 1), (1, 3)].map(|(from, to)| links.condition(NodeId(from), NodeId(to)).is_cut);
+
+        links.begin(1, &[1], &[2], Effect::Cut(None));
+        links.begin(1, &[2], &[1], Effect::Cut(None));
+        assert_eq!(cuts(), [true, true, false]);
+
+        links.end(1);
+        assert_eq!(cuts(), [false; 3]);
     }
 }
