@@ -415,6 +415,7 @@ pub const SOMETIMES: &[&str] = &[
     "an open circuit breaker refused an action",
     "an outage was survived",
     "an unreachable node was replaced",
+    "availability was checked during a permanent fault",
     "bodies of a segment were indexed",
     "checkpoints were added to the cluster log",
     "conflicting Raft log entries were truncated",

@@ -90,11 +90,14 @@ pub struct SettleAttempt {
     pub settled: bool,
 }
 
+/// The value of [`Quarantine::agent`] for a hold on all agents of all tenants.
+pub const WHOLE_CLUSTER: &str = "the whole cluster";
+
 /// A hold (a kill switch) as observed by the administrator who placed it.
 #[derive(Debug, Clone)]
 pub struct Quarantine {
-    /// The scope of the hold: an agent name, an empty string for the whole tenant, `session <name>`
-    /// or `region <name>`.
+    /// The scope of the hold: an agent name, an empty string for the whole tenant, `session <name>`,
+    /// `region <name>` or [`WHOLE_CLUSTER`].
     pub agent: String,
     /// Earliest time at which the hold may expire, or `None` if it does not expire.
     pub lapses: Option<Duration>,

@@ -39,6 +39,12 @@ pub use limits::{HouseSpec, SharedSpec};
 pub const FORMAT: &str = "nethical-sim-plan/1";
 /// Length of the fault-free period at the end of a run.
 pub const CALM: Duration = Duration::from_secs(8);
+/// Time within which all agents must be served again after a link, disk or clock has failed, in
+/// milliseconds.
+pub const RECOVERY_MS: u64 = 15_000;
+/// Duration from which a fault counts as permanent, in milliseconds. It leaves eight seconds in
+/// which to probe the recovered cluster.
+pub const PERMANENT_MS: u64 = RECOVERY_MS + 8_000;
 /// Minimum length of a run, in seconds.
 pub const SECONDS_MIN: u64 = 30;
 /// Maximum length of a run, in seconds (one day).

@@ -18,8 +18,6 @@ use tokio::task::JoinHandle;
 use nethical_cluster::audit::storage::scrub;
 use nethical_env::{Clock, Scope, timeout};
 use nethical_protocol::api::{FsckNode, GetStats, StatsQuery};
-use nethical_protocol::decision::ItemAnswer;
-use nethical_protocol::error::Code;
 use nethical_protocol::ids::{GroupId, NodeId};
 
 use crate::administrator::Execute;
@@ -37,7 +35,7 @@ use crate::probes::SimProbes;
 use crate::trace::{Field, Trace};
 use crate::watch::{Invariants, Violation};
 use crate::workload::callers::Callers;
-use crate::workload::{Workload, outages};
+use crate::workload::{Workload, availability, is_served, outages};
 use crate::world::{CrashKind, Fleet};
 
 mod disaster;
@@ -239,6 +237,9 @@ impl Run {
             let faults = [entry.clone()];
             drop(self.outside.spawn(async move { nemesis.run(&faults).await }));
         }
+        for entry in availability::slow_starts(plan) {
+            drop(self.outside.spawn(self.workload.clone().watch_first_start(entry.clone())));
+        }
     }
 
     fn violated(&self, check: &'static str, what: String) {
@@ -246,7 +247,7 @@ impl Run {
     }
 
     /// Spawns all clients, approvers and administrators, and the tasks that check requests during
-    /// outages. Returns each task with a name for error messages.
+    /// outages and permanent faults. Returns each task with a name for error messages.
     fn start_clients(&self, plan: &Plan) -> Vec<(String, JoinHandle<()>)> {
         let until = plan.length() - WORK_ENDS_BEFORE;
         let work = &plan.work;
@@ -266,6 +267,9 @@ impl Run {
         }
         for entry in outages::judged(plan) {
             start(entry.fault.words(), self.outside.spawn(self.workload.clone().watch_outage(entry.clone())));
+        }
+        for entry in availability::judged(plan) {
+            start(entry.fault.words(), self.outside.spawn(self.workload.clone().watch_availability(entry.clone())));
         }
         tasks
     }
@@ -363,9 +367,9 @@ impl Run {
                     .collect();
                 let asked = actions.len();
                 let answers = self.workload.decide(u32::MAX, node, actions).await.unwrap_or_default();
-                let decided = answers.iter().filter(|answer| is_alive(answer)).count();
+                let decided = answers.iter().filter(|answer| is_served(answer)).count();
                 if decided < asked {
-                    let why = answers.iter().find(|answer| !is_alive(answer)).map(|answer| &answer.result);
+                    let why = answers.iter().find(|answer| !is_served(answer)).map(|answer| &answer.result);
                     let what = format!("after recovery, node {node} decided {decided} of {asked} requests: {why:?}");
                     self.violated("liveness", what);
                 }
@@ -570,13 +574,4 @@ fn unsettled(fleet: &Fleet) -> Vec<String> {
         );
     }
     found
-}
-
-/// Returns `true` if the response is a decision, or a recent denial that the node repeated from its
-/// cache.
-fn is_alive(answer: &ItemAnswer) -> bool {
-    match &answer.result {
-        Ok(_) => true,
-        Err(problem) => problem.code == Code::DenialRepeated,
-    }
 }

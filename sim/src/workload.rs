@@ -32,6 +32,7 @@ use crate::world::sightings::Owner;
 use crate::world::{Fleet, RunningNode};
 
 pub mod approvals;
+pub mod availability;
 pub mod callers;
 mod erasures;
 mod homes;
@@ -416,6 +417,15 @@ fn in_force(ack: ControlAck) -> Result<(), Problem> {
 /// action, because it conflicts with the original request.
 fn change(action: &mut Action) {
     action.args_json = "{\"page\":-1}".to_owned();
+}
+
+/// Returns `true` if the response is a decision, or a recent denial that the node repeated from its
+/// cache.
+pub fn is_served(answer: &ItemAnswer) -> bool {
+    match &answer.result {
+        Ok(_) => true,
+        Err(problem) => problem.code == Code::DenialRepeated,
+    }
 }
 
 /// Returns `true` if retrying the request may produce a different result.

@@ -12,7 +12,7 @@ use nethical_audit::leaf::LeafEvent;
 use nethical_protocol::ids::KeyedId;
 
 use super::Findings;
-use crate::history::{Operation, Quarantine};
+use crate::history::{Operation, Quarantine, WHOLE_CLUSTER};
 use crate::plan::tenants::SPREAD;
 
 /// Finds actions that were allowed while a hold applied to them.
@@ -65,9 +65,12 @@ pub fn seen_before(what: &str, at: Duration, operations: &BTreeMap<String, Opera
     seen.map(|(request, _)| request.clone())
 }
 
-/// Returns `true` if the hold scope `what` (a tenant, agent, session or region) covers the action.
-/// A hold on a region applies to all tenants.
+/// Returns `true` if the hold scope `what` (the cluster, or a tenant, agent, session or region)
+/// covers the action. A hold on a region applies to all tenants.
 fn is_held(what: &str, operation: &Operation) -> bool {
+    if what == WHOLE_CLUSTER {
+        return true;
+    }
     if let Some(region) = what.strip_prefix("region ") {
         return operation.region == region;
     }

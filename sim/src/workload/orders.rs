@@ -135,7 +135,6 @@ impl Workload {
     /// `region <name>`, or an empty string for the whole tenant.
     async fn hold(self, spec: HoldSpec, agent: String, for_ms: u64, rng: &mut ChaCha12Rng) {
         let begun = self.now();
-        let lift = spec.clone();
         let mut placed = self.place(spec.clone(), rng).await;
         if placed.as_ref().is_err_and(|problem| problem.code == Code::HoldTargetNotFound) {
             sometimes!(true, "a hold that matched no agent was refused");
@@ -154,6 +153,11 @@ impl Workload {
             return;
         }
         self.fleet.clock().sleep(Duration::from_millis(for_ms)).await;
+        self.release(&spec, &agent, number, rng).await;
+    }
+
+    /// Lifts the hold that the history has recorded under `number`.
+    pub(super) async fn release(&self, spec: &HoldSpec, agent: &str, number: usize, rng: &mut ChaCha12Rng) {
         // If the release needs two approvers, Ann asks twice, which must count as one approval.
         // Only Ben's request may then lift the hold.
         let people: &[&str] = if spec.is_guarded() { &["ann", "ann", "ben"] } else { &[""] };
@@ -161,13 +165,13 @@ impl Workload {
             if at + 1 == people.len() {
                 self.history.release_called(number, self.now());
             }
-            let lift = HoldSpec { approver: (*approver).to_owned(), ..lift.clone() };
+            let lift = HoldSpec { approver: (*approver).to_owned(), ..spec.clone() };
             let lifted = self.administer(rng, move |service| {
                 let spec = lift.clone();
                 async move { service.execute(LiftHold { body: spec }).await }
             });
             let lifted = lifted.await;
-            self.note_hold("release", &agent, &lifted);
+            self.note_hold("release", agent, &lifted);
             // The hold may already have been lifted by another approver, or by an earlier attempt
             // whose response was lost.
             let is_free = lifted.as_ref().is_err_and(|problem| problem.code == Code::NotHeld);
@@ -186,7 +190,7 @@ impl Workload {
         placed.await
     }
 
-    fn note_hold(&self, kind: &'static str, agent: &str, answer: &Result<HoldView, Problem>) {
+    pub(super) fn note_hold(&self, kind: &'static str, agent: &str, answer: &Result<HoldView, Problem>) {
         let words = match answer {
             Ok(view) => view.decision_id.map_or_else(String::new, |id| id.to_string()),
             Err(problem) => problem.to_string(),
@@ -224,7 +228,7 @@ async fn set_canary(
     }
 }
 
-fn hold(scope: HoldScope) -> HoldSpec {
+pub(super) fn hold(scope: HoldScope) -> HoldSpec {
     HoldSpec { reason: "the drill of this run".to_owned(), ..HoldSpec::new(scope) }
 }
 
@@ -238,6 +242,6 @@ fn rules(count: u8, within_s: u64, ttl_s: u64) -> QuarantineSpec {
 }
 
 /// Like [`in_force`], for the response to placing a hold.
-fn is_held(view: HoldView) -> Result<HoldView, Problem> {
+pub(super) fn is_held(view: HoldView) -> Result<HoldView, Problem> {
     in_force(view.ack.clone()).map(|()| view)
 }

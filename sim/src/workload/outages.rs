@@ -33,12 +33,14 @@ const CLIENT: u32 = 2_000;
 pub fn judged(plan: &Plan) -> impl Iterator<Item = &Entry> {
     plan.faults.iter().filter(|entry| {
         let is_outage = matches!(entry.fault, Fault::Power { .. } | Fault::ZoneLost { .. } | Fault::RegionLost { .. });
-        let is_apart = |other: &Entry| other.until_ms() + QUIET_MS <= entry.at_ms || other.at_ms >= entry.until_ms();
-        is_outage
-            && !plan.fleet.homes.is_empty()
-            && entry.for_ms > plan.fleet.stall_ms_max()
-            && plan.faults.iter().all(|other| other.id == entry.id || is_apart(other))
+        is_outage && !plan.fleet.homes.is_empty() && entry.for_ms > plan.fleet.stall_ms_max() && is_alone(plan, entry)
     })
+}
+
+/// Returns `true` if no other fault is active during `entry` or shortly before it.
+pub(super) fn is_alone(plan: &Plan, entry: &Entry) -> bool {
+    let is_apart = |other: &Entry| other.until_ms() + QUIET_MS <= entry.at_ms || other.at_ms >= entry.until_ms();
+    plan.faults.iter().all(|other| other.id == entry.id || is_apart(other))
 }
 
 impl Workload {
@@ -65,7 +67,7 @@ impl Workload {
 
     /// Returns `true` if all members are running and ready, and no topology change is in progress
     /// or due.
-    fn is_at_rest(&self, topology: &Topology) -> bool {
+    pub(super) fn is_at_rest(&self, topology: &Topology) -> bool {
         let members: BTreeSet<NodeId> = topology.active().map(|member| member.node).collect();
         let is_ready = |node: &NodeId| {
             self.fleet

@@ -1,0 +1,392 @@
+//! Checks that the cluster stays available during a permanent fault of one link, disk or clock.
+//!
+//! The `liveness` check runs after all faults have ended, so it cannot detect a cluster that stays
+//! unavailable until an operator repairs the fault. Like the liveness mode of TigerBeetle's VOPR
+//! (<https://tigerbeetle.com/blog/2023-07-06-simulation-testing-for-liveness>), this check leaves
+//! the fault in place. From [`RECOVERY_MS`] after the fault begins until it ends:
+//!
+//! - A majority of the nodes is ready, and every ready node serves every agent.
+//! - Every ready node acknowledges a cluster-wide hold.
+//! - The status of every ready node reports a problem, and does not overstate the fault tolerance.
+//!
+//! The probes use only the `Service` API, as a load balancer and an operator would.
+
+use std::time::Duration;
+
+use futures::future::{join_all, join3};
+use rand_chacha::ChaCha12Rng;
+
+use nethical_cluster::api::Service;
+use nethical_env::Clock;
+use nethical_protocol::action::Action;
+use nethical_protocol::api::{GetStatus, HoldView, PlaceHold};
+use nethical_protocol::control::{HoldScope, HoldSpec};
+use nethical_protocol::error::{Code, Problem};
+use nethical_protocol::ids::{GroupId, NodeId};
+use nethical_protocol::sometimes;
+use nethical_protocol::status::{ClusterStatus, Condition, PartitionStatus};
+use nethical_protocol::topology::{MemberState, Topology};
+
+use super::orders::{hold, is_held};
+use super::outages::is_alone;
+use super::{Workload, agent_name, is_served};
+use crate::administrator::Execute;
+use crate::engine::rng;
+use crate::history::WHOLE_CLUSTER;
+use crate::plan::fault::{Entry, Fault};
+use crate::plan::{PERMANENT_MS, Plan, RECOVERY_MS};
+use crate::world::RunningNode;
+
+/// Pause between two rounds of probes.
+const PAUSE: Duration = Duration::from_secs(1);
+/// A failed probe is repeated once after this pause, because even a healthy cluster transfers
+/// leadership and sheds load.
+const RETRY_AFTER: Duration = Duration::from_millis(500);
+/// Time between the acknowledgement of the hold and its release.
+const HOLD_FOR: Duration = Duration::from_secs(2);
+/// Time between placing the hold and the first status request. A node can detect a disk fault only
+/// after it has tried to write, and the hold makes every replica write.
+const STATUS_AFTER: Duration = Duration::from_secs(4);
+/// Smallest clock error that the cluster must report, in milliseconds.
+const WRONG_CLOCK_MS: u64 = 2_000;
+/// Client number under which the probes appear in traces.
+const CLIENT: u32 = 2_001;
+
+/// The component that a permanent fault disables.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Component {
+    /// One or more links of a single node, in one or both directions.
+    Link,
+    /// The disk of the given node.
+    Disk(u64),
+    /// The wall clock of one node.
+    Clock,
+}
+
+impl Component {
+    /// Returns `None` for a fault that the check does not cover.
+    fn of(fault: &Fault) -> Option<Self> {
+        match fault {
+            Fault::BrokenLink { .. } => Some(Self::Link),
+            Fault::Cut { from, to } if from.len().min(to.len()) == 1 => Some(Self::Link),
+            Fault::StalledDisk { node } | Fault::FailingDisk { node } | Fault::FullDisk { node } => {
+                Some(Self::Disk(*node))
+            }
+            Fault::ClockJump { by_ms, .. } if by_ms.unsigned_abs() >= WRONG_CLOCK_MS => Some(Self::Clock),
+            _ => None,
+        }
+    }
+}
+
+/// The period in which the cluster must be available, and the nodes that are its members.
+struct Window {
+    component: Component,
+    members: Vec<NodeId>,
+    until: Duration,
+}
+
+/// Returns the faults that the `availability` check evaluates. A fault qualifies if it affects one
+/// link, disk or clock for at least [`PERMANENT_MS`], and no other fault overlaps it.
+pub fn judged(plan: &Plan) -> impl Iterator<Item = &Entry> {
+    plan.faults.iter().filter(|entry| {
+        Component::of(&entry.fault).is_some()
+            && entry.at_ms > 0
+            && entry.for_ms >= PERMANENT_MS
+            && is_alone(plan, entry)
+    })
+}
+
+/// Returns the faults that the `first-start` check evaluates: disks that are slow from the start of
+/// the run, and for at least [`PERMANENT_MS`].
+pub fn slow_starts(plan: &Plan) -> impl Iterator<Item = &Entry> {
+    plan.faults.iter().filter(|entry| {
+        matches!(entry.fault, Fault::SlowDisk { .. }) && entry.at_ms == 0 && entry.for_ms >= PERMANENT_MS
+    })
+}
+
+impl Workload {
+    /// Reports a violation unless all initial members become ready before the fault ends.
+    pub async fn watch_first_start(self, entry: Entry) {
+        let members: Vec<NodeId> = self.fleet.spec().initial_members().iter().map(|member| member.node).collect();
+        let until = Duration::from_millis(entry.until_ms());
+
+        loop {
+            let unready = self.unready(&members);
+            if unready.is_empty() {
+                sometimes!(true, "a cluster first started with a slow disk");
+                return;
+            }
+            if self.now() + RETRY_AFTER >= until {
+                let what = format!("{} (during `{}`)", unready.join("; "), entry.fault.words());
+                return self.fleet.watch().violated("first-start", what);
+            }
+            self.fleet.clock().sleep(RETRY_AFTER).await;
+        }
+    }
+
+    /// Probes the cluster during a permanent fault. Does nothing unless the cluster is stable and
+    /// can tolerate the fault when it begins.
+    pub async fn watch_availability(self, entry: Entry) {
+        let Some(component) = Component::of(&entry.fault) else { return };
+        self.fleet.clock().reach(Duration::from_millis(entry.at_ms.saturating_sub(1))).await;
+        let Some(members) = self.tolerant_members(&entry.fault) else { return };
+        let window = Window { component, members, until: Duration::from_millis(entry.until_ms()) };
+
+        self.fleet.clock().reach(Duration::from_millis(entry.at_ms + RECOVERY_MS)).await;
+        let mut agents_rng = rng::fork(self.seed, &format!("fault {} agents", entry.id));
+        let mut hold_rng = rng::fork(self.seed, &format!("fault {} hold", entry.id));
+        let (agents, held, status) = Box::pin(join3(
+            self.probe_agents(&window, &mut agents_rng),
+            self.probe_hold(&window, &mut hold_rng),
+            self.probe_status(&window),
+        ))
+        .await;
+
+        sometimes!(true, "availability was checked during a permanent fault");
+        for (check, result) in [("availability", agents), ("availability", held), ("status", status)] {
+            if let Err(what) = result {
+                self.fleet.watch().violated(check, format!("{what} (during `{}`)", entry.fault.words()));
+            }
+        }
+    }
+
+    /// Returns the members if the cluster is stable, tolerates the loss of any node, and contains
+    /// the nodes that `fault` targets.
+    fn tolerant_members(&self, fault: &Fault) -> Option<Vec<NodeId>> {
+        let topology = self.fleet.newest_topology()?;
+        let members: Vec<NodeId> = topology.active().map(|member| member.node).collect();
+        let hits_members = fault.nodes(self.fleet.spec()).iter().all(|node| members.contains(&NodeId(*node)));
+
+        (hits_members && is_redundant(&topology) && self.is_at_rest(&topology)).then_some(members)
+    }
+
+    /// Returns a node if it is running and ready.
+    fn ready_node(&self, node: NodeId) -> Option<RunningNode> {
+        self.fleet.node(node).filter(|running| running.service.ready().iter().all(|check| check.ok))
+    }
+
+    /// Returns one message for each of `nodes` that is not ready.
+    fn unready(&self, nodes: &[NodeId]) -> Vec<String> {
+        let describe = |node: &NodeId| {
+            let Some(running) = self.fleet.node(*node) else { return Some(format!("node {node} is not running")) };
+            let failed = running.service.ready().into_iter().find(|check| !check.ok)?;
+            Some(format!("node {node} is not ready: {}: {}", failed.name, failed.detail))
+        };
+        nodes.iter().filter_map(describe).collect()
+    }
+
+    /// Checks in rounds that a majority of the nodes is ready, and that they serve all agents.
+    async fn probe_agents(&self, window: &Window, rng: &mut ChaCha12Rng) -> Result<(), String> {
+        while self.now() < window.until {
+            if self.check_majority(window).is_err() {
+                self.fleet.clock().sleep(RETRY_AFTER).await;
+                self.check_majority(window)?;
+            }
+
+            for node in &window.members {
+                for (tenant, count) in self.agents() {
+                    if self.serve(window, *node, tenant, count, rng).await.is_err() {
+                        self.fleet.clock().sleep(RETRY_AFTER).await;
+                        self.serve(window, *node, tenant, count, rng).await?;
+                    }
+                }
+            }
+            self.fleet.clock().sleep(PAUSE).await;
+        }
+        Ok(())
+    }
+
+    fn check_majority(&self, window: &Window) -> Result<(), String> {
+        let unready = self.unready(&window.members);
+        if self.now() < window.until && unready.len() * 2 >= window.members.len() {
+            return Err(format!("no majority is ready: {}", unready.join("; ")));
+        }
+        Ok(())
+    }
+
+    /// Sends one action for each of a tenant's `count` agents to `node`, if that node is ready.
+    async fn serve(
+        &self,
+        window: &Window,
+        node: NodeId,
+        tenant: &str,
+        count: u32,
+        rng: &mut ChaCha12Rng,
+    ) -> Result<(), String> {
+        let agents: Vec<String> =
+            (0..count).map(agent_name).filter(|agent| self.must_serve(node, tenant, agent)).collect();
+        if agents.is_empty() || self.now() >= window.until || self.ready_node(node).is_none() {
+            return Ok(());
+        }
+
+        let actions: Vec<Action> = agents.iter().map(|agent| self.action(tenant, agent, rng)).collect();
+        // A node that exits during the call is no longer ready.
+        let answers = self.decide(CLIENT, node, actions).await.unwrap_or_default();
+
+        for (agent, answer) in agents.iter().zip(&answers) {
+            if let Err(problem) = &answer.result
+                && !is_served(answer)
+            {
+                return Err(format!("ready node {node} did not serve {agent} of {tenant}: {problem}"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Places a cluster-wide hold through every ready node, and then lifts it. The `hold` check
+    /// verifies that it was enforced in between.
+    async fn probe_hold(&self, window: &Window, rng: &mut ChaCha12Rng) -> Result<(), String> {
+        let spec = hold(HoldScope::All);
+        let calls: Vec<_> = window.members.iter().map(|node| self.hold_through(window, *node, &spec)).collect();
+        let answers = join_all(calls).await;
+
+        let mut is_acknowledged = false;
+        let mut failure = None;
+        for (node, answer) in window.members.iter().zip(answers) {
+            let Some(answer) = answer else { continue };
+            self.note_hold("hold", WHOLE_CLUSTER, &answer);
+            match answer {
+                Ok(_) => is_acknowledged = true,
+                Err(problem) => {
+                    failure = Some(format!("ready node {node} did not acknowledge a cluster-wide hold: {problem}"));
+                }
+            }
+        }
+
+        let number = self.history.quarantined(WHOLE_CLUSTER.to_owned(), is_acknowledged.then(|| self.now()), None);
+        self.fleet.clock().sleep(HOLD_FOR).await;
+        self.release(&spec, WHOLE_CLUSTER, number, rng).await;
+
+        match failure {
+            Some(what) => Err(what),
+            None if is_acknowledged => Ok(()),
+            None => Err("no node stayed ready until a cluster-wide hold was acknowledged".to_owned()),
+        }
+    }
+
+    /// Repeats a hold until it is acknowledged or the fault ends. Returns `None` if the node is not
+    /// ready or stops being ready.
+    async fn hold_through(&self, window: &Window, node: NodeId, spec: &HoldSpec) -> Option<Result<HoldView, Problem>> {
+        let mut last = Problem::new(Code::OutcomeUnknown, "the node did not respond before the fault ended");
+        while self.now() < window.until {
+            let running = self.ready_node(node)?;
+            let call = running.service.execute(PlaceHold { body: spec.clone() });
+            match running.scope.spawn(call).await.ok()?.and_then(is_held) {
+                Ok(view) if self.now() < window.until => return Some(Ok(view)),
+                Ok(_) => break,
+                Err(problem) => last = problem,
+            }
+            self.fleet.clock().sleep(RETRY_AFTER).await;
+        }
+        Some(Err(last))
+    }
+
+    /// Checks the status of every ready node in rounds.
+    async fn probe_status(&self, window: &Window) -> Result<(), String> {
+        self.fleet.clock().sleep(STATUS_AFTER).await;
+        while self.now() < window.until {
+            let calls: Vec<_> = window.members.iter().map(|node| self.check_status(window, *node)).collect();
+            for result in join_all(calls).await {
+                result?;
+            }
+            self.fleet.clock().sleep(PAUSE).await;
+        }
+        Ok(())
+    }
+
+    async fn check_status(&self, window: &Window, node: NodeId) -> Result<(), String> {
+        let Some(running) = self.ready_node(node) else { return Ok(()) };
+        let call = running.service.execute(GetStatus {});
+        let Ok(answer) = running.scope.spawn(call).await else { return Ok(()) };
+        if self.now() >= window.until {
+            return Ok(());
+        }
+
+        let status = answer.map_err(|problem| format!("ready node {node} returned no status: {problem}"))?;
+        match false_claim(&status, window.component, window.members.len()) {
+            Some(claim) => Err(format!("the status of ready node {node} {claim}")),
+            None => Ok(()),
+        }
+    }
+}
+
+/// Returns `true` if all members are in service and every Raft group has at least three voters.
+fn is_redundant(topology: &Topology) -> bool {
+    topology.active().all(|member| member.state == MemberState::Up && !member.presumed_dead)
+        && topology.groups.iter().all(|placement| placement.wanted.len() >= 3)
+}
+
+/// Describes a claim in `status` that is false while `component` is faulty in a cluster of
+/// `members` nodes.
+fn false_claim(status: &ClusterStatus, component: Component, members: usize) -> Option<String> {
+    let has_no_spare_voter = match component {
+        // In a larger cluster, another node may be able to relay the link's traffic.
+        Component::Link => members == 3,
+        Component::Disk(node) => {
+            let is_hosted =
+                |group: &&PartitionStatus| GroupId(group.id).is_partition() && group.replicas.contains(&node);
+            // A node without partitions may never write, so its fault may remain undetected.
+            let voters = status.groups.iter().filter(is_hosted).map(|group| group.replicas.len()).min()?;
+            voters <= 4
+        }
+        // A node with a wrong clock still votes.
+        Component::Clock => false,
+    };
+
+    if status.diagnosis.condition == Condition::Healthy {
+        return Some(format!("is healthy: {:?}", status.diagnosis.summary));
+    }
+    if has_no_spare_voter && status.survival.starts_with("survives any one") {
+        return Some(format!("claims {:?}, but one more failure stops agents", status.survival));
+    }
+    None
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::plan::swarm;
+
+    fn status(condition: Condition, survival: &str, replicas: &[u64]) -> ClusterStatus {
+        let partition =
+            PartitionStatus { id: GroupId::FIRST_PARTITION, replicas: replicas.to_vec(), ..PartitionStatus::default() };
+        let mut status =
+            ClusterStatus { survival: survival.to_owned(), groups: vec![partition], ..ClusterStatus::default() };
+        status.diagnosis.condition = condition;
+        status
+    }
+
+    #[test]
+    fn a_status_must_report_the_fault() {
+        let healthy = status(Condition::Healthy, "does not survive node 2", &[1, 2, 3]);
+
+        for component in [Component::Link, Component::Disk(1), Component::Clock] {
+            assert!(false_claim(&healthy, component, 5).is_some(), "{component:?}");
+        }
+        assert_eq!(false_claim(&healthy, Component::Disk(4), 5), None, "node 4 has no partition");
+    }
+
+    #[test]
+    fn a_status_may_claim_fault_tolerance_only_with_a_spare_voter() {
+        let is_false = |survival: &str, replicas: &[u64], component: Component| {
+            false_claim(&status(Condition::Degraded, survival, replicas), component, replicas.len()).is_some()
+        };
+
+        assert!(is_false("survives any one region", &[1, 2, 3], Component::Disk(1)));
+        assert!(is_false("survives any one node; does not survive eu", &[1, 2, 3], Component::Link));
+        assert!(!is_false("does not survive node 2, node 3", &[1, 2, 3], Component::Disk(1)));
+        assert!(!is_false("survives any one region", &[1, 2, 3, 4, 5], Component::Disk(1)));
+    }
+
+    #[test]
+    fn only_a_long_fault_that_overlaps_no_other_is_judged() {
+        let plan = swarm::draw(1, 60);
+        let link = |for_ms| Entry { id: 1, at_ms: 10_000, for_ms, fault: Fault::BrokenLink { ends: [1, 2] } };
+        let kill = |at_ms| Entry { id: 2, at_ms, for_ms: 500, fault: Fault::Kill { node: 3 } };
+        let count = |faults: Vec<Entry>| judged(&plan.with_faults(faults)).count();
+
+        assert_eq!(count(vec![kill(6_000), link(PERMANENT_MS)]), 1);
+        assert_eq!(count(vec![link(PERMANENT_MS - 1)]), 0);
+        assert_eq!(count(vec![link(PERMANENT_MS), kill(20_000)]), 0);
+    }
+}
