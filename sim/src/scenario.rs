@@ -30,6 +30,7 @@ mod lease;
 mod load;
 mod members;
 mod network;
+mod permanent;
 mod power;
 mod retention;
 mod split;
@@ -219,6 +220,7 @@ pub fn all() -> &'static [Scenario] {
         let themes = [
             network::SCENARIOS,
             gray::SCENARIOS,
+            permanent::SCENARIOS,
             power::SCENARIOS,
             crash::SCENARIOS,
             disk::SCENARIOS,

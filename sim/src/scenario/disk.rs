@@ -14,6 +14,10 @@ fn rot(node: u64, file: &str) -> Fault {
     Fault::Rot { node, file: file.to_owned() }
 }
 
+fn live_rot(node: u64, file: &str) -> Fault {
+    Fault::LiveRot { node, file: file.to_owned() }
+}
+
 fn misdirected(node: u64, file: &str) -> Fault {
     Fault::Misdirected { node, file: file.to_owned() }
 }
@@ -240,13 +244,19 @@ pub const SCENARIOS: &[Scenario] = &[
         build: |seed| PlanBuilder::three(seed).each(11, 9_000, 1_700, 600, |_| misdirected(3, "audit")).done(),
     },
     Scenario {
-        name: "bit-rot-in-a-closed-segment",
-        what: "Bits repeatedly flip in one node's closed audit segments, which must be detected and repaired from \
-               other replicas.",
+        name: "bit-rot-while-running",
+        what: "Bits flip in the closed audit segments, the write-ahead log and a snapshot of a running node, and must \
+               be detected and repaired from other replicas.",
         expected: Expected::Good,
         seen: &[MANGLED, FOUND_BY_SCRUB, REPAIRED],
         bounds: LONG,
-        build: |seed| PlanBuilder::three(seed).each(6, 9_000, 2_700, 600, |_| rot(3, "segment")).done(),
+        build: |seed| {
+            PlanBuilder::three(seed)
+                .each(4, 12_000, 2_000, 100, |_| live_rot(3, "segment"))
+                .at(21_000, 3_000, live_rot(3, "wal"))
+                .at(26_000, 3_000, live_rot(3, "snapshot"))
+                .done()
+        },
     },
     Scenario {
         name: "segments-deleted",
@@ -468,16 +478,6 @@ pub const SCENARIOS: &[Scenario] = &[
         build: |seed| PlanBuilder::three(seed).at(12_000, 6_000, Fault::LyingDisk { nodes: vec![1, 2, 3] }).done(),
     },
     Scenario {
-        name: "disk-full",
-        what: "The disk of each node in turn, including the leaders, is full for three seconds.",
-        expected: Expected::Good,
-        seen: &[EXITED, "a request needed more than one attempt"],
-        bounds: LONG,
-        build: |seed| {
-            PlanBuilder::three(seed).each(3, 8_000, 6_000, 3_000, |turn| Fault::FullDisk { node: turn + 1 }).done()
-        },
-    },
-    Scenario {
         name: "syncs-fail",
         what: "Disk syncs fail on each node in turn, and a process must exit after a failed sync.",
         expected: Expected::Good,
@@ -521,22 +521,6 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &[EXITED],
         bounds: LONG,
         build: fails_audit_syncs,
-    },
-    Scenario {
-        name: "slow-disk",
-        what: "Disk syncs on one node take 200 ms longer for 14 seconds.",
-        expected: Expected::Good,
-        seen: &[],
-        bounds: Bounds { healed_ms_max: 3_000, ..USUAL },
-        build: |seed| PlanBuilder::three(seed).at(8_000, 14_000, Fault::SlowDisk { node: 1, delay_ms: 200 }).done(),
-    },
-    Scenario {
-        name: "stalled-disk",
-        what: "Disk syncs on one node hang for 20 seconds, and the other nodes must continue without it.",
-        expected: Expected::Good,
-        seen: &["a request needed more than one attempt"],
-        bounds: Bounds { healed_ms_max: 6_000, ..USUAL },
-        build: |seed| PlanBuilder::three(seed).seconds(38).at(8_000, 20_000, Fault::StalledDisk { node: 2 }).done(),
     },
     Scenario {
         name: "stalled-disks-everywhere",

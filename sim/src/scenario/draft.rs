@@ -188,6 +188,13 @@ impl PlanBuilder {
         self
     }
 
+    /// Adds a fault that is already active when the nodes first start.
+    pub fn during_first_start(mut self, for_ms: u64, fault: Fault) -> Self {
+        let id = self.plan.faults.len() as u32 + 1;
+        self.plan.faults.push(Entry { id, at_ms: 0, for_ms, fault });
+        self
+    }
+
     /// Adds `times` faults, one every `every_ms`. `make` creates each fault from its zero-based
     /// index.
     pub fn each(self, times: u64, at_ms: u64, every_ms: u64, for_ms: u64, make: impl Fn(u64) -> Fault) -> Self {

@@ -87,14 +87,6 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
-        name: "bridge",
-        what: "Two of three nodes cannot reach each other for ten seconds, but both can reach the third.",
-        expected: Expected::Good,
-        seen: &["a request needed more than one attempt"],
-        bounds: Bounds { healed_ms_max: 3_000, ..USUAL },
-        build: |seed| PlanBuilder::three(seed).apart(9_000, 10_000, &[1], &[3]).done(),
-    },
-    Scenario {
         name: "flapping-link",
         what: "All links of one node go down or come back up every 200 ms for 12 seconds.",
         expected: Expected::Good,
