@@ -23,6 +23,7 @@ mod keys;
 mod limits;
 mod members;
 mod people;
+mod phases;
 mod places;
 mod retention;
 mod tiers;
@@ -125,8 +126,8 @@ const KINDS: [(Kind, u32); 23] = [
 
 /// Generates the plan for a seed. `seconds` must be at least [`SECONDS_MIN`].
 ///
-/// A plan with one home per region may be longer than `seconds`. A fleet with high latencies needs
-/// more time for setup, and a zone or region outage may be appended to the run.
+/// The plan may be longer than `seconds`. A fleet with high latencies or a slow disk needs more time
+/// for setup, and an outage or a permanent fault may be appended to the run.
 pub fn draw(seed: u64, seconds: u64) -> Plan {
     draw_within(seed, seconds, &Shape::default())
 }
@@ -176,6 +177,8 @@ pub fn draw_within(seed: u64, seconds: u64, shape: &Shape) -> Plan {
         plan.drawn_for_s = Some(seconds).filter(|_| plan.length_ms != length_ms);
     }
     disasters::draw(&mut plan);
+    phases::draw(&mut plan);
+    plan.drawn_for_s = Some(seconds).filter(|_| plan.length_ms != length_ms);
     plan
 }
 
