@@ -29,7 +29,7 @@ use utoipa::ToSchema;
 use crate::ids::{GroupId, NodeId, Slot};
 use crate::probe;
 use crate::ring::RingNode;
-use home::{Handoff, Home, HomeSpec, check_place_name};
+use home::{Handoff, HandoffDecision, Home, HomeSpec, check_place_name};
 use restore::Restore;
 
 mod diversity;
@@ -339,12 +339,20 @@ pub enum Change {
     /// Starts a handoff, which migrates hash slots and their agents' state from one partition to
     /// another.
     HandoffBegun(Handoff),
-    /// Completes a handoff. The receiving partition has copied the state of the moved hash slots,
-    /// and owns these slots from now on.
+    /// Commits or aborts a handoff. The first decision is final, and a conflicting one is refused.
+    HandoffDecided {
+        /// Id of the handoff.
+        id: u64,
+        /// The decision.
+        decision: HandoffDecision,
+    },
+    /// Completes a handoff whose decision has been carried out. The receiving partition has
+    /// installed the state of the moved hash slots, and owns these slots from now on.
     HandoffEnded {
         /// Id of the handoff.
         id: u64,
         /// The hash slots that were actually moved. These may be fewer than the handoff offered.
+        /// An aborted handoff moves none.
         moved: Vec<Slot>,
     },
     /// Records that the cluster was restored from backup onto other nodes. Only the restore
@@ -493,6 +501,7 @@ impl Topology {
                 placement => Ok(placement.is_some()),
             },
             Change::HandoffBegun(handoff) => self.check_handoff_begun(handoff),
+            Change::HandoffDecided { id, decision } => self.check_handoff_decided(*id, *decision),
             Change::HandoffEnded { id, moved } => self.check_handoff_ended(*id, moved),
             Change::Restored(_) => Err("a running cluster cannot be restored from a backup".to_owned()),
         }
@@ -621,6 +630,7 @@ impl Topology {
             Change::PartitionOpened { group } => self.open_partition(*group),
             Change::PartitionDropped { group } => self.groups.retain(|placement| placement.group != *group),
             Change::HandoffBegun(handoff) => self.begin_handoff(handoff),
+            Change::HandoffDecided { id, decision } => self.decide_handoff(*id, *decision),
             Change::HandoffEnded { id, moved } => self.end_handoff(*id, moved),
             Change::Restored(restored) => self.clone_from(restored),
         }

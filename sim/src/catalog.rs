@@ -206,6 +206,10 @@ pub const PLANTED: &[(&str, &str)] = &[
         "A partition keeps making decisions for hash slots that it has handed off to another partition.",
     ),
     (
+        "source-aborts-handoff-alone",
+        "A partition takes back the hash slots of a slow handoff without a decision of the control group.",
+    ),
+    (
         "handoff-omits-request-ids",
         "A partition takes over hash slots without the ids of the requests already executed for them.",
     ),

@@ -1,11 +1,12 @@
 //! Periodically samples the running nodes to record the leader of each Raft group and the size and
 //! Merkle root of each audit log.
 //!
-//! The monitor checks three invariants:
+//! The monitor checks these invariants:
 //!
 //! - A Raft group has at most one leader per term.
 //! - If two copies of an audit log have the same size, they have the same Merkle root, even across
 //!   power losses.
+//! - A hash slot has at most one owner.
 //! - Every Raft group still has a quorum without the nodes that an administrator has drained.
 
 use std::collections::BTreeMap;
@@ -25,6 +26,7 @@ use crate::trace::Field;
 use crate::world::{Fleet, RunningNode};
 
 pub mod members;
+mod owners;
 pub mod placement;
 pub mod residency;
 
@@ -60,6 +62,7 @@ impl Monitor {
     /// Samples all running nodes once.
     pub fn sample(&self, fleet: &Fleet) {
         let mut inner = self.inner.lock();
+        let mut in_handoffs = Vec::new();
         for (node, running) in fleet.running_nodes() {
             inner.note_topology(fleet, &running.handles.topology.now());
             for (group, leadership) in leaderships(&running) {
@@ -79,8 +82,13 @@ impl Monitor {
                     let (size, root) = machine.tree();
                     inner.note_root(fleet, node, group, size, root);
                 }
+                let ownership = machine.ledger.ownership();
+                if ownership.last_release.is_some() || ownership.adopted.is_some() {
+                    in_handoffs.push(replica.clone());
+                }
             }
         }
+        owners::check(fleet, &in_handoffs);
     }
 
     /// Returns the number of times that any node became the leader of a Raft group.

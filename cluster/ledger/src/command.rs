@@ -197,11 +197,15 @@ pub enum TransferV1 {
         since: ControlRevision,
     },
     /// Makes the receiving partition install the staged state and take ownership of the transferred
-    /// hash slots.
+    /// hash slots. The control group must have committed the handoff.
     Adopt,
-    /// Makes the source partition discard its copy of the transferred state, after the handoff with
-    /// this id has finished.
+    /// Makes a partition discard its copy of the transferred state, after the handoff with this id
+    /// has ended. This is the source of a committed handoff, or the receiver of an aborted one.
     Forget(u64),
+    /// Makes the source partition take back the hash slots that it released in the handoff with
+    /// this id, and refuse any later `Release` for it. The control group must have aborted the
+    /// handoff.
+    Reclaim(u64),
 }
 
 /// Command to charge or credit budgets without a reservation. The attributes of the call select the

@@ -47,6 +47,8 @@ pub struct Released {
     pub control_rev: ControlRevision,
     /// Snapshot of a ledger that contains only the state of these slots.
     pub copy: Vec<u8>,
+    /// Data erasures after `control_rev`, which `copy` has missed.
+    pub(crate) erased: Vec<Erasure>,
 }
 
 /// A handoff whose state has not arrived yet.
@@ -56,23 +58,30 @@ pub struct IncomingHandoff {
     pub id: u64,
     /// Control revision at which this partition started waiting for the state.
     pub since: ControlRevision,
-    /// Data erasures after `since`, which the incoming state may have missed. Each tuple contains
-    /// the revision, the tenant and the erased agent or person, where `None` means the whole
-    /// tenant. The length is bounded by the number of erasures and tenants in the cluster.
-    pub(crate) erased: Vec<(ControlRevision, KeyedId, Option<KeyedId>)>,
+    /// Data erasures after `since`, which the incoming state may have missed.
+    pub(crate) erased: Vec<Erasure>,
 }
 
+/// The revision of an erasure, its tenant and the erased agent or person, where `None` means the
+/// whole tenant. A list has one entry per tenant and subject, so its length is bounded by the
+/// number of erasures and tenants in the cluster.
+pub(crate) type Erasure = (ControlRevision, KeyedId, Option<KeyedId>);
+
 impl Ownership {
-    /// While a handoff is incoming, records each control update that erases agent state, so that
-    /// the erasure can be applied to the state when it arrives.
+    /// During a handoff, records each control update that erases agent state, so that the erasure
+    /// can be applied to the frozen state by whichever partition installs it.
     pub(crate) fn note(&mut self, revision: ControlRevision, fact: &ControlFact) {
-        let Some(expected) = &mut self.expected else { return };
         let (tenant, subject) = match fact {
             ControlFact::Erase { tenant, subject } => (*tenant, Some(*subject)),
             ControlFact::TenantEnded(tenant) | ControlFact::TenantErased { tenant, .. } => (*tenant, None),
             _ => return,
         };
-        expected.erased.retain(|(_, of, whom)| (*of, *whom) != (tenant, subject));
-        expected.erased.push((revision, tenant, subject));
+
+        let incoming = self.expected.as_mut().map(|expected| &mut expected.erased);
+        let outgoing = self.released.as_mut().map(|released| &mut released.erased);
+        for erased in incoming.into_iter().chain(outgoing) {
+            erased.retain(|(_, of, whom)| (*of, *whom) != (tenant, subject));
+            erased.push((revision, tenant, subject));
+        }
     }
 }

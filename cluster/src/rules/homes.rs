@@ -254,7 +254,8 @@ mod tests {
     fn a_check_is_ignored_if_a_handoff_started_after_it() {
         let mut state = created(&[]);
         assert_eq!(put(&mut state, &[("jp-*", "tokyo")]), Ok(()));
-        let change = Change::HandoffBegun(Handoff { id: 1, from: GroupId(2), to: GroupId(3), slots: Vec::new() });
+        let handoff = Handoff { id: 1, from: GroupId(2), to: GroupId(3), slots: Vec::new(), decision: None };
+        let change = Change::HandoffBegun(handoff);
         state.push(EventV1::Topology(TopologyChangeV1 { bootstrapped: None, change }), "");
         report(&mut state, 2, true);
         assert_eq!(home(&state, "jp-1"), "pending");

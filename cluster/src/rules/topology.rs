@@ -50,10 +50,11 @@ impl TopologyChangeV1 {
             }
             Change::PartitionOpened { group } => format!("partition {group} opened"),
             Change::PartitionDropped { group } => format!("new partition {group} abandoned before it started serving"),
-            Change::HandoffBegun(Handoff { id, from, to, slots }) => {
+            Change::HandoffBegun(Handoff { id, from, to, slots, .. }) => {
                 format!("handoff {id} of {} hash slots from partition {from} to partition {to} started", slots.len())
             }
-            Change::HandoffEnded { id, moved } => format!("handoff {id} completed, {} slots moved", moved.len()),
+            Change::HandoffDecided { id, decision } => format!("handoff {id} {}", decision.as_str()),
+            Change::HandoffEnded { id, moved } => format!("handoff {id} ended, {} slots moved", moved.len()),
             Change::Restored(topology) => {
                 let wrong_ns = topology.restores.last().and_then(|restore| restore.rewound_from_ns);
                 let remark = wrong_ns.map(|at_ns| format!(", with log time set back from {}", rfc3339(at_ns)));

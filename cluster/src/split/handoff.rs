@@ -6,8 +6,14 @@
 //!
 //! The receiver's leader drives the handoff, so the source never releases slots while the receiver
 //! has no leader. After the release, requests from the agents in these slots wait until the routing
-//! nodes learn that the handoff is complete. The wait lasts four Raft commits plus the time to
+//! nodes learn that the handoff is complete. The wait lasts five Raft commits plus the time to
 //! transfer the state.
+//!
+//! The control group is the coordinator of a two-phase commit. The receiver requests a commit once
+//! it has stored the snapshot. The source requests an abort if that takes longer than
+//! [`ABORT_AFTER`]. The first request wins. The winner adopts or *reclaims* the slots, and then
+//! ends the handoff. A timeout at the source alone would be unsafe, because the receiver may have
+//! adopted the slots already.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +23,8 @@ use nethical_ledger::command::{HeaderV1, TransferV1};
 use nethical_ledger::ledger::Ledger;
 use nethical_protocol::error::Problem;
 use nethical_protocol::ids::{ControlRevision, GroupId, NodeId, Slot};
-use nethical_protocol::topology::home::Handoff;
+use nethical_protocol::probe;
+use nethical_protocol::topology::home::{Handoff, HandoffDecision};
 use nethical_protocol::topology::{Change, Topology};
 
 use crate::decide::actor::term::LeaderState;
@@ -39,6 +46,10 @@ const BUSY_INTERVAL: Duration = Duration::from_secs(1);
 /// any, so that the topology planner can choose different slots. A long wait is cheap, because
 /// waiting adds no events to the control group's history and blocks no agents.
 const BUSY_MAX: Duration = Duration::from_secs(600);
+/// How long released hash slots may wait for a commit before the source requests an abort. It
+/// allows for an election in the receiving partition, and leaves enough time to serve the slots'
+/// agents again within 15 seconds.
+const ABORT_AFTER: Duration = Duration::from_secs(8);
 /// Interval between `Tick` proposals, which advance the receiver's log time until it has passed the
 /// time at which the source released the hash slots.
 const TICK_INTERVAL: Duration = Duration::from_millis(10);
@@ -50,21 +61,73 @@ pub(super) async fn reconcile(
     replica: &PartitionReplica,
     topology: &Topology,
 ) -> Result<ReconcileResult, Problem> {
-    let incoming = topology.handoffs().find(|handoff| handoff.to == replica.group.id());
+    let group = replica.group.id();
+    let incoming = topology.handoffs().find(|handoff| handoff.to == group);
+    let outgoing = topology.handoffs().find(|handoff| handoff.from == group);
+    let has_ended = |id: &u64| *id < topology.handoffs_ended_below(group);
+    // The receiver ends a committed handoff only after it has adopted the slots, and the source
+    // ends an aborted one only after it has reclaimed them. Any remaining copy is obsolete.
     let frozen = replica.machine.lock().ledger.ownership().released.as_ref().map(|released| released.id);
-    let ended = frozen.filter(|id| *id < topology.handoffs_ended_below(replica.group.id()));
+    let expected = replica.machine.lock().ledger.ownership().expected.as_ref().map(|expected| expected.id);
+    let committed = frozen.filter(has_ended);
+    let aborted = expected.filter(has_ended);
+
     if let Some(leader_state) = replica.leader_state() {
-        if let Some(id) = ended
-            && are_receivers_backed_up(splits, replica.group.id(), topology).await
+        if let Some(handoff) = outgoing {
+            abort_if_stuck(splits, replica, &leader_state, handoff).await?;
+        }
+        if let Some(id) = aborted {
+            copy::apply(replica, &leader_state, TransferV1::Forget(id)).await?;
+        }
+        if let Some(id) = committed
+            && are_receivers_backed_up(splits, group, topology).await
         {
             nethical_env::pass(&*splits.env.clock, "handoff.ended").await;
             copy::apply(replica, &leader_state, TransferV1::Forget(id)).await?;
         }
-        if let Some(handoff) = incoming {
+        if let Some(handoff) = incoming.filter(|handoff| handoff.decision != Some(HandoffDecision::Abort)) {
             receive(splits, replica, &leader_state, handoff).await?;
         }
     }
-    Ok(if incoming.is_some() || ended.is_some() { ReconcileResult::Requeue } else { ReconcileResult::Idle })
+
+    let is_idle = incoming.or(outgoing).is_none() && committed.or(aborted).is_none();
+    Ok(if is_idle { ReconcileResult::Idle } else { ReconcileResult::Requeue })
+}
+
+/// Requests an abort if the source's hash slots have been frozen for too long. Once the handoff is
+/// aborted, takes the slots back and reports the completion to the control group.
+async fn abort_if_stuck(
+    splits: &Splits,
+    replica: &PartitionReplica,
+    leader_state: &LeaderState,
+    handoff: &Handoff,
+) -> Result<(), Problem> {
+    let id = handoff.id;
+    // The timeout starts at the log time of the release, so it survives a change of leader. A wrong
+    // clock can only make the request early or late.
+    let is_overdue = released_at_ns(replica, id)
+        .is_some_and(|at_ns| Duration::from_nanos(splits.env.clock.wall_ns().saturating_sub(at_ns)) >= ABORT_AFTER);
+    if is_overdue && probe::planted("source-aborts-handoff-alone") {
+        return copy::apply(replica, leader_state, TransferV1::Reclaim(id)).await;
+    }
+
+    match handoff.decision {
+        Some(HandoffDecision::Abort) => {}
+        None if is_overdue => {
+            copy::report(splits, Change::HandoffDecided { id, decision: HandoffDecision::Abort }).await?;
+        }
+        None | Some(HandoffDecision::Commit) => return Ok(()),
+    }
+
+    copy::apply(replica, leader_state, TransferV1::Reclaim(id)).await?;
+    splits.observers.agent_names.lack(handoff.from);
+    copy::report(splits, Change::HandoffEnded { id, moved: Vec::new() }).await?;
+    tracing::warn!(
+        partition = %handoff.from,
+        receiver = %handoff.to,
+        "a handoff of agents was aborted, because the receiving partition did not store their state in time"
+    );
+    Ok(())
 }
 
 /// Returns `true` if every other partition in the source's home has backed up all the state that it
@@ -106,20 +169,51 @@ async fn receive(
         }
         let since = expected_since(replica, id)
             .ok_or_else(|| retry_later_error("the receiving partition has not registered this transfer of agents"))?;
-        let ReleasedV1 { at_ns, control_rev, first } = released(splits, leader_state, handoff, since).await?;
-        let request = |offset| ReleasedPageRequestV1 { group: handoff.from, id, offset };
-        let state = copy::fetch(splits, handoff.from, first, request).await?;
-        copy::stage(replica, leader_state, &state).await?;
-        nethical_env::pass(&*splits.env.clock, "handoff.staged").await;
-        await_revision(splits, replica, control_rev).await?;
-        await_time(splits, replica, leader_state, at_ns).await?;
-        copy::apply(replica, leader_state, TransferV1::Adopt).await?;
+
+        // A previous leader may have staged the state. If the staged copy is incomplete, `Adopt`
+        // has no effect, and the state is copied again.
+        let is_committed = handoff.decision == Some(HandoffDecision::Commit);
+        if !is_committed || adopt(splits, replica, leader_state).await.is_err() {
+            prepare(splits, replica, leader_state, handoff, since).await?;
+            copy::report(splits, Change::HandoffDecided { id, decision: HandoffDecision::Commit }).await?;
+            adopt(splits, replica, leader_state).await?;
+        }
     }
     let moved = adopted(replica, id)
         .ok_or_else(|| retry_later_error("the receiving partition has not taken over the hash slots yet"))?;
     splits.observers.agent_names.lack(handoff.to);
     nethical_env::pass(&*splits.env.clock, "handoff.adopted").await;
     copy::report(splits, Change::HandoffEnded { id, moved }).await
+}
+
+/// Stores the released state in the receiving partition, and waits until the partition meets all
+/// other conditions for adopting it. This is the first phase of the two-phase commit.
+async fn prepare(
+    splits: &Splits,
+    replica: &PartitionReplica,
+    leader_state: &LeaderState,
+    handoff: &Handoff,
+    since: ControlRevision,
+) -> Result<(), Problem> {
+    let ReleasedV1 { at_ns, control_rev, first } = released(splits, leader_state, handoff, since).await?;
+    let request = |offset| ReleasedPageRequestV1 { group: handoff.from, id: handoff.id, offset };
+    let state = copy::fetch(splits, handoff.from, first, request).await?;
+    copy::stage(replica, leader_state, &state).await?;
+    nethical_env::pass(&*splits.env.clock, "handoff.staged").await;
+
+    await_revision(splits, replica, control_rev).await?;
+    await_time(splits, replica, leader_state, at_ns).await
+}
+
+/// Installs the staged state of a handoff that the control group has committed.
+async fn adopt(splits: &Splits, replica: &PartitionReplica, leader_state: &LeaderState) -> Result<(), Problem> {
+    nethical_env::pass(&*splits.env.clock, "handoff.committed").await;
+    copy::apply(replica, leader_state, TransferV1::Adopt).await
+}
+
+fn released_at_ns(replica: &PartitionReplica, id: u64) -> Option<u64> {
+    let machine = replica.machine.lock();
+    machine.ledger.ownership().released.as_ref().filter(|released| released.id == id).map(|released| released.at_ns)
 }
 
 fn expected_since(replica: &PartitionReplica, id: u64) -> Option<ControlRevision> {
@@ -141,14 +235,14 @@ async fn released(
     since: ControlRevision,
 ) -> Result<ReleasedV1, Problem> {
     let until = splits.env.clock.now() + BUSY_MAX;
-    while !leader_state.has_ended() {
+    while !leader_state.has_ended() && splits.topology.now().handoffs_ended_below(handoff.to) <= handoff.id {
         let request = ReleaseRequestV1 { handoff: handoff.clone(), since, gives_up: splits.env.clock.now() >= until };
         match call_leader(&splits.replicas, handoff.from, &request, TIMEOUT).await? {
             Some(released) => return Ok(released),
             None => splits.env.clock.sleep(BUSY_INTERVAL).await,
         }
     }
-    Err(retry_later_error("leadership moved"))
+    Err(retry_later_error("leadership moved, or the transfer of agents was aborted"))
 }
 
 /// Waits until the partition has applied a control revision.

@@ -10,6 +10,7 @@
 //! PartitionAdded:  the assigned nodes bootstrap a Raft group, which loads the cluster's settings
 //! PartitionOpened: the partition is ready for use; a home's first partition receives all slots
 //! HandoffBegun:    an existing partition offers some of its slots, and the slots' state is copied
+//! HandoffDecided:  the handoff is committed or aborted, as in two-phase commit
 //! HandoffEnded:    the slot table assigns the moved slots to their new owner
 //! ```
 
@@ -145,6 +146,27 @@ pub struct Handoff {
     /// The hash slots that are offered to the receiving partition, in ascending order. The
     /// partition `from` may keep some of them, such as slots with open reservations or approvals.
     pub slots: Vec<Slot>,
+    /// The control group's decision, or `None` while the slots' state is being copied.
+    pub decision: Option<HandoffDecision>,
+}
+
+/// Determines which partition may serve the slots that the source of a handoff has released.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+pub enum HandoffDecision {
+    /// The receiving partition has stored the slots' state, and must adopt the slots.
+    Commit,
+    /// The receiving partition took too long, and the source must take the slots back.
+    Abort,
+}
+
+impl HandoffDecision {
+    /// Returns `committed` or `aborted`.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Commit => "committed",
+            Self::Abort => "aborted",
+        }
+    }
 }
 
 /// Validates the name of a region, zone or home. `what` is the kind of name, for use in the error
@@ -349,7 +371,7 @@ impl Topology {
 
     /// Checks that a handoff can begin. Returns `Ok(false)` if it has already begun.
     pub(super) fn check_handoff_begun(&self, handoff: &Handoff) -> Result<bool, String> {
-        let Handoff { id, from, to, slots } = handoff;
+        let Handoff { id, from, to, slots, decision } = handoff;
         let home = self.home_of(*from).ok_or_else(|| format!("there is no partition {from}"))?;
         if home.handoff.as_ref() == Some(handoff) {
             return Ok(false);
@@ -357,7 +379,7 @@ impl Topology {
         let is_sibling = from != to && self.partitions_of(&home.spec.name).any(|group| group == *to);
         let is_offered = slots.is_sorted_by(|one, next| one < next)
             && slots.iter().all(|slot| home.partition_of(*slot) == Some(*from));
-        match *id == self.epoch && home.handoff.is_none() && is_sibling && is_offered {
+        match *id == self.epoch && home.handoff.is_none() && decision.is_none() && is_sibling && is_offered {
             true => Ok(true),
             false => Err(format!(
                 "cannot start moving agents from partition {from} to partition {to}: the request does not \
@@ -366,15 +388,33 @@ impl Topology {
         }
     }
 
+    /// Checks that a handoff can be decided. Returns `Ok(false)` if it already has this decision.
+    ///
+    /// Any `Ok` permits the caller to act on the decision. A handoff that has ended is therefore an
+    /// error, because its decision is no longer known.
+    pub(super) fn check_handoff_decided(&self, id: u64, decision: HandoffDecision) -> Result<bool, String> {
+        let handoff = self.handoffs().find(|handoff| handoff.id == id);
+        match handoff.ok_or_else(|| format!("handoff {id} is not in progress"))?.decision {
+            None => Ok(true),
+            Some(first) if first == decision => Ok(false),
+            Some(first) => Err(format!("handoff {id} has already been {}", first.as_str())),
+        }
+    }
+
     /// Checks that a handoff can end. Returns `Ok(false)` if it has already ended.
     pub(super) fn check_handoff_ended(&self, id: u64, moved: &[Slot]) -> Result<bool, String> {
-        match self.handoffs().find(|handoff| handoff.id == id) {
-            Some(handoff) if moved.iter().all(|slot| handoff.slots.binary_search(slot).is_ok()) => Ok(true),
-            Some(_) => Err(format!(
+        let Some(handoff) = self.handoffs().find(|handoff| handoff.id == id) else { return Ok(false) };
+        let is_valid = match handoff.decision {
+            None => return Err(format!("cannot complete handoff {id}: it is neither committed nor aborted")),
+            Some(HandoffDecision::Commit) => moved.iter().all(|slot| handoff.slots.binary_search(slot).is_ok()),
+            Some(HandoffDecision::Abort) => moved.is_empty(),
+        };
+        if !is_valid {
+            return Err(format!(
                 "cannot complete handoff {id}: the request lists hash slots that this handoff was not moving"
-            )),
-            None => Ok(false),
+            ));
         }
+        Ok(true)
     }
 
     /// Returns the handoffs in progress. Each home has at most one.
@@ -391,6 +431,13 @@ impl Topology {
     pub(super) fn begin_handoff(&mut self, handoff: &Handoff) {
         if let Some(home) = self.home_of_mut(handoff.from) {
             home.handoff = Some(handoff.clone());
+        }
+    }
+
+    pub(super) fn decide_handoff(&mut self, id: u64, decision: HandoffDecision) {
+        let mut handoffs = self.homes.iter_mut().filter_map(|home| home.handoff.as_mut());
+        if let Some(handoff) = handoffs.find(|handoff| handoff.id == id) {
+            handoff.decision = Some(decision);
         }
     }
 

@@ -243,7 +243,8 @@ impl Topology {
         slots.rotate_left((self.epoch as usize * HANDOFF_SLOTS_MAX).checked_rem(*most)?);
         slots.truncate(count);
         slots.sort_unstable();
-        (count > 0).then_some(Change::HandoffBegun(Handoff { id: self.epoch, from: *from, to: *to, slots }))
+        let handoff = Handoff { id: self.epoch, from: *from, to: *to, slots, decision: None };
+        (count > 0).then_some(Change::HandoffBegun(handoff))
     }
 
     /// Returns a change that adds a partition to a home, if the home has fewer partitions than

@@ -61,6 +61,7 @@ fn settle(topology: &mut Topology) -> (usize, BTreeSet<NodeId>) {
         }
         let handoff = topology.handoffs().next().cloned();
         if let Some(Handoff { id, slots, .. }) = handoff {
+            make(topology, &Change::HandoffDecided { id, decision: HandoffDecision::Commit });
             make(topology, &Change::HandoffEnded { id, moved: slots });
             continue;
         }
@@ -87,6 +88,31 @@ fn spread(topology: &Topology, number: impl Fn(NodeId) -> usize) -> usize {
 
 fn leads(topology: &Topology, node: NodeId) -> usize {
     topology.groups.iter().filter(|placement| placement.group.is_partition() && placement.wanted[0] == node).count()
+}
+
+#[test]
+fn the_first_decision_on_a_handoff_is_final() {
+    use HandoffDecision::{Abort, Commit};
+
+    for (first, second) in [(Commit, Abort), (Abort, Commit)] {
+        let mut topology = bootstrapped(3, 3, 2);
+        let groups: Vec<GroupId> = topology.partitions().collect();
+        let slots: Vec<Slot> = topology.home_of(groups[0]).expect("known").slots_of(groups[0]).take(1).collect();
+        let id = topology.epoch;
+        let decided = |decision| Change::HandoffDecided { id, decision };
+        let ended = |moved: &[Slot]| Change::HandoffEnded { id, moved: moved.to_vec() };
+        let handoff = Handoff { id, from: groups[0], to: groups[1], slots: slots.clone(), decision: None };
+        make(&mut topology, &Change::HandoffBegun(handoff));
+        assert!(topology.check(&ended(&[])).is_err(), "it is undecided");
+
+        make(&mut topology, &decided(first));
+        assert_eq!(topology.check(&decided(first)), Ok(false));
+        assert!(topology.check(&decided(second)).is_err());
+        assert_eq!(topology.check(&ended(&slots)).is_ok(), first == Commit);
+
+        make(&mut topology, &ended(&[]));
+        assert!(topology.check(&decided(second)).is_err(), "a late request must not appear to succeed");
+    }
 }
 
 #[test]

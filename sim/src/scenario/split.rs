@@ -1,12 +1,13 @@
 //! Scenarios in which a partition splits because a node joins.
 
 use super::draft::{PlanBuilder, quarantine, stop, wait};
-use super::{Expected, LONG, Scenario};
+use super::{Bounds, Expected, LONG, Scenario};
 use crate::plan::fault::Fault;
 use crate::plan::{AdminOpKind, Plan};
 
 const OPENED: &str = "a new partition was opened";
 const MOVED: &str = "agents were handed off to another partition";
+const RECLAIMED: &str = "a partition took back the agents of an unfinished handoff";
 
 /// Starts a plan with four members, one partition, and a spare node that can join.
 fn one_partition(seed: u64) -> PlanBuilder {
@@ -42,6 +43,20 @@ fn crawls(seed: u64) -> Plan {
 fn is_given_up(seed: u64) -> Plan {
     let draft = grows(seed).fleet(|fleet| fleet.replace_after_s = Some(1));
     draft.at(7_000, 16_000, stop(0, "split.staged", 1, 22_000)).at(7_000, 16_000, wait("split.loaded", 18_000)).done()
+}
+
+/// Builds a plan in which the receiver of the first handoff loses its quorum for `dark_ms`, because
+/// two successive leaders lose power at `place`. All nodes are in one region, so the receiver is
+/// placed on the two nodes that the source does not use, and the source keeps its quorum. There are
+/// enough agents for the handoff to include some.
+fn loses_quorum(seed: u64, place: &str, dark_ms: u64) -> Plan {
+    PlanBuilder::of(seed, &[0; 5], 1)
+        .seconds(56)
+        .fleet(|fleet| fleet.spares = 1)
+        .work(|work| work.spread_agents = 96)
+        .order(7_000, AdminOpKind::Join)
+        .each(2, 7_000, 0, 14_000, |_| stop(0, place, 1, dark_ms))
+        .done()
 }
 
 /// The partition split scenarios.
@@ -114,6 +129,24 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &["handoff.staged", OPENED, MOVED],
         bounds: LONG,
         build: |seed| stops(seed, "handoff.staged"),
+    },
+    Scenario {
+        name: "a-stuck-handoff-is-aborted",
+        what: "A partition loses its quorum during a handoff, for longer than clients retry, so the source must take \
+               its agents back.",
+        expected: Expected::Good,
+        seen: &["handoff.staged", RECLAIMED, MOVED],
+        bounds: Bounds { unanswered_max: 0, ..LONG },
+        build: |seed| loses_quorum(seed, "handoff.staged", 34_000),
+    },
+    Scenario {
+        name: "a-committed-handoff-is-stuck",
+        what: "A partition loses its quorum after its handoff was committed, so the source must not take its agents \
+               back.",
+        expected: Expected::Good,
+        seen: &["handoff.committed", MOVED],
+        bounds: LONG,
+        build: |seed| loses_quorum(seed, "handoff.committed", 14_000),
     },
     Scenario {
         name: "crash-after-a-slot-takeover",

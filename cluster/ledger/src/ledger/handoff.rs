@@ -5,19 +5,29 @@
 //! ```text
 //! receiver: Expect   starts recording erasures of agents' data
 //! source:   Release  stops serving the slots and freezes their state
+//! receiver: Page     stores the frozen state
+//!
+//! If the control group commits the handoff:
 //! receiver: Adopt    installs the frozen state and starts serving the slots
 //! source:   Forget   discards the frozen state and continues to refuse requests for the slots
+//!
+//! If the control group aborts the handoff:
+//! source:   Reclaim  installs the frozen state and serves the slots again
+//! receiver: Forget   discards the frozen state
 //! ```
 //!
 //! - Only one partition serves a slot at any time, even if routing information is stale. The
-//!   receiver can adopt slots only after the source has committed its `Release` step.
+//!   receiver can adopt slots only after the source has committed its `Release` step. Leaders
+//!   propose `Adopt` and `Reclaim` only after the control group's decision, which never changes.
 //! - For a moved agent, neither log time nor the control revision goes backwards. The receiver
 //!   adopts the state only after its log time has passed the time of the `Release` step. It must
 //!   also have caught up with the source's control revision.
 //! - No data erasure is missed. Suppose that the receiver applies `Expect` at control revision R.
 //!   It then records every erasure after R. The source releases the slots only after it has applied
 //!   every revision up to R. Every erasure is therefore either reflected in the frozen state or
-//!   recorded by the receiver.
+//!   recorded by the receiver. The source records every erasure after `Release`, for `Reclaim`.
+//! - No hold is missed. Holds on a tenant or the cluster are not part of the frozen state, and a
+//!   hold on a frozen agent is refused, so that it is retried at the slot's next owner.
 //! - Agents and counters are adopted even if they exceed the receiver's capacity, in which case the
 //!   receiver admits no new ones. Request ids and sessions are evicted as usual when their tables
 //!   are full.
@@ -83,7 +93,8 @@ impl Ledger {
         };
         let ownership = &mut self.ownership;
         ownership.next_id = id.saturating_add(1);
-        ownership.released = Some(Released { id, at_ns: self.now_ns, control_rev: self.control_rev, copy });
+        ownership.released =
+            Some(Released { id, at_ns: self.now_ns, control_rev: self.control_rev, copy, erased: Vec::new() });
         if !slots.is_empty() && !probe::planted("source-decides-after-handoff") {
             ownership.last_release = Some(id);
             ownership.foreign.extend(slots);
@@ -117,6 +128,40 @@ impl Ledger {
         self.staged = Vec::new();
         self.absorb(part);
         true
+    }
+
+    pub(super) fn reclaim_slots(&mut self, id: u64) -> bool {
+        let is_released = self.ownership.released.as_ref().is_some_and(|released| released.id == id);
+        if is_released && !self.absorb_released() {
+            return false;
+        }
+        self.ownership.next_id = self.ownership.next_id.max(id.saturating_add(1));
+        true
+    }
+
+    /// Installs the frozen state that this partition released, and serves its slots again. Returns
+    /// `false`, without any change, if there is no readable frozen state.
+    pub(super) fn absorb_released(&mut self) -> bool {
+        let Some(released) = &self.ownership.released else { return false };
+        let Ok(mut part) = Self::from_bytes(&released.copy) else { return false };
+        for (revision, tenant, subject) in &released.erased {
+            part.erase_missed(*revision, *tenant, *subject);
+        }
+        sometimes!(!part.agents.is_empty(), "a partition took back the agents of an unfinished handoff");
+
+        let (_, slots) = part.ownership.adopted.take().unwrap_or_default();
+        self.ownership.foreign.retain(|slot| slots.binary_search(slot).is_err());
+        self.ownership.released = None;
+        self.absorb(part);
+        true
+    }
+
+    pub(super) fn forget_handoff(&mut self, id: u64) -> bool {
+        if self.ownership.expected.take_if(|expected| expected.id == id).is_some() {
+            self.staged = Vec::new();
+            return true;
+        }
+        self.ownership.released.take_if(|released| released.id == id).is_some()
     }
 
     /// Moves the state of `slots`, which must be sorted, into a separate ledger. The returned
@@ -158,8 +203,8 @@ impl Ledger {
         part
     }
 
-    /// Applies a data erasure to the state that was received in a handoff. The state missed the
-    /// erasure because the source partition had already taken its snapshot.
+    /// Applies a data erasure to the frozen state of a handoff. The state missed the erasure
+    /// because the source partition had already taken its snapshot.
     fn erase_missed(&mut self, revision: ControlRevision, tenant: KeyedId, subject: Option<KeyedId>) {
         match subject {
             Some(subject) => {

@@ -128,12 +128,7 @@ pub fn reconcile_slots(ledgers: &mut BTreeMap<GroupId, &mut Ledger>, table: &mut
         if let Some((_, slots)) = ledger.ownership.adopted.as_ref().filter(|(id, _)| *id >= ended_below) {
             slots.iter().for_each(|slot| table[usize::from(slot.0)] = *group);
         }
-        let released = ledger.ownership.released.take().and_then(|released| Ledger::from_bytes(&released.copy).ok());
-        if let Some(mut part) = released {
-            let (_, slots) = part.ownership.adopted.take().unwrap_or_default();
-            ledger.ownership.foreign.retain(|slot| slots.binary_search(slot).is_err());
-            ledger.absorb(part);
-        }
+        ledger.absorb_released();
     }
     let slots = |is_wanted: &dyn Fn(Slot, GroupId) -> bool| -> Vec<Slot> {
         (0..SLOTS)

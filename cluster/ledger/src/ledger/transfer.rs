@@ -43,7 +43,8 @@ impl Ledger {
             TransferV1::Expect(id) => self.expect_slots(*id),
             TransferV1::Release { id, slots, since } => self.release_slots(*id, slots, *since),
             TransferV1::Adopt => self.adopt_slots(),
-            TransferV1::Forget(id) => self.ownership.released.take_if(|released| released.id == *id).is_some(),
+            TransferV1::Forget(id) => self.forget_handoff(*id),
+            TransferV1::Reclaim(id) => self.reclaim_slots(*id),
         };
         if has_effect { OutcomeV1::Transferred } else { OutcomeV1::NoEffect }
     }

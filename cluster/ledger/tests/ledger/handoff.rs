@@ -136,26 +136,78 @@ fn a_shared_limit_stays_exhausted_when_the_slot_of_its_leases_moves() {
 }
 
 #[test]
-fn erasures_after_the_release_apply_to_the_adopted_state() {
+fn erasures_after_the_release_apply_to_the_adopted_or_reclaimed_state() {
     let erase = ControlFact::Erase { tenant: id("t"), subject: id("a") };
     for (fact, kept) in
         [(ControlFact::Nothing, (1, true)), (erase, (0, true)), (ControlFact::TenantEnded(id("t")), (0, false))]
     {
-        let mut source = Bench::ready();
-        let mut receiver = sibling(&source);
-        let mut shown = source.decision("a");
-        shown.marks = Some(Box::new(TaintUpdateV1 { tainted: vec![7], ..TaintUpdateV1::default() }));
-        source.decide(shown);
-        source.apply(HeaderV1::PlaceHold(source.order("a", HoldEffect::Block, 0)));
-        begin(7, &mut source, &mut receiver);
-        receiver.now_ns += 1;
-        receiver.fact(fact);
-        assert!(step(&mut receiver, TransferV1::Adopt));
-        let ledger = &receiver.ledger;
-        let agent = actor("t", "a");
-        let is_held = ledger.agent_view(&agent).status == AgentStatus::Quarantined;
-        assert_eq!((usize::from(*ledger.shown(&agent, KeyedId::NONE) != Default::default()), is_held), kept);
+        for is_committed in [true, false] {
+            let mut source = Bench::ready();
+            let mut receiver = sibling(&source);
+            let mut shown = source.decision("a");
+            shown.marks = Some(Box::new(TaintUpdateV1 { tainted: vec![7], ..TaintUpdateV1::default() }));
+            source.decide(shown);
+            source.apply(HeaderV1::PlaceHold(source.order("a", HoldEffect::Block, 0)));
+            begin(7, &mut source, &mut receiver);
+
+            let (mut owner, last) =
+                if is_committed { (receiver, TransferV1::Adopt) } else { (source, TransferV1::Reclaim(7)) };
+            owner.now_ns += 1;
+            owner.fact(fact.clone());
+            assert!(step(&mut owner, last));
+
+            let ledger = &owner.ledger;
+            let agent = actor("t", "a");
+            let is_held = ledger.agent_view(&agent).status == AgentStatus::Quarantined;
+            assert_eq!((usize::from(*ledger.shown(&agent, KeyedId::NONE) != Default::default()), is_held), kept);
+        }
     }
+}
+
+#[test]
+fn an_aborted_handoff_returns_the_slot_to_the_source_and_can_be_repeated() {
+    let mut source = Bench::ready();
+    let mut receiver = sibling(&source);
+    let mut decide = source.decision("a");
+    decide.request = request("r1", "x", source.now_ns / 1_000_000);
+    source.decide(decide.clone());
+    begin(7, &mut source, &mut receiver);
+
+    assert!(step(&mut source, TransferV1::Reclaim(7)) && step(&mut receiver, TransferV1::Forget(7)));
+    receiver.now_ns += 1;
+    assert!(!step(&mut receiver, TransferV1::Adopt) && !step(&mut source, release(7, 0)));
+    assert_eq!((source.ledger.owns(slot()), receiver.ledger.owns(slot())), (true, false));
+    assert!(matches!(source.apply(HeaderV1::Decide(decide)).outcome, OutcomeV1::Duplicate { leaf_index: 3, .. }));
+
+    source.decide(source.decision("a"));
+    begin(9, &mut source, &mut receiver);
+    step(&mut source, TransferV1::Reclaim(7));
+    assert!(!source.ledger.owns(slot()), "a repeated step must not undo a later handoff");
+    assert!(step(&mut receiver, TransferV1::Adopt));
+    assert_eq!(receiver.ledger.agent_view(&actor("t", "a")).actions, 2);
+}
+
+#[test]
+fn a_release_that_arrives_after_the_abort_is_refused() {
+    let mut source = Bench::ready();
+    assert!(step(&mut source, TransferV1::Reclaim(7)));
+    assert!(!step(&mut source, release(7, 0)) && source.ledger.owns(slot()));
+}
+
+#[test]
+fn a_hold_that_expires_while_its_agent_is_frozen_ends_after_the_abort() {
+    let mut source = Bench::ready();
+    let mut receiver = sibling(&source);
+    source.apply(HeaderV1::PlaceHold(source.order("a", HoldEffect::Block, SECOND_NS)));
+    source.apply(HeaderV1::PlaceHold(source.order("b", HoldEffect::Block, 60 * SECOND_NS)));
+    begin(7, &mut source, &mut receiver);
+
+    source.now_ns += 10 * SECOND_NS;
+    assert!(step(&mut source, TransferV1::Reclaim(7)));
+    source.now_ns += 1;
+    source.apply(HeaderV1::Tick);
+    let is_held = |agent: &str| source.ledger.agent_view(&actor("t", agent)).status == AgentStatus::Quarantined;
+    assert_eq!([is_held("a"), is_held("b")], [false, true]);
 }
 
 #[test]
