@@ -38,6 +38,8 @@ pub struct Restore {
 pub struct RestoreReport {
     /// Number of the era that the restore started. An era lasts until the next restore.
     pub era: u64,
+    /// Number of the era that the restore ended.
+    pub former_era: u64,
     partitions: Vec<Gap>,
     limits: Vec<LimitAtRisk>,
 }
@@ -102,7 +104,7 @@ pub fn split(
         let numbers = id.split('.').map(str::parse).collect::<Result<Vec<u64>, _>>().unwrap_or_default();
         let [partition, era, index] = numbers[..] else { anyhow::bail!("{id} is not a valid decision id") };
         let allowed = u64::from(record["verdict"] == "allow" || record["verdict"] == "restrict");
-        let found = restores.iter().filter(|restore| restore.report.era == era + 1).find_map(|restore| {
+        let found = restores.iter().filter(|restore| restore.report.former_era == era).find_map(|restore| {
             let mut gaps = restore.report.partitions.iter();
             gaps.find(|gap| gap.partition == partition && index >= gap.recovered).map(|gap| (restore, gap))
         });
@@ -171,7 +173,11 @@ mod tests {
     fn restores(excess_max: &str) -> [Restore; 1] {
         let partitions = vec![Gap { partition: 2, recovered: 10, until_ns: Some(95_000_000_000) }];
         let limits = vec![LimitAtRisk { tenant: "t".to_owned(), excess_max: excess_max.to_owned() }];
-        [Restore { disaster_ms: 100_000, first_verdict_s: None, report: RestoreReport { era: 2, partitions, limits } }]
+        [Restore {
+            disaster_ms: 100_000,
+            first_verdict_s: None,
+            report: RestoreReport { era: 2, former_era: 1, partitions, limits },
+        }]
     }
 
     /// Runs `split` on a journal of allowed actions. Each action is a decision id and a time in

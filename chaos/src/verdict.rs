@@ -183,7 +183,8 @@ mod tests {
     #[test]
     fn a_restore_must_meet_the_rpo_and_rto_and_resume_serving_the_load() {
         let with = |oldest_age_s, first_verdict_s, passed, allowed_after_restore| {
-            let report = serde_json::from_str(r#"{"era":2,"partitions":[],"limits":[]}"#).expect("a report");
+            let report =
+                serde_json::from_str(r#"{"era":2,"former_era":1,"partitions":[],"limits":[]}"#).expect("a report");
             let restored = Restored {
                 restores: vec![Restore { disaster_ms: 0, first_verdict_s, report }],
                 losses: Losses { oldest_age_s, allowed_after_restore, ..Losses::default() },

@@ -50,9 +50,9 @@ pub async fn restore(
         std::fs::remove_dir_all(fleet.data(*id)).context("deleting a data directory")?;
     }
     let note = |fleet: &mut Fleet, report: RestoreReport| {
-        // A restore that was killed can leave a report too. The next attempt reports the same era
-        // number, so keep only the last report for each era.
-        fleet.restores.retain(|earlier| earlier.report.era != report.era);
+        // A restore that was killed can leave a report too. The next attempt ends the same era, so
+        // keep only the last report for each ended era.
+        fleet.restores.retain(|earlier| earlier.report.former_era != report.former_era);
         fleet.restores.push(Restore { disaster_ms, first_verdict_s: None, report });
     };
     let home = fleet.next_home();

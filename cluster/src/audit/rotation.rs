@@ -564,7 +564,8 @@ fn known_keys(rotation: &KeyRotation, awaiting_nodes: &[u64]) -> Result<Verifier
     let nodes = view.signing().cosigners().iter();
     let name = |node: u64| signing::own_name(&rotation.signer, NodeId(node));
     let cosigner_keys = nodes.flat_map(|(node, keys)| cosigner_keys(*node, &name(*node), keys)).collect();
-    Ok(VerifierKeys { vkeys, cluster_log, witnesses, signing, cosigner_keys, cluster, ..VerifierKeys::default() })
+    let eras = rotation.topology.now().eras().collect();
+    Ok(VerifierKeys { eras, vkeys, cluster_log, witnesses, signing, cosigner_keys, cluster, ..VerifierKeys::default() })
 }
 
 rpcs! {

@@ -125,7 +125,7 @@ impl Offline {
             }
             let base = head.base.clone();
             attempts += 1;
-            match self.replay_head(backup, era.number, head, reads_files, &lost).await {
+            match self.replay_head(backup, catalog.record.topology.era(), head, reads_files, &lost).await {
                 Err(BackupError::Missing(_))
                     if attempts < ATTEMPTS && backup.newest(era).await?.is_some_and(|(_, now)| now.base != base) => {}
                 replayed => return replayed.map(Some),

@@ -267,7 +267,8 @@ impl HeadId {
 /// restore that writes the catalog succeeds, and only its heads are valid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Era {
-    /// The era number, starting at 1.
+    /// The era's [ordinal](Topology::era_ordinal), which object names contain. It is not the era in
+    /// the ids of audit logs and decisions.
     pub number: u32,
     /// The id of this era's first backup head. The restore wrote a head with this id for each Raft
     /// group. No such head exists in era 1, which was not started by a restore.
@@ -279,7 +280,7 @@ impl Era {
     /// describes.
     pub fn of(record: &BootstrapRecordV1) -> Self {
         let serial = record.cluster_id[..7].iter().fold(0, |serial, byte| serial << 8 | u64::from(*byte));
-        let number = record.topology.era();
+        let number = record.topology.era_ordinal();
         Self { number, first_head: HeadId { era: number, position: RESTORED_POSITION, serial } }
     }
 
@@ -462,14 +463,15 @@ impl Repository {
     /// Reads the catalog of the newest era (the period since the last restore). Returns `None` if
     /// the store has no backup for a cluster with this name.
     pub async fn catalog(&self) -> BackupResult<Option<CatalogV1>> {
-        let Some(newest) = self.root.list("eras").await?.pop() else { return Ok(None) };
+        let is_catalog = |name: &String| name.parse::<u32>().is_ok_and(|era| *name == format!("{era:010}"));
+        let Some(newest) = self.root.list("eras").await?.into_iter().rfind(is_catalog) else { return Ok(None) };
         self.root.get(&format!("eras/{newest}")).await.map(Some)
     }
 
     /// Writes the catalog for the era in `record`.
     pub async fn put_catalog(&self, record: &BootstrapRecordV1, at_ns: u64) -> BackupResult<CatalogV1> {
         let catalog = CatalogV1 { record: record.clone(), location: self.location.clone(), at_ns };
-        self.root.put(&format!("eras/{:010}", record.topology.era()), &catalog).await.map(|()| catalog)
+        self.root.put(&format!("eras/{:010}", record.topology.era_ordinal()), &catalog).await.map(|()| catalog)
     }
 
     /// Returns when the backup was last verified, in nanoseconds since the Unix epoch, or `None` if

@@ -46,6 +46,8 @@ use crate::runtime::bootstrap::BootstrapRecordV1;
 pub struct RestoreReport {
     /// The number of the new era.
     pub era: u32,
+    /// The era of the backup that was restored.
+    pub former_era: u32,
     /// The time up to which the backup contains all configuration changes, in nanoseconds since the
     /// Unix epoch. The configuration includes policies, keys, and holds on multiple agents.
     pub control_until_ns: u64,
@@ -145,8 +147,15 @@ impl Offline {
         if let Some(unknown) = empty.iter().find(|group| !before.partitions().any(|known| known == **group)) {
             return Err(refused(format!("the cluster has no partition {unknown}")));
         }
-        let mut restore =
-            Restore { at_ns: now_ns, former_cluster_id: control.catalog.record.cluster_id, ..Restore::default() };
+
+        let mut cluster_id = [0; 32];
+        self.scope.fill(&mut cluster_id);
+        let mut restore = Restore {
+            at_ns: now_ns,
+            nonce: u32::from_be_bytes(cluster_id.last_chunk().copied().unwrap_or_default()),
+            former_cluster_id: control.catalog.record.cluster_id,
+            ..Restore::default()
+        };
         // Validate the new nodes before the replay, which takes a long time.
         let era = before.restored(nodes, restore.clone()).map_err(refused)?.era();
         let mut replayed = self.replay_partitions(control, empty).await?;
@@ -195,11 +204,10 @@ impl Offline {
         );
         groups.push((self.repository.control(), control.replayed.source.clone(), control.replayed.manifest.clone()));
 
-        let mut cluster_id = [0; 32];
-        self.scope.fill(&mut cluster_id);
         let limits = view.limits().filter_map(|(_, spec)| at_risk(spec)).collect();
         let report = RestoreReport {
             era,
+            former_era: before.era(),
             control_until_ns: control.replayed.head.at_ns,
             partitions: gaps,
             limits,
@@ -274,7 +282,7 @@ impl Offline {
     /// Commits the restore by writing the new era's catalog. From then on, nodes of the previous
     /// era stop making decisions.
     pub async fn commit(&self, restored: &Restored) -> BackupResult<()> {
-        if self.catalog().await?.record.topology.era() >= restored.report.era {
+        if self.catalog().await?.record.topology.era() != restored.report.former_era {
             return Err(refused(
                 "this restore was abandoned, because a concurrent restore of this backup has already \
                 completed",

@@ -391,7 +391,7 @@ pub struct LogKeys {
 
 /// Maximum number of eras (periods between restores from backup). Each restore also starts a new
 /// generation of the cluster's signing key, so there cannot be more eras than generations.
-const ERAS_MAX: u32 = nethical_audit::signing_keys::GENERATIONS_MAX as u32;
+const ERAS_MAX: usize = nethical_audit::signing_keys::GENERATIONS_MAX;
 
 impl LogKeys {
     /// Derives the keys of the partition logs and the cluster log from a node's response.
@@ -405,7 +405,10 @@ impl LogKeys {
         // Each restore from backup starts a new era with new log keys. The cluster log still
         // contains checkpoints from earlier eras, so derive the keys of those eras too.
         let logs = names.clone().filter_map(|name| LogId::of_origin(&keys.cluster, name));
-        let earlier = logs.flat_map(|log| (1..log.era.min(ERAS_MAX)).map(move |era| LogId { era, ..log }));
+        let earlier = logs.flat_map(|log| {
+            let eras = keys.eras.iter().copied().take(ERAS_MAX);
+            eras.filter(move |era| *era < log.era).map(move |era| LogId { era, ..log })
+        });
         let origins = names.clone().map(str::to_owned).chain(earlier.map(|log| log.origin(&keys.cluster)));
         let all = origins.flat_map(|origin| generations.keys(&origin)).collect();
         let in_force = names.flat_map(|name| generations.active_keys(name)).collect();

@@ -119,7 +119,7 @@ fn print_gaps(report: &RestoreReport, file: &Path) -> anyhow::Result<()> {
         second(report.control_until_ns)
     ))?;
     let rows = report.partitions.iter().map(|gap| {
-        let first_lost = format!("{}.{}.{}", gap.partition, report.era - 1, gap.recovered);
+        let first_lost = format!("{}.{}.{}", gap.partition, report.former_era, gap.recovered);
         let counts = [gap.lost_at_least, gap.approvals_expired as u64, gap.reservations_charged as u64];
         let [lost, approvals, reservations] = counts.map(|count| count.to_string());
         [

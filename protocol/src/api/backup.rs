@@ -49,8 +49,7 @@ pub struct BackupStatus {
     pub ok: bool,
     /// URL of the main backup store. Null if no backup is configured on the responding node.
     pub url: Option<String>,
-    /// The cluster's era, a number that starts at 1 and increases by one with each restore from
-    /// backup.
+    /// The cluster's era, a number that starts at 1 and increases with each restore from backup.
     pub era: u32,
     /// Time of the last successful `nethical backup verify`, in nanoseconds since 1970.
     pub verified_ns: Option<u64>,

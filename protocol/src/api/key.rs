@@ -26,6 +26,10 @@ pub struct VerifierKeys {
     /// The cluster's name. It is the first part of each checkpoint's origin line, which identifies
     /// the audit log.
     pub cluster: String,
+    /// All eras of the cluster, oldest first. The era is the last part of each origin line, and each
+    /// restore from backup starts a new one.
+    #[serde(default)]
+    pub eras: Vec<u32>,
     /// The newest public key of each partition's audit log, in the C2SP format `name+id+key`.
     pub vkeys: Vec<String>,
     /// The newest public key for the cluster log, which collects the checkpoints of all partitions.

@@ -10,8 +10,11 @@
 //! ```text
 //! leaf   0 ............ 40 | 41 ...... 57
 //! era 1  2.1.0 .... 2.1.40 | 2.1.41 .. 2.1.57    the last 17 were not in the backup
-//! era 2  the same 41 leaves | 2.2.41 (era opened), 2.2.42, ...
+//! next   the same 41 leaves | 2.24839201.41 (era opened), 2.24839201.42, ...
 //! ```
+//!
+//! One backup can be restored twice, for example in a drill and after a real disaster. The last
+//! seven digits of a restored era are therefore random, and the leading digits count the eras.
 
 use std::fmt;
 
@@ -24,12 +27,20 @@ use crate::ids::{DecisionId, GroupId, LogId};
 use crate::limits::CLOCK_ERROR_MS_MAX;
 use crate::ring::RingNode;
 
+/// Number of values that the random part of an era can have.
+const ERA_NONCES: u32 = 10_000_000;
+/// Maximum number of restores in a cluster's history. A later era would not fit into 32 bits.
+const RESTORES_MAX: usize = (u32::MAX / ERA_NONCES) as usize - 2;
+
 /// The record of one restore from backup. A restore starts a new era for all of the cluster's audit
 /// logs at once.
 #[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Restore {
     /// Time of the restore, in nanoseconds since 1970.
     pub at_ns: u64,
+    /// A random number that distinguishes this restore's era from those of other restores of the
+    /// same backup.
+    pub nonce: u32,
     /// Id of the cluster whose backup was restored.
     pub former_cluster_id: [u8; 32],
     /// Number of records that survived the restore in each audit log. If a log is not listed, none
@@ -85,9 +96,20 @@ impl Restore {
 }
 
 impl Topology {
-    /// Returns the current era. The first era is 1, and each restore from backup starts the next
+    /// Returns the current era. The first era is 1, and each restore from backup starts a higher
     /// one.
     pub fn era(&self) -> u32 {
+        self.eras().last().unwrap_or(1)
+    }
+
+    /// Returns all eras of the cluster's history in ascending order, including the current one.
+    pub fn eras(&self) -> impl Iterator<Item = u32> + '_ {
+        let restored = (2u32..).zip(&self.restores);
+        std::iter::once(1).chain(restored.map(|(ordinal, restore)| ordinal * ERA_NONCES + restore.nonce % ERA_NONCES))
+    }
+
+    /// Returns the position of the current era in the cluster's history, starting at 1.
+    pub fn era_ordinal(&self) -> u32 {
         self.restores.len() as u32 + 1
     }
 
@@ -99,13 +121,14 @@ impl Topology {
     /// Returns the id of an audit record. The id contains the era in which the record was written.
     pub fn id_of(&self, group: GroupId, leaf_index: u64) -> DecisionId {
         let last_before = self.restores.iter().rposition(|restore| restore.kept(group) <= leaf_index);
-        DecisionId { log: LogId { group, era: last_before.map_or(1, |at| at as u32 + 2) }, leaf_index }
+        let era = last_before.and_then(|at| self.eras().nth(at + 1)).unwrap_or(1);
+        DecisionId { log: LogId { group, era }, leaf_index }
     }
 
     /// Returns `true` if `id` belongs to an earlier era and refers to an audit record that was lost
     /// in a restore.
     pub fn was_lost(&self, id: DecisionId) -> bool {
-        (1..self.era()).contains(&id.log.era) && self.id_of(id.log.group, id.leaf_index).log.era > id.log.era
+        self.eras().any(|era| era == id.log.era) && self.id_of(id.log.group, id.leaf_index).log.era > id.log.era
     }
 
     /// Returns the permanently lost audit segments of `groups` that may have contained records from
@@ -126,6 +149,10 @@ impl Topology {
     /// Returns a message that names a home whose residency or survival goal the new nodes cannot
     /// satisfy.
     pub fn restored(&self, nodes: &[RingNode], restore: Restore) -> Result<Self, String> {
+        if self.restores.len() >= RESTORES_MAX {
+            return Err(format!("the cluster has been restored {RESTORES_MAX} times, which is the maximum"));
+        }
+
         let mut next = Self::initial(nodes, self.replicas as usize);
         next.homes = self.homes.iter().map(|home| Home { handoff: None, ..home.clone() }).collect();
         for spec in self.homes.iter().map(|home| &home.spec) {
@@ -168,25 +195,36 @@ mod tests {
     }
 
     fn keeping(leaves: u64) -> Restore {
-        Restore { kept: vec![(GroupId(2), leaves)], ..Restore::default() }
+        Restore { nonce: 7, kept: vec![(GroupId(2), leaves)], ..Restore::default() }
     }
 
     #[test]
     fn a_leaf_has_the_era_in_which_it_was_written() {
         let restored = |from: Topology, kept| from.restored(&nodes(3, "a"), keeping(kept)).expect("placed");
         let topology = [10, 20].into_iter().fold(cluster(&[]), restored);
-        assert_eq!([0, 9, 10, 19, 20].map(|leaf| topology.id_of(GroupId(2), leaf).log.era), [1, 1, 2, 2, 3]);
-        assert_eq!(topology.id_of(GroupId(3), 0).log.era, 3, "this log kept nothing");
+        let eras = [0, 9, 10, 19, 20].map(|leaf| topology.id_of(GroupId(2), leaf).log.era);
+        assert_eq!(eras, [1, 1, 20_000_007, 20_000_007, 30_000_007]);
+        assert_eq!(topology.id_of(GroupId(3), 0).log.era, 30_000_007, "this log kept nothing");
         let was_lost = |id: &str| topology.was_lost(id.parse().expect("an id"));
-        assert_eq!(["2.1.10", "2.2.20", "2.1.25"].map(was_lost), [true; 3]);
-        assert_eq!(["2.1.9", "2.2.19", "2.2.5", "2.3.99", "2.0.1"].map(was_lost), [false; 5]);
+        assert_eq!(["2.1.10", "2.20000007.20", "2.1.25"].map(was_lost), [true; 3]);
+        assert_eq!(["2.1.9", "2.20000007.19", "2.20000007.5", "2.30000007.99", "2.0.1"].map(was_lost), [false; 5]);
+        assert!(!was_lost("2.20000008.20"), "this id belongs to another restore of the same backup");
+    }
+
+    #[test]
+    fn two_restores_of_one_backup_have_different_origins() {
+        let origin = |nonce| {
+            let restored = cluster(&[]).restored(&nodes(3, "a"), Restore { nonce, ..keeping(1) }).expect("placed");
+            restored.log(GroupId(2)).origin("zoo")
+        };
+        assert_eq!([4_839_201, u32::MAX].map(origin), ["zoo/p/2/24839201", "zoo/p/2/24967295"]);
     }
 
     #[test]
     fn partitions_keep_their_ids_and_slots_on_fewer_nodes_in_another_region() {
         let before = cluster(&[]);
         let after = before.restored(&nodes(3, "b"), keeping(1)).expect("placed");
-        assert_eq!((after.era(), &after.homes, after.next_group), (2, &before.homes, before.next_group));
+        assert_eq!((after.era_ordinal(), &after.homes, after.next_group), (2, &before.homes, before.next_group));
         assert!(after.partitions().eq(before.partitions()));
         assert!(after.groups.iter().all(|one| one.wanted.len() == 3 && one.wanted.iter().all(|node| node.0 <= 3)));
     }
