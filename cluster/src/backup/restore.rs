@@ -51,6 +51,8 @@ pub struct RestoreReport {
     /// The time up to which the backup contains all configuration changes, in nanoseconds since the
     /// Unix epoch. The configuration includes policies, keys, and holds on multiple agents.
     pub control_until_ns: u64,
+    /// Describes the homes that moved to another region, and the survival goals that were lowered.
+    pub home_changes: Vec<String>,
     /// The data that each partition recovered and lost.
     pub partitions: Vec<Gap>,
     /// The enforced limits that agents may be able to exceed, because the usage in the lost records
@@ -134,7 +136,7 @@ impl Offline {
     /// in `empty` start without any records, regardless of their backup.
     ///
     /// # Errors
-    /// Fails if `nodes` cannot satisfy the placement requirements of a home, or if the backup of a
+    /// Fails if the residency of a home allows none of the `nodes`, or if the backup of a
     /// partition is unusable.
     pub async fn prepare(
         &self,
@@ -209,6 +211,7 @@ impl Offline {
             era,
             former_era: before.era(),
             control_until_ns: control.replayed.head.at_ns,
+            home_changes: topology.home_changes_since(&before),
             partitions: gaps,
             limits,
             earlier_holds,

@@ -72,10 +72,10 @@ async fn order(
     Ok(HomeStatus { unchanged: ack.unchanged, ..HomeStatus::of(&topology, home) })
 }
 
-/// Returns the settings of the first home in `region`. The region's nodes compare their
+/// Returns the settings of the home of `region`. The region's nodes compare their
 /// configuration with these settings.
 fn of_region<'a>(topology: &'a Topology, region: &str) -> Option<&'a HomeSpec> {
-    topology.homes.iter().map(|home| &home.spec).find(|spec| spec.region == region)
+    topology.home_in(region).map(|home| &home.spec)
 }
 
 /// Returns the home settings that a node invited to `region` should be configured with.

@@ -233,7 +233,7 @@ fn write_directories(
     // Set each node's `home.*` settings to match the restored home in its region. The node would
     // log a warning if they differed.
     for member in &members {
-        let home = topology.homes.iter().find(|home| home.spec.region == member.region);
+        let home = topology.home_in(&member.region);
         let mut own = shared.clone();
         own.extend(settings::of_home(home.map_or(&HomeSpec::default(), |home| &home.spec)));
         settings::write(&dir.join(format!("node-{}", member.id)), HEAD, member, &own, &members)?;

@@ -142,6 +142,9 @@ fn print_gaps(report: &RestoreReport, file: &Path) -> anyhow::Result<()> {
             report.limits.iter().map(|limit| [output::text_or_dash(&limit.tenant), &limit.id, &limit.excess_max]);
         output::print_rows(&["TENANT", "LIMIT", "MAY BE EXCEEDED BY AT MOST"], rows, "")?;
     }
+    for change in &report.home_changes {
+        output::print_line(&format!("\nNote: {change}."))?;
+    }
     if report.slots_interrupted > 0 {
         let slots = report.slots_interrupted;
         output::print_line(&format!(

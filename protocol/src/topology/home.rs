@@ -205,13 +205,20 @@ impl Topology {
         self.home(&self.placement(group)?.home)
     }
 
+    /// Returns the home that is in `region` and named after it, or otherwise the first home in that
+    /// region. The name takes precedence because a restore may move an older home into the region.
+    pub fn home_in(&self, region: &str) -> Option<&Home> {
+        let named = self.home(region).filter(|home| home.spec.region == region);
+        named.or_else(|| self.homes.iter().find(|home| home.spec.region == region))
+    }
+
     /// Returns the default home for a tenant that is created through `node`.
     ///
-    /// This is the first home in the node's region, or otherwise a home without a region. A home in
+    /// This is the home of the node's region, or otherwise a home without a region. A home in
     /// another region is never chosen. The node's region may be about to get its own home with a
     /// data residency rule, and the tenant's data would then be stored in the wrong region.
     pub fn default_home(&self, node: NodeId) -> Option<&Home> {
-        let near = self.homes.iter().find(|home| home.spec.region == self.region(node));
+        let near = self.home_in(self.region(node));
         near.or_else(|| self.homes.iter().find(|home| home.spec.region.is_empty()))
     }
 

@@ -22,7 +22,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::Topology;
-use super::home::Home;
+use super::home::{Home, HomeSpec};
 use crate::ids::{DecisionId, GroupId, LogId};
 use crate::limits::CLOCK_ERROR_MS_MAX;
 use crate::ring::RingNode;
@@ -145,26 +145,27 @@ impl Topology {
     /// partitions on the new `nodes`. Hash slots stay with their partitions, and slot migrations
     /// (handoffs) in progress are abandoned.
     ///
+    /// A home whose region has no new node moves to a region that its residency allows. A survival
+    /// goal that the new nodes cannot meet is removed, so that the home survives the largest
+    /// failure that it can.
+    ///
     /// # Errors
-    /// Returns a message that names a home whose residency or survival goal the new nodes cannot
-    /// satisfy.
+    /// Returns a message that names a home whose residency allows none of the new nodes.
     pub fn restored(&self, nodes: &[RingNode], restore: Restore) -> Result<Self, String> {
         if self.restores.len() >= RESTORES_MAX {
             return Err(format!("the cluster has been restored {RESTORES_MAX} times, which is the maximum"));
         }
 
         let mut next = Self::initial(nodes, self.replicas as usize);
-        next.homes = self.homes.iter().map(|home| Home { handoff: None, ..home.clone() }).collect();
-        for spec in self.homes.iter().map(|home| &home.spec) {
-            if !nodes.iter().any(|node| spec.allows(&node.region)) {
-                let name = &spec.name;
-                let regions = spec.residency.join(", ");
-                return Err(format!(
-                    "the data of home {name} must stay within {regions}, but none of the new nodes is there"
-                ));
+        for home in &self.homes {
+            let mut spec =
+                HomeSpec { region: self.restored_region(&home.spec, nodes, &next.homes)?, ..home.spec.clone() };
+            if next.check_survival_goal(&spec, None).is_err() {
+                spec.survive = None;
             }
-            next.check_home_settings(spec)?;
+            next.homes.push(Home { spec, handoff: None, ..home.clone() });
         }
+
         next.round_trips.clone_from(&self.round_trips);
         for placement in self.groups.iter().filter(|one| one.group.is_partition() && one.is_open) {
             next.next_group = placement.group;
@@ -176,13 +177,53 @@ impl Topology {
         next.restores = self.restores.iter().cloned().chain([restore]).collect();
         Ok(next)
     }
+
+    /// Chooses a home's region among the regions of `nodes`. A home that has to move prefers a
+    /// region without another home. `placed` contains the homes that were restored before it.
+    fn restored_region(&self, spec: &HomeSpec, nodes: &[RingNode], placed: &[Home]) -> Result<String, String> {
+        let allowed: Vec<&String> =
+            nodes.iter().map(|node| &node.region).filter(|region| spec.allows(region)).collect();
+        let Some(first) = allowed.first().copied() else {
+            let name = &spec.name;
+            let regions = spec.residency.join(", ");
+            return Err(format!(
+                "the data of home {name} must stay within {regions}, but none of the new nodes is there"
+            ));
+        };
+        if spec.region.is_empty() || allowed.contains(&&spec.region) {
+            return Ok(spec.region.clone());
+        }
+
+        let is_free = |region: &&String| self.homes.iter().chain(placed).all(|home| home.spec.region != **region);
+        Ok(allowed.iter().copied().find(is_free).unwrap_or(first).clone())
+    }
+
+    /// Describes each home that a restore has moved to another region, and each survival goal that
+    /// it has lowered. `before` is the topology that was restored.
+    pub fn home_changes_since(&self, before: &Self) -> Vec<String> {
+        let mut changes = Vec::new();
+        for (old, new) in before.homes.iter().zip(&self.homes) {
+            let HomeSpec { name, region, .. } = &new.spec;
+            if old.spec.region != *region {
+                changes.push(format!("home {name} has moved from region {} to {region}", old.spec.region));
+            }
+
+            let with_old_goal = HomeSpec { survive: old.spec.survive, ..new.spec.clone() };
+            if let Err(why) = self.check_survival_goal(&with_old_goal, None) {
+                changes.push(format!(
+                    "{why}. Its survival goal was lowered to the largest failure that the new nodes can survive"
+                ));
+            }
+        }
+        changes
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::ids::NodeId;
-    use crate::topology::home::HomeSpec;
+    use crate::topology::home::SurvivalGoal;
 
     fn nodes(count: u64, region: &str) -> Vec<RingNode> {
         (1..=count).map(|node| RingNode::in_region(NodeId(node), region)).collect()
@@ -224,7 +265,8 @@ mod tests {
     fn partitions_keep_their_ids_and_slots_on_fewer_nodes_in_another_region() {
         let before = cluster(&[]);
         let after = before.restored(&nodes(3, "b"), keeping(1)).expect("placed");
-        assert_eq!((after.era_ordinal(), &after.homes, after.next_group), (2, &before.homes, before.next_group));
+        assert_eq!((after.era_ordinal(), after.next_group), (2, before.next_group));
+        assert_eq!(after.homes[0].slots, before.homes[0].slots);
         assert!(after.partitions().eq(before.partitions()));
         assert!(after.groups.iter().all(|one| one.wanted.len() == 3 && one.wanted.iter().all(|node| node.0 <= 3)));
     }
@@ -238,6 +280,38 @@ mod tests {
         assert_eq!(topology.lost_records(&[GroupId(2)], 999), [lost]);
         assert!(topology.lost_records(&[GroupId(3)], 999).is_empty());
         assert!(topology.lost_records(&[GroupId(2)], u64::MAX).is_empty());
+    }
+
+    #[test]
+    fn a_home_moves_to_the_new_region_and_keeps_its_goal_only_if_the_nodes_can_meet_it() {
+        let in_zones = |region: &str| -> Vec<RingNode> {
+            nodes(3, region).into_iter().map(|node| RingNode { zone: node.node.to_string(), ..node }).collect()
+        };
+        let home = HomeSpec { survive: Some(SurvivalGoal::Zone), ..HomeSpec::of_region("a") };
+        let before = Topology::initial(&in_zones("a"), 3).with_homes(&[home], None, Default::default());
+        let before = before.expect("a valid home");
+
+        let moved = before.restored(&in_zones("b"), keeping(1)).expect("placed");
+        assert_eq!(moved.homes[0].spec.survive, Some(SurvivalGoal::Zone));
+        assert_eq!(moved.default_home(NodeId(1)).map(|home| home.spec.name.as_str()), Some("a"));
+        assert_eq!(moved.home_changes_since(&before), ["home a has moved from region a to b"]);
+
+        let lowered = before.restored(&nodes(1, "b"), keeping(1)).expect("placed");
+        assert_eq!(lowered.homes[0].spec.survive, None);
+        assert!(lowered.home_changes_since(&before)[1].contains("cannot survive the loss of a zone"));
+    }
+
+    #[test]
+    fn a_moved_home_does_not_replace_the_default_home_of_its_new_region() {
+        let members = [RingNode::in_region(NodeId(1), "a"), RingNode::in_region(NodeId(2), "b")];
+        let resident = HomeSpec { residency: vec!["b".to_owned()], ..HomeSpec::of_region("b") };
+        let homes = [HomeSpec::of_region("a"), resident.clone()];
+        let before = Topology::initial(&members, 3).with_homes(&homes, None, Default::default()).expect("valid homes");
+
+        let after = before.restored(&nodes(3, "b"), keeping(1)).expect("placed");
+
+        assert!(after.homes.iter().all(|home| home.spec.region == "b"));
+        assert_eq!(after.default_home(NodeId(1)).map(|home| &home.spec), Some(&resident));
     }
 
     #[test]

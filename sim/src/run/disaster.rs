@@ -351,7 +351,8 @@ impl Run {
             let offline = fleet.offline(NodeId(1), MemoryDisk::new(), &offline.scope).expect("the plan has a backup");
             let control = offline.replay_control(false).await?;
             let all: Vec<RingNode> = fleet.spec().members().collect();
-            let nodes = if control.topology.restored(&all, Restore::default()).is_ok() {
+            let planned = control.topology.restored(&all, Restore::default());
+            let nodes = if planned.is_ok_and(|planned| planned.home_changes_since(&control.topology).is_empty()) {
                 all
             } else {
                 fleet.spec().initial_members()
