@@ -128,6 +128,9 @@ pub enum Disaster {
     /// All disks are lost. After the cluster has been restored, a replica of the first partition
     /// moves to another node. Only scenarios use this kind.
     DisksLostThenMove,
+    /// All disks are lost. Before the restore, a drill restores the same backup into another store.
+    /// Only scenarios use this kind.
+    DisksLostAfterDrill,
     /// Like [`Self::Rollback`], but only clients run after the copy is made, and only briefly. The
     /// backups of idle partitions are then no newer than the copy. Only scenarios use this kind.
     QuietRollback,

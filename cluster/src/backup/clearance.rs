@@ -25,6 +25,7 @@ use nethical_raft::group::Group;
 
 use crate::backup::Backups;
 use crate::backup::messages::{BackupChecksRequestV1, BackupChecksResponseV1};
+use crate::backup::repository::stores::Owners;
 use crate::backup::repository::{BackupError, BackupResult, CatalogV1, GroupBackup, HeadId, HeadV1};
 use crate::backup::term::Term;
 use crate::runtime::backup_state::BackupCheck;
@@ -91,7 +92,7 @@ async fn refusal_of_others(term: &Term<'_>) -> Option<String> {
 }
 
 async fn compare_heads(term: &Term<'_>, backup: &GroupBackup) -> BackupResult<Option<(HeadId, HeadV1)>> {
-    read_catalog(term).await?;
+    check_stores(term, backup).await?;
     let heads = backup.heads(term.backups.era()).await?;
     let is_cleared = term.backups.replicas.backup.require_backup_checked(backup.group).is_ok();
     let of_leader = match heads.iter().rfind(|id| id.serial != HeadId::SAVED) {
@@ -148,7 +149,7 @@ async fn read_catalog(term: &Term<'_>) -> BackupResult<Option<CatalogV1>> {
     if found == own {
         return Ok(Some(catalog));
     }
-    if record.topology.restores.iter().any(|restore| restore.former_cluster_id == found) {
+    if record.topology.replaces(&found) {
         return Ok(None);
     }
     if catalog.record.topology.restores.iter().any(|restore| restore.former_cluster_id == own) {
@@ -168,8 +169,19 @@ async fn read_catalog(term: &Term<'_>) -> BackupResult<Option<CatalogV1>> {
     Err(if is_cleared { BackupError::Other(why) } else { refuse(term, why) })
 }
 
-/// Checks that the object stores belong to this cluster. On the control group's leader, it also
-/// writes the catalog if it is missing or the backup settings have changed.
+/// Checks that the object stores of a group respond, and that this cluster may modify them. Returns
+/// their owners and the result of [`read_catalog`].
+async fn check_stores(term: &Term<'_>, backup: &GroupBackup) -> BackupResult<(Owners, Option<CatalogV1>)> {
+    let owners = term.repository.owners(Some(backup), &*term.backups.env.clock).await?;
+    let catalog = read_catalog(term).await?;
+    let record = term.backups.record();
+    owners.check(record.cluster_id, &record.topology)?;
+    Ok((owners, catalog))
+}
+
+/// Checks that the object stores belong to this cluster, and claims those that are unused. On the
+/// control group's leader, it also writes the catalog if it is missing or the backup settings have
+/// changed.
 pub(super) async fn check_catalog(term: &Term<'_>) -> BackupResult<()> {
     let backups = term.backups;
     let own = &term.repository.location;
@@ -178,7 +190,11 @@ pub(super) async fn check_catalog(term: &Term<'_>) -> BackupResult<()> {
     let fits = |catalog: &CatalogV1| {
         (&catalog.location.keys_url, &catalog.location.home_urls) == (&own.keys_url, &own.home_urls)
     };
-    let catalog = read_catalog(term).await?;
+    let backup = term.repository.group(&backups.topology.now(), term.group.id()).map_err(BackupError::Other)?;
+    let (owners, catalog) = check_stores(term, &backup).await?;
+    let cluster_id = backups.record().cluster_id;
+    owners.claim(cluster_id).await?;
+
     if term.group.id() != GroupId::CONTROL {
         let why = "backup.keys_url or backup.home_urls differs between this node and the control group's leader; use \
             the same backup settings on all nodes";

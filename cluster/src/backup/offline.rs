@@ -96,8 +96,10 @@ impl Offline {
     /// Reads the backup's catalog for the newest era (the period since the last restore).
     ///
     /// # Errors
-    /// Fails if the store cannot be read or has no backup of this cluster.
+    /// Fails if any of the stores does not respond, or if there is no backup of this cluster.
     pub async fn catalog(&self) -> BackupResult<CatalogV1> {
+        self.repository.owners(None, &*self.clock).await?;
+
         let Repository { cluster, location, .. } = &self.repository;
         let none = || refused(format!("{} has no backup of a cluster named {cluster:?}", location.url));
         self.repository.catalog().await?.ok_or_else(none)
@@ -253,6 +255,8 @@ impl Offline {
             directory is empty",
             )
         })?;
+        let owners = self.repository.owners(Some(&self.repository.control()), &*self.clock).await?;
+        owners.check(record.cluster_id, &record.topology)?;
         match self.repository.catalog().await? {
             Some(catalog) if catalog.record.cluster_id != record.cluster_id => {
                 let [found, own] = [&catalog.record, &record].map(|record| identity::short(&record.cluster_id));
@@ -340,6 +344,10 @@ impl StoppedNode<'_> {
             repository.group(&self.topology, group)
         };
         let backup = backup.map_err(refused)?;
+        let owners = repository.owners(Some(&backup), &**clock).await?;
+        owners.check(self.cluster_id, &self.topology)?;
+        owners.claim(self.cluster_id).await?;
+
         let control = repository.control().newest(era).await?;
         let revision_max = control.map(|(_, head)| head.summary.revision).unwrap_or_default();
         let (source, left_out) = self.replay(group, revision_max).await?;

@@ -12,6 +12,7 @@
 //! CLUSTER/backup/GROUP/segments/ERA-RANDOM-PART  seals of closed audit segments
 //! CLUSTER/backup/GROUP/segments/ERA-RANDOM-FIRST-DIGEST-RANK-BYTES-PART  files of closed audit segments
 //! CLUSTER/backup/keys/GROUP/NUMBER            key-encryption keys, in the key store
+//! CLUSTER/backup/owner                        id of the cluster that may modify the store, in every store
 //! CLUSTER/backup/verified                     time of the last verification
 //! ```
 //!
@@ -40,6 +41,8 @@ use nethical_raft::group::RESTORED_POSITION;
 use crate::runtime::bootstrap::BootstrapRecordV1;
 use crate::runtime::message::{Message, message};
 use crate::runtime::options::{BackupLocation, Options};
+
+pub mod stores;
 
 /// Maximum size of one part of a blob, in bytes. Larger blobs are split, so that each request
 /// completes within the object store's timeout.

@@ -3,7 +3,7 @@
 //! first backup of the new era, from which the new nodes start.
 //!
 //! All Raft groups are replayed in one process, because their backups end at different times and
-//! must be reconciled. The result is written back to the object stores, and the new nodes load it
+//! must be reconciled. The result is written to the [`Target`] stores, and the new nodes load it
 //! from there. The objects of the old era are not modified. The new era takes effect only when its
 //! *catalog* is written, which is the object that contains the bootstrap record and the locations
 //! of the object stores.
@@ -17,6 +17,7 @@ use serde::Serialize;
 
 use nethical_audit_store::AuditStore;
 use nethical_audit_store::backup::Seed;
+use nethical_env::Clock;
 use nethical_ledger::command::{APPLY_VERSION, EntryV1};
 use nethical_ledger::ledger::{EraOpened, Ledger, reconcile_leases, reconcile_slots};
 use nethical_protocol::action::money;
@@ -32,8 +33,8 @@ use nethical_raft::group::RESTORED_POSITION;
 use nethical_raft::machine::Machine;
 
 use crate::backup::offline::{Offline, Partitions, ReplayedControl, refused, rules_mismatch_error};
-use crate::backup::repository::{BackupResult, Era, GroupBackup, HeadV1, ManifestV1};
-use crate::backup::source::{Source, StateMachine};
+use crate::backup::repository::{BackupResult, Era, GroupBackup, HeadV1, ManifestV1, Repository};
+use crate::backup::source::{SEGMENTS, Source, StateMachine};
 use crate::backup::writer;
 use crate::control::sync::facts_after;
 use crate::decide::apply::PartitionMachine;
@@ -48,6 +49,8 @@ pub struct RestoreReport {
     pub era: u32,
     /// The era of the backup that was restored.
     pub former_era: u32,
+    /// Whether the restored cluster is a [drill](Restore::is_drill).
+    pub drill: bool,
     /// The time up to which the backup contains all configuration changes, in nanoseconds since the
     /// Unix epoch. The configuration includes policies, keys, and holds on multiple agents.
     pub control_until_ns: u64,
@@ -105,12 +108,56 @@ pub struct LimitAtRisk {
     pub excess_max: String,
 }
 
+/// The object stores to which a restore writes, and which the restored cluster uses for its backup.
+#[derive(Clone)]
+pub struct Target {
+    /// A handle to the stores.
+    pub repository: Repository,
+    /// `true` if the main store is the one that contains the backup that is restored. Otherwise it
+    /// must not contain a backup.
+    pub is_source: bool,
+    /// Whether the restored cluster is a [drill](Restore::is_drill).
+    pub is_drill: bool,
+}
+
+impl Target {
+    /// Checks that the restored cluster with this id and topology may use the stores.
+    async fn check(&self, cluster_id: [u8; 32], topology: &Topology, clock: &dyn Clock) -> BackupResult<()> {
+        for group in topology.partitions() {
+            if let Err(why) = self.repository.group(topology, group) {
+                return Err(refused(format!(
+                    "{why}. Give the home a store with --home-backup, or check --backup-region"
+                )));
+            }
+        }
+
+        let url = &self.repository.location.url;
+        let owners = self.repository.owners(None, clock).await?;
+        let found = self.repository.catalog().await?.map(|catalog| catalog.record.cluster_id);
+        if !self.is_source {
+            if found.is_some() {
+                return Err(refused(format!("{url} already contains a backup; pass an empty store to --backup")));
+            }
+            return owners.check(cluster_id, topology);
+        }
+
+        if found != topology.restores.last().map(|restore| restore.former_cluster_id) {
+            return Err(refused(
+                "this restore was abandoned, because a concurrent restore of this backup has already completed",
+            ));
+        }
+        owners.without(url).check(cluster_id, topology)
+    }
+}
+
 /// A restore that has been prepared in memory and is ready to be written.
 pub struct Restored {
     /// Bootstrap record of the new cluster.
     pub record: BootstrapRecordV1,
     /// The summary of recovered and lost data.
     pub report: RestoreReport,
+    target: Target,
+    /// The backup that each group was read from, its new state, and its audit segments.
     groups: Vec<(GroupBackup, Source, ManifestV1)>,
 }
 
@@ -136,13 +183,14 @@ impl Offline {
     /// in `empty` start without any records, regardless of their backup.
     ///
     /// # Errors
-    /// Fails if the residency of a home allows none of the `nodes`, or if the backup of a
-    /// partition is unusable.
+    /// Fails if the residency of a home allows none of the `nodes`, if `target` belongs to another
+    /// cluster, or if the backup of a partition is unusable.
     pub async fn prepare(
         &self,
         control: &ReplayedControl,
         nodes: &[RingNode],
         empty: &[GroupId],
+        target: &Target,
     ) -> BackupResult<Restored> {
         let mut before = control.topology.clone();
         let now_ns = self.clock.wall_ns();
@@ -156,10 +204,14 @@ impl Offline {
             at_ns: now_ns,
             nonce: u32::from_be_bytes(cluster_id.last_chunk().copied().unwrap_or_default()),
             former_cluster_id: control.catalog.record.cluster_id,
+            is_drill: target.is_drill,
             ..Restore::default()
         };
-        // Validate the new nodes before the replay, which takes a long time.
-        let era = before.restored(nodes, restore.clone()).map_err(refused)?.era();
+        // Validate the new nodes and stores before the replay, which takes a long time.
+        let planned = before.restored(nodes, restore.clone()).map_err(refused)?;
+        target.check(cluster_id, &planned, &*self.clock).await?;
+        let era = planned.era();
+
         let mut replayed = self.replay_partitions(control, empty).await?;
         let kept = replayed.iter().map(|(group, of)| (*group, of.head.summary.tree.0));
         restore.kept = kept.chain([(GroupId::CONTROL, control.replayed.head.summary.tree.0)]).collect();
@@ -210,6 +262,7 @@ impl Offline {
         let report = RestoreReport {
             era,
             former_era: before.era(),
+            drill: target.is_drill,
             control_until_ns: control.replayed.head.at_ns,
             home_changes: topology.home_changes_since(&before),
             partitions: gaps,
@@ -221,6 +274,7 @@ impl Offline {
         Ok(Restored {
             record: BootstrapRecordV1 { cluster: self.repository.cluster.clone(), topology, cluster_id },
             report,
+            target: target.clone(),
             groups,
         })
     }
@@ -267,14 +321,19 @@ impl Offline {
         Ok(Source::new(cluster, store)?)
     }
 
-    /// Writes the initial state of every Raft group to the backup. No node uses this state until
-    /// [`Offline::commit`] is called.
+    /// Writes the initial state of every Raft group to the target, with the audit segments and keys
+    /// that the target lacks. No node uses this state until [`Offline::commit`] is called.
     pub async fn write(&self, restored: &mut Restored) -> BackupResult<()> {
         let era = Era::of(&restored.record);
         let cluster_id = restored.record.cluster_id;
-        for (backup, source, manifest) in &mut restored.groups {
+        for (former, source, manifest) in &mut restored.groups {
+            let backup = restored.target.repository.group(&restored.record.topology, former.group).map_err(refused)?;
+            backup.copy_objects(former, SEGMENTS).await?;
+            let rings = source.summary().rings;
+            backup.copy_keks(former, &rings).await?;
+
             source.with(|machine| machine.passed(RESTORED_POSITION.0, RESTORED_POSITION.1));
-            let base = source.write_base(backup, era.number, manifest, &*self.clock, &*self.pool).await?;
+            let base = source.write_base(&backup, era.number, manifest, &*self.clock, &*self.pool).await?;
             let head =
                 HeadV1 { cluster_id, summary: base.summary.clone(), at_ns: base.at_ns, base, batches: Vec::new() };
             backup.put_head(era.first_head, &head).await?;
@@ -282,16 +341,15 @@ impl Offline {
         Ok(())
     }
 
-    /// Commits the restore by writing the new era's catalog. From then on, nodes of the previous
-    /// era stop making decisions.
+    /// Commits the restore by writing the new era's catalog, and makes the new cluster the owner of
+    /// the target's stores. From then on, former nodes that use these stores stop making decisions.
     pub async fn commit(&self, restored: &Restored) -> BackupResult<()> {
-        if self.catalog().await?.record.topology.era() != restored.report.former_era {
-            return Err(refused(
-                "this restore was abandoned, because a concurrent restore of this backup has already \
-                completed",
-            ));
-        }
-        self.repository.put_catalog(&restored.record, self.clock.wall_ns()).await.map(drop)
+        let Restored { record, target, .. } = restored;
+        target.check(record.cluster_id, &record.topology, &*self.clock).await?;
+        target.repository.put_catalog(record, self.clock.wall_ns()).await?;
+
+        let owners = target.repository.owners(None, &*self.clock).await?;
+        owners.claim(record.cluster_id).await
     }
 }
 

@@ -149,6 +149,10 @@ impl Target {
 impl Notifications {
     /// Makes one attempt to deliver an event.
     pub(super) async fn send(&self, channel: &ChannelV1, event: &Event) -> Result<(), DeliveryError> {
+        if self.topology.now().is_drill() {
+            return Err(DeliveryError::transient("this cluster is a restore drill, and does not send notifications"));
+        }
+
         let target = Target::open(&self.keyring, channel)?;
         self.env.courier.send(&target.url, target.parcel(channel.spec.kind, event, self.env.clock.wall_ns())).await
     }

@@ -3,8 +3,12 @@
 //! The new nodes inherit the former cluster's keys, certificate authority, admin token and
 //! settings, so existing clients only need the new addresses. The directories contain no data. Each
 //! node loads its state from the backup when it first starts.
+//!
+//! The restored cluster either *takes over* the former cluster's stores, channels and witnesses, or
+//! is a *drill* that uses none of them. [`choose_target`] decides which.
 #![allow(clippy::disallowed_methods, reason = "these files are made before a node runs with them")]
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -17,7 +21,7 @@ use nethical_cli::backup::second;
 use nethical_cli::connect::certificates::load_certificates;
 use nethical_cli::output::{self, Exit, stop};
 use nethical_cluster::backup::offline::Offline;
-use nethical_cluster::backup::restore::{Gap, RestoreReport, Restored};
+use nethical_cluster::backup::restore::{Gap, RestoreReport, Restored, Target};
 use nethical_cluster::runtime::options::BackupLocation;
 use nethical_env::Clock;
 use nethical_os::objects::StoreLocation;
@@ -34,7 +38,7 @@ use super::{keys, provision_with};
 use crate::backup::{failure, offline};
 use crate::certs;
 use crate::config::PeerConfig;
-use crate::config::keys::parse_home_stores;
+use crate::config::keys::{HomeStores, parse_home_stores};
 
 /// Name of the restore report file in the new cluster directory.
 pub const REPORT: &str = "restore-report.json";
@@ -43,17 +47,27 @@ pub const REPORT: &str = "restore-report.json";
 const CLOCK_JUMP_MAX_NS: u64 = 14 * 24 * 3_600 * 1_000_000_000;
 
 /// The options of `nethical init` that restore a cluster.
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 pub struct RestoreArgs {
     /// Restore a cluster from the backup in this object store. The restored cluster has the same
-    /// partitions, homes (named sets of partitions) and admin token as the original.
+    /// partitions, homes (named sets of partitions) and admin token as the original. With --backup,
+    /// this store is only read. Without it, the restored cluster continues its backup here.
     #[arg(long, value_name = "URL", requires = "cluster", value_parser = StoreLocation::parse,
-        conflicts_with_all = ["partitions", "survive", "residency", "admin_token", "backup"])]
+        conflicts_with_all = ["partitions", "survive", "residency", "admin_token"])]
     pub restore: Option<StoreLocation>,
     /// Directory that `nethical init` created for the cluster that was backed up. The keys in this
     /// directory decrypt the backup.
     #[arg(long, value_name = "DIR", requires = "restore")]
     pub cluster: Option<PathBuf>,
+    /// Replace the former cluster: use its notification channels, its witnesses, and its stores for
+    /// keys and homes. This is implied if --restore is the former cluster's own backup.url and
+    /// --backup is not given. Any other restore is a drill, which uses none of them.
+    #[arg(long, requires = "restore")]
+    pub take_over: bool,
+    /// Comma-separated HOME=URL pairs that give homes a backup store of their own. A home needs one
+    /// if its data residency does not allow the region of the main store.
+    #[arg(long, value_name = "STORES", requires = "restore", value_parser = parse_home_stores)]
+    pub home_backup: Option<HomeStores>,
     /// Comma-separated ids of partitions whose backup is lost. The cluster is restored without
     /// their data: their audit records, limit counters and holds (kill switches) are discarded.
     #[arg(long = "without-partition", value_name = "IDS", requires = "restore", value_delimiter = ',')]
@@ -84,9 +98,9 @@ pub struct RestoredCluster {
 /// the cluster that wrote the backup.
 ///
 /// # Errors
-/// Fails with exit code 3 if a node of the former cluster is still running, the backup is corrupt
-/// or belongs to another cluster, or the new nodes cannot host the cluster's homes. The backup is
-/// unchanged in these cases.
+/// Fails with exit code 3 if the cluster that is replaced is still running, the backup is corrupt, a
+/// store belongs to another cluster, or a home's residency allows none of the new nodes. All stores
+/// are unchanged in these cases.
 pub async fn restore(
     dir: &Path,
     plan: &Plan,
@@ -101,23 +115,27 @@ pub async fn restore(
     }
     let dir = take_empty(dir, "choose a new directory for the restored cluster")?;
     let scratch = tempfile::tempdir().context("creating a temporary directory")?;
-    let offline = open(url, &former, scratch.path()).await?;
+    let (offline, target) = open(url, &former, plan, args, scratch.path()).await?;
     let spinner = output::spinner("replaying the backup");
     let control = offline.replay_control(false).await.map_err(failure)?;
-    let lives = control.topology.present().map(|member| check_gone(member, &former, &offline.clock));
-    try_join_all(lives).await?;
+    if !target.is_drill {
+        let lives = control.topology.present().map(|member| check_gone(member, &former, &offline.clock));
+        try_join_all(lives).await?;
+    }
 
     let members = plan.members();
     let nodes: Vec<_> = members.iter().map(PeerConfig::ring_node).collect();
     let without: Vec<GroupId> = args.without.iter().copied().map(GroupId).collect();
-    let prepared = offline.prepare(&control, &nodes, &without).await;
+    let prepared = Box::pin(offline.prepare(&control, &nodes, &without, &target)).await;
     // `prepare` may have failed because the former cluster is still running, so report that cause
     // first.
-    offline.check_stopped(&control).await.map_err(failure)?;
+    if target.is_source || !target.is_drill {
+        offline.check_stopped(&control).await.map_err(failure)?;
+    }
     let mut restored = prepared.map_err(failure)?;
     check_confirmed(&restored.report, args, offline.clock.wall_ns())?;
     offline.write(&mut restored).await.map_err(failure)?;
-    write_directories(&dir, plan, &former, &offline.repository.location, &restored)?;
+    write_directories(&dir, plan, &former, &target.repository.location, &restored)?;
     offline.commit(&restored).await.map_err(failure)?;
     spinner.finish_and_clear();
     Ok(RestoredCluster { dir, members, topology: restored.record.topology, report: restored.report })
@@ -155,20 +173,69 @@ fn check_confirmed(report: &RestoreReport, args: &RestoreArgs, now_ns: u64) -> a
     Ok(())
 }
 
-/// Opens the backup. A backup can have separate object stores for its encryption keys and for
-/// individual homes. Their locations come from the former cluster's settings if they are set there,
-/// and otherwise from the catalog file in the backup.
-async fn open(url: &StoreLocation, former: &ClusterDirectory, scratch: &Path) -> anyhow::Result<Offline> {
+/// Opens the backup read-only, and opens the stores of the restored cluster.
+///
+/// A backup can have separate object stores for its encryption keys and for individual homes. Their
+/// locations come from the former cluster's settings if they are set there, and otherwise from the
+/// catalog file in the backup.
+async fn open(
+    url: &StoreLocation,
+    former: &ClusterDirectory,
+    plan: &Plan,
+    args: &RestoreArgs,
+    scratch: &Path,
+) -> anyhow::Result<(Offline, Target)> {
     let keyring = Keyring { cosigning_seed: None, cluster_id: None, ..former.cluster_keys.clone() };
     let main = BackupLocation { url: url.to_string(), region: String::new(), keys_url: None, home_urls: Vec::new() };
     let catalog = offline(main, keyring.clone(), scratch)?.catalog().await.map_err(failure)?;
-    let mut location = BackupLocation { url: url.to_string(), ..catalog.location };
+
     let given = |path: &str| former.shared.get(path).filter(|value| !value.is_empty());
-    location.keys_url = given("backup.keys_url").cloned().or(location.keys_url);
+    let recorded = BackupLocation { url: url.to_string(), ..catalog.location.clone() };
+    let mut inherited = recorded.clone();
+    inherited.keys_url = given("backup.keys_url").cloned().or(inherited.keys_url);
     if let Some(homes) = given("backup.home_urls").and_then(|homes| parse_home_stores(homes).ok()) {
-        location.home_urls = homes.into_iter().map(|(home, url)| (home, url.to_string())).collect();
+        inherited.home_urls = homes.into_iter().map(|(home, url)| (home, url.to_string())).collect();
     }
-    offline(location, keyring, scratch)
+
+    // The backup of a drill is in the drill's stores, whichever cluster directory decrypts it.
+    let was_drill = catalog.record.topology.is_drill();
+    let mut source = offline(if was_drill { recorded } else { inherited.clone() }, keyring.clone(), scratch)?;
+    source.repository = source.repository.read_only();
+
+    let mut own_urls = given("backup.url").into_iter().chain([&catalog.location.url]);
+    let is_original = !was_drill && own_urls.any(|own| StoreLocation::parse(own).is_ok_and(|own| own == *url));
+    let (location, is_drill) = choose_target(inherited, is_original, plan, args);
+    let repository = offline(location, keyring, scratch)?.repository;
+    Ok((source, Target { repository, is_source: plan.backup.is_none(), is_drill }))
+}
+
+/// Returns the stores of the restored cluster, and whether it is a drill. A drill gets only the
+/// stores that the command line names.
+///
+/// `inherited` contains the store that is restored and the former cluster's other stores.
+/// `is_original` is `true` if the former cluster wrote to that store, and `false` for a copy.
+fn choose_target(
+    inherited: BackupLocation,
+    is_original: bool,
+    plan: &Plan,
+    args: &RestoreArgs,
+) -> (BackupLocation, bool) {
+    let takes_over = args.take_over || (is_original && plan.backup.is_none());
+    let mut location = inherited;
+    if !takes_over {
+        location.keys_url = None;
+        location.home_urls.clear();
+    }
+
+    if let Some(url) = &plan.backup {
+        location.url = url.to_string();
+        location.region = plan.backup_region.clone().unwrap_or_else(|| "unknown".to_owned());
+    }
+
+    let mut homes: BTreeMap<String, String> = location.home_urls.drain(..).collect();
+    homes.extend(args.home_backup.iter().flatten().map(|(home, url)| (home.clone(), url.to_string())));
+    location.home_urls.extend(homes);
+    (location, !takes_over)
 }
 
 /// Fails if a member of the former cluster still responds at its peer address.
@@ -240,4 +307,40 @@ fn write_directories(
     }
     replace(&dir.join(TOKEN), shared["listener.admin_token"].as_bytes())?;
     replace(&dir.join(REPORT), &serde_json::to_vec_pretty(&restored.report)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn inherited() -> BackupLocation {
+        BackupLocation {
+            url: "s3://source".to_owned(),
+            region: "eu-west-1".to_owned(),
+            keys_url: Some("s3://keys".to_owned()),
+            home_urls: vec![("tokyo".to_owned(), "s3://tokyo".to_owned())],
+        }
+    }
+
+    #[test]
+    fn only_a_takeover_inherits_stores() {
+        let in_place = Plan::sample(&["a"], 1);
+        let elsewhere = Plan { backup: StoreLocation::parse("s3://new").ok(), ..Plan::sample(&["a"], 1) };
+        let plain = RestoreArgs::default();
+        let take_over = RestoreArgs { take_over: true, ..RestoreArgs::default() };
+        let copy = BackupLocation { keys_url: None, home_urls: Vec::new(), ..inherited() };
+        let new = BackupLocation { url: "s3://new".to_owned(), region: "unknown".to_owned(), ..copy.clone() };
+
+        assert_eq!(choose_target(inherited(), true, &in_place, &plain), (inherited(), false));
+        assert_eq!(choose_target(inherited(), false, &in_place, &take_over), (inherited(), false));
+        assert_eq!(choose_target(inherited(), false, &in_place, &plain), (copy, true));
+        assert_eq!(choose_target(inherited(), true, &elsewhere, &plain), (new, true));
+    }
+
+    #[test]
+    fn a_drill_uses_the_home_stores_on_the_command_line() {
+        let args = RestoreArgs { home_backup: parse_home_stores("tokyo=s3://drill").ok(), ..RestoreArgs::default() };
+        let (location, _) = choose_target(inherited(), false, &Plan::sample(&["a"], 1), &args);
+        assert_eq!(location.home_urls, [("tokyo".to_owned(), "s3://drill".to_owned())]);
+    }
 }

@@ -38,7 +38,8 @@ use crate::config::check::token_weakness;
     Examples:\n  nethical init zoo --name zoo --region eu-west-1 --host n1.example.org\n  \
     nethical init zoo --name zoo --region eu-west-1 --zone a,b,c --survive zone --host 10.0.0.1,10.0.0.2,10.0.0.3\n  \
     nethical init zoo --name zoo --residency EU_GDPR --region eu-west-1,eu-west-3,eu-central-1 --host 10.0.0.1,10.0.0.2,10.0.0.3\n  \
-    nethical init zoo2 --restore s3://backups/zoo --cluster zoo --region eu-west-1 --host 10.0.1.1,10.0.1.2,10.0.1.3")]
+    nethical init zoo2 --restore s3://backups/zoo --cluster zoo --region eu-west-1 --host 10.0.1.1,10.0.1.2,10.0.1.3\n  \
+    nethical init drill --restore s3://backups/zoo --backup s3://drills/zoo --cluster zoo --region eu-west-1 --host 10.0.2.1")]
 pub struct InitArgs {
     /// New or empty directory in which to create the cluster's keys, certificates and node
     /// directories.
@@ -141,6 +142,12 @@ fn print_gaps(report: &RestoreReport, file: &Path) -> anyhow::Result<()> {
         let rows =
             report.limits.iter().map(|limit| [output::text_or_dash(&limit.tenant), &limit.id, &limit.excess_max]);
         output::print_rows(&["TENANT", "LIMIT", "MAY BE EXCEEDED BY AT MOST"], rows, "")?;
+    }
+    if report.drill {
+        output::print_line(
+            "\nThis cluster is a DRILL. It sends no notifications, contacts no witnesses, and does not use the former \
+             cluster's stores for keys and homes. To replace the former cluster, repeat the restore with --take-over.",
+        )?;
     }
     for change in &report.home_changes {
         output::print_line(&format!("\nNote: {change}."))?;

@@ -43,6 +43,9 @@ pub struct Restore {
     pub nonce: u32,
     /// Id of the cluster whose backup was restored.
     pub former_cluster_id: [u8; 32],
+    /// `true` if the restored cluster is a drill, which may run beside the original cluster. A drill
+    /// never takes over the original's object stores, and contacts no channels or witnesses.
+    pub is_drill: bool,
     /// Number of records that survived the restore in each audit log. If a log is not listed, none
     /// of its records survived.
     pub kept: Vec<(GroupId, u64)>,
@@ -111,6 +114,17 @@ impl Topology {
     /// Returns the position of the current era in the cluster's history, starting at 1.
     pub fn era_ordinal(&self) -> u32 {
         self.restores.len() as u32 + 1
+    }
+
+    /// Returns `true` if the cluster was created by a restore [drill](Restore::is_drill).
+    pub fn is_drill(&self) -> bool {
+        self.restores.last().is_some_and(|restore| restore.is_drill)
+    }
+
+    /// Returns `true` if this cluster replaces the cluster `cluster_id`, and may therefore take over
+    /// its object stores.
+    pub fn replaces(&self, cluster_id: &[u8; 32]) -> bool {
+        !self.is_drill() && self.restores.iter().any(|restore| restore.former_cluster_id == *cluster_id)
     }
 
     /// Returns the id of a Raft group's audit log in the current era.

@@ -27,7 +27,7 @@ use nethical_audit::proof::Proof;
 use nethical_audit::tree::{Hash, verify_inclusion};
 use nethical_cluster::backup::offline::Offline;
 use nethical_cluster::backup::repository::BackupResult;
-use nethical_cluster::backup::restore::{RestoreReport, Restored};
+use nethical_cluster::backup::restore::{RestoreReport, Restored, Target};
 use nethical_cluster::runtime::backup_state::BackupCheck;
 use nethical_env::{Clock, Scope, timeout};
 use nethical_fakes::MemoryDisk;
@@ -121,7 +121,13 @@ impl Run {
             saved = self.save_survivors(scope).await?;
         }
         self.check_verification(&offline).await?;
+        let drill_era = if disaster == Disaster::DisksLostAfterDrill {
+            Some(Box::pin(self.check_drill(scope)).await?)
+        } else {
+            None
+        };
         let (restored, nodes) = self.restore(&offline).await.map_err(|error| format!("the restore failed: {error}"))?;
+        ensure!(drill_era != Some(restored.report.era), "the drill and the restore have the same era");
         if disaster == Disaster::DeadReturn {
             self.check_refuses_to_decide("nodes of the former cluster").await?;
         }
@@ -339,6 +345,33 @@ impl Run {
         Ok(())
     }
 
+    /// Restores the backup into another store and for another region, without starting any nodes.
+    /// Checks that the source is unchanged, and that the new backup is complete without it. Returns
+    /// the era of the drill.
+    async fn check_drill(&self, scope: &Scope) -> Checked<u32> {
+        let fleet = &self.workload.fleet;
+        let open = || fleet.offline(NodeId(1), MemoryDisk::new(), scope).expect("the plan has a backup");
+        let stored = fleet.backup().all();
+        let target = Target { repository: fleet.drill_repository(NodeId(1), scope), is_source: false, is_drill: true };
+        let drill = async || -> BackupResult<u32> {
+            let offline = open();
+            let control = offline.replay_control(false).await?;
+            let nodes = [RingNode::in_region(NodeId(1), "elsewhere")];
+            let mut restored = offline.prepare(&control, &nodes, &[], &target).await?;
+            offline.write(&mut restored).await?;
+            offline.commit(&restored).await.map(|()| restored.report.era)
+        };
+
+        let era = Box::pin(drill()).await.map_err(|error| format!("the drill failed: {error}"))?;
+        ensure!(fleet.backup().all() == stored, "the drill modified its source");
+        ensure!(Box::pin(drill()).await.is_err(), "a second drill overwrote the backup of the first");
+
+        let copy = Offline { repository: target.repository.clone(), ..open() };
+        self.check_verification(&copy).await.map_err(|why| format!("in the drill's store, {why}"))?;
+        sometimes!(true, "a restore was rehearsed");
+        Ok(era)
+    }
+
     /// Restores the cluster. A first attempt is cancelled at a random time before its final step,
     /// and a second attempt runs to completion.
     ///
@@ -357,7 +390,8 @@ impl Run {
             } else {
                 fleet.spec().initial_members()
             };
-            let mut restored = offline.prepare(&control, &nodes, &[]).await?;
+            let target = Target { repository: offline.repository.clone(), is_source: true, is_drill: false };
+            let mut restored = offline.prepare(&control, &nodes, &[], &target).await?;
             offline.write(&mut restored).await.map(|()| (restored, nodes))
         };
         timeout(fleet.clock(), Duration::from_millis(self.rng.random_range(0..4_000)), Box::pin(write())).await;

@@ -49,6 +49,15 @@ pub const SCENARIOS: &[Scenario] = &[
         build: |seed| PlanBuilder::five(seed).seconds(30).disaster(Disaster::DisksLostThenMove).done(),
     },
     Scenario {
+        name: "a-drill-precedes-a-restore",
+        what: "A backup is restored twice, first as a drill in another region. The drill must only read the backup, \
+               and must get an era of its own.",
+        expected: Expected::Good,
+        seen: &["a restore was rehearsed", RESTORED],
+        bounds: USUAL,
+        build: |seed| PlanBuilder::three(seed).knob("backup.batches", 2).disaster(Disaster::DisksLostAfterDrill).done(),
+    },
+    Scenario {
         name: "all-disks-are-rolled-back",
         what: "All disks are rolled back to an older copy, and the nodes must neither make decisions nor fork an audit \
                log.",

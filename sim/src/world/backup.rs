@@ -36,6 +36,8 @@ const URL: &str = "s3://backup.simulated";
 /// The simulated backup of a run.
 pub(super) struct SimBackup {
     store: SimStore,
+    /// The store to which a restore drill writes.
+    drill_store: SimStore,
     /// The backup settings for the nodes, or `None` if the plan has no backup.
     location: Option<BackupLocation>,
     /// Id and nodes of the restored cluster. It is unset until the restore.
@@ -98,7 +100,8 @@ impl SimBackup {
             home_urls: homes.map(|home| (home, URL.to_owned())).collect(),
         });
         Self {
-            store: SimStore::new(!plan.seed, clock, trace),
+            store: SimStore::new(!plan.seed, clock.clone(), trace.clone()),
+            drill_store: SimStore::new(plan.seed, clock, trace),
             location,
             restored: OnceLock::new(),
             uploads: Arc::default(),
@@ -157,6 +160,19 @@ impl Fleet {
         let clock = Arc::new(self.clock().clone());
         let disk = Arc::new(disk);
         Some(Offline { repository, keyring, clock, scope: scope.clone(), pool, disk })
+    }
+
+    /// Returns a handle to a second object store, which is empty until a restore drill writes to it.
+    pub fn drill_repository(&self, node: NodeId, scope: &Scope) -> Repository {
+        let main = self.inner.backup.drill_store.attach(node, scope.clone());
+        let stores = BackupStores { main, keys: None, homes: BTreeMap::new() };
+        let location = BackupLocation {
+            url: "s3://drill.simulated".to_owned(),
+            region: String::new(),
+            keys_url: None,
+            home_urls: Vec::new(),
+        };
+        Repository::new(stores, location, &self.keyring(node), scope.clone(), Arc::new(InlinePool))
     }
 
     /// Powers off all members at the same time.

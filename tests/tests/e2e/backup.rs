@@ -171,6 +171,58 @@ fn slow_a_cluster_without_disks_is_restored_and_restarted_and_restored_again() {
 }
 
 #[test]
+#[ignore = "slow: restores a cluster twice"]
+fn slow_a_drill_in_another_region_leaves_the_original_untouched() {
+    const CHECKSUMS: &str = "find backup keys -type f | sort | xargs cksum";
+    const ORIGIN: &str = "nethical audit key vkey --cluster | cut -d+ -f1";
+
+    let mut zoo = Zoo::start("--backup $BACKUP --zone a,b,c --survive zone", None);
+    let original = zoo.ok("echo $NETHICAL_ENDPOINT");
+    zoo.machines.kill("zoo");
+    zoo.ok(r#"mkdir keys drills && sed -i "/^\[backup\]/a keys_url = \"$PWD/keys\"" zoo/node-?/config.toml"#);
+    zoo.machines.set("NETHICAL_NOTIFICATIONS_PRIVATE_NETWORKS", "127.0.0.0/8");
+    zoo.machines.start("zoo", ALL);
+    zoo.until("nethical status -o json", HEALTHY);
+    let revoked = zoo.make_admin_changes();
+    let receiver = Machines::new_host();
+    zoo.ok(&format!("nethical channel put ops --tenant bank --webhook http://{receiver}:8080/"));
+    zoo.until("nethical backup status --wait", "contains all decisions and changes");
+
+    // The original cluster is still running.
+    zoo.refuses("--restore $BACKUP --cluster zoo --backup $PWD/keys", "belongs to cluster");
+    zoo.refuses("--restore $BACKUP --cluster zoo --backup $BACKUP", "already contains a backup");
+    let printed = zoo.ok(
+        "nethical init drill --restore $BACKUP --backup $PWD/drills --cluster zoo --region eu-central-1 --host $HOSTS",
+    );
+    for fragment in ["is a DRILL", "from region eu-west-1 to eu-central-1", "survival goal was lowered"] {
+        assert!(printed.contains(fragment), "{printed}");
+    }
+    zoo.machines.kill("zoo");
+    let before = zoo.ok(CHECKSUMS);
+
+    zoo.machines.set("NETHICAL_ENDPOINT", format!("http://{}:8000", zoo.successor));
+    zoo.machines.start("drill", ALL);
+    zoo.until("nethical hold lift --all && echo done", "done");
+    zoo.until("nethical backup status --wait", "contains all decisions and changes");
+    zoo.until("nethical audit erase --tenant bank --agent rogue && echo done", "done");
+    zoo.until("nethical channel test ops --tenant bank", "is a restore drill");
+    zoo.until("nethical backup status --wait", "contains all decisions and changes");
+    zoo.ok("nethical backup verify --config drill/node-1/config.toml");
+    let drill_origin = zoo.ok(ORIGIN);
+    zoo.machines.kill("drill");
+    assert_eq!(zoo.ok(CHECKSUMS), before);
+
+    zoo.machines.set("NETHICAL_ENDPOINT", original.trim());
+    zoo.machines.start("zoo", ALL);
+    zoo.until("nethical channel remove ops --tenant bank && echo done", "done");
+    zoo.until("nethical backup status --wait", "contains all decisions and changes");
+    zoo.machines.kill("zoo");
+    assert!(!zoo.follow("Restore a backup").contains("DRILL"));
+    zoo.check_admin_changes(&revoked);
+    assert_ne!(zoo.ok(ORIGIN), drill_origin);
+}
+
+#[test]
 #[ignore = "needs NETHICAL_TEST_S3: the URL of a bucket"]
 fn a_cluster_is_restored_from_a_bucket() {
     let bucket = required_path("NETHICAL_TEST_S3");

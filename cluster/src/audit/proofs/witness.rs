@@ -77,6 +77,10 @@ async fn submit_all(proofs: Arc<Proofs>, witness: Witness) {
     let mut pause = POLL_INTERVAL;
     loop {
         clock.sleep(pause).await;
+        // The witnesses of a drill are those of the original cluster.
+        if proofs.topology.now().is_drill() {
+            return;
+        }
         if let Some(why) = proofs.replicas.backup.witness_refusal.get() {
             // Keep telling all nodes to stop making decisions and signing, so that a node that
             // restarts is told again.
