@@ -18,6 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use nethical_env::timeout;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::{probe, sometimes};
@@ -39,6 +40,9 @@ const HEAD_START_MIN: Duration = Duration::from_secs(10);
 /// Maximum time to wait for the comparisons of the other groups. The limit prevents one group
 /// without a quorum from blocking all groups.
 const OTHERS_WAIT_MAX: Duration = Duration::from_secs(10);
+/// A comparison that takes longer than this is reported to the operator. It is not cancelled,
+/// because it could then never complete with a slow store.
+const COMPARE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often to poll for the comparison results of the other groups.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The recovery instructions that are appended to the error when the check fails.
@@ -50,13 +54,18 @@ const WAY_OUT: &str =
 /// state).
 pub(super) async fn compare(term: &Term<'_>, backup: &GroupBackup) -> BackupResult<Option<(HeadId, HeadV1)>> {
     let state = &term.backups.replicas.backup;
-    let compared = compare_heads(term, backup).await;
+    let mut comparing = Box::pin(compare_heads(term, backup));
+    let in_time = timeout(&*term.backups.env.clock, COMPARE_TIMEOUT, &mut comparing).await;
+    let compared = match in_time {
+        Some(compared) => compared,
+        None => {
+            state.set_backup_check(backup.group, pending("the object store is responding too slowly"));
+            comparing.await
+        }
+    };
     let clearance = match &compared {
         Ok(_) => BackupCheck::Compared,
-        Err(error) => BackupCheck::Pending(format!(
-            "all replicas have restarted, and the startup check against the backup cannot run: {error}. If you are \
-             sure that their disks were not rolled back, run `nethical cluster confirm disks`"
-        )),
+        Err(error) => pending(&error.to_string()),
     };
     state.set_backup_check(backup.group, clearance);
     let newest = compared?;
@@ -68,6 +77,13 @@ pub(super) async fn compare(term: &Term<'_>, backup: &GroupBackup) -> BackupResu
     }
     state.set_backup_check(backup.group, BackupCheck::Cleared);
     Ok(newest)
+}
+
+fn pending(why: &str) -> BackupCheck {
+    BackupCheck::Pending(format!(
+        "all replicas have restarted, and the startup check against the backup cannot run: {why}. If you are sure \
+         that their disks were not rolled back, run `nethical cluster confirm disks`"
+    ))
 }
 
 /// Waits until all Raft groups have been compared with their backups. Stops early if this replica
@@ -253,14 +269,18 @@ impl BackupChecksRequestV1 {
         if !state.is_configured() && backups.uptime() > Duration::from_millis(self.uptime_ms) + HEAD_START_MIN {
             answer.cleared = backups.replicas.replicas().iter().map(Group::id).collect();
         }
+        if self.clears {
+            for store in backups.replicas.audits() {
+                let group = store.log().group;
+                if state.confirm_disk(group) {
+                    tracing::warn!(partition = %group, "an operator confirmed that the disks were not rolled back");
+                    answer.confirmed.push(group);
+                }
+            }
+        }
         for (group, clearance) in state.clearances() {
             match clearance {
                 BackupCheck::Cleared if backups.replicas.replica(group).is_some() => answer.cleared.push(group),
-                BackupCheck::Pending(_) if self.clears => {
-                    tracing::warn!(partition = %group, "an operator confirmed that the disks were not rolled back");
-                    state.set_backup_check(group, BackupCheck::Cleared);
-                    answer.confirmed.push(group);
-                }
                 BackupCheck::Compared => answer.compared.push(group),
                 BackupCheck::Refused(why) => answer.refused.push((group, why)),
                 BackupCheck::Cleared | BackupCheck::Pending(_) => {}

@@ -21,7 +21,7 @@ message! {
     /// The results of the startup check for a node's replicas.
     #[derive(Default)]
     struct BackupChecksResponseV1 {
-        /// Raft groups that had passed the check before this request.
+        /// Raft groups that have passed the check.
         pub cleared: Vec<GroupId>,
         /// Raft groups whose local state is at least as recent as their backup, but that are still
         /// waiting for the check results of the other groups.

@@ -146,6 +146,13 @@ impl BackupState {
         }
     }
 
+    /// Applies an operator's confirmation to a replica whose comparison with the backup has no
+    /// result yet. Returns `true` if the replica has passed the startup check because of it.
+    pub fn confirm_disk(&self, group: GroupId) -> bool {
+        let is_waiting = matches!(self.clearances.read().get(&group), None | Some(BackupCheck::Pending(_)));
+        self.is_configured && is_waiting && self.set_backup_check(group, BackupCheck::Cleared)
+    }
+
     /// Discards the check status of a replica that has been removed from this node.
     pub fn remove_backup_check(&self, group: GroupId) {
         self.clearances.write().remove(&group);
@@ -253,6 +260,17 @@ mod tests {
         assert_eq!(after(BackupCheck::Cleared), Err("old".into()));
         state.set_backup_check(GroupId(3), BackupCheck::Cleared);
         assert!(state.require_backup_checked(GroupId(3)).is_err(), "it is on the same disk");
+    }
+
+    #[test]
+    fn an_operator_can_confirm_a_disk_before_the_store_responds_but_not_after_a_refusal() {
+        let state = BackupState::new(true);
+        assert!(state.confirm_disk(GROUP));
+        assert!(state.require_backup_checked(GROUP).is_ok());
+
+        state.set_backup_check(GROUP, BackupCheck::Refused("old".into()));
+        assert!(!state.confirm_disk(GROUP));
+        assert!(state.require_backup_checked(GROUP).is_err());
     }
 
     #[test]

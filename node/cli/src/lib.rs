@@ -159,7 +159,12 @@ pub fn run_member(command: MemberCommand, format: Format) -> anyhow::Result<()> 
 /// Runs `work` to completion on a new multi-threaded Tokio runtime.
 pub fn block_on(work: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
-    runtime.block_on(work)
+    let result = runtime.block_on(work);
+    if result.is_err() {
+        // A thread that is blocked on a hung file system must not keep the error from being printed.
+        runtime.shutdown_timeout(std::time::Duration::from_secs(1));
+    }
+    result
 }
 
 /// Returns a parser for a flag that accepts one of `values`. `word` gives the command-line spelling
