@@ -29,6 +29,7 @@ use crate::runtime::topology::TopologyWatch;
 
 mod clearance;
 pub mod fetch;
+mod freshness;
 pub mod messages;
 pub mod offline;
 pub mod offload;

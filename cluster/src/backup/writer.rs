@@ -44,7 +44,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// cluster is still running.
 pub const INTERVAL: Duration = Duration::from_secs(5);
 /// Interval between writes of the backup's head object while a partition is idle.
-const IDLE_INTERVAL: Duration = Duration::from_secs(60);
+pub(super) const IDLE_INTERVAL: Duration = Duration::from_secs(60);
 /// Interval between listings of a group's backup objects. A listing reveals whether the object
 /// store has lost any of them.
 const LISTING_INTERVAL: Duration = Duration::from_secs(600);

@@ -3,6 +3,7 @@
 
 use std::io::ErrorKind;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use anyhow::Context;
 use clap::{Args, Subcommand};
@@ -10,7 +11,9 @@ use serde::Serialize;
 
 use nethical_cli::backup::{self as client, StatusArgs};
 use nethical_cli::output::{self, Exit, Format, stop};
-use nethical_cluster::backup::offline::GroupReport;
+use nethical_cli::when;
+use nethical_cluster::backup::offline::{GroupReport, Offline};
+use nethical_cluster::backup::repository::BackupResult;
 use nethical_cluster::runtime::bootstrap;
 use nethical_os::disk::RealDisk;
 use nethical_os::objects::StoreLocation;
@@ -24,14 +27,22 @@ use crate::keyring::EncryptedKeyringFile;
 pub enum BackupCommand {
     /// Show how up to date the backup of each partition is.
     Status(StatusArgs),
-    /// Check that the backup can be restored, by reading all of it.
+    /// Check that the backup is up to date and can be restored, by reading all of it.
     #[command(
         after_help = "The command rebuilds the cluster's state from the backup in a temporary directory, so no running \
         node is needed. It writes the time of this verification to the backup, and changes nothing else there.\n\n\
-        Exits with 10 if a partition cannot be fully restored.\n\n\
+        Exits with 10 if a partition cannot be fully restored, if the backup is older than --max-age, or if one \
+        partition's backup is older than the others show it should be.\n\n\
         Example:\n  nethical backup verify --config zoo/node-1/config.toml"
     )]
-    Verify(NodeFile),
+    Verify {
+        #[command(flatten)]
+        node: NodeFile,
+        /// Maximum age of the backup. A running cluster keeps its backup younger than a minute, even
+        /// when it is idle. Raise the value to verify the backup of a stopped cluster.
+        #[arg(long = "max-age", default_value = "10m", value_name = "TIME", value_parser = when::seconds)]
+        age_max_s: u64,
+    },
     /// Copy a stopped node's data to the backup, before a restore.
     #[command(
         after_help = "Before you restore a cluster, run this command on every node whose data is still available. It \
@@ -76,7 +87,9 @@ struct Report {
 pub async fn run(command: BackupCommand, format: Format) -> anyhow::Result<()> {
     let (partitions, done) = match command {
         BackupCommand::Status(args) => return client::status(args, format).await,
-        BackupCommand::Verify(node) => (verify(&node.load()?).await?, "The backup can be restored."),
+        BackupCommand::Verify { node, age_max_s } => {
+            (Box::pin(verify(&node.load()?, Duration::from_secs(age_max_s))).await?, "The backup can be restored.")
+        }
         BackupCommand::Save { node, to } => (
             Box::pin(save(&node.load()?, to)).await?,
             "Run this command on the other surviving nodes, then run `nethical init NEW --restore URL --cluster DIR`.",
@@ -96,7 +109,7 @@ pub async fn run(command: BackupCommand, format: Format) -> anyhow::Result<()> {
     }
 }
 
-async fn verify(config: &NodeConfig) -> anyhow::Result<Vec<GroupReport>> {
+async fn verify(config: &NodeConfig, age_max: Duration) -> anyhow::Result<Vec<GroupReport>> {
     let location = config.backup_location().ok_or_else(|| {
         stop(
             Exit::Usage,
@@ -108,13 +121,27 @@ async fn verify(config: &NodeConfig) -> anyhow::Result<Vec<GroupReport>> {
     let offline = offline(location, EncryptedKeyringFile::of(config)?.read()?, scratch.path())?;
     let began_ns = offline.clock.wall_ns();
     let spinner = output::spinner("verifying the backup");
-    let reports = offline.verify().await;
+    let reports = check(&offline, age_max).await;
     spinner.finish_and_clear();
     let reports = reports.map_err(failure)?;
     if reports.iter().all(|report| report.ok)
         && let Err(error) = offline.repository.put_verified(began_ns).await
     {
         output::remark(&format!("warning: cannot record this verification in the backup: {error}"));
+    }
+    Ok(reports)
+}
+
+/// Checks that the backup is intact, and then that it is up to date.
+async fn check(offline: &Offline, age_max: Duration) -> BackupResult<Vec<GroupReport>> {
+    let mut reports = offline.verify().await?;
+    if reports.iter().all(|report| report.ok) {
+        for (group, why) in offline.find_outdated(age_max).await? {
+            if let Some(report) = reports.iter_mut().find(|report| report.partition == group) {
+                report.result = format!("intact, but out of date: {why}");
+                report.ok = false;
+            }
+        }
     }
     Ok(reports)
 }
