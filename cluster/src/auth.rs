@@ -84,7 +84,7 @@ pub fn register(auth: &Arc<Auth>, handlers: &mut Handlers) {
             }
             let ack =
                 enforce(&auth, &caller, ControlCommandV1::RevokeCredential { id: id.clone(), keep_children }).await?;
-            Ok(credentials::revocation(&auth, &id, ack))
+            Ok(credentials::revocation(&auth, &id, ack).await)
         })
         .on(async |_, caller, GetCaller {}| Ok(WhoAmI::from(&*caller)))
         .on(async |auth, _, ListLogins {}| Ok(issuers::offers(&auth)))
@@ -104,7 +104,7 @@ pub fn register(auth: &Arc<Auth>, handlers: &mut Handlers) {
         .on(async |auth, caller, RemoveIssuer { name, query: RevokeSpec { keep_children } }| {
             let cause = issuer_prefix(&name);
             let ack = enforce(&auth, &caller, ControlCommandV1::RemoveIssuer { name, keep_children }).await?;
-            Ok(credentials::revocation(&auth, &cause, ack))
+            Ok(credentials::revocation(&auth, &cause, ack).await)
         });
     register_blocklist(auth, handlers);
 }

@@ -20,6 +20,7 @@ use crate::audit::storage::AuditStorage;
 use crate::backup::messages::{BackupChecksRequestV1, BackupChecksResponseV1, ProgressRequestV1, ProgressResponseV1};
 use crate::backup::repository::{Era, Repository};
 use crate::backup::status::Verified;
+use crate::control::backed_up::{AwaitBackupRequestV1, AwaitBackupResponseV1};
 use crate::decide::keys::Keys;
 use crate::replicas::LocalReplicas;
 use crate::runtime::bootstrap::BootstrapRecordV1;
@@ -83,6 +84,7 @@ rpcs! {
     Backups;
     180: BackupChecksRequestV1 => BackupChecksResponseV1;
     181: ProgressRequestV1 => ProgressResponseV1;
+    185: AwaitBackupRequestV1 => AwaitBackupResponseV1;
 }
 
 /// Registers the API handlers that return the backup status and that let an operator confirm that

@@ -28,6 +28,7 @@ use crate::runtime::options::Options;
 use crate::runtime::rpc::{PendingResponse, Rpc, rpcs};
 use crate::runtime::topology::TopologyWatch;
 
+pub mod backed_up;
 pub mod change;
 pub mod compact;
 pub mod leader_memory;

@@ -15,6 +15,7 @@ use nethical_protocol::settings::quarantine::QuarantineSpec;
 use crate::api::Handlers;
 use crate::audit::reader::AuditReader;
 use crate::control::ControlClient;
+use crate::control::backed_up::{AwaitBackupRequestV1, backed_up};
 use crate::control::change::{await_revision, commit};
 use crate::control::messages::ChangeRulesV1;
 use crate::holds::messages::{
@@ -101,10 +102,15 @@ async fn commit_hold(holds: &Arc<Holds>, caller: Arc<Caller>, spec: HoldSpec) ->
         commit(holds.control.clone(), caller.clone(), ChangeRulesV1::PutTenant(TenantSpec::named(name))).await?;
     }
     if let HoldScope::Agent { tenant, agent } = &spec.scope {
-        return on_agent(holds, tenant, agent, &spec, false).await;
+        let placed = on_agent(holds, tenant, agent, &spec, false).await?;
+        let Some(record) = placed.decision_id else { return Ok(placed) };
+        let backed_up = backed_up(&holds.replicas, AwaitBackupRequestV1::of_record(record)).await;
+        return Ok(HoldView { backed_up, ..placed });
     }
     let ack = commit(holds.control.clone(), caller, ControlCommandV1::PlaceHold(spec.clone())).await?;
-    Ok(HoldView { approvals_needed: missing(holds, &spec), hold: spec, ack, decision_id: None, warning: None })
+    let approvals_needed = missing(holds, &spec);
+    let backed_up = backed_up(&holds.replicas, AwaitBackupRequestV1::of_revision(ack.revision)).await;
+    Ok(HoldView { approvals_needed, hold: spec, ack, decision_id: None, warning: None, backed_up })
 }
 
 /// Lifts a hold. If the scope has no hold, the error suggests similarly named scopes that do.
@@ -116,7 +122,14 @@ async fn lift(holds: Arc<Holds>, caller: Arc<Caller>, spec: HoldSpec) -> Result<
         }
         let (ack, warning) = listing::lift_all(&holds, &caller.credential, &spec).await?;
         await_revision(&holds.control, ack.revision).await;
-        Ok(HoldView { approvals_needed: missing(&holds, &spec), hold: spec.clone(), ack, decision_id: None, warning })
+        Ok(HoldView {
+            approvals_needed: missing(&holds, &spec),
+            hold: spec.clone(),
+            ack,
+            decision_id: None,
+            warning,
+            backed_up: None,
+        })
     };
     match lifted.await {
         Err(problem) if problem.code == Code::NotHeld => Err(listing::not_held(holds, &spec.scope, problem).await),
@@ -150,7 +163,14 @@ async fn on_agent(
         awaiting_nodes: vec![],
         unchanged: false,
     };
-    Ok(HoldView { hold: request.spec, ack, approvals_needed, decision_id: Some(decision_id), warning: None })
+    Ok(HoldView {
+        hold: request.spec,
+        ack,
+        approvals_needed,
+        decision_id: Some(decision_id),
+        warning: None,
+        backed_up: None,
+    })
 }
 
 /// Returns how many more people must approve before the holds on a scope are lifted, according to

@@ -16,6 +16,7 @@ use nethical_protocol::limits::GROUPS_MAX;
 use crate::agents::homes;
 use crate::auth::Auth;
 use crate::auth::tokens::{is_token, refused};
+use crate::control::backed_up::{AwaitBackupRequestV1, backed_up};
 use crate::control::change::{await_revision, submit_change_as};
 use crate::rules::credentials::{caller_of, mark_of};
 use crate::rules::view::ControlView;
@@ -155,12 +156,13 @@ pub async fn rotate(auth: Arc<Auth>, caller: &Caller, old: String, spec: RotateK
 /// Builds the response to a revocation that this node has applied, listing the credentials that
 /// were revoked along with it. `cause` has the same meaning as in
 /// [`crate::rules::EventV1::CredentialRevoked`].
-pub fn revocation(auth: &Auth, cause: &str, ack: ControlAck) -> Revocation {
+pub async fn revocation(auth: &Auth, cause: &str, ack: ControlAck) -> Revocation {
+    let backed_up = backed_up(&auth.control.replicas, AwaitBackupRequestV1::of_revision(ack.revision)).await;
     let view = auth.rules.view();
     let now_ns = auth.env.clock.wall_ns();
     let taken = view.credentials().revoked_with(cause).iter().filter(|held| held.is_valid(now_ns));
     let revoked = taken.cloned().map(KeyView::from).collect();
-    Revocation { ack, revoked }
+    Revocation { ack, revoked, backed_up }
 }
 
 async fn put(

@@ -13,7 +13,9 @@ use nethical_raft::group::Group;
 
 use crate::backup::Backups;
 use crate::backup::messages::{ProgressRequestV1, ProgressResponseV1};
+use crate::control::backed_up::{AwaitBackupRequestV1, AwaitBackupResponseV1, UPLOAD_WAIT, UploadResultV1};
 use crate::runtime::backup_state::WAIT_MAX;
+use crate::runtime::rpc::LeaderError;
 
 /// Metric: seconds since a group's backup was last up to date. It is reported by the group's
 /// leader.
@@ -73,6 +75,17 @@ impl ProgressRequestV1 {
             problem: progress.problem.or(unset),
         };
         (asked.term, backup)
+    }
+}
+
+impl AwaitBackupRequestV1 {
+    /// Only a leader tracks its group's progress. It does not confirm its leadership, because the
+    /// progress of a deposed leader also describes data that is in the store.
+    pub(crate) async fn handle(self, backups: Arc<Backups>, _: NodeId) -> AwaitBackupResponseV1 {
+        let state = &backups.replicas.backup;
+        let is_excluded = state.progress(self.group).ok_or(LeaderError::NotLeader(None))?.is_excluded;
+        let uploaded = state.wait_for(self.group, UPLOAD_WAIT, &*backups.env.clock, |progress| self.is_in(progress));
+        Ok(UploadResultV1 { is_backed_up: !is_excluded && uploaded.await })
     }
 }
 

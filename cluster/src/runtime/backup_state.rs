@@ -220,9 +220,20 @@ impl BackupState {
     /// leader. Returns `false` if the wait times out after [`WAIT_MAX`]. Returns `true` immediately
     /// if the group is not backed up.
     pub async fn catch_up(&self, group: GroupId, index: u64, clock: &dyn Clock) -> bool {
-        let is_done =
-            || !self.is_configured || self.progress(group).is_some_and(|of| of.is_excluded || of.index >= index);
-        let until = clock.now() + WAIT_MAX;
+        !self.is_configured || self.wait_for(group, WAIT_MAX, clock, |of| of.is_excluded || of.index >= index).await
+    }
+
+    /// Requests an immediate backup unless the group's progress already satisfies `condition`, and
+    /// waits up to `max_wait` until it does. This never waits for the object store itself.
+    pub async fn wait_for(
+        &self,
+        group: GroupId,
+        max_wait: Duration,
+        clock: &dyn Clock,
+        condition: impl Fn(&Progress) -> bool,
+    ) -> bool {
+        let is_done = || self.progress(group).as_ref().is_some_and(&condition);
+        let until = clock.now() + max_wait;
         if !is_done() {
             self.request_immediate_backup(group);
         }

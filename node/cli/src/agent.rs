@@ -203,8 +203,9 @@ pub fn release_state_of(view: &HoldView) -> &'static str {
     if view.approvals_needed > 0 { "NOT RELEASED" } else { state_of(&view.ack) }
 }
 
-/// Prints the warning, if any, that the node returned when it placed a hold.
+/// Prints the warnings, if any, about a hold that the node has placed.
 pub fn print_warning(view: &HoldView) {
+    output::warn_unless_backed_up(view.backed_up);
     if let Some(warning) = &view.warning {
         output::remark(&format!(
             "warning: the hold (kill switch) was placed, but it may not match any agent: {warning}"
@@ -245,7 +246,7 @@ mod tests {
         let ack = serde_json::json!({ "revision": 1, "state": "acknowledged", "awaiting": [] });
         let ack = serde_json::from_value(ack).expect("an acknowledgement");
         let hold = HoldSpec::new(HoldScope::All);
-        let view = HoldView { hold, ack, approvals_needed: 0, decision_id: None, warning: None };
+        let view = HoldView { hold, ack, approvals_needed: 0, decision_id: None, warning: None, backed_up: None };
         assert_eq!(release_state_of(&view), "acknowledged");
         assert_eq!(release_state_of(&HoldView { approvals_needed: 1, ..view }), "NOT RELEASED");
     }

@@ -13,7 +13,7 @@ use crate::output::{self, Exit, Format, or_dash, stop};
 #[derive(Debug, Args)]
 #[command(after_help = "Exits with 10 if any partition (a shard of the cluster) has no backup, if backing it up is \
     failing, or if audit records that exist only in the backup are known to be unreadable.\n\n\
-    Examples:\n  nethical backup status\n  nethical key revoke 3f9a2c && nethical backup status --wait")]
+    Examples:\n  nethical backup status\n  nethical backup status --wait")]
 pub struct StatusArgs {
     /// Wait until the backup contains all decisions and administrative changes made so far.
     #[arg(long)]

@@ -195,6 +195,16 @@ pub fn warn_of_lost(records: &[LostRecords]) {
     }
 }
 
+/// Prints a warning with the next step if a revocation or a hold has not reached the backup.
+pub fn warn_unless_backed_up(backed_up: Option<bool>) {
+    if backed_up == Some(false) {
+        remark(
+            "warning: this change is not backed up yet, so a restore could undo it. Run `nethical backup status \
+             --wait` until it succeeds; if the cluster is restored before then, repeat this command",
+        );
+    }
+}
+
 /// Prints a note on standard error if the cluster reported that a request changed nothing.
 pub fn remark_if_unchanged(unchanged: bool) {
     if unchanged {

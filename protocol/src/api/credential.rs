@@ -175,6 +175,10 @@ pub struct Revocation {
     pub ack: ControlAck,
     /// Other active credentials that were revoked as a result.
     pub revoked: Vec<KeyView>,
+    /// Whether the backup contains the revocation. If false, the revocation is enforced, but a
+    /// restore could undo it. Absent if no backup is configured.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backed_up: Option<bool>,
 }
 
 /// A credential, without its API key.

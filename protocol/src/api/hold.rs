@@ -127,6 +127,9 @@ pub struct HoldView {
     /// earlier action in the hold's scope. The hold is active regardless. When you lift a
     /// hold, a warning explains why another hold on the same scope remains active.
     pub warning: Option<String>,
+    /// Whether the backup contains the new hold. If false, the hold is enforced, but a restore could
+    /// undo it. Absent if no backup is configured, and when you lift a hold.
+    pub backed_up: Option<bool>,
 }
 
 impl HoldView {

@@ -171,7 +171,9 @@ impl Run {
         let hold = HoldSpec { reason: "before the disaster".to_owned(), allow_unmatched: true, ..HoldSpec::new(agent) };
         let placed =
             workload.administer(&mut self.rng, move |service| service.execute(PlaceHold { body: hold.clone() }));
-        placed.await.map_err(|problem| format!("failed to quarantine an agent: {problem}"))?;
+        let placed = placed.await.map_err(|problem| format!("failed to quarantine an agent: {problem}"))?;
+        ensure!(placed.backed_up.is_some(), "the response to a hold does not report whether it is backed up");
+        sometimes!(placed.backed_up == Some(true), "a hold was reported as backed up");
         let confirmed_at = self.now();
         self.confirm_backup().await?;
         self.check_keys_forgotten(scope).await?;

@@ -21,7 +21,7 @@ pub const SCENARIOS: &[Scenario] = &[
         what: "All disks are lost while approvals are in use, and the restore must neither reuse an id (etcd 16028) \
                nor revive an approval (Vault 28378).",
         expected: Expected::Good,
-        seen: &[RESTORED, LOST, FETCHED],
+        seen: &[RESTORED, LOST, FETCHED, "a hold was reported as backed up"],
         bounds: USUAL,
         build: |seed| {
             // Make full (base) backups frequent, because closed audit segments are uploaded only as

@@ -133,6 +133,7 @@ pub async fn run(command: KeyCommand, format: Format) -> anyhow::Result<()> {
 
 /// Prints the result of a revocation, including the derived credentials that were also revoked.
 pub(super) fn report_revocation(answer: &Revocation, what: &str, format: Format) -> anyhow::Result<()> {
+    output::warn_unless_backed_up(answer.backed_up);
     if format == Format::Json {
         output::print_json(&answer)?;
         return require_acknowledged(&answer.ack);
