@@ -225,6 +225,36 @@ impl Retention {
         }
     }
 
+    /// Takes over what `newest`, the same partition's state at log time `newest_ns`, has expired
+    /// and protected, because replicas have deleted bodies accordingly. The retention periods stay
+    /// as they are. Both states must have the same active legal holds.
+    pub(crate) fn adopt(&mut self, newest: &Self, newest_ns: u64, now_ns: u64) {
+        for tenant in newest.tenants.keys() {
+            self.tenants.entry(*tenant).or_default();
+        }
+        let later = |own: [u64; CLASSES], other: [u64; CLASSES]| -> [u64; CLASSES] {
+            std::array::from_fn(|class| own[class].max(other[class].min(now_ns)))
+        };
+        for (tenant, held) in &mut self.tenants {
+            let own = held.changed(held.ages, now_ns);
+            let other = newest.of(*tenant).changed(held.ages, newest_ns);
+            *held =
+                Ages { expired: later(own.expired, other.expired), dropped: later(own.dropped, other.dropped), ..own };
+        }
+
+        // The ids of the holds differ between the two states, so holds are matched by content.
+        self.holds.retain(|_, own| {
+            let is_same = |other: &&LegalHold| {
+                other.fact == own.fact
+                    && other.stands() == own.stands()
+                    && (own.stands() || other.since_ns == own.since_ns)
+            };
+            let Some(other) = newest.holds.values().find(is_same) else { return own.stands() };
+            *own = *other;
+            true
+        });
+    }
+
     pub(crate) fn hold(&mut self, id: ControlRevision, fact: LegalHoldFact, now_ns: u64) {
         let ages = self.of(fact.tenant);
         let dropped = RetentionClass::ALL.map(|class| ages.dropped_before(class, now_ns));

@@ -398,6 +398,35 @@ impl Subjects {
         Some(reported)
     }
 
+    /// Replaces these keys with `newest`, the same partition's keys at a later time. `at` is this
+    /// ledger's control revision. Returns the subjects that were erased in between.
+    ///
+    /// The revisions in `newest` belong to a history that is being discarded, and may be higher
+    /// than `at`. They are lowered, or a future erasure would count as already rotated. Unfinished
+    /// erasures start over with another rotation.
+    pub(crate) fn adopt(&mut self, newest: &Self, at: ControlRevision) -> Vec<SubjectId> {
+        let erased = newest.entries.iter().filter_map(|(id, entry)| match id {
+            KeyId::Subject(id) if entry.generation > self.key(id).0 => Some(*id),
+            _ => None,
+        });
+        let erased = erased.collect();
+        let done_before = self.ring.done_rev.min(ControlRevision(at.0.saturating_sub(1)));
+
+        *self = newest.clone();
+        let ring = &mut self.ring;
+        if self.erasing.is_empty() {
+            ring.erased_rev = ring.erased_rev.min(at);
+            ring.rotated_rev = ring.rotated_rev.min(at);
+            ring.done_rev = ring.done_rev.min(at);
+        } else {
+            self.erasing.iter_mut().for_each(|(revision, _)| *revision = at);
+            ring.erased_rev = at;
+            ring.rotated_rev = done_before;
+            ring.done_rev = done_before;
+        }
+        erased
+    }
+
     /// Recomputes `unrotated` after a rotation or a snapshot restore.
     pub(crate) fn count_unrotated(&mut self) {
         let current = self.ring.current;

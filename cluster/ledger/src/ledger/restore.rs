@@ -10,12 +10,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use nethical_protocol::control::LimitKind;
-use nethical_protocol::ids::{GroupId, Slot};
+use nethical_protocol::control::caller::HoldAuthority;
+use nethical_protocol::decision::AgentStatus;
+use nethical_protocol::ids::{GroupId, KeyedId, Slot};
 use nethical_protocol::limits::SLOTS;
 use nethical_protocol::probe;
+use nethical_protocol::settings::quarantine::HoldEffect;
 
 use super::Ledger;
-use crate::command::{CountersV1, LeaseKey};
+use crate::agent::{AgentEntry, AgentKey};
+use crate::command::{CountersV1, HoldCommandV1, LeaseKey, RequestKey};
 use crate::dedup::Dedup;
 use crate::ownership::Ownership;
 use crate::quota::lease::{Account, Share};
@@ -58,6 +62,54 @@ impl Ledger {
             memory.low_water_ms = low_water_ms;
         }
         EraOpened { approvals, reservations: live.len() }
+    }
+
+    /// Applies the erasures and expiries that happened between this ledger's restore point and
+    /// `newest`, the same partition's latest state. The keys of `newest` replace this ledger's
+    /// keys, which an erasure may have made undecryptable. They decrypt every older body that has
+    /// not been erased.
+    pub fn adopt_erasures(&mut self, newest: &Self) {
+        for erased in self.subjects.adopt(&newest.subjects, self.control_rev) {
+            self.origins.forget(erased.tenant, erased.subject);
+            self.destinations.forget(erased.tenant, erased.subject);
+        }
+        self.retention.adopt(&newest.retention, newest.now_ns, self.now_ns);
+    }
+
+    /// Returns the commands that stop those of this ledger's agents that are held or terminated in
+    /// `newest`, the latest state of any partition. A termination becomes a permanent hold with the
+    /// same approvers. The commands have no body, and `body_commitment` must commit to that.
+    pub fn missing_holds(&self, newest: &Self, body_commitment: [u8; 32]) -> Vec<HoldCommandV1> {
+        let command = |(key, agent): (&AgentKey, &AgentEntry)| {
+            if agent.status == AgentStatus::Active || !self.owns(key.slot) || !self.tenants.contains_key(&key.tenant) {
+                return None;
+            }
+            let until_ns = agent.hold.map_or(0, |hold| hold.until_ns);
+            let own = self.agents.get(key).copied().unwrap_or_default();
+            let is_covered = match (own.status, agent.status) {
+                (AgentStatus::Terminated, _) | (AgentStatus::Quarantined, AgentStatus::Restricted) => true,
+                _ => own.status == agent.status && own.hold.is_some_and(|hold| hold.until_ns == until_ns),
+            };
+            if is_covered || (1..=self.now_ns).contains(&until_ns) {
+                return None;
+            }
+
+            let release = newest.releases.get(key).cloned().unwrap_or_default();
+            Some(HoldCommandV1 {
+                request: RequestKey { id: KeyedId::NONE, content: [0; 8], issued_at_ms: 0, client_chosen: false },
+                actor: *key,
+                effect: agent.hold.map_or(HoldEffect::Block, |hold| hold.effect),
+                ttl_ns: until_ns.saturating_sub(self.now_ns),
+                body_commitment,
+                approvers: release.needed,
+                names: release.names,
+                approver: KeyedId::NONE,
+                authority: HoldAuthority { is_cluster_wide: release.is_cluster_wide, ..HoldAuthority::default() },
+                control_rev: self.control_rev,
+                sealing: None,
+            })
+        };
+        newest.agents.iter().filter_map(command).collect()
     }
 
     /// Returns the kind of a lease's limit, or `None` if the limit is unknown or refills over time.

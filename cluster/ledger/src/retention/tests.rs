@@ -226,3 +226,21 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn adopting_a_later_state_keeps_expired_bodies_expired_and_held_bodies_held() {
+    let fact = LegalHoldFact { tenant: T, scope: LegalScope::Agent(A), from_ns: 0, to_ns: 2 * HOUR_NS };
+    let now_ns = 100 * HOUR_NS;
+    let mut restored = Retention::default();
+    restored.set(T, ages(98), 0);
+    let mut newest = restored.clone();
+    newest.hold(ControlRevision(50), fact, 3 * HOUR_NS);
+    newest.set(T, ages(10), 4 * HOUR_NS);
+    restored.hold(ControlRevision(7), fact, now_ns);
+    assert!(restored.is_expired(&routine(0), now_ns) && !restored.is_expired(&routine(50), now_ns));
+
+    restored.adopt(&newest, now_ns, now_ns);
+    assert!(!restored.is_expired(&routine(0), now_ns), "the hold was placed before this body expired");
+    assert!(restored.may_drop(&routine(50), now_ns), "replicas may have deleted this body");
+    assert_eq!(restored.ages(T), ages(98));
+}

@@ -218,3 +218,40 @@ proptest! {
         }
     }
 }
+
+/// Takes the remaining steps of all erasures, with a rotation to `ring` at revision `at`.
+fn finish(subjects: &mut Subjects, ring: u64, at: u64) {
+    while puncture(subjects) {}
+    assert!(rotate(subjects, ring, at) && rewrap(subjects, usize::MAX));
+    let past = subjects.past().to_vec();
+    assert!(subjects.settle(&past).is_some());
+}
+
+#[test]
+fn adopted_keys_keep_an_erasure_and_the_next_erasure_still_rotates() {
+    let mut restored = forty();
+    let mut newest = forty();
+    assert!(erase(&mut newest, 7, 90));
+    finish(&mut newest, 2, 90);
+
+    assert_eq!(restored.adopt(&newest, ControlRevision(10)), [id(7)]);
+    assert_eq!(restored.gone(), BTreeMap::from([(id(7), 1)]));
+    assert!(restored.ring() == Some(2) && !restored.needs_rotation());
+
+    assert!(erase(&mut restored, 8, 11));
+    assert!(!restored.state(ControlRevision(11)).is_complete(ControlRevision(11)));
+    finish(&mut restored, 3, 11);
+    assert!(restored.state(ControlRevision(11)).is_complete(ControlRevision(11)));
+}
+
+#[test]
+fn an_unfinished_erasure_completes_after_its_keys_are_adopted() {
+    let mut restored = forty();
+    let mut newest = forty();
+    assert!(erase(&mut newest, 7, 90));
+
+    restored.adopt(&newest, ControlRevision(10));
+    assert!(restored.key(&id(7)).1.is_none() && restored.gone().is_empty());
+    finish(&mut restored, 2, 10);
+    assert_eq!(restored.gone(), BTreeMap::from([(id(7), 1)]));
+}

@@ -153,3 +153,20 @@ fn after_a_clock_correction_limits_keep_their_charges_and_refill_on_time() {
         assert_eq!(is_allowed(&mut bench), refills, "{kind:?}");
     }
 }
+
+#[test]
+fn a_hold_from_after_a_restore_point_is_placed_again_with_its_expiry() {
+    let mut newest = Bench::ready();
+    newest.apply(HeaderV1::PlaceHold(newest.order("before", HoldEffect::Block, 0)));
+    let mut restored = backup_of(&newest);
+    newest.apply(HeaderV1::PlaceHold(newest.order("after", HoldEffect::Block, 60 * SECOND_NS)));
+
+    let orders = restored.ledger.missing_holds(&newest.ledger, [0; 32]);
+    assert_eq!(orders.iter().map(|order| order.actor).collect::<Vec<_>>(), [actor("t", "after")]);
+    restored.apply(HeaderV1::PlaceHold(orders[0].clone()));
+
+    let expiries = |bench: &Bench| -> Vec<_> {
+        bench.ledger.held_agents().map(|(agent, hold, _)| (agent, hold.until_ns)).collect()
+    };
+    assert_eq!(expiries(&restored), expiries(&newest));
+}
