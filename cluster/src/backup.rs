@@ -6,6 +6,7 @@
 //!   is not older than the backup, and [`fetch`] downloads data that the node is missing.
 //!   [`offload`] removes old audit segments from the local disk once they are in the backup.
 //! - [`offline`] and [`restore`] are used by CLI commands and do not need a running node.
+//! - `points` keeps earlier states as restore points, and [`rewind`] restores one of them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,14 +29,17 @@ use crate::runtime::options::Options;
 use crate::runtime::rpc::{Rpc, rpcs};
 use crate::runtime::topology::TopologyWatch;
 
+mod carry;
 mod clearance;
 pub mod fetch;
 mod freshness;
 pub mod messages;
 pub mod offline;
 pub mod offload;
+mod points;
 pub mod repository;
 pub mod restore;
+pub mod rewind;
 pub mod source;
 pub mod status;
 mod term;

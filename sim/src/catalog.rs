@@ -296,6 +296,7 @@ pub const KNOBS: &[(&str, &str)] = &[
     ("archive.every-ms", "time between two checks for audit segments to offload to the backup"),
     ("archive.after-ms", "age, in log time, at which a segment enters the archive tier and loses its text index"),
     ("backup.batches", "number of incremental batches after which a new full backup is written"),
+    ("backup.point-ms", "time between two restore points"),
     ("retention.age-s-min", "shortest retention period that can be configured for bodies, in seconds"),
     ("retention.grace-s", "time from the expiry of a body until it may be deleted, in seconds of log time"),
     ("retention.look-s", "time between two scans of warm segments for expired bodies, in seconds of log time"),

@@ -134,6 +134,12 @@ pub enum Disaster {
     /// Like [`Self::Rollback`], but only clients run after the copy is made, and only briefly. The
     /// backups of idle partitions are then no newer than the copy. Only scenarios use this kind.
     QuietRollback,
+    /// All disks are lost, and the cluster is restored to an earlier point. Only scenarios use this
+    /// kind.
+    RestorePoint {
+        /// The restore uses the last restore point before this time.
+        at_ms: u64,
+    },
 }
 
 /// The machines of a run and the network between them.

@@ -21,13 +21,13 @@ use nethical_raft::snapshot::{SealBarrier, SnapshotStore};
 use nethical_raft::types::term_of;
 use nethical_raft::wal::{Recovered, RecoveredGroup, Wal, WalOptions};
 
+use crate::backup::carry;
 use crate::backup::repository::{
     BackupError, BackupResult, BatchV1, CatalogV1, Era, GroupBackup, HeadId, HeadV1, ManifestV1, Repository,
 };
 use crate::backup::source::{Source, StateMachine, read_base, read_file};
 use crate::control::sync::facts_after;
 use crate::decide::ring_keys::KekStore;
-use crate::rules::compiled::Prepared;
 use crate::rules::view::ControlView;
 use crate::rules::{self, ControlMachine};
 use crate::runtime::{bootstrap, identity, topology};
@@ -73,6 +73,33 @@ pub struct ReplayedControl {
     pub machine: Arc<parking_lot::Mutex<ControlMachine>>,
     /// The most recent topology in the backup.
     pub topology: Topology,
+    /// Present if the control group was replayed at an earlier restore point.
+    pub(super) point: Option<Box<RestorePoint>>,
+}
+
+/// What the restore of an earlier point needs besides the control group's state at that point.
+pub(super) struct RestorePoint {
+    /// The pinned head of each partition.
+    pub heads: BTreeMap<GroupId, HeadV1>,
+    /// The control group's newest head.
+    pub newest_head: HeadV1,
+    /// The newest usable control state.
+    pub newest_view: ControlView,
+    /// The topology of `newest_view`.
+    pub newest_topology: Topology,
+    /// The time up to which `newest_view` is complete, in nanoseconds since the Unix epoch.
+    pub carried_until_ns: u64,
+    /// The reasons why changes in `newest_view` could not be carried over.
+    pub refusals: Vec<String>,
+}
+
+impl ReplayedControl {
+    pub(super) fn new(catalog: CatalogV1, replayed: Replayed) -> Self {
+        let StateMachine::Control(machine) = replayed.source.machine.clone() else { unreachable!("it is group 1") };
+        let changed = rules::topology::of(machine.lock().state.events());
+        let topology = changed.unwrap_or_else(|| catalog.record.topology.clone());
+        Self { catalog, replayed, machine, topology, point: None }
+    }
 }
 
 /// The result of verifying or saving the backup of one group.
@@ -143,6 +170,20 @@ impl Offline {
         reads_files: bool,
         lost: &[LostRecords],
     ) -> BackupResult<Replayed> {
+        let replayed = Box::pin(self.replay_state(backup, era, head)).await?;
+        for number in &replayed.head.summary.rings {
+            backup.ring(*number).await?;
+        }
+        for (first, segment) in &replayed.manifest.segments {
+            if reads_files && lost.iter().all(|lost| lost.first != *first) {
+                read_file(backup, segment).await?;
+            }
+        }
+        Ok(replayed)
+    }
+
+    /// Replays a head without reading its key-encryption keys or segment files.
+    pub(super) async fn replay_state(&self, backup: &GroupBackup, era: u32, head: HeadV1) -> BackupResult<Replayed> {
         let cluster = &self.repository.cluster;
         let group = backup.group;
         let (manifest, seed, snapshot) = read_base(backup, &head.base).await?;
@@ -165,14 +206,6 @@ impl Offline {
                 "replaying the backed-up Raft log does not produce the state that the leader recorded",
             ));
         }
-        for number in &head.summary.rings {
-            backup.ring(*number).await?;
-        }
-        for (first, segment) in &manifest.segments {
-            if reads_files && lost.iter().all(|lost| lost.first != *first) {
-                read_file(backup, segment).await?;
-            }
-        }
         Ok(Replayed { source, head, manifest })
     }
 
@@ -186,19 +219,13 @@ impl Offline {
             cluster's configuration",
             )
         })?;
-        let StateMachine::Control(machine) = replayed.source.machine.clone() else { unreachable!("it is group 1") };
-        let changed = rules::topology::of(machine.lock().state.events());
-        let topology = changed.unwrap_or_else(|| catalog.record.topology.clone());
-        Ok(ReplayedControl { catalog, replayed, machine, topology })
+        Ok(ReplayedControl::new(catalog, replayed))
     }
 
     /// Builds the full view of the control state, including all names. This decrypts the key of
     /// every tenant.
     pub(super) fn view_of(&self, machine: &ControlMachine) -> BackupResult<ControlView> {
-        let mut view = ControlView::default();
-        let page = machine.state.page_after(ControlRevision(0), usize::MAX);
-        view.apply_page(&page, &self.keyring, &Prepared::default()).map_err(|error| refused(error.to_string()))?;
-        Ok(view)
+        carry::view_of(&machine.state, &self.keyring)
     }
 
     /// Verifies the backup without modifying it. This replays every group as a restore would, and
@@ -209,7 +236,7 @@ impl Offline {
     /// Fails if the control group's backup cannot be read. Failures of individual partitions are
     /// returned in the reports.
     pub async fn verify(&self) -> BackupResult<Vec<GroupReport>> {
-        let ReplayedControl { catalog, replayed, machine, topology } = self.replay_control(true).await?;
+        let ReplayedControl { catalog, replayed, machine, topology, .. } = self.replay_control(true).await?;
         let view = self.view_of(&machine.lock())?;
         let report = |partition, verified: BackupResult<u64>| match verified {
             Ok(entries) => {

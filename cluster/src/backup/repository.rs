@@ -8,6 +8,7 @@
 //! ```text
 //! CLUSTER/backup/eras/ERA                     catalog: the bootstrap record and the store locations
 //! CLUSTER/backup/GROUP/heads/ERA-TERM-INDEX-N head: references all objects needed to restore the group
+//! CLUSTER/backup/GROUP/pins/ERA-TERM-INDEX-N  pin: an earlier head that is part of a restore point
 //! CLUSTER/backup/GROUP/state/ERA-RANDOM-PART  snapshots, batches of entries, tails, manifests
 //! CLUSTER/backup/GROUP/segments/ERA-RANDOM-PART  seals of closed audit segments
 //! CLUSTER/backup/GROUP/segments/ERA-RANDOM-FIRST-DIGEST-RANK-BYTES-PART  files of closed audit segments
@@ -53,6 +54,8 @@ const OBJECT_BYTES_MAX: u64 = 2 * PART_BYTES as u64;
 const PURPOSE: &[u8] = b"nethical backup 1";
 /// Version of the object format. It is the first field of every object.
 const VERSION: u32 = 1;
+/// Directory of a group's pins.
+pub const PINS: &str = "pins";
 
 /// Reasons why a backup cannot be read or written.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -150,6 +153,22 @@ message! {
         pub base: BaseV1,
         /// The Raft entries after the base, in order. Each blob is a [`BatchV1`].
         pub batches: Vec<BlobV1>,
+    }
+
+    /// An earlier head that is kept as part of a restore point.
+    struct PinV1 {
+        /// The pinned head. Its manifest and key-encryption keys are not kept.
+        pub head: HeadV1,
+        /// The first and last full hour, counted from the Unix epoch, for which the head was pinned.
+        /// They differ if the group wrote no head for more than an hour.
+        pub boundaries: (u64, u64),
+        /// The head's control revision when it was pinned. Removing a tenant's key from the head
+        /// adds revisions that no partition has seen.
+        pub revision: ControlRevision,
+        /// The head has no key of a tenant that the cluster had erased by this revision.
+        pub cleared_revision: ControlRevision,
+        /// The partitions of the cluster. Only the control group sets this.
+        pub partitions: Vec<GroupId>,
     }
 
     /// A batch of consecutive Raft log entries.
@@ -400,6 +419,13 @@ impl Directory {
     }
 }
 
+impl PinV1 {
+    /// Returns the blobs that the pin protects from garbage collection.
+    pub fn blobs(&self) -> impl Iterator<Item = &BlobV1> {
+        [&self.head.base.snapshot, &self.head.base.tail].into_iter().chain(&self.head.batches)
+    }
+}
+
 impl SegmentV1 {
     /// Returns `true` if the segment has a file, and all objects of its file and seal appear in
     /// `listed`, a listing of the segments directory.
@@ -579,6 +605,32 @@ impl GroupBackup {
     /// Returns the object name of a head, relative to [`GroupBackup::data`].
     pub fn head_name(id: HeadId) -> String {
         format!("heads/{}", id.name())
+    }
+
+    /// Reads the pins of an era, oldest first. Corrupt pins are skipped.
+    pub async fn pins(&self, era: Era) -> BackupResult<Vec<(HeadId, PinV1)>> {
+        let names = self.data.list(PINS).await?;
+        let ids: BTreeSet<HeadId> =
+            names.iter().filter_map(|name| HeadId::parse(name)).filter(|id| era.has(id)).collect();
+        let mut pins = Vec::new();
+        for id in ids {
+            match self.data.get::<PinV1>(&Self::pin_name(id)).await {
+                Ok(pin) => pins.push((id, pin)),
+                Err(BackupError::Missing(_) | BackupError::Unreadable(_)) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(pins)
+    }
+
+    /// Writes or replaces the pin of the head `id`.
+    pub async fn put_pin(&self, id: HeadId, pin: &PinV1) -> BackupResult<()> {
+        self.data.put(&Self::pin_name(id), pin).await
+    }
+
+    /// Returns the object name of a pin, relative to [`GroupBackup::data`].
+    pub fn pin_name(id: HeadId) -> String {
+        format!("{PINS}/{}", id.name())
     }
 
     /// Lists the ids of the group's key-encryption keys in the store.

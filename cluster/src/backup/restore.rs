@@ -14,11 +14,12 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use serde::Serialize;
+use sha2::{Digest, Sha256};
 
 use nethical_audit_store::AuditStore;
 use nethical_audit_store::backup::Seed;
 use nethical_env::Clock;
-use nethical_ledger::command::{APPLY_VERSION, EntryV1};
+use nethical_ledger::command::{APPLY_VERSION, CommandV1, EntryV1, HeaderV1};
 use nethical_ledger::ledger::{EraOpened, Ledger, reconcile_leases, reconcile_slots};
 use nethical_protocol::action::money;
 use nethical_protocol::api::LostRecords;
@@ -34,6 +35,7 @@ use nethical_raft::machine::Machine;
 
 use crate::backup::offline::{Offline, Partitions, ReplayedControl, refused, rules_mismatch_error};
 use crate::backup::repository::{BackupResult, Era, GroupBackup, HeadV1, ManifestV1, Repository};
+use crate::backup::rewind::Carried;
 use crate::backup::source::{SEGMENTS, Source, StateMachine};
 use crate::backup::writer;
 use crate::control::sync::facts_after;
@@ -71,6 +73,8 @@ pub struct RestoreReport {
     /// Unix epoch. Present only if log time was ahead of the wall clock, so that the restore set it
     /// back.
     pub rewound_from_ns: Option<u64>,
+    /// Present if an earlier restore point was restored.
+    pub carried: Option<Carried>,
 }
 
 /// Describes a partition's gap: the records at the end of its log that may be missing from the
@@ -162,6 +166,16 @@ pub struct Restored {
 }
 
 type Machines = BTreeMap<GroupId, Arc<Mutex<PartitionMachine>>>;
+type NewestLedgers = BTreeMap<GroupId, NewestLedger>;
+
+/// The newest usable state of a partition that is restored to an earlier point.
+struct NewestLedger {
+    ledger: Box<Ledger>,
+    /// Number of audit records in this state.
+    records: u64,
+    /// The time up to which this state is complete.
+    at_ns: u64,
+}
 
 impl Offline {
     /// Fails if the old cluster is still writing its backup. A running cluster regularly writes a
@@ -169,7 +183,7 @@ impl Offline {
     /// data. This function waits until a new head would be due, and then checks whether one has
     /// appeared.
     pub async fn check_stopped(&self, control: &ReplayedControl) -> BackupResult<()> {
-        let head = &control.replayed.head;
+        let head = control.point.as_ref().map_or(&control.replayed.head, |point| &point.newest_head);
         let silence = 2 * writer::INTERVAL;
         let age = Duration::from_nanos(self.clock.wall_ns().saturating_sub(head.at_ns));
         self.clock.sleep(silence.saturating_sub(age)).await;
@@ -212,6 +226,7 @@ impl Offline {
         target.check(cluster_id, &planned, &*self.clock).await?;
         let era = planned.era();
 
+        let newest = Box::pin(self.newest_ledgers(control, empty)).await?;
         let mut replayed = self.replay_partitions(control, empty).await?;
         let kept = replayed.iter().map(|(group, of)| (*group, of.head.summary.tree.0));
         restore.kept = kept.chain([(GroupId::CONTROL, control.replayed.head.summary.tree.0)]).collect();
@@ -251,6 +266,7 @@ impl Offline {
         let earlier_holds = holds_on_all(&self.view_of(&control.machine.lock())?, rewound_from_ns.unwrap_or(now_ns));
         let view = self.open_control(control, &topology, now_ns)?;
         apply_rules(&machines, &view, now_ns)?;
+        let carried = carry_over(control, &newest, &machines, &mut gaps, now_ns)?;
         with_ledgers(
             &machines,
             |_| true,
@@ -270,6 +286,7 @@ impl Offline {
             earlier_holds,
             slots_interrupted,
             rewound_from_ns,
+            carried,
         };
         Ok(Restored {
             record: BootstrapRecordV1 { cluster: self.repository.cluster.clone(), topology, cluster_id },
@@ -294,7 +311,11 @@ impl Offline {
         for group in control.topology.partitions().filter(|group| !empty.contains(group)) {
             let replayed = async {
                 let backup = self.repository.group(&control.topology, group).map_err(refused)?;
-                let replayed = self.replay(&backup, &control.catalog, false).await?;
+                let replayed = match control.point.as_ref().map(|point| point.heads.get(&group)) {
+                    Some(Some(head)) => Some(self.replay_pinned(&backup, &control.catalog, head).await?),
+                    Some(None) => None,
+                    None => self.replay(&backup, &control.catalog, false).await?,
+                };
                 let replayed = replayed.ok_or_else(|| refused("the partition has no backup"))?;
                 match replayed.head.summary.revision {
                     revision if revision > control.replayed.head.summary.revision => {
@@ -313,6 +334,27 @@ impl Offline {
             partitions.insert(group, replayed.await.map_err(advice)?);
         }
         Ok(partitions)
+    }
+
+    /// For a restore point, returns the newest ledger of each partition, with all erasures in the
+    /// newest control state applied. Returns no ledgers otherwise.
+    async fn newest_ledgers(&self, control: &ReplayedControl, empty: &[GroupId]) -> BackupResult<NewestLedgers> {
+        let mut ledgers = NewestLedgers::new();
+        let Some(point) = &control.point else { return Ok(ledgers) };
+        for group in point.newest_topology.partitions().filter(|group| !empty.contains(group)) {
+            let backup = self.repository.group(&point.newest_topology, group).map_err(refused)?;
+            let replayed = self.replay_usable(&backup, &control.catalog).await.map_err(|error| {
+                refused(format!("the newest keys and holds of partition {group} cannot be read: {error}"))
+            })?;
+            let StateMachine::Partition(machine) = replayed.source.machine else { unreachable!("it is a partition") };
+            apply_rules(&Machines::from([(group, machine.clone())]), &point.newest_view, 0)?;
+            let ledger = Box::new(machine.lock().ledger.clone());
+            ledgers.insert(
+                group,
+                NewestLedger { ledger, records: replayed.head.summary.tree.0, at_ns: replayed.head.at_ns },
+            );
+        }
+        Ok(ledgers)
     }
 
     async fn empty_partition(&self, log: LogId) -> BackupResult<Source> {
@@ -401,7 +443,6 @@ fn end_handoffs(machines: &Machines, topology: &mut Topology) -> usize {
 /// Advances all partitions to the newest control revision. That revision includes the cluster-wide
 /// hold (kill switch) that the restore places.
 fn apply_rules(machines: &Machines, view: &ControlView, now_ns: u64) -> BackupResult<()> {
-    let (term, index) = RESTORED_POSITION;
     // An empty partition copies the control state from another partition. It cannot replay the
     // control group's history instead, because that history may have been compacted.
     let (empty, others): (Vec<_>, Vec<_>) =
@@ -414,18 +455,57 @@ fn apply_rules(machines: &Machines, view: &ControlView, now_ns: u64) -> BackupRe
         }
         while machine.ledger.control_revision() < view.revision() {
             let revision = machine.ledger.control_revision();
-            let commands = vec![facts_after(view, revision).ok_or_else(|| rules_mismatch_error(**group, revision))?];
-            let entry = EntryV1 {
-                apply_version: APPLY_VERSION,
-                term,
-                now_ns: now_ns.max(machine.ledger.now_ns() + 1),
-                commands,
-            };
-            let payload = rkyv::to_bytes::<rkyv::rancor::Error>(&entry).expect("encoding into memory cannot fail");
-            machine.apply(term, index, &payload.into_vec().into(), false)?;
+            let command = facts_after(view, revision).ok_or_else(|| rules_mismatch_error(**group, revision))?;
+            apply_command(&mut machine, command, now_ns)?;
         }
     }
     Ok(())
+}
+
+fn apply_command(machine: &mut PartitionMachine, command: CommandV1, now_ns: u64) -> BackupResult<()> {
+    let (term, index) = RESTORED_POSITION;
+    let now_ns = now_ns.max(machine.ledger.now_ns() + 1);
+    let entry = EntryV1 { apply_version: APPLY_VERSION, term, now_ns, commands: vec![command] };
+    let payload = rkyv::to_bytes::<rkyv::rancor::Error>(&entry).expect("encoding into memory cannot fail");
+    machine.apply(term, index, &payload.into_vec().into(), false)?;
+    Ok(())
+}
+
+/// For a restore point, applies the later erasures and holds on single agents to the partitions,
+/// and counts the discarded records in `gaps`.
+fn carry_over(
+    control: &ReplayedControl,
+    newest: &NewestLedgers,
+    machines: &Machines,
+    gaps: &mut [Gap],
+    now_ns: u64,
+) -> BackupResult<Option<Carried>> {
+    let Some(point) = &control.point else { return Ok(None) };
+    let empty_body: [u8; 32] = Sha256::digest([]).into();
+    for (group, machine) in machines {
+        let mut machine = machine.lock();
+        if let Some(own) = newest.get(group) {
+            machine.ledger.adopt_erasures(&own.ledger);
+        }
+        // An agent may have moved to any other partition since the point.
+        for other in newest.values() {
+            let orders = machine.ledger.missing_holds(&other.ledger, empty_body);
+            for order in orders {
+                let command = CommandV1 { header: HeaderV1::PlaceHold(order), body: Vec::new() };
+                apply_command(&mut machine, command, now_ns)?;
+            }
+        }
+    }
+    for gap in gaps {
+        let records = newest.get(&gap.partition).map_or(0, |own| own.records);
+        gap.lost_at_least = gap.lost_at_least.max(records.saturating_sub(gap.recovered));
+    }
+
+    Ok(Some(Carried {
+        until_ns: newest.values().map(|own| own.at_ns).fold(point.carried_until_ns, u64::min),
+        refused: point.refusals.clone(),
+        dropped_partitions: point.newest_topology.partitions().filter(|group| !machines.contains_key(group)).collect(),
+    }))
 }
 
 /// Computes how far a limit can be exceeded after the restore, or returns `None` if the limit is

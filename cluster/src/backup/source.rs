@@ -339,10 +339,13 @@ pub async fn read_file(backup: &GroupBackup, segment: &SegmentV1) -> BackupResul
 /// Downloads a base, except for its segment files. Returns the segment manifest, the data needed to
 /// continue the audit log, and the snapshot.
 pub async fn read_base(backup: &GroupBackup, base: &BaseV1) -> BackupResult<(ManifestV1, Seed, Vec<u8>)> {
-    let manifest: ManifestV1 = backup.data.read(&base.manifest).await?;
+    let mut manifest: ManifestV1 = backup.data.read(&base.manifest).await?;
+    let tail = backup.data.read::<TailV1>(&base.tail).await?.records;
+    // A restore point is read with a later manifest, which lists more segments.
+    let closed = base.summary.tree.0.saturating_sub(tail.len() as u64);
+    manifest.segments.retain(|_, segment| segment.next <= closed);
     let reads: Vec<_> = manifest.segments.values().map(|segment| read_seal(backup, segment)).collect();
     let seals = stream::iter(reads).buffered(SEALS_AT_ONCE).try_collect().await?;
-    let tail = backup.data.read::<TailV1>(&base.tail).await?.records;
     let snapshot = backup.data.get_blob(&base.snapshot).await?;
     Ok((manifest, Seed { seals, tail }, snapshot))
 }

@@ -10,10 +10,10 @@
 //! backup.
 //!
 //! Garbage collection has three steps: list the objects, confirm leadership with a quorum, and
-//! delete the listed objects that this leader's head does not reference. This cannot delete
-//! anything that a later leader needs. The confirmation proves that no later leader had uploaded
-//! anything when the listing was made. A later leader also starts from this leader's head or a
-//! newer one, so it needs none of the unreferenced objects.
+//! delete the listed objects that neither this leader's head nor a restore point references. This
+//! cannot delete anything that a later leader needs. The confirmation proves that no later leader
+//! had uploaded anything when the listing was made. A later leader also starts from this leader's
+//! head or a newer one, so it needs none of the unreferenced objects.
 //!
 //! An audit segment's file in the backup may be the only copy of the segment. The file is deleted
 //! only if the head references another file with the same audit records, and that file exists in
@@ -29,11 +29,12 @@ use nethical_protocol::{probe, sometimes};
 use nethical_raft::group::Group;
 
 use crate::backup::repository::{
-    BackupError, BackupResult, BatchV1, Era, FileLabel, GroupBackup, HeadId, HeadV1, ManifestV1, Repository, SummaryV1,
+    BackupError, BackupResult, BatchV1, Era, FileLabel, GroupBackup, HeadId, HeadV1, ManifestV1, PINS, Repository,
+    SummaryV1,
 };
 use crate::backup::source::{SEGMENTS, STATE, Source};
 use crate::backup::term::Term;
-use crate::backup::{Backups, clearance};
+use crate::backup::{Backups, clearance, points};
 use crate::runtime::backup_state::{BackupCheck, Progress};
 use crate::runtime::message::Message;
 
@@ -238,6 +239,12 @@ impl Writer<'_> {
         self.await_control(head.summary.revision).await?;
         self.serial += 1;
         let id = HeadId { era: self.era.number, position: head.summary.position, serial: self.serial };
+        if let Some((previous_id, previous)) = &self.head {
+            let pinned = points::pin_if_due(self.term, &self.backup, (*previous_id, previous), (id, &head));
+            // A new pin may displace an older one.
+            let has_pinned = Box::pin(pinned).await?;
+            self.has_garbage |= has_pinned;
+        }
         let had_garbage = std::mem::replace(&mut self.has_garbage, true);
         self.backup.put_head(id, &head).await?;
         self.publish(&head);
@@ -284,7 +291,10 @@ impl Writer<'_> {
         let index = head.summary.position.1;
         let bytes = head.batches.iter().map(|batch| batch.bytes).sum::<u64>() + log.bytes_after(index);
         let progress = self.term.backups.replicas.backup.progress(self.backup.group);
+        let boundary_at = |at_ns| points::boundary_at(GroupId::CONTROL, at_ns);
+        let is_pin_due = self.backup.group == GroupId::CONTROL && boundary_at(now_ns) > boundary_at(head.base.at_ns);
         !self.is_damaged
+            && !is_pin_due
             && !self.has_repaired_segment()
             && progress.is_none_or(|progress| !progress.wants_base)
             && log.purged_index() <= index
@@ -373,7 +383,7 @@ impl Writer<'_> {
     }
 
     /// Deletes the objects and key-encryption keys that the backup's current head object does not
-    /// reference.
+    /// reference, except for the objects of restore points.
     async fn collect_garbage(&mut self) -> BackupResult<()> {
         let Some((id, head)) = &self.head else { return Ok(()) };
         let data = &self.backup.data;
@@ -388,9 +398,10 @@ impl Writer<'_> {
         let blobs = [&base.snapshot, &base.manifest, &base.tail].into_iter().chain(&head.batches).chain(segments);
         let live: BTreeSet<String> =
             blobs.flat_map(|blob| blob.objects()).chain([GroupBackup::head_name(*id)]).collect();
+        let pinned = Box::pin(points::retain(self.term, &self.backup, self.era, head)).await?;
         let mut listed = Vec::new();
         // Head objects are deleted first, so that no remaining head references a deleted object.
-        for directory in ["heads", STATE, SEGMENTS] {
+        for directory in ["heads", PINS, STATE, SEGMENTS] {
             // Skip objects with a higher era number, because a restore that is in progress has
             // written them.
             let era_of = |name: &String| name.split('-').next().and_then(|era| era.parse::<u32>().ok());
@@ -401,6 +412,7 @@ impl Writer<'_> {
                 .filter(|name| era_of(name).is_some_and(|era| era <= self.era.number));
             listed.extend(own.map(|name| format!("{directory}/{name}")));
         }
+        listed.retain(|name| live.contains(name) || !pinned.contains(name));
         let (found, garbage): (Vec<String>, Vec<String>) = listed.into_iter().partition(|name| live.contains(name));
         self.is_damaged |= self.has_returned_file(&garbage, &named);
         let garbage = without_only_copies(garbage, &named, &found);

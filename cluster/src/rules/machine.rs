@@ -35,6 +35,18 @@ impl ControlMachine {
     pub fn new(log: ClusterLog) -> Self {
         Self { state: ControlState::default(), log, position: (0, 0) }
     }
+
+    /// Runs `edit` on the control state in an encoded snapshot. Returns the new snapshot and the
+    /// result of `edit`.
+    ///
+    /// # Errors
+    /// Fails if the snapshot cannot be decoded.
+    pub fn edit_snapshot<T>(bytes: &[u8], edit: impl FnOnce(&mut ControlState) -> T) -> Result<(Vec<u8>, T), Fault> {
+        let mut snapshot = rkyv::from_bytes::<ControlSnapshotV1, Error>(bytes)
+            .map_err(|error| Fault(format!("cannot decode a snapshot of the cluster's configuration: {error}")))?;
+        let result = edit(&mut snapshot.state);
+        Ok((rkyv::to_bytes::<Error>(&snapshot).expect("encoding into memory cannot fail").into_vec(), result))
+    }
 }
 
 impl Machine for ControlMachine {

@@ -20,6 +20,7 @@ use nethical_audit::keys::Keyring;
 use nethical_cli::backup::second;
 use nethical_cli::connect::certificates::load_certificates;
 use nethical_cli::output::{self, Exit, stop};
+use nethical_cli::when::TimeArg;
 use nethical_cluster::backup::offline::Offline;
 use nethical_cluster::backup::restore::{Gap, RestoreReport, Restored, Target};
 use nethical_cluster::runtime::options::BackupLocation;
@@ -68,6 +69,11 @@ pub struct RestoreArgs {
     /// if its data residency does not allow the region of the main store.
     #[arg(long, value_name = "STORES", requires = "restore", value_parser = parse_home_stores)]
     pub home_backup: Option<HomeStores>,
+    /// Restore the last restore point at or before this time, such as 2026-12-11T10:30 or 2d (ago),
+    /// instead of the newest state. `nethical backup verify` lists the points. Later audit records
+    /// and configuration changes are discarded, but erasures, revocations and holds still apply.
+    #[arg(long, value_name = "TIME", requires = "restore")]
+    pub at: Option<TimeArg>,
     /// Comma-separated ids of partitions whose backup is lost. The cluster is restored without
     /// their data: their audit records, limit counters and holds (kill switches) are discarded.
     #[arg(long = "without-partition", value_name = "IDS", requires = "restore", value_delimiter = ',')]
@@ -117,7 +123,11 @@ pub async fn restore(
     let scratch = tempfile::tempdir().context("creating a temporary directory")?;
     let (offline, target) = open(url, &former, plan, args, scratch.path()).await?;
     let spinner = output::spinner("replaying the backup");
-    let control = offline.replay_control(false).await.map_err(failure)?;
+    let without: Vec<GroupId> = args.without.iter().copied().map(GroupId).collect();
+    let control = match &args.at {
+        Some(at) => Box::pin(offline.replay_point(at.at_ns, &without)).await.map_err(failure)?,
+        None => offline.replay_control(false).await.map_err(failure)?,
+    };
     if !target.is_drill {
         let lives = control.topology.present().map(|member| check_gone(member, &former, &offline.clock));
         try_join_all(lives).await?;
@@ -125,7 +135,6 @@ pub async fn restore(
 
     let members = plan.members();
     let nodes: Vec<_> = members.iter().map(PeerConfig::ring_node).collect();
-    let without: Vec<GroupId> = args.without.iter().copied().map(GroupId).collect();
     let prepared = Box::pin(offline.prepare(&control, &nodes, &without, &target)).await;
     // `prepare` may have failed because the former cluster is still running, so report that cause
     // first.
@@ -162,6 +171,7 @@ fn check_confirmed(report: &RestoreReport, args: &RestoreArgs, now_ns: u64) -> a
         return Err(stop(Exit::Refused, why));
     }
     let ended_ns = report.partitions.iter().filter_map(|gap| gap.until_ns).fold(report.control_until_ns, u64::max);
+    let ended_ns = report.carried.as_ref().map_or(ended_ns, |carried| carried.until_ns.max(ended_ns));
     if now_ns.saturating_sub(ended_ns) > CLOCK_JUMP_MAX_NS && !args.confirm_clock {
         let [now, ended] = [now_ns, ended_ns].map(second);
         let why = format!(

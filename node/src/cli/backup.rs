@@ -27,7 +27,7 @@ use crate::keyring::EncryptedKeyringFile;
 pub enum BackupCommand {
     /// Show how up to date the backup of each partition is.
     Status(StatusArgs),
-    /// Check that the backup is up to date and can be restored, by reading all of it.
+    /// Check that the backup is up to date and can be restored, and list its restore points.
     #[command(
         after_help = "The command rebuilds the cluster's state from the backup in a temporary directory, so no running \
         node is needed. It writes the time of this verification to the backup, and changes nothing else there.\n\n\
@@ -81,24 +81,33 @@ impl NodeFile {
 struct Report {
     ok: bool,
     partitions: Vec<GroupReport>,
+    /// The times of the restore points, oldest first. Only `verify` lists them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    restore_points_ns: Option<Vec<u64>>,
+}
+
+impl Report {
+    fn new(partitions: Vec<GroupReport>) -> Self {
+        Self { ok: partitions.iter().all(|report| report.ok), partitions, restore_points_ns: None }
+    }
 }
 
 /// Runs the command.
 pub async fn run(command: BackupCommand, format: Format) -> anyhow::Result<()> {
-    let (partitions, done) = match command {
+    let (report, done) = match command {
         BackupCommand::Status(args) => return client::status(args, format).await,
         BackupCommand::Verify { node, age_max_s } => {
             (Box::pin(verify(&node.load()?, Duration::from_secs(age_max_s))).await?, "The backup can be restored.")
         }
         BackupCommand::Save { node, to } => (
-            Box::pin(save(&node.load()?, to)).await?,
+            Report::new(Box::pin(save(&node.load()?, to)).await?),
             "Run this command on the other surviving nodes, then run `nethical init NEW --restore URL --cluster DIR`.",
         ),
     };
-    let report = Report { ok: partitions.iter().all(|report| report.ok), partitions };
     let rows = report.partitions.iter().map(|of| [of.partition.to_string(), of.entries.to_string(), of.result.clone()]);
     format.print(&report, || {
         output::print_rows(&["PARTITION", "ENTRIES", "RESULT"], rows, "this node stores no partitions")?;
+        report.restore_points_ns.as_deref().map_or(Ok(()), print_points)?;
         if report.ok { output::print_line(done) } else { Ok(()) }
     })?;
     match report.partitions.iter().find(|of| !of.ok) {
@@ -109,7 +118,14 @@ pub async fn run(command: BackupCommand, format: Format) -> anyhow::Result<()> {
     }
 }
 
-async fn verify(config: &NodeConfig, age_max: Duration) -> anyhow::Result<Vec<GroupReport>> {
+fn print_points(points_ns: &[u64]) -> anyhow::Result<()> {
+    output::print_line("")?;
+    let rows = points_ns.iter().map(|at_ns| [client::second(*at_ns)]);
+    output::print_rows(&["RESTORE POINT"], rows, "there are no earlier restore points yet")?;
+    output::print_line("")
+}
+
+async fn verify(config: &NodeConfig, age_max: Duration) -> anyhow::Result<Report> {
     let location = config.backup_location().ok_or_else(|| {
         stop(
             Exit::Usage,
@@ -122,14 +138,21 @@ async fn verify(config: &NodeConfig, age_max: Duration) -> anyhow::Result<Vec<Gr
     let began_ns = offline.clock.wall_ns();
     let spinner = output::spinner("verifying the backup");
     let reports = check(&offline, age_max).await;
+    let points = Box::pin(offline.restore_points()).await;
     spinner.finish_and_clear();
-    let reports = reports.map_err(failure)?;
-    if reports.iter().all(|report| report.ok)
+    let mut report = Report::new(reports.map_err(failure)?);
+    match points {
+        Ok(points) => report.restore_points_ns = Some(points),
+        Err(error) if report.ok => return Err(failure(error)),
+        // The report names the cause.
+        Err(_) => {}
+    }
+    if report.ok
         && let Err(error) = offline.repository.put_verified(began_ns).await
     {
         output::remark(&format!("warning: cannot record this verification in the backup: {error}"));
     }
-    Ok(reports)
+    Ok(report)
 }
 
 /// Checks that the backup is intact, and then that it is up to date.

@@ -11,6 +11,7 @@ use nethical_cli::block_on;
 use nethical_cli::member::home::print_homes;
 use nethical_cli::output::{self, Format};
 use nethical_cluster::backup::restore::RestoreReport;
+use nethical_cluster::backup::rewind::Carried;
 use nethical_protocol::status::HomeStatus;
 use nethical_protocol::topology::Topology;
 
@@ -135,6 +136,7 @@ fn print_gaps(report: &RestoreReport, file: &Path) -> anyhow::Result<()> {
     let header =
         ["PARTITION", "COMPLETE UNTIL", "LOST FROM", "KNOWN LOST", "APPROVALS EXPIRED", "RESERVATIONS CHARGED"];
     output::print_rows(&header, rows, "")?;
+    report.carried.as_ref().map_or(Ok(()), |carried| print_carried(carried, report.drill))?;
     if !report.limits.is_empty() {
         output::print_line(
             "\nThe restore lost some records of what agents had used or spent, so these limits may be exceeded:\n",
@@ -184,6 +186,30 @@ fn print_gaps(report: &RestoreReport, file: &Path) -> anyhow::Result<()> {
          --all",
         file.display()
     ))
+}
+
+fn print_carried(carried: &Carried, is_drill: bool) -> anyhow::Result<()> {
+    output::print_line(&format!(
+        "\nThis is an earlier restore point. As an exception to the times above, erasures, revocations and holds up to \
+         {} still apply.",
+        second(carried.until_ns)
+    ))?;
+    for why in &carried.refused {
+        output::print_line(&format!("One of these changes could not be applied, so repeat it: {why}"))?;
+    }
+    // After a drill, the original cluster still needs the backups of these partitions.
+    if is_drill {
+        return Ok(());
+    }
+
+    for partition in &carried.dropped_partitions {
+        output::print_line(&format!(
+            "Partition {partition} was created after this point. Future erasures do not cover its backup, so delete the \
+             directories backup/{0:05} and backup/keys/{0:05} from the object store.",
+            partition.0
+        ))?;
+    }
+    Ok(())
 }
 
 fn print(report: &Report) -> anyhow::Result<()> {

@@ -27,7 +27,7 @@ use nethical_audit::proof::Proof;
 use nethical_audit::tree::{Hash, verify_inclusion};
 use nethical_cluster::backup::offline::Offline;
 use nethical_cluster::backup::repository::BackupResult;
-use nethical_cluster::backup::restore::{RestoreReport, Restored, Target};
+use nethical_cluster::backup::restore::{Gap, RestoreReport, Restored, Target};
 use nethical_cluster::runtime::backup_state::BackupCheck;
 use nethical_env::{Clock, Scope, timeout};
 use nethical_fakes::MemoryDisk;
@@ -126,7 +126,10 @@ impl Run {
         } else {
             None
         };
-        let (restored, nodes) = self.restore(&offline).await.map_err(|error| format!("the restore failed: {error}"))?;
+        let point_ns =
+            if let Disaster::RestorePoint { at_ms } = disaster { Some(EPOCH_NS + at_ms * 1_000_000) } else { None };
+        let restored = self.restore(&offline, point_ns).await;
+        let (restored, nodes) = restored.map_err(|error| format!("the restore failed: {error}"))?;
         ensure!(drill_era != Some(restored.report.era), "the drill and the restore have the same era");
         if disaster == Disaster::DeadReturn {
             self.check_refuses_to_decide("nodes of the former cluster").await?;
@@ -142,6 +145,11 @@ impl Run {
         self.check_segments_repair().await;
         self.check_offloaded().await;
         let logs = self.restored_logs(&restored.report).await?;
+        if let Some(point_ns) = point_ns {
+            let is_rewound = |gap: &Gap| gap.until_ns.is_some_and(|until_ns| until_ns <= point_ns);
+            ensure!(restored.report.partitions.iter().all(is_rewound), "a partition is newer than the restore point");
+            return self.check_bodies(findings).await;
+        }
         let mut report = restored.report.clone();
         if is_rollback {
             // The report states for each partition up to which time its backup is complete. After a
@@ -380,11 +388,14 @@ impl Run {
     /// The new cluster uses all machines, with one exception. The spare machines are left out if,
     /// with them, a home could no longer tolerate the zone or region failure that it is configured
     /// to survive.
-    async fn restore(&mut self, offline: &Offline) -> BackupResult<(Restored, Vec<RingNode>)> {
+    async fn restore(&mut self, offline: &Offline, point_ns: Option<u64>) -> BackupResult<(Restored, Vec<RingNode>)> {
         let fleet = &self.workload.fleet;
         let write = async || -> BackupResult<(Restored, Vec<RingNode>)> {
             let offline = fleet.offline(NodeId(1), MemoryDisk::new(), &offline.scope).expect("the plan has a backup");
-            let control = offline.replay_control(false).await?;
+            let control = match point_ns {
+                Some(point_ns) => Box::pin(offline.replay_point(point_ns, &[])).await?,
+                None => offline.replay_control(false).await?,
+            };
             let all: Vec<RingNode> = fleet.spec().members().collect();
             let planned = control.topology.restored(&all, Restore::default());
             let nodes = if planned.is_ok_and(|planned| planned.home_changes_since(&control.topology).is_empty()) {
@@ -543,6 +554,7 @@ impl Run {
         for (_, running) in self.workload.fleet.running_nodes() {
             for replica in running.handles.replicas.partitions().iter().filter(|one| one.leader_state().is_some()) {
                 for entry in read_entries(&running.service, replica.group.id()).await {
+                    sometimes!(entry.body_state.as_deref() == Some("erased"), "an erased body was restored as erased");
                     let is_right = match (before.get(&entry.id), entry.body_state.as_deref()) {
                         (Some(Some(_)), now) => now.is_some(),
                         (Some(None), Some(now)) => now == "expired",

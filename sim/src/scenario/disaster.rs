@@ -103,6 +103,23 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
+        name: "a-point-before-an-erasure-is-restored",
+        what: "The cluster is restored to a point before an erasure and a quarantine. Both must still apply, and all \
+               other bodies must be readable although the point's key-encryption key was destroyed.",
+        expected: Expected::Good,
+        seen: &["a key-encryption key was removed from the backup", RESTORED, "an erased body was restored as erased"],
+        bounds: LONG,
+        build: |seed| {
+            PlanBuilder::three(seed)
+                .seconds(40)
+                .knob("backup.batches", 2)
+                .knob("backup.point-ms", 10_000)
+                .order(30_000, AdminOpKind::Erase { agent: 1 })
+                .disaster(Disaster::RestorePoint { at_ms: 29_000 })
+                .done()
+        },
+    },
+    Scenario {
         name: "bit-rot-during-a-full-backup",
         what: "A leader writes a full backup while one of its audit segments is corrupt, and must upload the \
                segment after repairing it.",

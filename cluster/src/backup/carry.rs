@@ -1,0 +1,206 @@
+//! Computes the configuration changes that a restore to an earlier point must not undo: tenant
+//! deletions, legal holds, revocations, holds and blocked networks. They are *carried over* by
+//! comparing two views of the control state and applying ordinary commands to the older state.
+
+use nethical_audit::keys::Keyring;
+use nethical_protocol::control::HoldSpec;
+use nethical_protocol::error::Code;
+use nethical_protocol::ids::ControlRevision;
+
+use crate::backup::repository::{BackupError, BackupResult};
+use crate::rules::compiled::Prepared;
+use crate::rules::ended::{DeletedTenant, TenantErasedV1};
+use crate::rules::legal_holds::LegalHoldV1;
+use crate::rules::signing_keys::EventPosition;
+use crate::rules::view::ControlView;
+use crate::rules::{ChangeResult, ChangeV1, ControlCommandV1, ControlState};
+
+/// Builds the full view of a control state. This decrypts the key of every tenant.
+pub(super) fn view_of(state: &ControlState, keyring: &Keyring) -> BackupResult<ControlView> {
+    let mut view = ControlView::default();
+    let page = state.page_after(ControlRevision(0), usize::MAX);
+    view.apply_page(&page, keyring, &Prepared::default()).map_err(|error| BackupError::Other(error.to_string()))?;
+    Ok(view)
+}
+
+/// Applies `commands` and returns the reason for each refusal. Commands about a tenant or
+/// credential that does not exist in `state` are skipped.
+pub(super) fn apply(state: &mut ControlState, commands: Vec<ControlCommandV1>, now_ns: u64) -> Vec<String> {
+    let mut refusals = Vec::new();
+    for change in commands {
+        // Only changes to the signing keys use the position.
+        let result = state.apply(&ChangeV1 { now_ns, by: String::new(), change }, EventPosition::default());
+        if let ChangeResult::Refused(problem) = result
+            && !matches!(problem.code, Code::UnknownTenant | Code::NotFound)
+        {
+            refusals.push(problem.detail);
+        }
+    }
+    refusals
+}
+
+/// Returns the commands that carry the changes between `point` and `newest` over to `point`.
+pub(super) fn commands(point: &ControlView, newest: &ControlView, now_ns: u64) -> Vec<ControlCommandV1> {
+    let mut commands = revocations(point, newest);
+    commands.extend(legal_holds(point, newest));
+    commands.extend(newest.ended().all().flat_map(|tenant| deletion(point, tenant)));
+    commands.extend(holds(point, newest, now_ns));
+    let blocked = newest.blocklist().entries().into_iter();
+    commands.extend(blocked.map(|entry| ControlCommandV1::Block { network: entry.network, reason: entry.reason }));
+    commands
+}
+
+/// Returns the commands that delete a tenant in `point`. They list no agents, because a restore
+/// takes the agents' keys from the newest state of each partition.
+pub(super) fn deletion(point: &ControlView, deleted: &DeletedTenant) -> Vec<ControlCommandV1> {
+    let tenant = &deleted.event.tenant;
+    if point.tenant(tenant).is_none() && point.ended().get(tenant).is_none() {
+        return Vec::new();
+    }
+
+    // The tenant's legal holds were lifted before its deletion, and would prevent it.
+    let held = active_legal_holds(point).filter(|(_, hold)| hold.tenant == *tenant);
+    let mut commands: Vec<_> = held.map(|(id, _)| ControlCommandV1::LiftLegalHold { id, by: String::new() }).collect();
+    commands.push(ControlCommandV1::EndTenant(deleted.event.clone()));
+    if deleted.last.is_some() {
+        commands.push(ControlCommandV1::EraseTenant(TenantErasedV1 {
+            tenant: tenant.clone(),
+            id: deleted.event.id,
+            agents: Vec::new(),
+            is_last: true,
+            lost_records: deleted.lost_records.clone(),
+        }));
+    }
+    commands
+}
+
+/// Revokes the credentials that were revoked or rotated, and removes the issuers that were removed.
+/// Each descendant is compared on its own, so nothing cascades.
+fn revocations(point: &ControlView, newest: &ControlView) -> Vec<ControlCommandV1> {
+    let mut commands = Vec::new();
+    for held in point.credentials().all() {
+        if newest.credentials().get(&held.id).is_none_or(|later| later.until_ns != held.until_ns) {
+            commands.push(ControlCommandV1::RevokeCredential { id: held.id.clone(), keep_children: true });
+        }
+    }
+    for issuer in point.issuers().all().filter(|issuer| newest.issuers().get(&issuer.spec.name).is_none()) {
+        commands.push(ControlCommandV1::RemoveIssuer { name: issuer.spec.name.clone(), keep_children: true });
+    }
+    commands
+}
+
+fn active_legal_holds(view: &ControlView) -> impl Iterator<Item = (ControlRevision, &LegalHoldV1)> {
+    view.legal_holds().iter().filter(|(_, (_, lifted))| lifted.is_none()).map(|(id, (hold, _))| (*id, hold))
+}
+
+/// Makes the active legal holds equal to those of `newest`. A lifted one is not revived, because
+/// the records that it covered may have been deleted.
+fn legal_holds(point: &ControlView, newest: &ControlView) -> Vec<ControlCommandV1> {
+    let is_lifted = |hold: &LegalHoldV1| !active_legal_holds(newest).any(|(_, later)| later.is_same(hold));
+    let lifted = active_legal_holds(point).filter(|(_, hold)| is_lifted(hold));
+    let lifts = lifted.map(|(id, _)| ControlCommandV1::LiftLegalHold { id, by: String::new() });
+    lifts.chain(active_legal_holds(newest).map(|(_, hold)| ControlCommandV1::SetLegalHold(hold.clone()))).collect()
+}
+
+/// Places the active holds of `newest` that `point` lacks, for their remaining time.
+fn holds(point: &ControlView, newest: &ControlView, now_ns: u64) -> Vec<ControlCommandV1> {
+    let mut commands = Vec::new();
+    for (_, held) in newest.holds(now_ns) {
+        if !point.holds(now_ns).any(|(_, own)| own.at_ns == held.at_ns && own.spec == held.spec) {
+            let ttl_s = held.until_ns.saturating_sub(now_ns).div_ceil(1_000_000_000);
+            commands.push(ControlCommandV1::PlaceHold(HoldSpec { ttl_s, ..held.spec.clone() }));
+        }
+    }
+    commands
+}
+
+#[cfg(test)]
+mod tests {
+    use nethical_audit::keys::wrap;
+    use nethical_protocol::control::caller::Role;
+    use nethical_protocol::control::{Credential, HoldScope, Lineage, TenantSpec};
+    use nethical_protocol::settings::retention::LegalScope;
+
+    use super::*;
+    use crate::rules::credentials::mark_of;
+    use crate::rules::ended::TenantDeletedV1;
+
+    const NOW_NS: u64 = 1_000_000_000;
+
+    fn view(state: &ControlState) -> ControlView {
+        view_of(state, &Keyring { ring_keys: [(1, [7; 32])].into(), ..Keyring::default() }).expect("a view")
+    }
+
+    fn after(state: &ControlState, commands: Vec<ControlCommandV1>) -> ControlState {
+        let mut state = state.clone();
+        assert_eq!(apply(&mut state, commands, NOW_NS), Vec::<String>::new());
+        state
+    }
+
+    fn restored(point: &ControlState, newest: &ControlState) -> ControlState {
+        after(point, commands(&view(point), &view(newest), NOW_NS))
+    }
+
+    fn wrapped_key() -> Vec<u8> {
+        wrap(&[7; 32], 1, [0; 12], &[9; 32])
+    }
+
+    fn put_tenant(name: &str) -> ControlCommandV1 {
+        ControlCommandV1::PutTenant { spec: TenantSpec::named(name), wrapped_key: wrapped_key() }
+    }
+
+    fn put_key(id: &str) -> ControlCommandV1 {
+        let credential = Credential {
+            id: id.to_owned(),
+            name: id.to_owned(),
+            role: Role::Agent,
+            tenant: "bank".to_owned(),
+            groups: Vec::new(),
+            agents: vec!["bot".to_owned()],
+            mark: mark_of(id),
+            until_ns: 0,
+            since_ns: 0,
+            by: String::new(),
+            lineage: Lineage::default(),
+        };
+        ControlCommandV1::PutCredential { credential, ttl_s: 0, replaces: None }
+    }
+
+    #[test]
+    fn revocations_and_holds_are_carried_over_and_other_changes_are_not() {
+        let point = after(&ControlState::default(), vec![put_tenant("bank"), put_key("a1"), put_key("a2")]);
+        let hold_on =
+            |tenant: &str| ControlCommandV1::PlaceHold(HoldSpec::new(HoldScope::Tenant { tenant: tenant.to_owned() }));
+        let revoke = ControlCommandV1::RevokeCredential { id: "a1".to_owned(), keep_children: false };
+        let newest = after(&point, vec![revoke, put_key("a3"), hold_on("bank"), put_tenant("shop"), hold_on("shop")]);
+
+        let view = view(&restored(&point, &newest));
+        assert_eq!(view.credentials().all().map(|held| held.id.as_str()).collect::<Vec<_>>(), ["a2"]);
+        assert_eq!(view.holds(NOW_NS).map(|(_, held)| held.spec.scope.tenant()).collect::<Vec<_>>(), [Some("bank")]);
+        assert!(view.tenant("shop").is_none());
+    }
+
+    #[test]
+    fn a_deleted_tenant_stays_deleted_and_loses_its_key_despite_an_earlier_legal_hold() {
+        let tenant = || "bank".to_owned();
+        let reason = "a court case".to_owned();
+        let by = "ann".to_owned();
+        let hold =
+            LegalHoldV1 { tenant: tenant(), scope: LegalScope::Tenant, from_ns: 0, to_ns: 0, reason, by, at_ns: 0 };
+        let point = after(&ControlState::default(), vec![put_tenant("bank"), ControlCommandV1::SetLegalHold(hold)]);
+        let id = view(&point).tenant("bank").expect("it exists").id;
+        let event = TenantDeletedV1 { tenant: tenant(), id, reason: String::new(), at_ns: 0, homes: Vec::new() };
+        let revision = ControlRevision(9);
+        let deleted = DeletedTenant { revision, event, last: Some(revision), lost_records: Vec::new() };
+        let newest = after(&point, deletion(&view(&point), &deleted));
+
+        let has_key = |state: &ControlState| {
+            let key = wrapped_key();
+            let bytes = rkyv::to_bytes::<rkyv::rancor::Error>(state).expect("encoded");
+            bytes.windows(key.len()).any(|window| window == key.as_slice())
+        };
+        let restored = restored(&point, &newest);
+        assert!(has_key(&point) && !has_key(&restored));
+        assert!(view(&restored).ended().get("bank").is_some_and(|deleted| deleted.last.is_some()));
+    }
+}

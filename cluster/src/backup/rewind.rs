@@ -1,0 +1,184 @@
+//! Lists the restore points of a backup and replays one of them (point-in-time recovery).
+//!
+//! The newest state of every group is replayed too, because it has the keys that erasures have
+//! left, and the revocations and holds that the restore must not undo. If a group's newest state
+//! is unusable, its newest usable pin takes that role. A pin is usable only while its
+//! key-encryption keys are in the store, which proves that no erasure has completed since.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::Serialize;
+
+use nethical_protocol::ids::GroupId;
+use nethical_protocol::time;
+use nethical_protocol::topology::Topology;
+
+use crate::backup::carry;
+use crate::backup::offline::{Offline, Replayed, ReplayedControl, RestorePoint, refused};
+use crate::backup::points::{boundary_at, boundary_of};
+use crate::backup::repository::{BackupError, BackupResult, CatalogV1, Era, GroupBackup, HeadV1, PinV1};
+use crate::backup::source::STATE;
+
+const SECOND_NS: u64 = 1_000_000_000;
+
+/// What a restore to an earlier point has kept from the time after that point.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Carried {
+    /// Erasures, revocations and holds up to this time still apply, in nanoseconds since the Unix
+    /// epoch.
+    pub until_ns: u64,
+    /// The reasons why individual changes could not be applied to the restored state.
+    pub refused: Vec<String>,
+    /// The partitions that were created after the point. Their objects remain in the store.
+    pub dropped_partitions: Vec<GroupId>,
+}
+
+/// The heads that make up one restore point.
+struct PointHeads {
+    control: HeadV1,
+    partitions: BTreeMap<GroupId, HeadV1>,
+}
+
+impl Offline {
+    /// Returns the times of the complete restore points, oldest first, in nanoseconds since the
+    /// Unix epoch. This checks that their objects exist, but does not replay them.
+    pub async fn restore_points(&self) -> BackupResult<Vec<u64>> {
+        let catalog = self.catalog().await?;
+        let newest = self.replay_usable(&self.repository.control(), &catalog).await?;
+        let newest = ReplayedControl::new(catalog, newest);
+        Ok(self.find_points(&newest.catalog, &newest.topology, &[]).await?.into_keys().collect())
+    }
+
+    /// Replays the control group at the last restore point at or before `at_ns`, and carries the
+    /// later deletions, revocations and holds over. [`Offline::prepare`] then restores that point.
+    /// The point need not contain the partitions in `empty`.
+    ///
+    /// # Errors
+    /// Fails if there is no such point, or if it cannot be replayed.
+    pub async fn replay_point(&self, at_ns: u64, empty: &[GroupId]) -> BackupResult<ReplayedControl> {
+        let catalog = self.catalog().await?;
+        let backup = self.repository.control();
+        let newest_head = newest_head(&backup, Era::of(&catalog.record)).await?;
+        let newest = ReplayedControl::new(catalog.clone(), self.replay_usable(&backup, &catalog).await?);
+        let newest_view = self.view_of(&newest.machine.lock())?;
+        let carried_until_ns = newest.replayed.head.at_ns;
+        let newest_topology = newest.topology.clone();
+        // The next replay reuses the scratch directory.
+        drop(newest);
+
+        let points = self.find_points(&catalog, &newest_topology, empty).await?;
+        let Some((_, heads)) = points.range(..=at_ns).next_back() else {
+            let oldest = points.keys().next().map(|at_ns| format!("the oldest is from {}", time::rfc3339(*at_ns)));
+            let oldest = oldest.unwrap_or_else(|| "the backup has none yet".to_owned());
+            return Err(refused(format!("there is no restore point at or before {}; {oldest}", time::rfc3339(at_ns))));
+        };
+        let replayed = self.replay_pinned(&backup, &catalog, &heads.control).await?;
+        let mut control = ReplayedControl::new(catalog, replayed);
+        // The ids of later partitions are not reused, because their objects are still in the store.
+        control.topology.next_group = control.topology.next_group.max(newest_topology.next_group);
+
+        let now_ns = self.clock.wall_ns();
+        let view = self.view_of(&control.machine.lock())?;
+        let commands = carry::commands(&view, &newest_view, now_ns);
+        let refusals = carry::apply(&mut control.machine.lock().state, commands, now_ns);
+        control.point = Some(Box::new(RestorePoint {
+            heads: heads.partitions.clone(),
+            newest_head,
+            newest_view,
+            newest_topology,
+            carried_until_ns,
+            refusals,
+        }));
+        Ok(control)
+    }
+
+    /// Replays a pinned head. Its audit segments come from the newest manifest: the log only
+    /// grows, and the pinned versions of the files may have been replaced.
+    pub(super) async fn replay_pinned(
+        &self,
+        backup: &GroupBackup,
+        catalog: &CatalogV1,
+        pinned: &HeadV1,
+    ) -> BackupResult<Replayed> {
+        let era = Era::of(&catalog.record);
+        let mut head = pinned.clone();
+        head.base.manifest = newest_head(backup, era).await?.base.manifest;
+        Box::pin(self.replay_state(backup, catalog.record.topology.era(), head)).await
+    }
+
+    /// Replays the newest state of a group that is intact and whose key-encryption keys exist.
+    pub(super) async fn replay_usable(&self, backup: &GroupBackup, catalog: &CatalogV1) -> BackupResult<Replayed> {
+        let error = match Box::pin(self.replay(backup, catalog, false)).await {
+            Ok(replayed) => return replayed.ok_or_else(|| no_backup(backup)),
+            Err(error @ BackupError::Unavailable(_)) => return Err(error),
+            Err(error) => error,
+        };
+        let stored = backup.rings().await?;
+        for (_, pin) in backup.pins(Era::of(&catalog.record)).await?.into_iter().rev() {
+            if pin.head.summary.rings.iter().all(|ring| stored.contains(ring)) {
+                match self.replay_pinned(backup, catalog, &pin.head).await {
+                    Err(BackupError::Missing(_) | BackupError::Unreadable(_) | BackupError::Other(_)) => {}
+                    replayed => return replayed,
+                }
+            }
+        }
+        Err(error)
+    }
+
+    /// Finds the points for which every group has an intact pin, keyed by their time in whole
+    /// seconds.
+    async fn find_points(
+        &self,
+        catalog: &CatalogV1,
+        topology: &Topology,
+        empty: &[GroupId],
+    ) -> BackupResult<BTreeMap<u64, PointHeads>> {
+        let era = Era::of(&catalog.record);
+        let mut of_partitions = BTreeMap::new();
+        for group in topology.partitions().filter(|group| !empty.contains(group)) {
+            let backup = self.repository.group(topology, group).map_err(refused)?;
+            let mut pins = intact_pins(&backup, era).await?;
+            // The newest head would have been pinned for every boundary after it.
+            if let Some((_, head)) = backup.newest(era).await? {
+                let boundaries = (boundary_at(group, head.at_ns) + 1, u64::MAX);
+                let revision = head.summary.revision;
+                let cleared_revision = head.summary.cleared_revision;
+                pins.push(PinV1 { head, boundaries, revision, cleared_revision, partitions: Vec::new() });
+            }
+            of_partitions.insert(group, pins);
+        }
+
+        let mut points = BTreeMap::new();
+        for control in intact_pins(&self.repository.control(), era).await? {
+            let wanted = control.partitions.iter().filter(|group| !empty.contains(group));
+            let head_of = |group: &GroupId| Some((*group, matching(&control, of_partitions.get(group)?)?.clone()));
+            let partitions: Option<BTreeMap<GroupId, HeadV1>> = wanted.map(head_of).collect();
+            if let Some(partitions) = partitions {
+                let at_ns = control.head.at_ns - control.head.at_ns % SECOND_NS;
+                points.insert(at_ns, PointHeads { control: control.head, partitions });
+            }
+        }
+        Ok(points)
+    }
+}
+
+/// Returns the head among a partition's `pins` that belongs to the same point as `control`.
+fn matching<'a>(control: &PinV1, pins: &'a [PinV1]) -> Option<&'a HeadV1> {
+    let boundary = boundary_of(control);
+    let covers = |pin: &&PinV1| (pin.boundaries.0..=pin.boundaries.1).contains(&boundary);
+    pins.iter().filter(covers).find(|pin| pin.revision <= control.revision).map(|pin| &pin.head)
+}
+
+async fn intact_pins(backup: &GroupBackup, era: Era) -> BackupResult<Vec<PinV1>> {
+    let pins = backup.pins(era).await?.into_iter().map(|(_, pin)| pin);
+    let listed: BTreeSet<String> = backup.data.list(STATE).await?.into_iter().collect();
+    Ok(pins.filter(|pin| pin.blobs().all(|blob| blob.is_among(&listed))).collect())
+}
+
+async fn newest_head(backup: &GroupBackup, era: Era) -> BackupResult<HeadV1> {
+    backup.newest(era).await?.map(|(_, head)| head).ok_or_else(|| no_backup(backup))
+}
+
+fn no_backup(backup: &GroupBackup) -> BackupError {
+    refused(format!("partition {} has no backup", backup.group))
+}
