@@ -232,14 +232,12 @@ impl Retention {
         for tenant in newest.tenants.keys() {
             self.tenants.entry(*tenant).or_default();
         }
-        let later = |own: [u64; CLASSES], other: [u64; CLASSES]| -> [u64; CLASSES] {
-            std::array::from_fn(|class| own[class].max(other[class].min(now_ns)))
-        };
+        // This state's own cutoffs are discarded. They assume that the periods of the restore point
+        // applied until now, although `newest` may have extended them in the meantime.
+        let clamp = |times: [u64; CLASSES]| times.map(|at_ns| at_ns.min(now_ns));
         for (tenant, held) in &mut self.tenants {
-            let own = held.changed(held.ages, now_ns);
-            let other = newest.of(*tenant).changed(held.ages, newest_ns);
-            *held =
-                Ages { expired: later(own.expired, other.expired), dropped: later(own.dropped, other.dropped), ..own };
+            let Ages { ages, expired, dropped, .. } = newest.of(*tenant).changed(held.ages, newest_ns);
+            *held = Ages { ages, since_ns: now_ns, expired: clamp(expired), dropped: clamp(dropped) };
         }
 
         // The ids of the holds differ between the two states, so holds are matched by content.

@@ -1,11 +1,13 @@
 //! Computes the configuration changes that a restore to an earlier point must not undo: tenant
-//! deletions, legal holds, revocations, holds and blocked networks. They are *carried over* by
-//! comparing two views of the control state and applying ordinary commands to the older state.
+//! deletions, legal holds, extended retention periods, revocations, holds and blocked networks.
+//! They are *carried over* by comparing two views of the control state and applying ordinary
+//! commands to the older state.
 
 use nethical_audit::keys::Keyring;
-use nethical_protocol::control::HoldSpec;
+use nethical_protocol::control::{HoldSpec, TenantSpec};
 use nethical_protocol::error::Code;
 use nethical_protocol::ids::ControlRevision;
+use nethical_protocol::settings::retention::{RetentionClass, RetentionSpec};
 
 use crate::backup::repository::{BackupError, BackupResult};
 use crate::rules::compiled::Prepared;
@@ -43,6 +45,7 @@ pub(super) fn apply(state: &mut ControlState, commands: Vec<ControlCommandV1>, n
 pub(super) fn commands(point: &ControlView, newest: &ControlView, now_ns: u64) -> Vec<ControlCommandV1> {
     let mut commands = revocations(point, newest);
     commands.extend(legal_holds(point, newest));
+    commands.extend(longer_retention(point, newest));
     commands.extend(newest.ended().all().flat_map(|tenant| deletion(point, tenant)));
     commands.extend(holds(point, newest, now_ns));
     let blocked = newest.blocklist().entries().into_iter();
@@ -89,6 +92,28 @@ fn revocations(point: &ControlView, newest: &ControlView) -> Vec<ControlCommandV
     commands
 }
 
+/// Extends each retention period that is longer in `newest`. No period is shortened.
+fn longer_retention(point: &ControlView, newest: &ControlView) -> Vec<ControlCommandV1> {
+    let mut commands = Vec::new();
+    for tenant in point.tenants() {
+        let Some(later) = newest.tenant(&tenant.spec.tenant) else { continue };
+        let longer = |class: RetentionClass| {
+            let age = later.retention().of(class);
+            (age > tenant.retention().of(class)).then_some(age)
+        };
+        let retention = RetentionSpec {
+            routine: longer(RetentionClass::Routine),
+            notable: longer(RetentionClass::Notable),
+            administrative: longer(RetentionClass::Administrative),
+        };
+        if retention != RetentionSpec::default() {
+            let spec = TenantSpec { retention: Some(retention), ..TenantSpec::named(&tenant.spec.tenant) };
+            commands.push(ControlCommandV1::PutTenant { spec, wrapped_key: Vec::new() });
+        }
+    }
+    commands
+}
+
 fn active_legal_holds(view: &ControlView) -> impl Iterator<Item = (ControlRevision, &LegalHoldV1)> {
     view.legal_holds().iter().filter(|(_, (_, lifted))| lifted.is_none()).map(|(id, (hold, _))| (*id, hold))
 }
@@ -118,8 +143,8 @@ fn holds(point: &ControlView, newest: &ControlView, now_ns: u64) -> Vec<ControlC
 mod tests {
     use nethical_audit::keys::wrap;
     use nethical_protocol::control::caller::Role;
-    use nethical_protocol::control::{Credential, HoldScope, Lineage, TenantSpec};
-    use nethical_protocol::settings::retention::LegalScope;
+    use nethical_protocol::control::{Credential, HoldScope, Lineage};
+    use nethical_protocol::settings::retention::{Age, LegalScope};
 
     use super::*;
     use crate::rules::credentials::mark_of;
@@ -178,6 +203,24 @@ mod tests {
         assert_eq!(view.credentials().all().map(|held| held.id.as_str()).collect::<Vec<_>>(), ["a2"]);
         assert_eq!(view.holds(NOW_NS).map(|(_, held)| held.spec.scope.tenant()).collect::<Vec<_>>(), [Some("bank")]);
         assert!(view.tenant("shop").is_none());
+    }
+
+    #[test]
+    fn each_retention_period_is_the_longer_of_the_two() {
+        let put_days = |routine, notable| {
+            let retention = RetentionSpec {
+                routine: Some(Age::days(routine)),
+                notable: Some(Age::days(notable)),
+                administrative: None,
+            };
+            let spec = TenantSpec { retention: Some(retention), ..TenantSpec::named("bank") };
+            vec![ControlCommandV1::PutTenant { spec, wrapped_key: wrapped_key() }]
+        };
+        let point = after(&ControlState::default(), put_days(30, 90));
+        let newest = after(&point, put_days(60, 40));
+
+        let ages = view(&restored(&point, &newest)).tenant("bank").expect("it exists").retention();
+        assert_eq!((ages.routine, ages.notable), (Age::days(60), Age::days(90)));
     }
 
     #[test]

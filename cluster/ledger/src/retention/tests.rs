@@ -244,3 +244,17 @@ fn adopting_a_later_state_keeps_expired_bodies_expired_and_held_bodies_held() {
     assert!(restored.may_drop(&routine(50), now_ns), "replicas may have deleted this body");
     assert_eq!(restored.ages(T), ages(98));
 }
+
+#[test]
+fn adopting_a_later_state_keeps_the_bodies_that_its_longer_period_kept() {
+    let now_ns = 100 * HOUR_NS;
+    let mut restored = Retention::default();
+    restored.set(T, ages(10), 0);
+    let mut newest = restored.clone();
+    newest.set(T, ages(200), 20 * HOUR_NS);
+    restored.set(T, ages(200), now_ns);
+
+    restored.adopt(&newest, now_ns, now_ns);
+    assert_eq!(state_at(&restored, &routine(50), 110), (false, false));
+    assert_eq!(state_at(&restored, &routine(5), 110), (true, true), "it expired before the extension");
+}
