@@ -72,6 +72,7 @@ pub struct RestoreArgs {
     /// Restore the last restore point at or before this time, such as 2026-12-11T10:30 or 2d (ago),
     /// instead of the newest state. `nethical backup verify` lists the points. Later audit records
     /// and configuration changes are discarded, but erasures, revocations and holds still apply.
+    /// Requires --backup or --take-over.
     #[arg(long, value_name = "TIME", requires = "restore")]
     pub at: Option<TimeArg>,
     /// Comma-separated ids of partitions whose backup is lost. The cluster is restored without
@@ -114,6 +115,7 @@ pub async fn restore(
     former: &Path,
     args: &RestoreArgs,
 ) -> anyhow::Result<RestoredCluster> {
+    check_points_kept(plan, args)?;
     let former = ClusterDirectory::open(former)?;
     let name = &former.cluster_keys.cluster;
     if let Some(other) = plan.name.as_ref().filter(|other| *other != name) {
@@ -148,6 +150,18 @@ pub async fn restore(
     offline.commit(&restored).await.map_err(failure)?;
     spinner.finish_and_clear();
     Ok(RestoredCluster { dir, members, topology: restored.record.topology, report: restored.report })
+}
+
+/// Fails if a restore to an earlier point would continue in the source store without `--take-over`.
+/// The restored cluster would delete the other points, so the operator could not try another one.
+fn check_points_kept(plan: &Plan, args: &RestoreArgs) -> anyhow::Result<()> {
+    if args.at.is_some() && plan.backup.is_none() && !args.take_over {
+        let why = "the restored cluster would delete the other restore points and all later data from this backup. \
+            Try the point in a drill first, by adding --backup with an empty store. When you are sure of the point, \
+            use --take-over instead";
+        return Err(stop(Exit::Refused, why));
+    }
+    Ok(())
 }
 
 /// Fails if the restore needs a confirmation that the operator has not given. Confirmation is
@@ -345,6 +359,18 @@ mod tests {
         assert_eq!(choose_target(inherited(), false, &in_place, &take_over), (inherited(), false));
         assert_eq!(choose_target(inherited(), false, &in_place, &plain), (copy, true));
         assert_eq!(choose_target(inherited(), true, &elsewhere, &plain), (new, true));
+    }
+
+    #[test]
+    fn an_earlier_point_replaces_the_backup_only_on_request() {
+        let in_place = Plan::sample(&["a"], 1);
+        let elsewhere = Plan { backup: StoreLocation::parse("s3://new").ok(), ..Plan::sample(&["a"], 1) };
+        let at = || RestoreArgs { at: "2d".parse().ok(), ..RestoreArgs::default() };
+
+        assert!(check_points_kept(&in_place, &at()).is_err());
+        assert!(check_points_kept(&elsewhere, &at()).is_ok());
+        assert!(check_points_kept(&in_place, &RestoreArgs { take_over: true, ..at() }).is_ok());
+        assert!(check_points_kept(&in_place, &RestoreArgs::default()).is_ok());
     }
 
     #[test]
