@@ -48,6 +48,7 @@ pub fn main(build: Build) -> ExitCode {
         return policy_sandbox::serve();
     }
 
+    let _stderr = telemetry::stderr::CloseOnDrop;
     server::http::console::install(build.console);
     let cli = cli::Cli::from_arg_matches(&cli::definition().get_matches()).unwrap_or_else(|error| error.exit());
     let format = cli.format;

@@ -272,6 +272,7 @@ fn refused(refusal: Refusal) -> anyhow::Error {
 /// Aborts the process after a failed fsync, because no later write can safely be acknowledged.
 fn end_process(error: &std::io::Error) {
     tracing::error!(%error, "the disk has failed; aborting the process");
+    telemetry::stderr::close();
     std::process::abort();
 }
 

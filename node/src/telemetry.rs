@@ -17,18 +17,20 @@ use crate::config::LogFormat;
 
 pub mod metrics;
 pub mod process;
+pub mod stderr;
 pub mod traces;
 
 static RECORDER: OnceLock<PrometheusHandle> = OnceLock::new();
 
-/// Starts logging to standard error, in colour if standard error is a terminal.
+/// Starts logging to standard error, in colour if standard error is a terminal. Logging never blocks:
+/// see [`stderr`].
 ///
 /// `filter` uses the syntax of `tracing-subscriber`, such as `info,nethical_cluster=debug`. It does
 /// not apply to `exporter`, which is the layer returned by [`traces::start`].
 pub fn start_logging(format: LogFormat, filter: &str, exporter: Option<traces::BoxedLayer>) -> anyhow::Result<()> {
     let filter = EnvFilter::try_new(filter).with_context(|| format!("invalid log filter {filter:?}"))?;
     let has_colours = std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|set| set.is_empty());
-    let lines = tracing_subscriber::fmt::layer::<Registry>().with_writer(std::io::stderr).with_ansi(has_colours);
+    let lines = tracing_subscriber::fmt::layer::<Registry>().with_writer(stderr::writer()).with_ansi(has_colours);
     let mut layers = vec![match format {
         LogFormat::Text => lines.with_filter(filter).boxed(),
         LogFormat::Json => lines.json().flatten_event(true).with_filter(filter).boxed(),
@@ -67,6 +69,7 @@ pub fn maintenance() {
 /// not been called.
 pub fn render() -> String {
     process::refresh();
+    ::metrics::counter!(metrics::LOG_LINES_DROPPED_TOTAL).absolute(stderr::dropped_lines());
     RECORDER.get().map(PrometheusHandle::render).unwrap_or_default()
 }
 

@@ -8,6 +8,7 @@ use std::borrow::Cow;
 use std::fmt::Display;
 use std::io::{self, IsTerminal, Write};
 use std::path::Path;
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use comfy_table::{ColumnConstraint, ContentArrangement, Row, Table, Width, presets};
@@ -182,8 +183,21 @@ pub fn width() -> Option<usize> {
     Table::new().width().map(usize::from).filter(|width| *width > 0)
 }
 
+/// The function that writes the lines of [`remark`], if they are redirected.
+static REMARK_WRITER: OnceLock<fn(&str)> = OnceLock::new();
+
+/// Makes [`remark`] call `write_line` instead of writing to standard error, which can block. Further
+/// calls have no effect.
+pub fn redirect_remarks(write_line: fn(&str)) {
+    let _ = REMARK_WRITER.set(write_line);
+}
+
 /// Prints an informational message to standard error.
 pub fn remark(text: &str) {
+    if let Some(write_line) = REMARK_WRITER.get() {
+        return write_line(&sanitize_lines(text));
+    }
+
     // Ignore write errors, which occur if standard error has been closed.
     let _ = writeln!(std::io::stderr().lock(), "{}", sanitize_lines(text));
 }

@@ -163,6 +163,7 @@ fn run_joined(config: PathBuf) -> anyhow::Result<()> {
 
 /// Runs a node and blocks until it stops.
 fn run_node(args: NodeArgs) -> anyhow::Result<()> {
+    crate::telemetry::stderr::install();
     warn_if_unoptimised();
     if args.die_with_parent {
         set_parent_process_death_signal(Some(Signal::TERM)).context(

@@ -130,6 +130,9 @@ declare_metrics! {
     Gauge STORAGE_LOW = "nethical_storage_low",
         "1 if the data disk is nearly full; a partition stops making decisions if a majority of its nodes report 1",
         zero();
+    Counter LOG_LINES_DROPPED_TOTAL = "nethical_log_lines_dropped_total",
+        "Log lines dropped because standard error was blocked or too slow",
+        zero();
     Gauge SECONDS_LEFT = "nethical_certificate_seconds_left",
         "Seconds until this node's TLS certificates expire, by certificate";
     Gauge BANNED = "nethical_listener_banned_addresses", "Client addresses that are currently banned", zero();
