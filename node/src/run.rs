@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use anyhow::Context;
 use rustix::fs::Mode;
-use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
@@ -29,6 +28,7 @@ use nethical_os::http::RealHttpClient;
 use nethical_os::presence::PresenceTable;
 use nethical_os::quic::{NetworkStack, QuicOptions, QuicPeerTransport, find_duplicate};
 use nethical_os::sled::SledKv;
+use nethical_os::socket::bind_tcp;
 use nethical_policy::default_bundle_text;
 use nethical_protocol::ids::NodeId;
 use nethical_protocol::ring::RingNode;
@@ -163,9 +163,8 @@ async fn serve_in(scope: &Scope, disk: RealDisk, ballast: Ballast, config: &Node
     // Compare the configuration with the data directory first. If the cluster name or node id is
     // wrong, loading the keys and certificates would fail too, but with a less clear error.
     bootstrap::fit(&disk, &options).await.map_err(refused)?;
-    let listener = TcpListener::bind(config.http_listen)
-        .await
-        .with_context(|| format!("binding the HTTP listener to {}", config.http_listen))?;
+    let listener =
+        bind_tcp(config.http_listen).with_context(|| format!("binding the HTTP listener to {}", config.http_listen))?;
     let (keyring, file) = keyring(config)?;
     bootstrap::check_cluster(&disk, &keyring).await.map_err(refused)?;
     let files = renewal::Files::read(config)?;

@@ -10,3 +10,4 @@ pub mod quic;
 pub mod read_ahead;
 pub mod sandbox;
 pub mod sled;
+pub mod socket;

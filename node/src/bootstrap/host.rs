@@ -45,14 +45,14 @@ pub fn is_loopback(host: &str) -> bool {
 }
 
 /// Returns the listen address of a node that is advertised as `address`. If the advertised host is
-/// a loopback address, the node listens only on loopback. Otherwise, it listens on all interfaces.
+/// a loopback address, the node listens only on loopback. Otherwise, it listens on all interfaces,
+/// with both IPv4 and IPv6.
 pub fn listen(address: &str) -> String {
     let (host, port) = split(address).unwrap_or((address, 0));
     let ip = match host.parse::<IpAddr>() {
         Ok(ip) if ip.is_loopback() => ip,
-        Ok(IpAddr::V6(_)) => Ipv6Addr::UNSPECIFIED.into(),
         _ if is_loopback(host) => Ipv4Addr::LOCALHOST.into(),
-        _ => Ipv4Addr::UNSPECIFIED.into(),
+        _ => Ipv6Addr::UNSPECIFIED.into(),
     };
     with_port(&ip.to_string(), port)
 }
@@ -76,8 +76,8 @@ mod tests {
         for (address, expected) in [
             ("127.0.0.1:8001", "127.0.0.1:8001"),
             ("localhost:8001", "127.0.0.1:8001"),
-            ("10.0.0.1:8001", "0.0.0.0:8001"),
-            ("n1.example.org:8001", "0.0.0.0:8001"),
+            ("10.0.0.1:8001", "[::]:8001"),
+            ("n1.example.org:8001", "[::]:8001"),
             ("[::1]:8001", "[::1]:8001"),
             ("[2001:db8::1]:8001", "[::]:8001"),
         ] {

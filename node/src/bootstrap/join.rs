@@ -102,7 +102,7 @@ mod tests {
         assert_eq!((config.home(), config.zone.as_str()), (abroad, "a"));
         assert_eq!(config.admin_token.as_deref(), Some(plan.admin_token.as_str()));
         assert_eq!(config.peers.iter().map(|peer| peer.id.0).collect::<Vec<_>>(), [1, 2, 3]);
-        assert_eq!(config.http_listen.to_string(), "0.0.0.0:8000");
+        assert_eq!(config.http_listen.to_string(), "[::]:8000");
         assert!(config.has_http_tls && home.authority.aliases == plan.aliases, "as the first nodes");
         let own = keys::read_keyring(&directory).expect("it opens").expect("there");
         assert!(own.ring_keys == home.cluster_keys.ring_keys && own.cosigning_seed.is_none());

@@ -13,6 +13,7 @@ use nethical_cluster::api::Service;
 use nethical_cluster::start::handles::NodeHandles;
 use nethical_env::Scope;
 use nethical_os::quic::QuicPeerTransport;
+use nethical_os::socket::bind_tcp;
 use nethical_protocol::network::Network;
 
 use crate::config::NodeConfig;
@@ -120,8 +121,7 @@ pub async fn open(
     let serving = listen::serve(listener, routes::router(&http, |_| true), listening, scope.clone(), stop.clone());
     let mut listeners = vec![scope.spawn(serving)];
     if let Some(address) = config.health_listen {
-        let listener =
-            TcpListener::bind(address).await.with_context(|| format!("binding listen.health to {address}"))?;
+        let listener = bind_tcp(address).with_context(|| format!("binding listen.health to {address}"))?;
         let options = listen::Options { name: "health", connections_max: PROBES_MAX, ..Default::default() };
         let serving =
             listen::serve(listener, routes::router(&http, routes::is_monitoring), options, scope.clone(), stop.clone());

@@ -35,6 +35,7 @@ use tokio_rustls::TlsAcceptor;
 use tower::ServiceExt;
 
 use nethical_env::Scope;
+use nethical_os::socket::canonical;
 
 use super::admission::bans::{BanReason, Bans};
 use super::admission::connections::{Buffered, ConnectionPermit, ConnectionTable};
@@ -132,6 +133,7 @@ pub async fn serve(listener: TcpListener, router: Router, options: Options, scop
         };
         match accepted {
             Ok((stream, address)) => {
+                let address = canonical(address);
                 let permit = tokio::select! {
                     biased;
                     () = stopped(&mut stop) => break,

@@ -7,7 +7,7 @@
 //! connection is closed. A client that sends a well-formed frame with invalid content receives an
 //! error and can continue.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -21,6 +21,7 @@ use rustls_pki_types::CertificateDer;
 
 use nethical_cluster::api::Service;
 use nethical_env::Scope;
+use nethical_os::socket::{bind_udp, canonical};
 use nethical_protocol::control::Proof;
 use nethical_protocol::control::caller::{Caller, Role};
 use nethical_protocol::error::{Class, Problem};
@@ -56,9 +57,6 @@ const CALLERS_WINDOW: VarInt = VarInt::from_u32(16 * 1024 * 1024);
 const HANDSHAKE_WAIT: Duration = Duration::from_secs(10);
 /// A connection is closed after this much time without any packets.
 const IDLE_WAIT: Duration = Duration::from_secs(60);
-/// Size of the socket's send buffer and of its receive buffer. The kernel allocates memory only for
-/// the data that they actually contain.
-const SOCKET_BUFFER_BYTES: usize = 4 * 1024 * 1024;
 /// A connection counts as idle if no stream data is sent or received for this long.
 const IDLE_AFTER: Duration = Duration::from_secs(1);
 /// How long in-flight frames have to complete when the node shuts down.
@@ -85,7 +83,7 @@ struct QuicServer {
 impl QuicServer {
     /// Returns the service handle and the memory budget for a stream of `caller`.
     fn user(&self, caller: Arc<Caller>, connection: &Connection) -> frames::User {
-        let address = connection.remote_address().ip();
+        let address = client_ip(connection);
         let budget =
             if caller.role == Role::Public { &self.unauthenticated_bytes } else { &self.admission.request_bytes };
         let budget = budget.clone();
@@ -120,7 +118,7 @@ impl Client {
 pub fn bind(listen: SocketAddr, identity: &Identity) -> anyhow::Result<Endpoint> {
     let config = configured(identity)?;
     let runtime = Arc::new(quinn::TokioRuntime);
-    socket(listen)
+    bind_udp(listen)
         .and_then(|socket| Endpoint::new(quinn::EndpointConfig::default(), Some(config), socket, runtime))
         .with_context(|| format!("failed to bind the QUIC listener to {listen}"))
 }
@@ -144,17 +142,9 @@ pub fn configured(identity: &Identity) -> anyhow::Result<quinn::ServerConfig> {
     Ok(config)
 }
 
-/// Binds a UDP socket with enlarged buffers, because the default buffers drop packets during bursts
-/// from a busy client. If the operating system refuses to enlarge them, the listener uses the
-/// defaults.
-fn socket(listen: SocketAddr) -> std::io::Result<std::net::UdpSocket> {
-    let socket = std::net::UdpSocket::bind(listen)?;
-    let handle = socket2::SockRef::from(&socket);
-    let larger = handle.set_recv_buffer_size(SOCKET_BUFFER_BYTES).and(handle.set_send_buffer_size(SOCKET_BUFFER_BYTES));
-    if let Err(error) = larger {
-        tracing::warn!(%error, "failed to enlarge the QUIC listener's socket buffers; using the default sizes");
-    }
-    Ok(socket)
+/// Returns the current IP address of a connection's client, which changes if the connection migrates.
+fn client_ip(connection: &Connection) -> IpAddr {
+    canonical(connection.remote_address()).ip()
 }
 
 /// Serves connections until `stop` becomes `true`, then responds to the in-flight frames and closes
@@ -193,7 +183,7 @@ pub async fn serve(
 /// Once the listener is more than half full, a new client must first validate its address with a
 /// QUIC Retry. Otherwise an attacker could evict real clients by connecting from spoofed addresses.
 fn admit(incoming: Incoming, permits: &Arc<ConnectionTable>) -> Option<(Incoming, Arc<ConnectionPermit>)> {
-    let address = incoming.remote_address().ip();
+    let address = canonical(incoming.remote_address()).ip();
     if permits.is_crowded() && !incoming.remote_address_validated() && incoming.may_retry() {
         let _sent = incoming.retry();
         return None;
@@ -208,7 +198,7 @@ fn admit(incoming: Incoming, permits: &Arc<ConnectionTable>) -> Option<(Incoming
 }
 
 async fn handshake(server: QuicServer, incoming: Incoming, permit: Arc<ConnectionPermit>) {
-    let address = incoming.remote_address().ip();
+    let address = canonical(incoming.remote_address()).ip();
     let bans = server.admission.bans.clone();
     let connected = async { incoming.accept()?.await };
     let connection = match tokio::time::timeout(HANDSHAKE_WAIT, connected).await {
@@ -248,7 +238,7 @@ fn first_caller(server: &QuicServer, connection: &Connection) -> Result<Caller, 
     let chain = connection.peer_identity().and_then(|chain| chain.downcast::<Vec<CertificateDer<'static>>>().ok());
     let names = chain.map(|chain| tls::names_in(&chain)).unwrap_or_default();
     if names.is_empty() {
-        return Ok(token::without_token(&server.admission.settings, Some(connection.remote_address().ip())));
+        return Ok(token::without_token(&server.admission.settings, Some(client_ip(connection))));
     }
     match server.service.identify(&Proof::Certificate(names)) {
         Err(problem) if problem.code.class() != Class::Retry => Ok(Caller::public()),
@@ -263,7 +253,7 @@ fn first_caller(server: &QuicServer, connection: &Connection) -> Result<Caller, 
 #[allow(clippy::disallowed_methods, reason = "the node's outermost layer looks at a connection from time to time")]
 async fn watch_activity(Client { connection, permit, passes }: &Client, bans: &Bans) {
     let mut seen = None;
-    while seen.is_none() || passes.load(Ordering::Relaxed) || !bans.is_banned(connection.remote_address().ip()) {
+    while seen.is_none() || passes.load(Ordering::Relaxed) || !bans.is_banned(client_ip(connection)) {
         let stats = connection.stats();
         let moved = Some(stats.frame_rx.stream + stats.frame_tx.stream);
         let _work = (moved != seen).then(|| permit.work());

@@ -106,7 +106,7 @@ fn a_node_accepts_its_settings_from_the_chart() {
         found.and_then(|setting| setting["value"].as_str()).unwrap_or_default()
     };
     assert_eq!((value("node.id"), value("node.undrain_on_start"), value("cluster.bootstrap")), ("2", "true", "false"));
-    assert_eq!((value("node.data_dir"), value("listen.http")), ("/var/lib/nethical/data", "0.0.0.0:8000"));
+    assert_eq!((value("node.data_dir"), value("listen.http")), ("/var/lib/nethical/data", "[::]:8000"));
     assert!(value("tls.http") == "true" && chart.contains("https://127.0.0.1:8000"), "commands in the pod use TLS");
     assert_eq!(value("audit.copy_bytes_per_s"), "1073741824");
     for path in ["tls.ca", "tls.cert", "tls.key", "keys.kek"] {

@@ -16,6 +16,7 @@ use super::local::LocalEndpoint;
 use super::transport::{self, CLOSE_DUPLICATE, CLOSE_IDENTITY, IDLE_TIMEOUT};
 use super::warnings::Warnings;
 use super::{duplicate, tls};
+use crate::socket::canonical;
 
 /// Maximum number of concurrent TLS handshakes, each of which uses about 1 ms of CPU time and 50 KB
 /// of memory. Further connection attempts are refused.
@@ -77,7 +78,7 @@ impl PeerAcceptor {
     }
 
     async fn connection(self, incoming: Incoming, order: u64, handshake: OwnedSemaphorePermit) {
-        let address = incoming.remote_address();
+        let address = canonical(incoming.remote_address());
         let Some(Ok(connection)) =
             nethical_env::timeout(&*self.local.clock, IDLE_TIMEOUT, incoming.into_future()).await
         else {

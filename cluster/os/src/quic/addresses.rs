@@ -14,6 +14,8 @@ use tokio::task::JoinHandle;
 
 use nethical_env::{Clock, Scope};
 
+use crate::socket::can_reach;
+
 /// How long a connection attempt waits for the resolver.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Interval at which a pending connection attempt checks that the hostname still resolves to its
@@ -44,6 +46,8 @@ pub(super) struct Addresses {
     scope: Scope,
     clock: Arc<dyn Clock>,
     resolve: Arc<Resolve>,
+    /// The address to which the local socket is bound, if it is known.
+    local: Option<SocketAddr>,
     /// The hostname being resolved and the pending lookup. The lookup outlives the connection
     /// attempt that started it, so that lookups do not pile up on a slow resolver.
     asked: Option<(String, JoinHandle<Resolution>)>,
@@ -51,17 +55,29 @@ pub(super) struct Addresses {
 }
 
 impl Addresses {
-    pub(super) fn new(scope: Scope, clock: Arc<dyn Clock>, resolve: Arc<Resolve>) -> Self {
-        Self { scope, clock, resolve, asked: None, turns: AddressOrder::default() }
+    pub(super) fn new(scope: Scope, clock: Arc<dyn Clock>, resolve: Arc<Resolve>, local: Option<SocketAddr>) -> Self {
+        Self { scope, clock, resolve, local, asked: None, turns: AddressOrder::default() }
     }
 
     /// Returns the address for the next connection attempt to `name` (`host:port`). An error
-    /// includes the name and the reason why it could not be resolved.
+    /// includes the name and the reason why it has no usable address.
     pub(super) async fn next(&mut self, name: &str) -> Result<SocketAddr, String> {
-        if let Ok(address) = name.parse() {
-            return Ok(address);
+        let mut found = match name.parse::<SocketAddr>() {
+            Ok(address) => vec![address],
+            Err(_) => self.look_up(name).await.map_err(|why| format!("cannot resolve {name}: {why}"))?,
+        };
+
+        if let Some(local) = self.local.filter(|_| !found.is_empty()) {
+            found.retain(|address| can_reach(local, *address));
+            if found.is_empty() {
+                let family = if local.is_ipv4() { "IPv4" } else { "IPv6" };
+                return Err(format!(
+                    "{name} has no {family} address, but this node listens only on {family} ({local}); set \
+                    listen.peer to [::]:{}, and check that this host supports IPv6",
+                    local.port()
+                ));
+            }
         }
-        let found = self.look_up(name).await.map_err(|why| format!("cannot resolve {name}: {why}"))?;
         self.turns.next(found).ok_or_else(|| format!("cannot resolve {name}: no addresses found"))
     }
 
@@ -167,11 +183,30 @@ mod tests {
             }
             .boxed()
         };
-        let mut slow = Addresses::new(Scope::new([1; 32]), Arc::new(RealClock::new()), Arc::new(resolve));
+        let mut slow = Addresses::new(Scope::new([1; 32]), Arc::new(RealClock::new()), Arc::new(resolve), None);
         assert_eq!(slow.next("127.0.0.1:5").await, Ok(addresses(&[5])[0]), "no question");
         assert_eq!(slow.next("a.test:1").await, Err("cannot resolve a.test:1: no response within 2 s".to_owned()));
         assert_eq!(slow.next("a.test:1").await, Ok(addresses(&[7])[0]));
         assert_eq!(asked.load(Ordering::Relaxed), 1);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn addresses_of_an_unsupported_family_are_skipped_or_reported() {
+        let resolve = |name: &str| {
+            let mut found = vec!["[fd00::2]:1".parse::<SocketAddr>().expect("an address")];
+            if name == "both.test:1" {
+                found.extend(addresses(&[1]));
+            }
+            futures::future::ready(Resolution::Ok(found)).boxed()
+        };
+        let local = Some(SocketAddr::from(([0, 0, 0, 0], 9100)));
+        let mut peer = Addresses::new(Scope::new([1; 32]), Arc::new(RealClock::new()), Arc::new(resolve), local);
+
+        assert_eq!(peer.next("both.test:1").await, Ok(addresses(&[1])[0]));
+        for name in ["six.test:1", "[fd00::2]:1"] {
+            let error = peer.next(name).await.expect_err("it has no IPv4 address");
+            assert!(error.contains("has no IPv4 address") && error.contains("[::]:9100"), "{error}");
+        }
     }
 
     #[tokio::test(start_paused = true)]
@@ -186,7 +221,7 @@ mod tests {
             futures::future::ready(found).boxed()
         };
         let clock = Arc::new(RealClock::new());
-        let mut moving = Addresses::new(Scope::new([1; 32]), clock.clone(), Arc::new(resolve));
+        let mut moving = Addresses::new(Scope::new([1; 32]), clock.clone(), Arc::new(resolve), None);
         moving.moved_from(addresses(&[1])[0], "a.test:1").await;
         assert!((3 * RESOLVE_INTERVAL..4 * RESOLVE_INTERVAL).contains(&clock.now()), "after {:?}", clock.now());
     }

@@ -74,8 +74,8 @@ enum DialErrorKind {
     Broken,
     /// A connection attempt failed. Queued calls fail too.
     Failed,
-    /// Like `Failed`, but an operator may need to intervene: the peer's hostname does not resolve,
-    /// or the peer rejects this node.
+    /// Like `Failed`, but an operator may need to intervene: the peer's hostname has no usable
+    /// address, or the peer rejects this node.
     Hopeless,
 }
 
@@ -91,8 +91,9 @@ impl Dialer {
     }
 
     async fn run(self, mut name: watch::Receiver<Arc<str>>, link: watch::Sender<Link>, mut rng: ChaCha12Rng) {
-        let mut addresses =
-            Addresses::new(self.local.scope.clone(), self.local.clock.clone(), self.local.resolve.clone());
+        let local = &self.local;
+        let bound = local.endpoint.local_addr().ok();
+        let mut addresses = Addresses::new(local.scope.clone(), local.clock.clone(), local.resolve.clone(), bound);
         let mut failed = 0;
         let mut failed_in_a_row = 0u32;
         loop {
@@ -173,7 +174,7 @@ impl Dialer {
                 peer = %self.to,
                 name,
                 why,
-                "cannot resolve the peer's hostname, or the peer rejected this node"
+                "cannot resolve the peer's hostname to a usable address, or the peer rejected this node"
             );
         }
     }

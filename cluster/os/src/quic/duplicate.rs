@@ -19,6 +19,7 @@ use nethical_protocol::ids::NodeId;
 
 use super::transport::{CLOSE_DUPLICATE, KEEP_ALIVE};
 use super::{QuicError, addresses, tls};
+use crate::socket::canonical;
 
 /// Timeout for name resolution, and for a handshake.
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -35,7 +36,7 @@ pub(super) async fn find_alive(clock: &dyn Clock, connections: &[Connection]) ->
     while open().next().is_some() && clock.now() < end {
         clock.sleep(POLL_INTERVAL).await;
         if let Some((connection, _)) = open().find(|(connection, before)| heard(connection) > **before) {
-            return Some(connection.remote_address());
+            return Some(canonical(connection.remote_address()));
         }
     }
     None

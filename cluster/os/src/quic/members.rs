@@ -12,6 +12,7 @@ use quinn::Connection;
 use nethical_protocol::ids::NodeId;
 
 use super::transport::{self, CLOSE_IDENTITY, CLOSE_SUPERSEDED};
+use crate::socket::canonical;
 
 /// Maximum number of incoming connections per member. It allows for two live connections and two
 /// dead connections that have not timed out yet. A further connection replaces the oldest.
@@ -51,7 +52,13 @@ impl Members {
     /// Returns a node's connections that come from an address other than `address`.
     pub(super) fn elsewhere(&self, node: NodeId, address: SocketAddr) -> Vec<Connection> {
         let members = self.0.lock();
-        members.get(&node).into_iter().flatten().filter(|other| other.remote_address() != address).cloned().collect()
+        members
+            .get(&node)
+            .into_iter()
+            .flatten()
+            .filter(|other| canonical(other.remote_address()) != address)
+            .cloned()
+            .collect()
     }
 
     /// Unregisters a closed connection.

@@ -79,7 +79,7 @@ spec:
             # The preStop hook drains the node, and that state persists across a restart.
             - { name: NETHICAL_NODE_UNDRAIN_ON_START, value: "true" }
             # Use a separate port, so that client traffic cannot delay probes.
-            - { name: NETHICAL_LISTEN_HEALTH, value: "0.0.0.0:8080" }
+            - { name: NETHICAL_LISTEN_HEALTH, value: "[::]:8080" }
             - { name: NETHICAL_CLUSTER_BOOTSTRAP, value: {{ .Values.bootstrap | quote }} }
             - { name: NETHICAL_TLS_HTTP, value: {{ .Values.tls | quote }} }
             - { name: NETHICAL_TLS_CA, value: /etc/nethical/node-$(ID).ca.pem }

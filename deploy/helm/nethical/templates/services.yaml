@@ -10,6 +10,7 @@ metadata:
   {{- end }}
 spec:
   type: {{ .Values.service.type }}
+  ipFamilyPolicy: PreferDualStack
   selector: {{- include "nethical.clusterSelector" . | nindent 4 }}
   ports:
     - { name: http, port: 8000, targetPort: http }
@@ -27,6 +28,7 @@ metadata:
     app.kubernetes.io/component: peers
 spec:
   clusterIP: None
+  ipFamilyPolicy: PreferDualStack
   publishNotReadyAddresses: true
   selector: {{- include "nethical.selector" . | nindent 4 }}
   ports:

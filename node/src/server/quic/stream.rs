@@ -27,7 +27,7 @@ use nethical_protocol::message::{
 };
 
 use super::frames::{Frame, User, frames};
-use super::{Client, QuicServer};
+use super::{Client, QuicServer, client_ip};
 use crate::server::admission::fair_share::Permit;
 use crate::server::authorized::Authorized;
 use crate::server::submit;
@@ -68,7 +68,7 @@ pub(super) async fn run(server: QuicServer, client: Arc<Client>, mut send: SendS
                     // Check the client's address against the block list for every frame. A QUIC
                     // connection can migrate to a new address, and a new API key can change whether
                     // the caller is exempt.
-                    let address = connection.remote_address().ip();
+                    let address = client_ip(connection);
                     let blocked = user.lock().api.check_address(address).err().map(Err);
                     let admitted = server.admission.admit_address(address);
                     in_flight.push(answer(api, frame, blocked.or(identified).or(admitted.err().map(Err))));
@@ -147,7 +147,7 @@ fn malformed_body(expected: &str, error: impl std::fmt::Display) -> Problem {
 /// If the key is refused, the stream keeps its previous permissions.
 fn identify(server: &QuicServer, client: &Client, frame: &Frame, user: &Mutex<User>) -> Result<Vec<u8>, Problem> {
     let admission = &server.admission;
-    let address = client.connection.remote_address().ip();
+    let address = client_ip(&client.connection);
     let key = IdentifyV1::from_bytes(&frame.body).map_err(|error| malformed_body("an IdentifyV1", error));
     let mut caller = key.and_then(|IdentifyV1 { key }| token::caller_of(&server.service, &admission.settings, &key));
     if admission.bans.is_banned(address) && !caller.as_ref().is_ok_and(|caller| admission.is_exempt_from_bans(caller)) {
