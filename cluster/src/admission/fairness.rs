@@ -33,16 +33,25 @@ impl LoadReportRequestV1 {
 
 /// Detects and throttles tenants that overload the cluster, until the node stops. A throttled
 /// tenant is limited to `percent` percent of its throughput. `busy` returns the cumulative busy
-/// time of the node's threads, averaged over the threads.
-pub async fn judge(admission: Arc<AdmissionState>, percent: u64, busy: impl Fn() -> Duration) {
+/// time of the node's threads, averaged over the threads. Once per round, `record_scheduling_delay`
+/// receives the time that this task waited for a thread after its timer had expired.
+pub async fn judge(
+    admission: Arc<AdmissionState>,
+    percent: u64,
+    busy: impl Fn() -> Duration,
+    record_scheduling_delay: impl Fn(Duration),
+) {
     let clock = &admission.env.clock;
     let floods = &admission.floods;
     let mut since = clock.now();
     let mut worked = busy();
     let mut slowed = BTreeMap::new();
     loop {
-        clock.sleep((since + ROUND).saturating_sub(clock.now())).await;
+        let due = (since + ROUND).max(clock.now());
+        clock.sleep(due.saturating_sub(clock.now())).await;
         let now = clock.now();
+        record_scheduling_delay(now.saturating_sub(due));
+
         let before = std::mem::replace(&mut worked, busy());
         let is_saturated = worked.saturating_sub(before) * 100 >= (now - since) * SATURATED_PERCENT;
         let load_reports =

@@ -51,22 +51,26 @@ pub fn bans(config: &NodeConfig, handles: &NodeHandles) -> Arc<Bans> {
     Arc::new(Bans::with_exempt_networks(spared, &handles.admission))
 }
 
-/// Creates the node's admission control, and starts the task that detects and throttles tenants
-/// that overload the node.
+/// Creates the node's admission control, and starts the task that detects congestion and throttles
+/// tenants that overload the node.
 fn admission(config: &NodeConfig, scope: &Scope, handles: &NodeHandles, bans: Arc<Bans>) -> Arc<Admission> {
     let runtime = tokio::runtime::Handle::current().metrics();
     let busy = move || {
         let workers = (0..runtime.num_workers()).map(|worker| runtime.worker_total_busy_duration(worker));
         workers.sum::<Duration>() / runtime.num_workers() as u32
     };
-    scope.spawn(fairness::judge(handles.admission.clone(), config.overload_throttle_percent, busy));
     let settings = Settings {
         admin_token: config.admin_token.clone(),
         developer_token: config.developer_token.clone(),
         actions_per_second: config.actions_per_second,
         requests_per_second: config.requests_per_second,
     };
-    Admission::new(settings, bans, handles.admission.floods.clone(), handles.env.clock.clone())
+    let admission = Admission::new(settings, bans, handles.admission.floods.clone(), handles.env.clock.clone());
+
+    let pacer = admission.rates.pacer.clone();
+    let record_delay = move |delay: Duration| pacer.record_scheduling_delay(delay);
+    scope.spawn(fairness::judge(handles.admission.clone(), config.overload_throttle_percent, busy, record_delay));
+    admission
 }
 
 /// Raises the process's soft limit on open files, which is often 1,024, to the hard limit. Returns
@@ -116,6 +120,7 @@ pub async fn open(
         tls: shown_tls,
         connections_max: allow_connections(),
         bans: bans.clone(),
+        pacer: admission.rates.pacer.clone(),
         ..Default::default()
     };
     let serving = listen::serve(listener, routes::router(&http, |_| true), listening, scope.clone(), stop.clone());

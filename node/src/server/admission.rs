@@ -7,7 +7,8 @@
 //! | connections and unread responses | the client that uses the most is disconnected | [`connections`] |
 //! | request bytes, batched actions and bulk reads | a fair share per tenant | [`fair_share`] |
 //! | CPU time spent outside decisions | a rate limit per credential and per tenant | [`cpu`] |
-//! | actions | load shedding for tenants that overload the cluster | [`rates`] |
+//! | actions | a queue per tenant, which throttles floods and sheds by queueing delay | [`rates`] |
+//! | the runtime's run queue | actions and TLS handshakes are paced while it is long | [`pacer`] |
 //!
 //! A *bulk read* is a status request or any request that needs the `read` permission, such as an
 //! audit query.
@@ -28,9 +29,11 @@ use bans::Bans;
 use fair_share::{FairShare, Permit, holder_of};
 
 pub mod bans;
+mod codel;
 pub mod connections;
 pub mod cpu;
 pub mod fair_share;
+pub mod pacer;
 pub mod rates;
 
 use cpu::CpuLimiter;

@@ -11,6 +11,7 @@ use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
 use axum::Router;
@@ -27,7 +28,7 @@ use hyper::rt::Executor;
 use hyper::service::Service;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
-use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, Interest};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio_io_timeout::TimeoutWriter;
@@ -39,6 +40,7 @@ use nethical_os::socket::canonical;
 
 use super::admission::bans::{BanReason, Bans};
 use super::admission::connections::{Buffered, ConnectionPermit, ConnectionTable};
+use super::admission::pacer::Pacer;
 use super::tls::names_in;
 use super::{Stop, stopped};
 
@@ -84,6 +86,8 @@ pub struct Options {
     pub tls: Option<watch::Receiver<Arc<rustls::ServerConfig>>>,
     /// The table of banned client addresses.
     pub bans: Arc<Bans>,
+    /// Paces TLS handshakes while the node is congested.
+    pub pacer: Arc<Pacer>,
 }
 
 impl Default for Options {
@@ -97,6 +101,7 @@ impl Default for Options {
             drain_wait: Duration::from_secs(10),
             tls: None,
             bans: Arc::default(),
+            pacer: Arc::default(),
         }
     }
 }
@@ -216,6 +221,15 @@ impl Host {
             stream.write_all(SPEAK_TLS).await?;
             return Ok(Accepted::Over);
         }
+
+        // Skip the handshake if the client gives up while it waits. Otherwise, clients that time out
+        // and reconnect could keep an overloaded node busy with handshakes alone.
+        tokio::select! {
+            biased;
+            () = closed(&stream) => return Ok(Accepted::Over),
+            () = self.options.pacer.admit_handshake() => {}
+        }
+
         let config = tls.borrow().clone();
         let stream = TlsAcceptor::from(config).accept(with_write_timeout(stream, write_wait)).await?;
         Ok(Accepted::Tls(Box::new(stream)))
@@ -253,6 +267,16 @@ impl Host {
         connection.as_mut().graceful_shutdown();
         tokio::time::timeout(wait, connection).await.unwrap_or(Ok(()))
     }
+}
+
+/// Completes if the client has closed the connection. Unread data keeps the socket readable, so
+/// there is no event to wait for: the check is repeated whenever the future is polled.
+async fn closed(stream: &TcpStream) {
+    std::future::poll_fn(|_| match stream.ready(Interest::READABLE).now_or_never() {
+        Some(Ok(readiness)) if readiness.is_read_closed() => Poll::Ready(()),
+        _ => Poll::Pending,
+    })
+    .await;
 }
 
 /// A stream whose writes time out if the peer stops reading. Reads have no timeout.

@@ -6,6 +6,10 @@
 //! which leaves CPU time for other tenants. It only throttles tenants that overload the cluster,
 //! unless the operator configures a rate for all tenants.
 //!
+//! While the node is congested, the actions of all other tenants use the same queues, and leave them
+//! at the pace of the [`Pacer`]. Each of these queues sheds by its own delay ([`CoDel`]), as in
+//! FQ-CoDel (RFC 8290), so a tenant without a backlog is not shed.
+//!
 //! Load is measured in *weight*. A small action weighs 1, and a larger action weighs more (see
 //! [`weight`]).
 
@@ -26,6 +30,8 @@ use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::limits::BATCH_ACTIONS_MAX;
 use nethical_protocol::request::Mode;
 
+use crate::server::admission::codel::CoDel;
+use crate::server::admission::pacer::Pacer;
 use crate::server::submit::Answer;
 
 /// Maximum timer delay that the rate limiter compensates for. If a waiting request wakes up late,
@@ -41,9 +47,16 @@ const THROTTLED_WEIGHT: u64 = 8;
 /// Idle queues are evicted once there are more than this many queues.
 const HOLDERS_TIDIED: usize = 1_024;
 
-/// The earliest time at which a tenant's next action may proceed. The mutex is fair, so it also
-/// serves as the FIFO queue of waiting requests.
-type RateLimitQueue = Arc<tokio::sync::Mutex<Duration>>;
+/// A tenant's queue. The mutex is fair, so it serves as the FIFO queue of waiting requests.
+type RateLimitQueue = Arc<tokio::sync::Mutex<QueueState>>;
+
+/// The state that the request at the head of a queue reads and updates.
+#[derive(Default)]
+struct QueueState {
+    /// The earliest time at which the next action may proceed, if the tenant is rate limited.
+    next: Duration,
+    codel: CoDel,
+}
 
 /// A callback that submits actions to the cluster with a deadline, and returns a future of their
 /// answers.
@@ -59,6 +72,8 @@ pub struct Submission {
 
 /// The action rate limiters of all tenants on a node.
 pub struct Rates {
+    /// Paces the queues while the node is congested.
+    pub pacer: Arc<Pacer>,
     per_second: Option<u64>,
     floods: Arc<Floods>,
     clock: Arc<dyn Clock>,
@@ -70,11 +85,12 @@ impl Rates {
     /// means that there is no fixed limit.
     pub fn new(per_second: u32, floods: Arc<Floods>, clock: Arc<dyn Clock>) -> Self {
         let per_second = (per_second > 0).then_some(per_second.into());
-        Self { per_second, floods, clock, lines: Mutex::default() }
+        Self { pacer: Arc::default(), per_second, floods, clock, lines: Mutex::default() }
     }
 
     /// Passes the actions to `ask` at the tenant's rate, and returns all answers in order. Actions
-    /// that are still queued after half of the deadline fail with `overloaded`.
+    /// that are still queued after half of the deadline, or that are shed from a standing queue, fail
+    /// with `overloaded`.
     pub async fn pass<'a>(
         &self,
         holder: Arc<str>,
@@ -107,13 +123,13 @@ impl Rates {
         if let Some(shared) = self.line(&holder, begun) {
             let own = self.named_line(&format!("{holder}\n{credential}").into(), begun);
             let _first_of_its_credential = own.lock().await;
-            let mut next = shared.lock().await;
+            let mut state = shared.lock().await;
             if let Some(rate) = self.rate(&holder) {
-                let early = next.saturating_sub(self.clock.now());
+                let early = state.next.saturating_sub(self.clock.now());
                 if !early.is_zero() {
                     self.clock.sleep(early).await;
                 }
-                *next = self.clock.now().saturating_sub(SLACK).max(*next) + cost_of(1, rate);
+                state.next = self.clock.now().saturating_sub(SLACK).max(state.next) + cost_of(1, rate);
             }
         }
         open.decided = open.weight;
@@ -163,22 +179,36 @@ impl Rates {
             let answers = failed(actions, mode, &self.overloaded(holder));
             self.clock.sleep(TIMEOUT_MIN.saturating_sub(deadline / 2)).map(|()| answers).boxed()
         };
+        let total_weight: u64 = actions.iter().map(weight).sum();
         // Disable cooperative yielding: if this task yielded before it joined the queue, a later
         // request could overtake it.
         let first = unconstrained(async {
             let _first_of_its_credential = own.lock().await;
-            shared.lock_owned().await
+            let mut state = shared.lock_owned().await;
+
+            // The queue of a rate-limited tenant is meant to stand, so only the timeout applies to it.
+            let now = self.clock.now();
+            let delay = now.saturating_sub(begun);
+            let is_shed = self.rate(holder).is_none() && state.codel.sheds(delay, now);
+            if is_shed || delay >= deadline {
+                return None;
+            }
+
+            if self.floods.rate(holder).is_none() {
+                self.pacer.admit(total_weight).await;
+            }
+            Some(state)
         });
-        let Some(next) = timeout(&*self.clock, deadline / 2, first).await else {
+        let Some(state) = timeout(&*self.clock, deadline / 2, first).await.flatten() else {
             return late(actions).await;
         };
-        let parts = stream::unfold(Some((next, VecDeque::from(actions))), move |waiting| async move {
-            let (mut next, mut rest) = waiting?;
-            let Some(part) = self.turn(holder, &mut next, &mut rest, begun + deadline / 2).await else {
+        let parts = stream::unfold(Some((state, VecDeque::from(actions))), move |waiting| async move {
+            let (mut state, mut rest) = waiting?;
+            let Some(part) = self.turn(holder, &mut state.next, &mut rest, begun + deadline / 2).await else {
                 return Some((late(rest.into()), None));
             };
             let answers = ask(part, (begun + deadline).saturating_sub(self.clock.now()));
-            Some((answers, (!rest.is_empty()).then_some((next, rest))))
+            Some((answers, (!rest.is_empty()).then_some((state, rest))))
         });
         parts.buffered(BATCH_ACTIONS_MAX).concat().boxed().await
     }
@@ -215,19 +245,20 @@ impl Rates {
         self.floods.rate(holder).into_iter().chain(self.per_second).min()
     }
 
-    /// Returns the tenant's queue, or `None` if the tenant is not rate limited and has no waiting
-    /// requests.
+    /// Returns the tenant's queue, or `None` if the node is not congested, and the tenant is not rate
+    /// limited and has no waiting requests.
     fn line(&self, holder: &Arc<str>, now: Duration) -> Option<RateLimitQueue> {
-        match self.rate(holder) {
-            Some(_) => Some(self.named_line(holder, now)),
-            None => self.lines.lock().get(holder).filter(|line| Arc::strong_count(line) > 1).cloned(),
+        if self.pacer.is_congested() || self.rate(holder).is_some() {
+            Some(self.named_line(holder, now))
+        } else {
+            self.lines.lock().get(holder).filter(|line| Arc::strong_count(line) > 1).cloned()
         }
     }
 
     fn named_line(&self, name: &Arc<str>, now: Duration) -> RateLimitQueue {
         let mut lines = self.lines.lock();
         if lines.len() > HOLDERS_TIDIED && !lines.contains_key(name) {
-            lines.retain(|_, line| Arc::strong_count(line) > 1 || line.try_lock().is_ok_and(|next| *next > now));
+            lines.retain(|_, line| Arc::strong_count(line) > 1 || line.try_lock().is_ok_and(|state| state.next > now));
         }
         lines.entry(name.clone()).or_default().clone()
     }
@@ -235,7 +266,8 @@ impl Rates {
     fn overloaded(&self, holder: &str) -> Problem {
         let detail = match (self.floods.rate(holder), self.per_second) {
             (None, Some(rate)) => format!("rate limit exceeded: this node allows {rate} actions per second per tenant"),
-            _ => format!(
+            (None, None) => "this node is overloaded, and the action waited too long in its queue".to_owned(),
+            (Some(_), _) => format!(
                 "{holder} is overloading the cluster and is throttled while other tenants are active; slow \
                 down and retry"
             ),
@@ -260,5 +292,66 @@ struct Open<'a> {
 impl Drop for Open<'_> {
     fn drop(&mut self) {
         self.rates.floods.close(&self.holder, self.weight, self.decided, self.rates.clock.now());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::future::{join_all, ready};
+
+    use nethical_env::clock::RealClock;
+
+    use super::*;
+
+    /// Returns the rate limiters of a congested node.
+    fn congested() -> Rates {
+        let rates = Rates::new(0, Arc::default(), Arc::new(RealClock::new()));
+        rates.pacer.record_scheduling_delay(Duration::from_secs(1));
+        rates
+    }
+
+    /// Submits an action with the request id `id`, and appends the id to `passed` if the action reaches
+    /// the cluster.
+    async fn submit(rates: &Rates, tenant: &str, id: usize, passed: &Mutex<Vec<String>>) -> Vec<Answer> {
+        let ask = |actions: Vec<Action>, _: Duration| {
+            passed.lock().extend(actions.into_iter().map(|action| action.request_id));
+            ready(Vec::<Answer>::new()).boxed()
+        };
+        let actions = vec![Action { request_id: id.to_string(), ..Action::default() }];
+        let submission = Submission { actions, mode: Mode::Enforce, deadline: Duration::from_secs(30) };
+        rates.pass(tenant.into(), "key", submission, &ask).await
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_congested_node_keeps_a_backlog_in_order_and_lets_other_tenants_overtake_it() {
+        let rates = congested();
+        let passed = Mutex::default();
+
+        // `join_all` polls up to 30 futures in order.
+        join_all((0..30).map(|id| submit(&rates, if id == 29 { "modest" } else { "heavy" }, id, &passed))).await;
+
+        let mut passed = passed.into_inner();
+        let modest = passed.iter().position(|id| id == "29").expect("it was not shed");
+        assert!(modest < 20, "{passed:?}");
+        passed.remove(modest);
+        assert_eq!(passed, (0..29).map(|id| id.to_string()).collect::<Vec<_>>());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_standing_queue_is_shed_before_it_reaches_the_cluster() {
+        let rates = congested();
+        let passed = Mutex::default();
+        let line = rates.named_line(&"heavy".into(), Duration::ZERO);
+
+        let mut codes = Vec::new();
+        for id in 0..3 {
+            let head = line.lock().await;
+            let release = rates.clock.sleep(Duration::from_millis(1_500)).map(move |()| drop(head));
+            let (answers, ()) = tokio::join!(submit(&rates, "heavy", id, &passed), release);
+            codes.extend(answers.iter().map(|answer| answer.verdict().1));
+        }
+
+        assert_eq!(passed.into_inner(), ["0", "1"]);
+        assert_eq!(codes, [Err(Code::Overloaded)]);
     }
 }
