@@ -16,6 +16,7 @@ use std::pin::Pin;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
+use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::Instant;
 
 use nethical_protocol::action::Action;
@@ -78,6 +79,9 @@ pub struct Policy {
 const BUDGET_MAX: i64 = 100 * BUDGET_PER_RETRY;
 /// Cost of one retry, in budget units. Each attempt that gets a final response earns one unit.
 const BUDGET_PER_RETRY: i64 = 10;
+/// Maximum number of concurrent retries after `overloaded`, like `max_retries` in Envoy. Further
+/// retries wait in the client, so they cost the cluster nothing and follow the pace of its responses.
+const OVERLOAD_RETRIES_MAX: usize = 32;
 
 /// The endpoints of a cluster's nodes. Each call tries the endpoints in turn until it gets a final
 /// result.
@@ -85,6 +89,7 @@ pub struct ServerPool {
     routes: Routes,
     policy: Policy,
     budget: AtomicI64,
+    overload_retries: Semaphore,
 }
 
 /// An action that has no final result yet.
@@ -117,7 +122,12 @@ impl ServerPool {
     pub fn new(servers: Vec<(String, Box<dyn Transport>)>, connect: Connect, policy: Policy) -> Self {
         assert!(!servers.is_empty(), "the builder refuses a client without endpoints");
         let routes = Routes::new(servers, connect, policy.attempt, policy.rest);
-        Self { routes, policy, budget: AtomicI64::new(BUDGET_MAX) }
+        Self {
+            routes,
+            policy,
+            budget: AtomicI64::new(BUDGET_MAX),
+            overload_retries: Semaphore::new(OVERLOAD_RETRIES_MAX),
+        }
     }
 
     /// Retries until every action has a final result or the deadline passes. Returns one result per
@@ -130,9 +140,16 @@ impl ServerPool {
         while let Some(mut part) = parts.pop_front() {
             // Skip an attempt that has almost no time left. It would probably time out, and the
             // caller would then see the timeout instead of an earlier attempt's error.
-            let has_time = part.due.max(now()) + self.policy.overall / 100 < until;
+            let latest = until - self.policy.overall / 100;
+            let mut has_time = part.due.max(now()) < latest;
             if has_time {
                 sleep(part.due.saturating_duration_since(now())).await;
+            }
+
+            let mut permit = None;
+            if has_time && part.open.iter().any(|item| item.failures.last.code == Code::Overloaded) {
+                permit = self.admit_overload_retry(latest).await;
+                has_time = permit.is_some();
             }
             if !has_time || !self.routes.advance(&mut part.walk) {
                 part.walk.give_up();
@@ -146,8 +163,15 @@ impl ServerPool {
             let begun = now();
             let deadline = until.saturating_duration_since(begun).min(self.policy.attempt);
             let outcome = part.walk.server().transport.decide(asked, deadline).await;
+            drop(permit);
+
             let failure = match &outcome {
-                Ok(decided) if decided.answers.iter().all(is_not_ready) => Failure::NotReady,
+                Ok(decided) if decided.answers.iter().all(|answer| failed_with(answer, Code::NotReady)) => {
+                    Failure::NotReady
+                }
+                Ok(decided) if decided.answers.iter().all(|answer| failed_with(answer, Code::Overloaded)) => {
+                    Failure::Overloaded
+                }
                 outcome => failure_of(outcome),
             };
             let wait = self.take(outcome, &mut part, &mut parts, &mut answers);
@@ -281,6 +305,11 @@ impl ServerPool {
         asked.map_or(paced, |asked| paced.max(asked + jittered(asked / 10)))
     }
 
+    /// Waits for a permit to retry after `overloaded`. Returns `None` if there is none by `latest`.
+    async fn admit_overload_retry(&self, latest: Instant) -> Option<SemaphorePermit<'_>> {
+        tokio::time::timeout_at(latest, self.overload_retries.acquire()).await.ok()?.ok()
+    }
+
     fn deposit(&self) {
         if self.budget.load(Ordering::Relaxed) < BUDGET_MAX {
             self.budget.fetch_add(1, Ordering::Relaxed);
@@ -334,12 +363,13 @@ fn failure_of<T>(outcome: &Result<T, ClientError>) -> Failure {
         Err(ClientError::NotSent(_)) => Failure::NotSent,
         Err(ClientError::Lost(_)) => Failure::Lost,
         Err(ClientError::Refused(problem)) if problem.code == Code::NotReady => Failure::NotReady,
+        Err(ClientError::Refused(problem)) if problem.code == Code::Overloaded => Failure::Overloaded,
         _ => Failure::Problem,
     }
 }
 
-fn is_not_ready(answer: &ItemAnswer) -> bool {
-    answer.result.as_ref().is_err_and(|problem| problem.code == Code::NotReady)
+fn failed_with(answer: &ItemAnswer, code: Code) -> bool {
+    answer.result.as_ref().is_err_and(|problem| problem.code == code)
 }
 
 fn problem_of(error: ClientError) -> Problem {

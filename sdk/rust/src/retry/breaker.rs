@@ -35,6 +35,9 @@ pub(super) enum Failure {
     Lost,
     /// The node responded, but only with `not-ready`.
     NotReady,
+    /// The node shed the request. This closes the breaker and starts no cooldown, because moving all
+    /// new calls to another node would only add connections and forwarding to the load.
+    Overloaded,
     /// The node responded with a different error, such as `no-quorum`. The endpoint itself is
     /// working, so this closes the breaker.
     Problem,
@@ -97,6 +100,11 @@ impl Breaker {
     /// Records a failed attempt. `interval` is both the time until the next probe and the minimum
     /// cooldown.
     pub(super) fn fail(&mut self, failure: Failure, reason: String, begun: Instant, now: Instant, interval: Duration) {
+        if failure == Failure::Overloaded {
+            *self = Self::default();
+            return;
+        }
+
         let is_silent = matches!(failure, Failure::NotSent | Failure::Lost);
         let rest = if is_silent { ((now - begun) * COOLDOWN_FACTOR).min(COOLDOWN_MAX) } else { Duration::ZERO };
         if failure == Failure::Problem {

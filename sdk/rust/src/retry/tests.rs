@@ -257,6 +257,17 @@ async fn requested_delays_are_respected_and_an_empty_budget_slows_retries() {
     assert!(servers.pause(&walk, None) <= servers.policy.pause, "ten answers earn one quick retry");
 }
 
+#[tokio::test(start_paused = true)]
+async fn retries_after_overload_wait_for_a_permit_and_first_attempts_do_not() {
+    let shedding: Script = [Ok(vec![Err(problem(Code::Overloaded))]), Ok(vec![Ok(())])].into();
+    let (servers, log) = servers(vec![shedding, Script::new()], 1_000);
+    let _other_retries = servers.overload_retries.acquire_many(OVERLOAD_RETRIES_MAX as u32).await.expect("permits");
+
+    assert_eq!(codes(&servers.decide(actions(&["x"])).await), [Some(Code::Overloaded)]);
+    assert_eq!(codes(&servers.decide(actions(&["y"])).await), [None]);
+    assert_eq!(asked(&log), [ids(0, &["x"]), ids(0, &["y"])], "the node that shed a request has no cooldown");
+}
+
 async fn settled(scripts: Vec<Script>, overall_ms: u64) -> (Option<Code>, Vec<usize>) {
     let (servers, log) = servers(scripts, overall_ms);
     let id = decision("x").decision_id;
