@@ -305,7 +305,8 @@ impl AdminOps {
     }
 }
 
-fn action(agent: &str, tool: &str) -> Value {
+/// Returns an action of the operations' tenant, in the format of `nethical submit`.
+pub fn action(agent: &str, tool: &str) -> Value {
     json!({ "tenant": TENANT, "agent_id": agent, "kind": "tool_call", "name": tool })
 }
 

@@ -22,6 +22,7 @@ use crate::binary::Answer;
 use crate::fleet::{COMMAND_WAIT, Fleet};
 use crate::gaps::{self, Losses, Restore};
 use crate::load::TENANT;
+use crate::observe::Symptom;
 use crate::steps::{is_settled, leader};
 
 /// Time in which the cluster must recover after the last step.
@@ -109,11 +110,19 @@ async fn require_healthy(fleet: &mut Fleet) -> anyhow::Result<()> {
         anyhow::ensure!(is_running, "node {id} is not running");
     }
     for id in ids {
-        fleet.run_command(id, &["status"], COMMAND_WAIT).await?.into_json()?;
+        let status = fleet.run_command(id, &["status"], COMMAND_WAIT).await?.into_json()?;
+        Symptom::Healthy.check(&status, 0)?;
         let found = fleet.run_command(id, &["node", "list"], COMMAND_WAIT).await?.into_json()?;
         anyhow::ensure!(is_settled(&found), "partition moves are still in progress");
     }
     if fleet.plan().needs_backup() { fleet.require_backup().await } else { Ok(()) }
+}
+
+/// Combines the checks during the faults. Returns `None` if there were none.
+pub fn during_faults(fleet: &Fleet) -> Option<CheckResult> {
+    let errors: Vec<String> = fleet.observations.iter().cloned().filter_map(Result::err).collect();
+    let result = CheckResult { passed: errors.is_empty(), error: errors.join("; "), report: Value::Null };
+    (!fleet.observations.is_empty()).then_some(result)
 }
 
 /// Compares the clients' journal with the audit trail of the running cluster.

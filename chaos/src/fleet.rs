@@ -64,6 +64,8 @@ pub struct Fleet {
     generation: u32,
     /// The restores that have been performed so far.
     pub restores: Vec<Restore>,
+    /// The results of the checks during the faults so far.
+    pub observations: Vec<Result<(), String>>,
 }
 
 /// A node that is currently a member of the cluster.
@@ -96,6 +98,7 @@ impl Fleet {
             places: BTreeMap::new(),
             generation: 0,
             restores: Vec::new(),
+            observations: Vec::new(),
         }
     }
 
@@ -311,9 +314,14 @@ impl Fleet {
     }
 
     /// Returns the `ip:port` on which a node listens for HTTP.
-    pub fn http_address(&mut self, id: u64) -> anyhow::Result<String> {
-        let host = self.address();
-        Ok(with_host(&self.member(id)?.listen[0], &host))
+    pub fn http_address(&self, id: u64) -> anyhow::Result<String> {
+        let member = self.members.get(&id).with_context(|| format!("node {id} does not exist"))?;
+        Ok(with_host(&member.listen[0], &self.address()))
+    }
+
+    /// Records the result of a check during a fault.
+    pub fn record_observation(&mut self, result: anyhow::Result<()>) {
+        self.observations.push(result.map_err(|error| format!("{error:#}")));
     }
 
     /// Returns the IP address on which all nodes listen.

@@ -22,6 +22,9 @@ pub struct Findings {
     pub length_s: u64,
     /// The steps, in chronological order.
     pub steps: Vec<StepResult>,
+    /// The result of checking the status and the service during the faults, or `None` if no step
+    /// checked them.
+    pub during_faults: Option<CheckResult>,
     /// How long the cluster took to recover after the last step.
     pub recovery: Recovery,
     /// Response statistics of all clients combined.
@@ -178,6 +181,8 @@ fn promises(plan: &Plan, findings: &Findings, has_all_steps: bool) -> Vec<Outcom
     outcomes.extend(
         timestamps.iter().map(|timestamps| checked("no decision is timestamped by a skewed clock", timestamps)),
     );
+    let during = "during each fault, the status is correct and ready nodes serve all agents";
+    outcomes.extend(findings.during_faults.iter().map(|result| checked(during, result)));
     outcomes.extend(backup.iter().map(|backup| checked("the backup passes verification", backup)));
     outcomes.extend(restored.iter().flat_map(objectives));
     let back = steps.iter().filter_map(|step| Some((step.recovery_s?, step.kind.as_str())));

@@ -17,6 +17,7 @@ pub mod homes;
 pub mod link;
 pub mod load;
 pub mod names;
+pub mod observe;
 pub mod page;
 pub mod plan;
 pub mod plans;

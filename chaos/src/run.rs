@@ -122,6 +122,7 @@ async fn run_plan(fleet: &mut Fleet, options: &Options, directory: &Path) -> any
     Ok(Findings {
         length_s,
         steps,
+        during_faults: check::during_faults(fleet),
         recovery,
         responses,
         regions,

@@ -189,8 +189,8 @@ async fn act(fleet: &mut Fleet, step: &Step, node: Option<u64>) -> anyhow::Resul
         StepKind::BackupStoreOutage => backup::store_outage(fleet, lasts).await,
         StepKind::KillInBackup => backup::kill_writer(fleet, lasts).await,
         StepKind::Restore | StepKind::KillsInRestore => unreachable!("restores are handled by `perform`"),
-        StepKind::Cut => faults::cut(faults::relay(fleet, id)?, step, lasts).await.map(Effect::of),
-        StepKind::Slow => faults::slow(faults::relay(fleet, id)?, step, lasts).await.map(Effect::of),
+        StepKind::Cut => faults::cut(fleet, id, step, lasts).await.map(Effect::of),
+        StepKind::Slow => faults::slow(fleet, id, step, lasts).await.map(Effect::of),
     }
 }
 

@@ -114,6 +114,7 @@ mod tests {
         Findings {
             length_s: 120,
             steps: effects.iter().copied().map(done).collect(),
+            during_faults: None,
             recovery: Recovery { seconds: Some(1.0), error: String::new() },
             regions: vec![region("us"), region("eu")],
             responses,
@@ -203,7 +204,8 @@ mod tests {
     #[test]
     fn a_violation_is_reported_even_if_a_step_had_no_effect() {
         type Break = (fn(&mut Findings), &'static str);
-        let breaks: [Break; 15] = [
+        let breaks: [Break; 16] = [
+            (|found| found.during_faults = Some(CheckResult::default()), "during each fault"),
             (|found| found.steps[0].recovery_s = Some(31.0), "slowest step: kill, 31.0 s"),
             (|found| found.admin_ops[0].passed.push("2.1.9".to_owned()), "on hold is never allowed: agent-1"),
             (|found| found.admin_ops[1].passed.push("2.1.9".to_owned()), "revoked key"),

@@ -9,6 +9,7 @@ use anyhow::{Context, bail, ensure};
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 
 use crate::fleet::{COMMAND_WAIT, Fleet};
+use crate::observe::{self, Symptom};
 use crate::steps::{Effect, faults, files_in, leader, until};
 
 /// Id of the partition whose leader is killed. Every cluster has a partition with this id.
@@ -27,7 +28,7 @@ pub async fn store_outage(fleet: &mut Fleet, lasts: Duration) -> anyhow::Result<
     let exchange = || renameat_with(CWD, &store, CWD, &aside, RenameFlags::EXCHANGE).context("moving the store");
     std::fs::write(&aside, "")?;
     exchange()?;
-    tokio::time::sleep(lasts).await;
+    observe::fault(fleet, Symptom::Tolerated, &[], lasts).await;
     let confirmed = fleet.require_backup().await;
     exchange()?;
     ensure!(confirmed.is_err(), "the cluster confirmed the backup although the store was unreachable");
@@ -55,7 +56,7 @@ pub async fn kill_writer(fleet: &mut Fleet, lasts: Duration) -> anyhow::Result<E
         tokio::time::timeout(COMMAND_WAIT, until(has_begun)).await.ok().context("no backup was written")?;
         faults::kill_at_once(fleet, &[id]).await?;
         let is_hit = last_write(&state) > last_write(&heads);
-        tokio::time::sleep(lasts).await;
+        observe::fault(fleet, Symptom::Down, &[id], lasts).await;
         let effect = faults::start(fleet, &[id], format!("node {id} was killed in the middle of a backup")).await?;
         if is_hit {
             return Ok(effect);

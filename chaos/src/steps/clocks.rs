@@ -10,6 +10,7 @@ use tokio::net::TcpStream;
 
 use crate::binary::Answer;
 use crate::fleet::{COMMAND_WAIT, Fleet, READY_WAIT};
+use crate::observe::{self, Symptom};
 use crate::steps::{Effect, faults, now_ms};
 
 /// The command that `nethical status` suggests when the cluster refuses to make decisions because
@@ -24,7 +25,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 pub async fn jump(fleet: &mut Fleet, id: u64, ahead_s: u64, lasts: Duration) -> anyhow::Result<Effect> {
     fleet.clocks()?.set(id, ahead_s)?;
     let seen = tokio::time::timeout(COMMAND_WAIT, until_ahead(&fleet.http_address(id)?, ahead_s)).await;
-    tokio::time::sleep(lasts).await;
+    observe::fault(fleet, Symptom::Impaired, &[id], lasts).await;
     fleet.clocks()?.set(id, 0)?;
     seen.ok().with_context(|| format!("the Date header of node {id} never showed the skewed time"))?;
     let description = format!("the clock of node {id} was {ahead_s} s ahead for {} s", lasts.as_secs());

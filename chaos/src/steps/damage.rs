@@ -4,10 +4,12 @@
 use std::fs::OpenOptions;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::{Context, ensure};
 
 use crate::fleet::Fleet;
+use crate::observe::{self, Symptom};
 use crate::steps::{Effect, faults, files_in};
 
 /// Kills the nodes simultaneously, flips one bit in the write-ahead log and one in an audit segment
@@ -15,6 +17,10 @@ use crate::steps::{Effect, faults, files_in};
 /// record remains intact on some node.
 pub async fn damage(fleet: &mut Fleet, ids: &[u64]) -> anyhow::Result<Effect> {
     faults::kill_at_once(fleet, ids).await?;
+    if ids.len() < fleet.ids().len() {
+        observe::fault(fleet, Symptom::Down, ids, Duration::ZERO).await;
+    }
+
     let flip_both = |(part, id): (usize, &u64)| {
         let data = fleet.data(*id);
         let parts = ids.len() + 1;

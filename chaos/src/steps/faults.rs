@@ -9,6 +9,7 @@ use anyhow::{Context, bail, ensure};
 use rustix::process::Signal;
 
 use crate::fleet::Fleet;
+use crate::observe::{self, Symptom};
 use crate::plan::Step;
 use crate::process::{is_frozen, refuse_writes};
 use crate::relay::Relay;
@@ -18,11 +19,13 @@ use crate::steps::Effect;
 const SIGNAL_WAIT: Duration = Duration::from_secs(10);
 /// How long to wait for a node to shut down gracefully.
 const STOP_WAIT: Duration = Duration::from_secs(30);
+/// A shorter freeze may end before the other nodes notice it, so the status is not checked.
+const SHORT_FREEZE: Duration = Duration::from_secs(5);
 
 /// Kills the nodes simultaneously, and restarts them after `lasts`.
 pub async fn kill(fleet: &mut Fleet, ids: &[u64], lasts: Duration) -> anyhow::Result<Effect> {
     kill_at_once(fleet, ids).await?;
-    tokio::time::sleep(lasts).await;
+    observe::fault(fleet, Symptom::Down, ids, lasts).await;
     let description = format!("killed {} with SIGKILL", named(ids));
     start(fleet, ids, description).await
 }
@@ -94,8 +97,12 @@ pub async fn freeze(fleet: &mut Fleet, id: u64, lasts: Duration) -> anyhow::Resu
     let process = fleet.process(id)?;
     process.signal(Signal::STOP)?;
     let was_frozen = is_frozen(process, SIGNAL_WAIT).await;
-    tokio::time::sleep(lasts).await;
-    process.signal(Signal::CONT)?;
+    if lasts < SHORT_FREEZE {
+        tokio::time::sleep(lasts).await;
+    } else {
+        observe::fault(fleet, Symptom::Down, &[id], lasts).await;
+    }
+    fleet.process(id)?.signal(Signal::CONT)?;
     ensure!(was_frozen, "the process kept running after SIGSTOP");
     Ok(format!("node {id} was suspended for {} s", lasts.as_secs()))
 }
@@ -111,40 +118,52 @@ pub async fn fill_disk(fleet: &mut Fleet, id: u64, lasts: Duration) -> anyhow::R
         bail!("node {id} attempted no write for {} s, or did not notice that its writes failed", lasts.as_secs());
     };
     let ended_s = begun.elapsed().as_secs_f64();
-    tokio::time::sleep(lasts.saturating_sub(begun.elapsed())).await;
+    observe::fault(fleet, Symptom::Down, &[id], lasts.saturating_sub(begun.elapsed())).await;
     start(fleet, &[id], format!("node {id} could not write and exited after {ended_s:.1} s ({status})")).await
 }
 
 /// Returns the relay in front of a node.
-pub fn relay(fleet: &mut Fleet, id: u64) -> anyhow::Result<&Relay> {
+fn relay(fleet: &mut Fleet, id: u64) -> anyhow::Result<&Relay> {
     fleet.member(id)?.relay.as_ref().with_context(|| {
         format!("node {id} has no relay to inject network faults, because it joined after the run started")
     })
 }
 
-/// Drops all datagrams that pass through the relay in one direction, for the duration `lasts`.
-pub async fn cut(relay: &Relay, step: &Step, lasts: Duration) -> anyhow::Result<String> {
+/// Returns the number of datagrams that a node's relay has dropped because of a cut.
+fn dropped(fleet: &mut Fleet, id: u64) -> anyhow::Result<u64> {
+    Ok(relay(fleet, id)?.counts().borrow().iter().map(|count| count.cut).sum())
+}
+
+/// Returns the number of datagrams that a node's relay has forwarded.
+fn passed(fleet: &mut Fleet, id: u64) -> anyhow::Result<u64> {
+    Ok(relay(fleet, id)?.counts().borrow().iter().map(|count| count.passed).sum())
+}
+
+/// Drops all datagrams that pass through a node's relay in one direction, for the duration `lasts`.
+pub async fn cut(fleet: &mut Fleet, id: u64, step: &Step, lasts: Duration) -> anyhow::Result<String> {
     let direction = step.direction.context("cut requires `direction`")?;
-    let dropped = || relay.counts().borrow()[direction as usize].cut;
-    let before = dropped();
-    relay.cut(direction);
-    tokio::time::sleep(lasts).await;
-    relay.heal(direction);
-    match dropped() - before {
+    let before = dropped(fleet, id)?;
+
+    relay(fleet, id)?.cut(direction);
+    observe::fault(fleet, Symptom::Impaired, &[id], lasts).await;
+    relay(fleet, id)?.heal(direction);
+
+    match dropped(fleet, id)? - before {
         0 => bail!("no datagrams were sent in the direction that was cut"),
         datagrams => Ok(format!("{datagrams} datagrams were dropped in direction {}", direction.as_str())),
     }
 }
 
-/// Delays all datagrams that pass through the relay, for the duration `lasts`.
-pub async fn slow(relay: &Relay, step: &Step, lasts: Duration) -> anyhow::Result<String> {
+/// Delays all datagrams that pass through a node's relay, for the duration `lasts`.
+pub async fn slow(fleet: &mut Fleet, id: u64, step: &Step, lasts: Duration) -> anyhow::Result<String> {
     let delay_ms = step.delay_ms.context("slow requires `delay_ms`")?;
-    let passed = || relay.counts().borrow().iter().map(|count| count.passed).sum::<u64>();
-    relay.slow(Duration::from_millis(delay_ms));
-    let before = passed();
-    tokio::time::sleep(lasts).await;
-    let datagrams = passed() - before;
-    relay.slow(Duration::ZERO);
+    relay(fleet, id)?.slow(Duration::from_millis(delay_ms));
+    let before = passed(fleet, id)?;
+
+    observe::fault(fleet, Symptom::Tolerated, &[id], lasts).await;
+    let datagrams = passed(fleet, id)? - before;
+    relay(fleet, id)?.slow(Duration::ZERO);
+
     ensure!(datagrams > 0, "no datagrams passed through the relay");
     Ok(format!("{datagrams} datagrams were delayed by {delay_ms} ms"))
 }

@@ -8,6 +8,7 @@ use rustix::process::Signal;
 use serde_json::Value;
 
 use crate::fleet::{COMMAND_WAIT, Fleet};
+use crate::observe::{self, Symptom};
 use crate::steps::timed_kill::TimedKill;
 use crate::steps::{Effect, faults};
 
@@ -138,6 +139,7 @@ pub async fn restart(fleet: &mut Fleet, id: u64) -> anyhow::Result<Effect> {
     let end = process.wait_timeout(END_WAIT).await;
     // If the node crashed, leave it down, so that the final health check detects the crash.
     ensure!(end.is_some_and(|status| status.success()), "node {id} did not shut down cleanly: {end:?}");
+    observe::fault(fleet, Symptom::Down, &[id], Duration::ZERO).await;
     fleet.start(id)?;
     let effect = faults::wait_for_restart(fleet, &[id], format!("node {id} was drained and stopped")).await;
     fleet.run_command(via_node, &["node", "undrain", &node], COMMAND_WAIT).await?.into_json().context("undraining")?;
