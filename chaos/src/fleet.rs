@@ -7,12 +7,17 @@
 //! DIRECTORY/invitation-<port>    invitation for a joining node
 //! DIRECTORY/hosts                host names of the nodes, if the plan changes their addresses
 //! DIRECTORY/clock-<k>            clock offset of node k, if the plan skews clocks
+//! DIRECTORY/sync-delay-<k>       delay of the disk syncs of node k, if the plan delays them
 //! DIRECTORY/store/               the backup store, if a step needs one
 //! ```
 #![allow(clippy::disallowed_methods, reason = "the outermost layer of a tool that starts processes")]
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::os::fd::OwnedFd;
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
+use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
@@ -24,10 +29,11 @@ use nethical_launcher::process::{Process, log_tail};
 
 use crate::binary::{Answer, Binary};
 use crate::clocks::Clocks;
+use crate::disks::Disks;
 use crate::gaps::Restore;
 use crate::link::Link;
 use crate::names::Names;
-use crate::plan::{Location, Plan};
+use crate::plan::{Location, Plan, StepKind};
 use crate::relay::Relay;
 
 mod addresses;
@@ -58,6 +64,8 @@ pub struct Fleet {
     moves: u8,
     /// Wall clocks of the nodes. Set only if the plan skews clocks.
     clocks: Option<Clocks>,
+    /// Disks of the nodes. Set only if the plan delays disk syncs.
+    disks: Option<Disks>,
     /// Addresses of the initial nodes.
     places: BTreeMap<u64, NodeAddresses>,
     /// How many times the cluster has been replaced by a cluster that was restored from the backup.
@@ -95,6 +103,7 @@ impl Fleet {
             names: None,
             moves: 0,
             clocks: None,
+            disks: None,
             places: BTreeMap::new(),
             generation: 0,
             restores: Vec::new(),
@@ -107,6 +116,13 @@ impl Fleet {
         let home = self.home();
         if self.plan.moves_clocks() {
             self.clocks = Some(Clocks::find(&self.directory)?);
+        }
+        if self.plan.steps.iter().any(|step| step.kind.delays_syncs()) {
+            let disks = Disks::build(&self.directory)?;
+            for step in self.plan.steps.iter().filter(|step| step.from_start) {
+                disks.delay(step.node.unwrap_or_default(), Duration::from_millis(step.delay_ms.unwrap_or_default()))?;
+            }
+            self.disks = Some(disks);
         }
         self.init().await.context("bootstrapping the cluster")?;
         self.binary.authorise(&read(&home.join("admin-token"))?);
@@ -291,6 +307,12 @@ impl Fleet {
 
     /// Starts a node that is not running. Does not wait for it to become ready.
     pub fn start(&mut self, id: u64) -> anyhow::Result<()> {
+        self.start_with_output(id, None)
+    }
+
+    /// Like [`Fleet::start`], but sends the node's output to `output`, if it is set, instead of to the
+    /// node's log file.
+    pub fn start_with_output(&mut self, id: u64, output: Option<OwnedFd>) -> anyhow::Result<()> {
         let mut command = self.binary.node();
         let log = self.log(id);
         let address = self.address();
@@ -298,12 +320,26 @@ impl Fleet {
         if let Some(clocks) = &self.clocks {
             clocks.apply(id, &mut command)?;
         }
+        if let Some(disks) = &self.disks {
+            disks.apply(id, &mut command);
+        }
+        if self.plan.steps.iter().any(|step| step.kind == StepKind::Overload) {
+            // The run has other tenants, so the overloading tenant would otherwise be throttled to a
+            // fraction of the capacity.
+            command.args(["--set", "listener.overload_throttle_percent=100"]);
+        }
         let member = self.member(id)?;
         command.args(["--die-with-parent", "--config"]).arg(&member.config);
         for (flag, listen) in ["--http", "--quic", "--peer"].iter().zip(&member.listen).filter(|_| has_moved) {
             command.arg(flag).arg(with_host(listen, &address));
         }
-        let process = member.process.insert(Process::spawn_in_background(&mut command, &log)?).id();
+        let process = match output {
+            Some(output) => Process::spawn(
+                command.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output).process_group(0),
+            )?,
+            None => Process::spawn_in_background(&mut command, &log)?,
+        };
+        let process = member.process.insert(process).id();
         self.clocks.iter_mut().for_each(|clocks| clocks.note_user(process));
         Ok(())
     }
@@ -311,6 +347,16 @@ impl Fleet {
     /// Returns the wall clocks of the nodes, or an error if the plan does not skew clocks.
     pub fn clocks(&self) -> anyhow::Result<&Clocks> {
         self.clocks.as_ref().context("cannot change a node's clock, because the plan has no step that skews clocks")
+    }
+
+    /// Returns the disks of the nodes, or an error if the plan does not delay disk syncs.
+    pub fn disks(&self) -> anyhow::Result<&Disks> {
+        self.disks.as_ref().context("cannot delay a node's disk syncs, because the plan has no such step")
+    }
+
+    /// Returns the address from which a node sends its traffic to other nodes.
+    pub fn peer_address(&mut self, id: u64) -> anyhow::Result<SocketAddr> {
+        Ok(self.member(id)?.listen[2].parse()?)
     }
 
     /// Returns the `ip:port` on which a node listens for HTTP.

@@ -10,6 +10,7 @@ pub mod admin_ops;
 pub mod binary;
 pub mod check;
 pub mod clocks;
+pub mod disks;
 pub mod fleet;
 pub mod gaps;
 pub mod goals;

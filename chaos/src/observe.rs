@@ -43,7 +43,7 @@ pub enum Symptom {
     /// The affected nodes run but cannot do their work. The cluster is not healthy and there is
     /// advice, which is not to start a node.
     Impaired,
-    /// The fault need not be reported. The advice, if any, is not to start a node.
+    /// The fault need not make the cluster unhealthy. The advice, if any, is not to start a node.
     Tolerated,
 }
 
@@ -77,14 +77,22 @@ pub async fn fault(fleet: &mut Fleet, symptom: Symptom, affected: &[u64], lasts:
     fleet.record_observation(result);
 }
 
-/// Checks the status during a fault that has just begun. If the fault lasts long enough, first checks
-/// that all agents are served after [`FAILOVER_WAIT`].
+/// Checks a fault that has just begun. If it lasts long enough, this includes checking that all
+/// agents are served after [`FAILOVER_WAIT`].
 pub async fn check(fleet: &Fleet, symptom: Symptom, affected: &[u64], lasts: Duration) -> anyhow::Result<()> {
-    if lasts >= FAILOVER_WAIT + DECISION_WAIT {
+    let service = async {
+        if lasts < FAILOVER_WAIT + DECISION_WAIT {
+            return Ok(());
+        }
         tokio::time::sleep(FAILOVER_WAIT).await;
-        require_service(fleet).await?;
-    }
+        require_service(fleet).await
+    };
+    let (status, service) = tokio::join!(require_status(fleet, symptom, affected), service);
+    service.and(status)
+}
 
+/// Waits up to [`STATUS_WAIT`] until the status of an unaffected node shows the symptom.
+async fn require_status(fleet: &Fleet, symptom: Symptom, affected: &[u64]) -> anyhow::Result<()> {
     let via_node = fleet.ids().into_iter().find(|id| !affected.contains(id)).context("all nodes are affected")?;
     let begun = Instant::now();
     loop {

@@ -176,6 +176,9 @@ impl Plan {
             return Err("round_trips_ms cannot be combined with replace or join: new nodes have no relay".to_owned());
         }
         let has = |is: fn(StepKind) -> bool| self.steps.iter().any(|step| is(step.kind));
+        if has(StepKind::delays_syncs) && has(StepKind::moves_clocks) {
+            return Err("hung-disk and slow-disk cannot be combined with steps that skew clocks".to_owned());
+        }
         if has(StepKind::restores) && (has(StepKind::moves_groups) || self.needs_names()) {
             return Err(
                 "a restore requires the initial nodes at their original addresses; remove the steps that change either"
@@ -256,6 +259,7 @@ mod tests {
             ("[[step]]\nat_s = 3\ndo = \"join\"\nnode = 4\n", "the cluster chooses"),
             ("[[step]]\nat_s = 3\ndo = \"cut\"\n", "requires `direction`"),
             ("[[step]]\nat_s = 3\ndo = \"slow\"\n", "delay_ms"),
+            ("[[step]]\nat_s = 3\ndo = \"slow-disk\"\ndelay_ms = 9\nfrom_start = true\n", "a `node`"),
             ("[[step]]\nat_s = 3\ndo = \"clock-jump\"\n", "ahead_s"),
             ("[[step]]\nat_s = 3\ndo = \"join\"\n[[step]]\nat_s = 9\ndo = \"restore\"\n", "the initial nodes"),
             ("[[step]]\nat_s = 3\ndo = \"freeze\"\nkill = \"source\"\n", "only join, leave and replace"),

@@ -3,7 +3,7 @@
 use crate::plan::Plan;
 
 /// The TOML source of each built-in plan.
-const PLANS: [&str; 24] = [
+const PLANS: [&str; 30] = [
     include_str!("../plans/rolling-restart.toml"),
     include_str!("../plans/join-and-leave.toml"),
     include_str!("../plans/kill-leaders.toml"),
@@ -11,6 +11,12 @@ const PLANS: [&str; 24] = [
     include_str!("../plans/one-way-partitions.toml"),
     include_str!("../plans/slow-links.toml"),
     include_str!("../plans/full-disk.toml"),
+    include_str!("../plans/broken-link.toml"),
+    include_str!("../plans/one-way-link.toml"),
+    include_str!("../plans/hung-disk.toml"),
+    include_str!("../plans/slow-first-start.toml"),
+    include_str!("../plans/blocked-log.toml"),
+    include_str!("../plans/overload.toml"),
     include_str!("../plans/sustained.toml"),
     include_str!("../plans/peak.toml"),
     include_str!("../plans/agents.toml"),

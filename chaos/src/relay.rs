@@ -77,6 +77,8 @@ pub struct Relay {
 struct ActiveFaults {
     /// Whether all datagrams in a direction are being dropped, indexed by [`Direction`].
     cut: [bool; 2],
+    /// The sender whose session is cut in a direction, indexed by [`Direction`].
+    cut_sender: [Option<SocketAddr>; 2],
     /// Additional delay in each direction.
     delay: Duration,
 }
@@ -124,10 +126,18 @@ impl Relay {
         self.shared.held.send_modify(|held| held.cut[direction as usize] = true);
     }
 
-    /// Ends a one-way network partition that [`Relay::cut`] started. Network partitions scheduled
-    /// in the [`Link`] are not affected.
+    /// Like [`Relay::cut`], but affects only the session of one sender.
+    pub fn cut_sender(&self, direction: Direction, sender: SocketAddr) {
+        self.shared.held.send_modify(|held| held.cut_sender[direction as usize] = Some(sender));
+    }
+
+    /// Ends a one-way network partition that [`Relay::cut`] or [`Relay::cut_sender`] started.
+    /// Network partitions scheduled in the [`Link`] are not affected.
     pub fn heal(&self, direction: Direction) {
-        self.shared.held.send_modify(|held| held.cut[direction as usize] = false);
+        self.shared.held.send_modify(|held| {
+            held.cut[direction as usize] = false;
+            held.cut_sender[direction as usize] = None;
+        });
     }
 
     /// Sets an additional delay for both directions, replacing any previous value. Pass zero to
@@ -147,8 +157,11 @@ impl Shared {
         self.counts.send_modify(|counts| add(&mut counts[direction as usize]));
     }
 
-    fn is_cut(&self, direction: Direction) -> bool {
-        self.held.borrow().cut[direction as usize] || self.link.is_cut(direction, self.started.elapsed())
+    fn is_cut(&self, direction: Direction, sender: SocketAddr) -> bool {
+        let held = *self.held.borrow();
+        held.cut[direction as usize]
+            || held.cut_sender[direction as usize] == Some(sender)
+            || self.link.is_cut(direction, self.started.elapsed())
     }
 }
 
@@ -197,9 +210,8 @@ async fn open(shared: &Arc<Shared>, sender: SocketAddr, session: u64) -> io::Res
     upstream.connect(shared.target).await?;
     let mut tasks = JoinSet::new();
     let exit = Exit::Target(upstream.clone());
-    let distance = shared.link.round_trips.get(&sender).map(|round_trip| *round_trip / 2);
-    let way_in = Pipe::open(shared, Direction::ToTarget, session, distance, exit, &mut tasks);
-    let way_back = Pipe::open(shared, Direction::FromTarget, session, distance, Exit::Sender(sender), &mut tasks);
+    let way_in = Pipe::open(shared, Direction::ToTarget, session, sender, exit, &mut tasks);
+    let way_back = Pipe::open(shared, Direction::FromTarget, session, sender, Exit::Sender(sender), &mut tasks);
     tasks.spawn(answer_from(upstream, way_back));
     Ok(Session { way_in, last_used: 0, _tasks: tasks })
 }
@@ -222,6 +234,7 @@ struct Pipe {
     shared: Arc<Shared>,
     direction: Direction,
     session: u64,
+    sender: SocketAddr,
     /// Half of the sender's round-trip time, if one is configured.
     distance: Option<Duration>,
     position: u64,
@@ -236,20 +249,21 @@ impl Pipe {
         shared: &Arc<Shared>,
         direction: Direction,
         session: u64,
-        distance: Option<Duration>,
+        sender: SocketAddr,
         exit: Exit,
         tasks: &mut JoinSet<()>,
     ) -> Self {
         let (line, parcels) = mpsc::channel(IN_FLIGHT_MAX);
         tasks.spawn(deliver(shared.clone(), direction, parcels, exit));
-        Self { shared: shared.clone(), direction, session, distance, position: 0, line }
+        let distance = shared.link.round_trips.get(&sender).map(|round_trip| *round_trip / 2);
+        Self { shared: shared.clone(), direction, session, sender, distance, position: 0, line }
     }
 
     fn take(&mut self, datagram: &[u8]) {
         let position = self.position;
         self.position += 1;
         let delivery = self.shared.link.delivery(self.direction, self.session, position);
-        let is_cut = self.shared.is_cut(self.direction);
+        let is_cut = self.shared.is_cut(self.direction, self.sender);
         let is_full = match delivery {
             Delivery::After(delay) if !is_cut => {
                 let delay = delay + self.distance.unwrap_or_default() + self.shared.held.borrow().delay;

@@ -20,6 +20,8 @@ mod clocks;
 mod damage;
 mod faults;
 mod members;
+mod overload;
+mod partial;
 mod restore;
 mod timed_kill;
 
@@ -180,6 +182,10 @@ async fn act(fleet: &mut Fleet, step: &Step, node: Option<u64>) -> anyhow::Resul
         StepKind::NewAddresses => faults::new_addresses(fleet).await,
         StepKind::Freeze => faults::freeze(fleet, id, lasts).await.map(Effect::of),
         StepKind::FullDisk => faults::fill_disk(fleet, id, lasts).await,
+        StepKind::BrokenLink => partial::break_link(fleet, id, step, lasts).await,
+        StepKind::HungDisk | StepKind::SlowDisk => partial::delay_syncs(fleet, id, step, lasts).await,
+        StepKind::BlockedLog => partial::block_log(fleet, id, lasts).await,
+        StepKind::Overload => overload::overload(fleet, lasts).await,
         StepKind::Corrupt => damage::damage(fleet, &[id]).await,
         StepKind::CorruptAll => damage::damage(fleet, &fleet.ids()).await,
         StepKind::ClockJump => clocks::jump(fleet, id, step.ahead_s.unwrap_or_default(), lasts).await,

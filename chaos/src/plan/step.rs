@@ -21,10 +21,15 @@ pub struct Step {
     #[serde(default = "five")]
     pub for_s: u64,
     /// The direction in which a `cut` step drops traffic. `to-target` drops the traffic that peers
-    /// send to the node, and `from-target` drops the node's responses.
+    /// send to the node, and `from-target` drops the node's responses. For `broken-link`, it makes
+    /// the fault one-way.
     pub direction: Option<Direction>,
-    /// Delay that a `slow` step adds in each direction, in milliseconds.
+    /// Delay that a `slow` step adds in each direction, or that a `slow-disk` step adds to each sync,
+    /// in milliseconds.
     pub delay_ms: Option<u64>,
+    /// For `slow-disk`, whether the disk is already slow when the cluster first starts.
+    #[serde(default)]
+    pub from_start: bool,
     /// How far `clock-jump` and `restart-with-clock-skew` set clocks ahead, in seconds.
     pub ahead_s: Option<u64>,
     /// For `join`, `leave` and `replace`, selects a node to kill while partitions are moving. The
@@ -96,6 +101,16 @@ pub enum StepKind {
     Slow,
     /// Make all file writes of the node fail.
     FullDisk,
+    /// Drop the traffic between the node and the node with the next id.
+    BrokenLink,
+    /// Make the node's disk syncs hang.
+    HungDisk,
+    /// Delay each of the node's disk syncs.
+    SlowDisk,
+    /// Run the node with a log sink that blocks every write.
+    BlockedLog,
+    /// Limit the CPU time of all nodes, and send three times the load that they can handle.
+    Overload,
     /// Kill the node, flip one bit in its write-ahead log and one in an audit segment, and restart
     /// it.
     Corrupt,
@@ -138,6 +153,11 @@ impl StepKind {
             StepKind::Cut => "cut",
             StepKind::Slow => "slow",
             StepKind::FullDisk => "full-disk",
+            StepKind::BrokenLink => "broken-link",
+            StepKind::HungDisk => "hung-disk",
+            StepKind::SlowDisk => "slow-disk",
+            StepKind::BlockedLog => "blocked-log",
+            StepKind::Overload => "overload",
             StepKind::Corrupt => "corrupt",
             StepKind::CorruptAll => "corrupt-all",
             StepKind::ClockJump => "clock-jump",
@@ -151,7 +171,9 @@ impl StepKind {
 
     /// Returns `true` if the step targets a specific existing node.
     pub fn has_node(self) -> bool {
-        !matches!(self, StepKind::Join | StepKind::NewAddresses) && !self.is_outage() && !self.needs_backup()
+        !matches!(self, StepKind::Join | StepKind::NewAddresses | StepKind::Overload)
+            && !self.is_outage()
+            && !self.needs_backup()
     }
 
     /// Returns `true` if the step is an expected outage. No cluster could make decisions during
@@ -170,6 +192,11 @@ impl StepKind {
         matches!(self, StepKind::ClockJump | StepKind::RestartWithClockSkew)
     }
 
+    /// Returns `true` if the step delays disk syncs.
+    pub fn delays_syncs(self) -> bool {
+        matches!(self, StepKind::HungDisk | StepKind::SlowDisk)
+    }
+
     /// Returns `true` if the step requires the cluster to have a backup.
     pub fn needs_backup(self) -> bool {
         matches!(self, StepKind::BackupStoreOutage | StepKind::KillInBackup) || self.restores()
@@ -183,7 +210,7 @@ impl StepKind {
     /// Returns `true` if the step drops or delays network traffic, which requires a relay in front
     /// of the node.
     pub fn is_on_link(self) -> bool {
-        matches!(self, StepKind::Cut | StepKind::Slow)
+        matches!(self, StepKind::Cut | StepKind::Slow | StepKind::BrokenLink)
     }
 }
 
@@ -198,11 +225,17 @@ impl Step {
         match self.kind {
             StepKind::Join if self.node.is_some() => Err("the cluster chooses the id of a new node; remove `node`"),
             _ if self.during.is_some() && self.kill.is_none() => Err("`during` requires `kill`"),
+            kind if self.from_start && (kind != StepKind::SlowDisk || self.node.is_none()) => {
+                Err("`from_start` requires slow-disk and a `node`")
+            }
             kind if kind.moves_groups() => Ok(()),
+            StepKind::HungDisk if self.delay_ms.is_some() => Err("hung-disk has no `delay_ms`; use slow-disk"),
             _ if self.kill.is_some() => Err("only join, leave and replace support `kill`"),
             StepKind::Cut if self.direction.is_none() => Err("cut requires `direction`: to-target or from-target"),
-            StepKind::Slow if !self.delay_ms.is_some_and(|delay| (1..=10_000).contains(&delay)) => {
-                Err("slow requires a `delay_ms` between 1 and 10000")
+            StepKind::Slow | StepKind::SlowDisk
+                if !self.delay_ms.is_some_and(|delay| (1..=10_000).contains(&delay)) =>
+            {
+                Err("slow and slow-disk require a `delay_ms` between 1 and 10000")
             }
             kind if kind.moves_clocks() && !self.ahead_s.is_some_and(|ahead| (60..=1_000_000_000).contains(&ahead)) => {
                 Err("clock-jump and restart-with-clock-skew require an `ahead_s` between 60 and 1000000000")

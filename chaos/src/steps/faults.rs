@@ -123,14 +123,14 @@ pub async fn fill_disk(fleet: &mut Fleet, id: u64, lasts: Duration) -> anyhow::R
 }
 
 /// Returns the relay in front of a node.
-fn relay(fleet: &mut Fleet, id: u64) -> anyhow::Result<&Relay> {
+pub fn relay(fleet: &mut Fleet, id: u64) -> anyhow::Result<&Relay> {
     fleet.member(id)?.relay.as_ref().with_context(|| {
         format!("node {id} has no relay to inject network faults, because it joined after the run started")
     })
 }
 
 /// Returns the number of datagrams that a node's relay has dropped because of a cut.
-fn dropped(fleet: &mut Fleet, id: u64) -> anyhow::Result<u64> {
+pub fn dropped(fleet: &mut Fleet, id: u64) -> anyhow::Result<u64> {
     Ok(relay(fleet, id)?.counts().borrow().iter().map(|count| count.cut).sum())
 }
 
