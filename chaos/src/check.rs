@@ -111,7 +111,7 @@ async fn require_healthy(fleet: &mut Fleet) -> anyhow::Result<()> {
     }
     for id in ids {
         let status = fleet.run_command(id, &["status"], COMMAND_WAIT).await?.into_json()?;
-        Symptom::Healthy.check(&status, 0)?;
+        Symptom::Healthy.check(&status, &[])?;
         let found = fleet.run_command(id, &["node", "list"], COMMAND_WAIT).await?.into_json()?;
         anyhow::ensure!(is_settled(&found), "partition moves are still in progress");
     }

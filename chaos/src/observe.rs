@@ -30,6 +30,8 @@ const AGENTS: usize = 60;
 
 /// The phrase by which a summary reports that all agents get decisions.
 const GOVERNED: &str = "all agents are being governed";
+/// The phrase by which a summary reports a hold on all agents.
+const HELD: &str = "all agents are blocked by a cluster-wide hold";
 /// The command that starts a node.
 const START_NODE: &str = "nethical node --config";
 
@@ -40,31 +42,45 @@ pub enum Symptom {
     Healthy,
     /// The affected nodes are not running. The summary counts them, and the advice is to start them.
     Down,
-    /// The affected nodes run but cannot do their work. The cluster is not healthy and there is
-    /// advice, which is not to start a node.
-    Impaired,
+    /// The other nodes cannot call the affected node. The cluster is not healthy, and there is advice.
+    Isolated,
+    /// The link between the two affected nodes is broken. The advice is to test it.
+    BrokenLink,
+    /// The disk of the affected node is stalled. The advice is to inspect it.
+    StalledDisk,
+    /// The clock of the affected node is wrong. The advice is to inspect it.
+    WrongClock,
+    /// A hold blocks all agents. The advice is to review it.
+    Held,
     /// The fault need not make the cluster unhealthy. The advice, if any, is not to start a node.
     Tolerated,
 }
 
 impl Symptom {
-    /// Checks the output of `nethical status` for a fault that affects `affected` nodes.
-    pub fn check(self, status: &Value, affected: usize) -> anyhow::Result<()> {
-        let summary = status["summary"].as_str().context("the status has no summary")?;
-        let advice = status["next_command"].as_str();
+    /// Checks the output of `nethical status` for a fault that affects the nodes `affected`.
+    pub fn check(self, status: &Value, affected: &[u64]) -> anyhow::Result<()> {
+        let summary = status["summary"].as_str().context("the status has no summary")?.to_lowercase();
+        let advice = status["next_command"].as_str().unwrap_or_default();
         let is_healthy = status["condition"] == "healthy";
-        let advises_start = advice.is_some_and(|advice| advice.contains(START_NODE));
+        let reports =
+            |cause: String, command: &str| !is_healthy && summary.starts_with(&cause) && advice.contains(command);
+        let first = affected.iter().copied().min().unwrap_or_default();
+        let last = affected.iter().copied().max().unwrap_or_default();
 
-        let is_expected = match self {
-            Symptom::Healthy => is_healthy && !advises_start,
-            Symptom::Down => !is_healthy && advises_start && summary.starts_with(&format!("{affected} of ")),
-            Symptom::Impaired => !is_healthy && advice.is_some() && !advises_start,
-            Symptom::Tolerated => !advises_start,
+        let has_symptom = match self {
+            Symptom::Healthy => is_healthy && !advice.contains(START_NODE),
+            Symptom::Down => reports(format!("{} of ", affected.len()), START_NODE),
+            Symptom::Isolated => !is_healthy && !advice.is_empty(),
+            Symptom::BrokenLink => reports(format!("the link between nodes {first} and {last} is broken"), "ping"),
+            Symptom::StalledDisk => reports(format!("the disk of node {first} is stalled"), "iostat"),
+            Symptom::WrongClock => reports(format!("the clock of node {first} is wrong"), "timedatectl"),
+            Symptom::Held => advice == "nethical hold list",
+            Symptom::Tolerated => !advice.contains(START_NODE),
         };
+        let effect = if self == Symptom::Held { HELD } else { GOVERNED };
         ensure!(
-            is_expected && summary.to_lowercase().contains(GOVERNED),
-            "expected the symptom {self:?}, but the summary is {summary:?} and the advice is {:?}",
-            advice.unwrap_or_default()
+            has_symptom && summary.contains(effect),
+            "expected the symptom {self:?}, but the summary is {summary:?} and the advice is {advice:?}"
         );
         Ok(())
     }
@@ -97,7 +113,7 @@ async fn require_status(fleet: &Fleet, symptom: Symptom, affected: &[u64]) -> an
     let begun = Instant::now();
     loop {
         let status = fleet.run_command(via_node, &["status"], COMMAND_WAIT).await;
-        match status.and_then(|status| symptom.check(&status.value, affected.len())) {
+        match status.and_then(|status| symptom.check(&status.value, affected)) {
             Err(_) if begun.elapsed() < STATUS_WAIT => tokio::time::sleep(POLL_INTERVAL).await,
             result => return result.with_context(|| format!("status of node {via_node}")),
         }
@@ -148,23 +164,28 @@ async fn is_ready(address: String) -> std::io::Result<bool> {
 mod tests {
     use serde_json::json;
 
-    use super::Symptom::{Down, Healthy, Impaired, Tolerated};
+    use super::Symptom::{BrokenLink, Down, Healthy, Held, Isolated, StalledDisk, Tolerated, WrongClock};
 
     #[test]
     fn a_status_matches_only_the_symptoms_that_it_describes() {
         let start = Some("on host: nethical node --config CONFIG");
-        let inspect = Some("curl 'http://host/readyz?verbose'");
+        let inspect = Some("on host: iostat -x 1");
+        let stalled = |id: u64| format!("The disk of node {id} is stalled: all agents are being governed");
+        let own_disk = stalled(2);
+        let other_disk = stalled(3);
         for (condition, summary, advice, expected) in [
             ("healthy", "All agents are being governed", None, vec![Healthy, Tolerated]),
-            ("degraded", "1 of 3 nodes is unreachable: all agents are being governed", start, vec![Down]),
-            ("degraded", "2 of 5 nodes are unreachable: all agents are being governed", start, vec![]),
-            ("degraded", "All agents are being governed, but node 2 is not ready", inspect, vec![Impaired, Tolerated]),
-            ("degraded", "All agents are being governed, but node 2 is not ready", None, vec![Tolerated]),
+            ("healthy", "All agents are blocked by a cluster-wide hold", Some("nethical hold list"), vec![Held]),
+            ("degraded", "1 of 3 nodes is unreachable: all agents are being governed", start, vec![Down, Isolated]),
+            ("degraded", "2 of 5 nodes are unreachable: all agents are being governed", start, vec![Isolated]),
+            ("degraded", own_disk.as_str(), inspect, vec![Isolated, StalledDisk, Tolerated]),
+            ("degraded", own_disk.as_str(), start, vec![Isolated]),
+            ("degraded", other_disk.as_str(), inspect, vec![Isolated, Tolerated]),
             ("unavailable", "No decisions can be made, so all agents must wait", inspect, vec![]),
         ] {
             let status = json!({ "condition": condition, "summary": summary, "next_command": advice });
-            let symptoms = [Healthy, Down, Impaired, Tolerated].into_iter();
-            let matching: Vec<_> = symptoms.filter(|symptom| symptom.check(&status, 1).is_ok()).collect();
+            let symptoms = [Healthy, Down, Isolated, BrokenLink, StalledDisk, WrongClock, Held, Tolerated].into_iter();
+            let matching: Vec<_> = symptoms.filter(|symptom| symptom.check(&status, &[2]).is_ok()).collect();
             assert_eq!(matching, expected, "{status}");
         }
     }

@@ -25,7 +25,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 pub async fn jump(fleet: &mut Fleet, id: u64, ahead_s: u64, lasts: Duration) -> anyhow::Result<Effect> {
     fleet.clocks()?.set(id, ahead_s)?;
     let seen = tokio::time::timeout(COMMAND_WAIT, until_ahead(&fleet.http_address(id)?, ahead_s)).await;
-    observe::fault(fleet, Symptom::Impaired, &[id], lasts).await;
+    observe::fault(fleet, Symptom::WrongClock, &[id], lasts).await;
     fleet.clocks()?.set(id, 0)?;
     seen.ok().with_context(|| format!("the Date header of node {id} never showed the skewed time"))?;
     let description = format!("the clock of node {id} was {ahead_s} s ahead for {} s", lasts.as_secs());

@@ -145,7 +145,7 @@ pub async fn cut(fleet: &mut Fleet, id: u64, step: &Step, lasts: Duration) -> an
     let before = dropped(fleet, id)?;
 
     relay(fleet, id)?.cut(direction);
-    observe::fault(fleet, Symptom::Impaired, &[id], lasts).await;
+    observe::fault(fleet, Symptom::Isolated, &[id], lasts).await;
     relay(fleet, id)?.heal(direction);
 
     match dropped(fleet, id)? - before {

@@ -30,7 +30,7 @@ pub async fn break_link(fleet: &mut Fleet, id: u64, step: &Step, lasts: Duration
     for (target, sender) in &ends {
         faults::relay(fleet, *target)?.cut_sender(direction, *sender);
     }
-    observe::fault(fleet, Symptom::Tolerated, &[id, peer], lasts).await;
+    observe::fault(fleet, Symptom::BrokenLink, &[id, peer], lasts).await;
     for (target, _) in &ends {
         faults::relay(fleet, *target)?.heal(direction);
     }
@@ -44,7 +44,7 @@ pub async fn break_link(fleet: &mut Fleet, id: u64, step: &Step, lasts: Duration
 /// none. A node may exit because of a hung disk, and is then restarted.
 pub async fn delay_syncs(fleet: &mut Fleet, id: u64, step: &Step, lasts: Duration) -> anyhow::Result<Effect> {
     let delay = step.delay_ms.map_or(Duration::from_secs(SECONDS_MAX), Duration::from_millis);
-    let symptom = if step.delay_ms.is_some() { Symptom::Tolerated } else { Symptom::Impaired };
+    let symptom = if step.delay_ms.is_some() { Symptom::Tolerated } else { Symptom::StalledDisk };
     fleet.disks()?.delay(id, delay)?;
 
     observe::fault(fleet, symptom, &[id], lasts).await;

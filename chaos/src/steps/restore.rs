@@ -11,6 +11,7 @@ use anyhow::{Context, ensure};
 use crate::admin_ops::AdminOps;
 use crate::fleet::{Fleet, READY_WAIT};
 use crate::gaps::{Restore, RestoreReport};
+use crate::observe::{self, Symptom};
 use crate::steps::{Effect, faults, files_in, now_ms, until};
 
 /// File name of the restore report in the directory of a restored cluster.
@@ -76,6 +77,7 @@ pub async fn restore(
             &format!("; {killed} restore attempts were killed, and each node was killed while loading the backup");
     }
     let effect = faults::start(fleet, &ids, description).await?;
+    observe::fault(fleet, Symptom::Held, &[], Duration::ZERO).await;
     fleet.change_rules(ids[0], &["hold", "lift", "--all"]).await.context("lifting the hold")?;
     admin_ops.wait_until_allowed().await?;
     let first_verdict_s = begun.elapsed().as_secs_f64();
