@@ -231,9 +231,7 @@ pub async fn read_leader<T, Q: RpcRequest<Response = LeaderResponse<T>>>(
     request: &Q,
     max_wait: Duration,
 ) -> Result<T, Problem> {
-    let call = call_leader_of(replicas, || Ok(group), request, max_wait, Access::Read);
-    let answer = replicas.rpc.while_quorate(group, call).await;
-    answer.unwrap_or_else(|| Err(no_leader(group)))
+    read_leader_of(replicas, || Ok(group), request, max_wait).await
 }
 
 /// Like [`read_leader`], but reads from the partition that owns an agent.
@@ -244,8 +242,17 @@ pub async fn read_owner<T, Q: RpcRequest<Response = LeaderResponse<T>>>(
     request: &Q,
     max_wait: Duration,
 ) -> Result<T, Problem> {
-    let group = group_of_agent(replicas, tenant, agent)?;
-    let call = call_leader_of(replicas, || group_of_agent(replicas, tenant, agent), request, max_wait, Access::Read);
+    read_leader_of(replicas, || group_of_agent(replicas, tenant, agent), request, max_wait).await
+}
+
+async fn read_leader_of<T, Q: RpcRequest<Response = LeaderResponse<T>>>(
+    replicas: &Arc<LocalReplicas>,
+    group_of: impl Fn() -> Result<GroupId, Problem>,
+    request: &Q,
+    max_wait: Duration,
+) -> Result<T, Problem> {
+    let group = group_of()?;
+    let call = call_leader_of(replicas, group_of, request, max_wait, Access::Read);
     let answer = replicas.rpc.while_quorate(group, call).await;
     answer.unwrap_or_else(|| Err(no_leader(group)))
 }
