@@ -296,7 +296,8 @@ impl Decider {
         let is_usable = |node: &NodeId| runs_on(node) || probe::planted("stale-leader-hint-used");
         let hinted = || self.hints.lock().get(&group).copied().filter(is_usable);
         let someone = || self.router.topology.holders(group).into_iter().find(|node| *node != own);
-        let hosted = self.router.topology.is_stable_on_node(group);
+        // A replica on a stalled disk does not learn the results of elections.
+        let hosted = self.router.topology.is_stable_on_node(group) && !self.router.replicas.wal.is_stalled();
         let leader =
             self.router.replicas.known_leader(group).or_else(|| if hosted { None } else { hinted().or_else(someone) });
         leader.filter(|node| *node != own)
@@ -542,7 +543,7 @@ fn handle_forward(router: &Arc<Router>, from: NodeId, body: &[u8]) -> PendingRes
         Some(leader_state) => span.in_scope(|| decide_as_leader(router, leader_state, share(request.actions), until)),
         None if probe::planted("forward-loop") => Decider::new(router).attempt(group, share(request.actions), until),
         None => {
-            let leader = replica.and_then(|replica| replica.group.leadership().borrow().leader);
+            let leader = replica.and_then(|replica| router.replicas.leader_hint(&replica.group));
             let leader = leader.filter(|_| !buggify!("forward.no-hint"));
             sometimes!(true, "a forwarded request reached a node that is not the leader");
             let problem =

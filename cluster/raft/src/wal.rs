@@ -45,6 +45,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -72,6 +73,7 @@ pub(crate) mod salvage;
 mod segment;
 #[cfg(test)]
 mod tests;
+mod watchdog;
 mod writer;
 
 /// Maximum size of an encoded vote or log position, in bytes. These values are repeated at the
@@ -111,7 +113,7 @@ pub struct WalOptions {
     pub mark_every: u64,
     /// Called when a disk error makes the log unusable.
     pub on_fatal: OnFatal,
-    /// Clock used for the delays that the simulator injects. It is unused in production.
+    /// Clock used to detect a stalled disk, and for the delays that the simulator injects.
     pub clock: Arc<dyn Clock>,
     /// Whether to discard the log's contents when opening it. Set this for a log that is corrupt or
     /// has lost its tail, after salvaging its records or recording that its replicas are lost.
@@ -380,6 +382,17 @@ impl Wal {
     /// Returns the current statistics.
     pub fn stats(&self) -> WalStats {
         self.shared.state.lock().stats
+    }
+
+    /// Returns `true` from the moment that a batch has taken two seconds, until a batch takes less
+    /// than one second. This method does not access the disk.
+    pub fn is_stalled(&self) -> bool {
+        self.shared.watchdog.lock().is_stalled(self.clock.now())
+    }
+
+    /// Returns how long the batch that is being written has taken so far, or zero if there is none.
+    pub fn writing_for(&self) -> Duration {
+        self.shared.watchdog.lock().writing_for(self.clock.now())
     }
 
     fn awaited(&self, group: GroupId, change: Change) -> BoxFuture<'static, io::Result<()>> {

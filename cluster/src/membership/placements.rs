@@ -60,9 +60,12 @@ fn report(membership: &Membership, group: &Group, starting: Option<String>) -> R
     let lacks = |replica: u64| last.saturating_sub(matched.get(&replica).copied().unwrap_or(0));
     let others = newest.into_iter().filter(|(node, _)| leads && *node != membership.options.node);
     let behind = others.map(|(node, replica)| (node, lacks(replica))).filter(|(_, entries)| *entries > LAG_ENTRIES_MAX);
-    let waits = match membership.replicas.refuses_appends(id) {
-        true => FULL.to_owned(),
-        false => starting.map(|waits| membership.lacks(id).unwrap_or(waits)).unwrap_or_default(),
+    let waits = if membership.replicas.wal.is_stalled() {
+        "has a stalled disk".to_owned()
+    } else if membership.replicas.refuses_appends(id) {
+        FULL.to_owned()
+    } else {
+        starting.map(|waits| membership.lacks(id).unwrap_or(waits)).unwrap_or_default()
     };
     let voters = voting.into_values().collect::<BTreeSet<NodeId>>().into_iter().collect();
     ReplicaV1 { group: id, leads, term, voters, is_joint, behind: behind.collect(), waits }

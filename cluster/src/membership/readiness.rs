@@ -103,6 +103,9 @@ impl Membership {
     }
 
     fn check_disk(&self) -> Result<String, String> {
+        if self.replicas.wal.is_stalled() {
+            return Err("is stalled: writes to the write-ahead log hang or take seconds".to_owned());
+        }
         for replica in self.settled_partitions() {
             let members = self.topology.placed(replica.group.id());
             self.machine.check_space(&members, || self.env.directory.present()).map_err(|problem| problem.detail)?;

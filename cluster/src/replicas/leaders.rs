@@ -104,8 +104,7 @@ pub fn local_leader(
     group: GroupId,
 ) -> Result<(Arc<PartitionReplica>, Arc<LeaderState>), Option<u64>> {
     let replica = replicas.partition(group).ok_or(None)?;
-    let leader = replica.group.leadership().borrow().leader.map(|node| node.0);
-    let leader_state = replica.leader_state().ok_or(leader)?;
+    let leader_state = replica.leader_state().ok_or_else(|| replicas.leader_hint(&replica.group).map(|node| node.0))?;
     Ok((replica, leader_state))
 }
 
@@ -136,11 +135,11 @@ pub(crate) fn local_control_replica(replicas: &LocalReplicas) -> Option<SystemRe
 }
 
 /// Returns this node's replica of the control group if it is the leader and has passed the startup
-/// check that its log is not older than its backup. This function does not confirm the leadership
-/// with a quorum.
+/// check that its log is not older than its backup. A quorum must have responded recently, but this
+/// function does not confirm the leadership.
 pub(crate) fn local_control_leader(replicas: &LocalReplicas) -> Option<SystemReplica<ControlMachine>> {
     let is_cleared = replicas.backup.require_backup_checked(GroupId::CONTROL).is_ok();
-    local_control_replica(replicas).filter(|control| is_cleared && control.group.leadership().borrow().here)
+    local_control_replica(replicas).filter(|control| is_cleared && replicas.has_quorum(&control.group))
 }
 
 /// Returns the node that most likely leads the control group. In order of preference, this is the
@@ -457,7 +456,15 @@ impl LocalReplicas {
     pub fn known_leader(&self, group: GroupId) -> Option<NodeId> {
         let is_wanted = self.topology.placed(group).contains(&self.options.node);
         let replica = self.replica(group).filter(|_| is_wanted)?;
-        let leadership = *replica.leadership().borrow();
-        leadership.leader
+        self.leader_hint(&replica)
+    }
+
+    /// Returns the leader that a local replica names, unless that is likely to be outdated. A leader
+    /// without a quorum keeps naming itself. A replica on a stalled disk cannot save a new vote, so
+    /// it keeps naming the leader from before the stall.
+    pub fn leader_hint(&self, group: &Group) -> Option<NodeId> {
+        let leadership = *group.leadership().borrow();
+        let is_current = if leadership.here { self.quorum_lost_for(group).is_none() } else { !self.wal.is_stalled() };
+        leadership.leader.filter(|_| is_current)
     }
 }

@@ -5,6 +5,7 @@
 //! and is counted in a metric.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt;
@@ -19,6 +20,11 @@ use crate::control::messages::KIND_NUDGE;
 use crate::membership::messages::{BootstrapRequestV1, TopologyRequestV1};
 use crate::replicas::LocalReplicas;
 use crate::runtime::rpc::{RpcHandlers, RpcRequest};
+
+/// Raft messages are rejected while a write to the log has been pending for longer than this. A
+/// replica that waits for a hung disk does not respond. The unanswered messages would use up their
+/// lane's capacity, and then block the probes on that lane.
+const HUNG_AFTER: Duration = Duration::from_secs(10);
 
 /// The server side of RPC and Raft.
 pub struct PeerService {
@@ -76,7 +82,7 @@ impl PeerService {
     fn raft(&self, from: NodeId, lane: Lane, kind: u16, body: Bytes) -> Option<BoxFuture<'static, Bytes>> {
         let group = GroupId(codec::group_of(kind, &body)?);
         let adds = lane != Lane::Pulse && matches!(kind, codec::KIND_APPEND | codec::KIND_SNAPSHOT);
-        if adds && self.replicas.refuses_appends(group) {
+        if (adds && self.replicas.refuses_appends(group)) || self.replicas.wal.writing_for() > HUNG_AFTER {
             return Some(async move { codec::absent(kind) }.boxed());
         }
         Some(match self.replicas.replica(group) {

@@ -26,7 +26,8 @@ const DISK_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// is nearly full.
 pub async fn watch_disk_space(mut ballast: Ballast, machine: Arc<MachineStatus>, node: NodeId) {
     loop {
-        match ballast.refresh() {
+        // On a hung disk, this call must not block the tasks that share its worker thread.
+        match nethical_env::block_in_place(|| ballast.refresh()) {
             Ok(is_short) => {
                 machine.record_low_disk(node, is_short);
                 machine.record_disk_full(ballast.is_exhausted());

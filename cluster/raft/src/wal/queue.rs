@@ -18,6 +18,7 @@ use nethical_protocol::ids::GroupId;
 
 use super::index::{Index, Location, PayloadSource};
 use super::record::{Seed, record_bytes};
+use super::watchdog::Watchdog;
 use super::{Done, WalEntry, WalStats};
 
 /// If the queue grows beyond this length, the writer is woken even though no caller is waiting for
@@ -187,6 +188,7 @@ pub(super) struct Space {
 
 pub(super) struct Shared {
     pub(super) state: Mutex<State>,
+    pub(super) watchdog: Mutex<Watchdog>,
     pub(super) wake: Notify,
     pub(super) headroom: Arc<Semaphore>,
     pub(super) capacity_bytes: usize,
@@ -197,6 +199,7 @@ impl Shared {
         let state = State { index, files, ..State::default() };
         Self {
             state: Mutex::new(state),
+            watchdog: Mutex::default(),
             wake: Notify::new(),
             headroom: Arc::new(Semaphore::new(capacity_bytes)),
             capacity_bytes,

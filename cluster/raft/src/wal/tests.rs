@@ -150,6 +150,30 @@ async fn a_full_queue_makes_appends_wait() {
     assert!(tokio::time::timeout(4 * second, fill).await.is_ok(), "capacity comes back when the disk is done");
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_stall_ends_without_further_changes_once_the_disk_is_fast_again() {
+    let disk = MemoryDisk::new();
+    let scope = scope();
+    let (wal, _) = open(&disk, &scope, small_options()).await;
+    let clock = RealClock::new();
+    let set_sync_ms = |sync_ms| {
+        let sync = Duration::from_millis(sync_ms);
+        let latency = DiskLatency { access: Duration::ZERO..Duration::ZERO, sync: sync..sync };
+        disk.set_latency(Arc::new(RealClock::new()), latency, 1);
+    };
+
+    set_sync_ms(3_000);
+    append(&wal, A, 1, b"one").await;
+    clock.sleep(Duration::from_millis(2_500)).await;
+    assert!(wal.is_stalled());
+    clock.sleep(Duration::from_secs(1)).await;
+    assert!(wal.is_stalled(), "the first batch is durable, but the disk is still slow");
+
+    set_sync_ms(1);
+    clock.sleep(Duration::from_secs(10)).await;
+    assert!(!wal.is_stalled());
+}
+
 #[tokio::test]
 async fn a_failed_sync_is_fatal_and_fails_all_later_changes() {
     let disk = MemoryDisk::new();

@@ -73,9 +73,15 @@ impl Writer {
                 continue;
             };
             let Taken { ops, lazy_commits, floor, fresh } = taken;
+            self.shared.watchdog.lock().begin(self.options.clock.now());
             let (ops, result) = self.commit(ops, lazy_commits, fresh).await;
             if self.scope.is_dead() {
                 return;
+            }
+            let is_stalled = self.shared.watchdog.lock().end(self.options.clock.now());
+            if is_stalled {
+                // Only a fast batch ends a stall, and a stalled node may get nothing else to write.
+                self.shared.push(Op { group: GroupId::default(), change: Change::Flush, done: None, headroom: None });
             }
             match result {
                 Ok(placed) => {
