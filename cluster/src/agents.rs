@@ -60,5 +60,5 @@ rpcs! {
     56: AgentRequestV1 => AgentResponseV1, carries |request| Agent { tenant: &request.tenant, agent: &request.agent };
     106: AgentsRequestV1 => AgentsResponseV1, carries |request| Partition(request.group);
     134 on Bulk: NamesRequestV1 => NamesResponseV1, carries |request| Partition(request.group);
-    145: CheckHomesRequestV1 => CheckHomesResponseV1;
+    145 via SharedHomes: CheckHomesRequestV1 => CheckHomesResponseV1;
 }

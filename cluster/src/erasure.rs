@@ -112,7 +112,7 @@ async fn set_legal_hold(
 
 rpcs! {
     Erasure;
-    81: KekRequestV1 => KekResponseV1, carries |request| Partition(request.group());
+    81 via Never: KekRequestV1 => KekResponseV1, carries |request| Partition(request.group());
     214: CountRecordsRequestV1 => CountRecordsResponseV1;
     83: ErasuresRequestV1 => ErasuresResponseV1;
 }

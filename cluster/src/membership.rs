@@ -6,8 +6,6 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use bytes::Bytes;
-use futures::FutureExt;
 use tokio::sync::watch;
 
 use nethical_audit::keys::Keyring;
@@ -25,8 +23,8 @@ use crate::decide::observers::Observers;
 use crate::membership::join::Ready;
 use crate::membership::messages::{
     BootstrapRequestV1, ConfirmClockRequestV1, ConfirmClockResponseV1, HelloRequestV1, HelloResponseV1, JoinRequestV2,
-    JoinResponseV2, KIND_PROBE, ReplicasRequestV1, ReplicasResponseV1, SettingsRequestV1, SettingsResponseV1,
-    TopologyRequestV1,
+    JoinResponseV2, ProbeRequestV1, ProbeResponseV1, ReplicasRequestV1, ReplicasResponseV1, SettingsRequestV1,
+    SettingsResponseV1, TopologyRequestV1,
 };
 use crate::membership::round_trips::RoundTripMonitor;
 use crate::membership::status::status_for;
@@ -37,7 +35,7 @@ use crate::runtime::log_time::ClockMonitor;
 use crate::runtime::machine::MachineStatus;
 use crate::runtime::options::Options;
 use crate::runtime::report::{NodeReportV1, ReportRequestV1};
-use crate::runtime::rpc::{PendingResponse, Rpc, rpcs};
+use crate::runtime::rpc::{Rpc, rpcs};
 use crate::runtime::topology::TopologyWatch;
 
 pub mod clock_probes;
@@ -140,21 +138,16 @@ impl Membership {
 }
 
 rpcs! {
-    Membership, KIND_PROBE => handle_probe;
+    Membership;
+    52 on Pulse via Never: ProbeRequestV1 => ProbeResponseV1;
     53: HelloRequestV1 => HelloResponseV1;
     57: ReportRequestV1 => NodeReportV1;
     59: BootstrapRequestV1 => Option<BootstrapRecordV1>;
-    109: JoinRequestV2 => JoinResponseV2;
+    109 via Never: JoinRequestV2 => JoinResponseV2;
     110: ReplicasRequestV1 => ReplicasResponseV1;
     111: TopologyRequestV1 => Option<Topology>;
     130: SettingsRequestV1 => SettingsResponseV1;
     182: ConfirmClockRequestV1 => ConfirmClockResponseV1;
-}
-
-fn handle_probe(membership: &Arc<Membership>, _: NodeId, _: &[u8]) -> PendingResponse {
-    let mut answer = membership.env.clock.wall_ns().to_le_bytes().to_vec();
-    answer.push(u8::from(membership.machine.is_short(membership.options.node)));
-    Some(async move { Bytes::from(answer) }.boxed())
 }
 
 impl BootstrapRequestV1 {

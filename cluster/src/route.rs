@@ -6,6 +6,8 @@
 //! Batches are submitted in the order in which [`Decider::decide`] is called, regardless of when
 //! the returned futures are awaited. This is because the first attempt for every part has already
 //! started when that function returns.
+//!
+//! While the link to the leader is broken, a third node relays the hop ([`crate::runtime::relay`]).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -42,6 +44,7 @@ use crate::rules::cache::Rules;
 use crate::rules::compiled::Prepared;
 use crate::runtime::message::Message;
 use crate::runtime::options::Options;
+use crate::runtime::relay::RelayScope;
 use crate::runtime::rpc::{PendingResponse, rpcs};
 use crate::runtime::spans;
 use crate::runtime::topology::{TopologyWatch, check_joined};
@@ -348,7 +351,8 @@ impl Decider {
         observe_forwarded("forward.sent", group, to, &actions);
         let (span, trace) = spans::forward(to, group);
         let message = ForwardRequestV1 { group: group.0, deadline_ms: inner.as_millis() as u64, actions, trace };
-        let call = self.router.env.transport.call(to, Lane::Decide, KIND_FORWARD, message.to_bytes(), left);
+        let scope = RelayScope::Partition(group);
+        let call = self.router.replicas.rpc.send(to, Lane::Decide, KIND_FORWARD, message.to_bytes(), scope, left);
         let router = self.router.clone();
         async move {
             let all = |problem: Problem| Attempt {

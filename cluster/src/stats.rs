@@ -101,10 +101,10 @@ impl Stats {
 
 rpcs! {
     Stats;
-    67: AlarmsRequestV1 => AlarmsResponseV1;
+    67 via SharedHomes: AlarmsRequestV1 => AlarmsResponseV1;
     68: SlaRequestV1 => Vec<SlaCountsV1>;
     72: BoundedSumsRequestV1 => BoundedSumsResponseV1;
-    115: RefusalsRequestV1 => RefusalsResponseV1;
+    115 via SharedHomes: RefusalsRequestV1 => RefusalsResponseV1;
     163: sums::SumsRequestV1 => sums::SumsResponseV1, carries |request| Partition(request.group);
     191 on Bulk: sums::HourRequestV1 => Option<nethical_audit_store::sums::HourFile>, carries |request| Partition(request.log.group);
 }

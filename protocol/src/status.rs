@@ -11,6 +11,18 @@ use crate::settings::privacy::PrivacyMode;
 use crate::topology::home::{Home, HomeSpec, SurvivalGoal};
 use crate::topology::{MemberState, Topology};
 
+word_enum! {
+    /// A fault of a running node's host. The node gives up leadership while the fault lasts.
+    pub enum NodeFault {
+        /// The disk is nearly full.
+        DiskFull = "disk_full",
+        /// Writes to the disk hang or take seconds.
+        DiskStalled = "disk_stalled",
+        /// The wall clock disagrees with the clocks of the other nodes.
+        ClockSkew = "clock_skew",
+    }
+}
+
 /// Status of one node.
 #[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

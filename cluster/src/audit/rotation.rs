@@ -570,7 +570,7 @@ fn known_keys(rotation: &KeyRotation, awaiting_nodes: &[u64]) -> Result<Verifier
 
 rpcs! {
     KeyRotation;
-    95: SeedsRequestV1 => Option<SeedsResponseV1>;
+    95 via Never: SeedsRequestV1 => Option<SeedsResponseV1>;
 }
 
 #[cfg(test)]

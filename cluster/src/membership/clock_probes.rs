@@ -1,5 +1,5 @@
-//! Probes every peer once per second to read its wall clock, check whether its disk is nearly full
-//! and measure the round-trip time.
+//! Probes every peer once per second to read its wall clock and its health, to measure the
+//! round-trip time, and to detect broken links ([`crate::runtime::peers`]).
 //!
 //! If the clocks jump far ahead of the last timestamp in the log, an operator must confirm that the
 //! time is correct. This module also broadcasts that confirmation.
@@ -8,22 +8,24 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures::future::join_all;
 
-use nethical_env::Lane;
 use nethical_protocol::api::Confirmed;
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::time::rfc3339;
 
 use crate::membership::Membership;
-use crate::membership::messages::{ConfirmClockRequestV1, ConfirmClockResponseV1, KIND_PROBE};
+use crate::membership::messages::{ConfirmClockRequestV1, ConfirmClockResponseV1, ProbeRequestV1, ProbeResponseV1};
+use crate::runtime::peers::NodeHealthV1;
 
 /// Interval between two probes of a peer.
 const PROBE_EVERY: Duration = Duration::from_secs(1);
 /// Timeout for a probe. The error in this node's estimate of a peer's clock is at most half of this
 /// value.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
+/// Time without contact with the control group after which a node is unhealthy. It leaves time to
+/// transfer leadership before the node stops deciding at the revocation bound.
+const CONTROL_SILENCE_MAX: Duration = Duration::from_secs(4);
 
 /// Periodically probes all peers concurrently. The interval is shortened while any peer does not
 /// respond. Runs until the node stops.
@@ -38,21 +40,60 @@ pub async fn run(membership: Arc<Membership>) {
 /// Probes all peers once. Returns `false` if any peer did not respond.
 pub(super) async fn probe_all(membership: &Membership) -> bool {
     let peers = membership.topology.peers();
-    join_all(peers.iter().map(|peer| probe_clock(membership, *peer))).await.into_iter().all(|answered| answered)
+    let suspects = peers.iter().copied().filter(|peer| membership.rpc.peers.lock().is_suspected(*peer)).collect();
+    let request = ProbeRequestV1 { suspects };
+    join_all(peers.iter().map(|peer| probe(membership, *peer, &request))).await.into_iter().all(|answered| answered)
 }
 
 /// Probes one peer. Returns `false` if it did not respond.
-async fn probe_clock(membership: &Membership, peer: NodeId) -> bool {
+async fn probe(membership: &Membership, peer: NodeId, request: &ProbeRequestV1) -> bool {
     let clock = &membership.env.clock;
-    let sent = membership.env.clock.now();
-    let call = membership.env.transport.call(peer, Lane::Pulse, KIND_PROBE, Bytes::new(), PROBE_TIMEOUT);
-    let answer = call.await.unwrap_or_default();
-    let Some(wall) = answer.first_chunk::<8>() else { return false };
-    membership.machine.record_low_disk(peer, answer.get(8).is_some_and(|is_short| *is_short != 0));
-    membership.clock_monitor.probed(peer, u64::from_le_bytes(*wall), sent, clock.now());
-    membership.round_trips.record(peer, clock.now().saturating_sub(sent));
-    membership.env.directory.record_contact(peer, clock.now());
+    let sent = clock.now();
+    let response = membership.rpc.call(peer, request, PROBE_TIMEOUT).await;
+    let now = clock.now();
+    let Ok(Some(ProbeResponseV1 { wall_ns, health, contacts })) = response else {
+        membership.rpc.peers.lock().record_failure(peer, now);
+        return false;
+    };
+
+    membership.machine.record_low_disk(peer, health.is_disk_full);
+    membership.clock_monitor.probed(peer, wall_ns, sent, now);
+    membership.round_trips.record(peer, now.saturating_sub(sent));
+    membership.env.directory.record_contact(peer, now);
+    membership.rpc.peers.lock().record_response(peer, health, now);
+
+    // A suspect that the peer can reach is running, so it must not be presumed dead.
+    for (suspect, age_ms) in contacts {
+        let at = now.checked_sub(Duration::from_millis(age_ms));
+        let Some(at) = at.filter(|_| request.suspects.contains(&suspect)) else { continue };
+        membership.env.directory.record_contact(suspect, at);
+        membership.rpc.peers.lock().record_indirect_contact(suspect, peer, at);
+    }
     true
+}
+
+impl ProbeRequestV1 {
+    pub(crate) async fn handle(self, membership: Arc<Membership>, _: NodeId) -> ProbeResponseV1 {
+        let clock = &membership.env.clock;
+        let contacts = membership.rpc.peers.lock().contact_ages_ms(&self.suspects, clock.now());
+        ProbeResponseV1 { wall_ns: clock.wall_ns(), health: membership.own_health(), contacts }
+    }
+}
+
+impl Membership {
+    /// Assesses the health of this node, without accessing the disk or the network.
+    pub(super) fn own_health(&self) -> NodeHealthV1 {
+        let now = self.env.clock.now();
+        let broken_links = self.rpc.peers.lock().broken_links(now);
+        let control_silence = self.rules.contact.silent_for(now);
+        NodeHealthV1 {
+            is_disk_full: self.machine.is_short(self.options.node),
+            is_disk_stalled: self.replicas.wal.is_stalled(),
+            is_clock_skewed: self.context.check_clock().is_err(),
+            lacks_control_contact: control_silence.is_none_or(|silence| silence >= CONTROL_SILENCE_MAX),
+            broken_links,
+        }
+    }
 }
 
 /// Notifies all nodes that an operator has confirmed this node's clock.

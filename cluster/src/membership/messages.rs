@@ -6,13 +6,26 @@ use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::topology::home::HomeSpec;
 
 use crate::runtime::message::message;
-
-/// Message kind of the probe that reads a peer's wall clock. The request body is empty. The
-/// response contains the time in eight bytes, followed by one byte that is 1 if the peer's disk is
-/// nearly full.
-pub const KIND_PROBE: u16 = 52;
+use crate::runtime::peers::NodeHealthV1;
 
 message! {
+    /// Reads a peer's wall clock and health.
+    struct ProbeRequestV1 {
+        /// The nodes that did not respond to the sender's latest probe.
+        pub suspects: Vec<NodeId>,
+    }
+
+    /// Response to a probe.
+    struct ProbeResponseV1 {
+        /// The peer's wall clock, in nanoseconds since the Unix epoch.
+        pub wall_ns: u64,
+        /// The peer's health.
+        pub health: NodeHealthV1,
+        /// The suspects that have responded to the peer, each with the milliseconds since they last
+        /// did so.
+        pub contacts: Vec<(NodeId, u64)>,
+    }
+
     /// Announces that an operator has confirmed that the sender's wall clock is correct.
     struct ConfirmClockRequestV1 {
         /// The sender's wall clock, in nanoseconds since the Unix epoch.

@@ -421,7 +421,7 @@ impl LocalReplicas {
     /// Returns `true` if `leader` is unresponsive and the group either has a different leader or
     /// has had enough time to elect one.
     fn is_replaced(&self, group: GroupId, leader: NodeId) -> bool {
-        let Some(silent_for) = self.env.directory.silence().remove(&leader) else { return false };
+        let Some(silent_for) = self.rpc.silent_for(leader) else { return false };
         let election = Duration::from_millis(self.options.timing.election_max_ms) * SILENT_ELECTIONS;
         match self.known_leader(group) {
             Some(known_leader) => known_leader != leader && silent_for >= GRACE,

@@ -28,8 +28,16 @@ impl Rpc {
     pub fn is_reachable(&self, node: NodeId) -> bool {
         let now = self.env.clock.now();
         let watched_for = now.saturating_sub(*self.watching_since.get_or_init(|| now));
-        let silent_for = self.env.directory.silence().remove(&node).unwrap_or(watched_for);
-        node == self.options.node || silent_for < UNREACHABLE_AFTER
+        node == self.options.node || self.silent_for(node).unwrap_or(watched_for) < UNREACHABLE_AFTER
+    }
+
+    /// Returns the time since the last contact with `node`, or `None` if there has been none. A
+    /// running node behind a broken link is not silent, although news of it arrives with a delay.
+    pub fn silent_for(&self, node: NodeId) -> Option<Duration> {
+        if self.peers.lock().is_link_broken(node, self.env.clock.now()) {
+            return Some(Duration::ZERO);
+        }
+        self.env.directory.silence().remove(&node)
     }
 
     /// Returns `true` if reads have found no leader of `group` for two seconds.

@@ -20,6 +20,8 @@ use nethical_protocol::ids::{GroupId, NodeId};
 use crate::runtime::leader_searches::LeaderSearches;
 use crate::runtime::message::Message;
 use crate::runtime::options::Options;
+use crate::runtime::peers::PeerTable;
+use crate::runtime::relay::{self, KIND_RELAY, RelayRequestV1, RelayScope};
 use crate::runtime::topology::TopologyWatch;
 
 /// Timeout for an RPC that is made on behalf of an API client.
@@ -38,6 +40,8 @@ pub struct Rpc {
     pub(crate) watching_since: OnceLock<Duration>,
     /// The groups whose leader recent reads have failed to find.
     pub(crate) leader_searches: Mutex<LeaderSearches>,
+    /// The health of the peers and of the links to them.
+    pub(crate) peers: Mutex<PeerTable>,
 }
 
 /// Describes whose data a request or its response contains. This determines which nodes may send
@@ -70,6 +74,15 @@ pub trait RpcRequest: Message + Clone + Sync + 'static {
         DataScope::Global
     }
 
+    /// Returns the nodes that may relay the request while the direct link is broken.
+    fn relay_scope(&self) -> RelayScope {
+        match self.carries() {
+            DataScope::Global => RelayScope::Global,
+            DataScope::Partition(group) => RelayScope::Partition(group),
+            DataScope::Agent { .. } => RelayScope::SharedHomes,
+        }
+    }
+
     /// Handles the request on this node. `from` is its sender.
     fn respond(self, feature: Arc<Self::Feature>, from: NodeId) -> impl Future<Output = Self::Response> + Send;
 }
@@ -82,11 +95,12 @@ pub trait RpcRequest: Message + Clone + Sync + 'static {
 /// `kind [on Lane]: Request => Response`. A request is handled by its own `handle` method.
 ///
 /// A request whose data scope is not [`DataScope::Global`] must declare the scope by appending a
-/// clause such as `, carries |request| Partition(…)`.
+/// clause such as `, carries |request| Partition(…)`. A request whose handler authorizes the sender
+/// itself must declare its [`RelayScope`] before the colon, for example as `via Never`.
 macro_rules! rpcs {
     (
         $feature:ty $(, $raw_kind:ident => $raw_handler:ident)*;
-        $($kind:literal $(on $lane:ident)?: $request:ty => $response:ty $(, carries |$own:ident| $carries:expr)?;)+
+        $($kind:literal $(on $lane:ident)? $(via $via:ident)?: $request:ty => $response:ty $(, carries |$own:ident| $carries:expr)?;)+
     ) => {
         $(impl $crate::runtime::rpc::RpcRequest for $request {
             const KIND: u16 = $kind;
@@ -98,6 +112,10 @@ macro_rules! rpcs {
                 use $crate::runtime::rpc::DataScope::*;
                 let $own = self;
                 $carries
+            })?
+
+            $(fn relay_scope(&self) -> $crate::runtime::relay::RelayScope {
+                $crate::runtime::relay::RelayScope::$via
             })?
 
             async fn respond(self, feature: std::sync::Arc<$feature>, from: nethical_protocol::ids::NodeId) -> $response {
@@ -159,10 +177,18 @@ type RawHandler = Box<dyn Fn(NodeId, &[u8]) -> PendingResponse + Send + Sync>;
 /// Returns whether a node is allowed to receive a response with data of the given scope.
 type Guard = Arc<dyn Fn(NodeId, DataScope<'_>) -> bool + Send + Sync>;
 
+/// Decodes a request and returns its relay scope.
+type RelayScopeOf = fn(&[u8]) -> RelayScope;
+
+fn relay_scope_of<Q: RpcRequest>(body: &[u8]) -> RelayScope {
+    Q::from_bytes(body).map_or(RelayScope::Never, |request| request.relay_scope())
+}
+
 /// Maps each request kind to its handler.
 pub struct RpcHandlers {
     guard: Guard,
     by_kind: BTreeMap<u16, RawHandler>,
+    relay_scopes: BTreeMap<u16, RelayScopeOf>,
     features: BTreeMap<u16, Arc<dyn Any + Send + Sync>>,
 }
 
@@ -170,12 +196,18 @@ impl RpcHandlers {
     /// Creates an empty handler table. A request gets no response if `admits` returns `false` for
     /// its sender and data scope.
     pub fn new(admits: impl Fn(NodeId, DataScope<'_>) -> bool + Send + Sync + 'static) -> Self {
-        Self { guard: Arc::new(admits), by_kind: BTreeMap::new(), features: BTreeMap::new() }
+        Self {
+            guard: Arc::new(admits),
+            by_kind: BTreeMap::new(),
+            relay_scopes: BTreeMap::new(),
+            features: BTreeMap::new(),
+        }
     }
 
     /// Registers `feature` as the handler for requests of type `Q`.
     pub fn add<Q: RpcRequest>(&mut self, feature: &Arc<Q::Feature>) {
         self.features.insert(Q::KIND, feature.clone());
+        self.relay_scopes.insert(Q::KIND, relay_scope_of::<Q>);
         let admits = self.guard.clone();
         self.add_raw(Q::KIND, feature, move |feature, from, body| {
             let request = Q::from_bytes(body).ok().filter(|request| admits(from, request.carries()))?;
@@ -200,6 +232,12 @@ impl RpcHandlers {
         assert!(self.by_kind.insert(kind, handler).is_none(), "two requests have the kind {kind}");
     }
 
+    /// Returns the nodes that may relay an encoded request. No node may relay a request that is
+    /// invalid or has a raw handler.
+    pub fn relay_scope(&self, kind: u16, body: &[u8]) -> RelayScope {
+        self.relay_scopes.get(&kind).map_or(RelayScope::Never, |scope_of| scope_of(body))
+    }
+
     /// Dispatches a request from another node to its handler.
     pub fn dispatch(&self, from: NodeId, kind: u16, body: &[u8]) -> PendingResponse {
         self.by_kind.get(&kind)?(from, body)
@@ -207,6 +245,26 @@ impl RpcHandlers {
 }
 
 impl Rpc {
+    /// Sends an encoded request to another node, like [`nethical_env::Transport::call`]. If the
+    /// direct link is broken, the request goes through a third node that `scope` permits.
+    pub fn send(
+        &self,
+        to: NodeId,
+        lane: Lane,
+        kind: u16,
+        body: Bytes,
+        scope: RelayScope,
+        timeout: Duration,
+    ) -> BoxFuture<'static, Result<Bytes, TransportError>> {
+        let is_permitted = |relay: NodeId| scope.permits(&self.topology.now(), relay, [self.options.node, to]);
+        let relay = self.peers.lock().relay_to(to, self.env.clock.now(), is_permitted);
+        let Some(relay) = relay else { return self.env.transport.call(to, lane, kind, body, timeout) };
+
+        let request = RelayRequestV1 { to, timeout_ms: timeout.as_millis() as u64, kind, body: body.to_vec() };
+        let first_hop = self.env.transport.call(relay, lane, KIND_RELAY, request.to_bytes(), timeout);
+        first_hop.map(move |result| relay::end_to_end(to, result)).boxed()
+    }
+
     /// Sends a request to another node. The request is sent immediately, even if the returned
     /// future is not polled. The response is `None` if it cannot be decoded.
     pub fn call<Q: RpcRequest>(
@@ -215,7 +273,7 @@ impl Rpc {
         request: &Q,
         timeout: Duration,
     ) -> impl Future<Output = Result<Option<Q::Response>, TransportError>> + Send + use<Q> {
-        let answer = self.env.transport.call(node, Q::LANE, Q::KIND, request.to_bytes(), timeout);
+        let answer = self.send(node, Q::LANE, Q::KIND, request.to_bytes(), request.relay_scope(), timeout);
         async move { Ok(Q::Response::from_bytes(&answer.await?).ok()) }
     }
 
@@ -306,5 +364,15 @@ mod tests {
         let is_answered =
             |(from, group)| handlers.dispatch(NodeId(from), 1, &EchoV1 { group: GroupId(group) }.to_bytes()).is_some();
         assert_eq!([(1, 7), (2, 7), (2, 8)].map(is_answered), [true, false, true]);
+    }
+
+    #[test]
+    fn only_a_valid_request_of_a_known_kind_may_be_relayed() {
+        let mut handlers = RpcHandlers::new(|_, _| true);
+        register_rpcs(&Arc::new(()), &mut handlers);
+        let body = EchoV1 { group: GroupId(7) }.to_bytes();
+        assert_eq!(handlers.relay_scope(1, &body), RelayScope::Partition(GroupId(7)));
+        assert_eq!(handlers.relay_scope(1, &[]), RelayScope::Never);
+        assert_eq!(handlers.relay_scope(KIND_RELAY, &body), RelayScope::Never);
     }
 }

@@ -101,6 +101,8 @@ fn read_as_everything(bytes: &[u8]) {
         ReportRequestV1, AlarmsRequestV1, SlaRequestV1, FsckRequestV1, TiersRequestV1, ErasuresRequestV1,
         crate::approvals::messages::GrantReasonRequestV1, crate::erasure::messages::CountRecordsRequestV1,
         crate::quota::charge::ChargeRequestV1,
+        crate::runtime::relay::RelayRequestV1, crate::runtime::relay::RelayedRequestV1, crate::runtime::relay::RelayResponseV1,
+        crate::membership::messages::ProbeRequestV1, crate::membership::messages::ProbeResponseV1,
         SearchRequestV1, PublishedRequestV1, CoverRequestV1, CosignRequestV1, OpenBodiesRequestV1, KekRequestV1, SeedsRequestV1,
         ReplicasRequestV1, SegmentRequestV1, SegmentPartRequestV1, DryRunRequestV1, RefusalsRequestV1, BansV1, AgentsLeftRequestV1, BootstrapRecordV1,
         client::DecideV1, client::DecidedV1, client::ProblemV1, client::SettleV1, client::SettledV1,

@@ -19,12 +19,18 @@ use nethical_raft::group::Group;
 use crate::control::messages::KIND_NUDGE;
 use crate::membership::messages::{BootstrapRequestV1, TopologyRequestV1};
 use crate::replicas::LocalReplicas;
-use crate::runtime::rpc::{RpcHandlers, RpcRequest};
+use crate::route::messages::{ForwardRequestV1, KIND_FORWARD};
+use crate::runtime::message::Message;
+use crate::runtime::relay::{KIND_RELAY, KIND_RELAYED, RelayRequestV1, RelayResponseV1, RelayScope, RelayedRequestV1};
+use crate::runtime::rpc::{PendingResponse, RpcHandlers, RpcRequest};
 
 /// Raft messages are rejected while a write to the log has been pending for longer than this. A
 /// replica that waits for a hung disk does not respond. The unanswered messages would use up their
 /// lane's capacity, and then block the probes on that lane.
 const HUNG_AFTER: Duration = Duration::from_secs(10);
+
+/// Maximum time that a relay waits for the destination's response.
+const RELAY_TIMEOUT_MAX: Duration = Duration::from_secs(300);
 
 /// The server side of RPC and Raft.
 pub struct PeerService {
@@ -44,6 +50,8 @@ impl Service for PeerService {
         let answer = match kind {
             _ if has_left && kind != TopologyRequestV1::KIND => None,
             codec::KIND_APPEND..=codec::KIND_SNAPSHOT => self.raft(from, lane, kind, body),
+            KIND_RELAY => self.relay(from, lane, &body),
+            KIND_RELAYED => self.relayed(from, &body),
             _ => self.handlers.dispatch(from, kind, &body),
         };
         answer.unwrap_or_else(|| {
@@ -77,6 +85,33 @@ impl PeerService {
     fn is_backed_by_quorum(&self) -> bool {
         let leads = |meta: Group| meta.since_quorum_ack().is_some() && self.replicas.has_quorum(&meta);
         self.replicas.rules.check_caught_up().is_ok() || self.replicas.replica(GroupId::META).is_some_and(leads)
+    }
+
+    /// Passes a request from `caller` on to its destination. The request is queued before this
+    /// method returns, so requests on one lane stay in order.
+    fn relay(&self, caller: NodeId, lane: Lane, body: &[u8]) -> PendingResponse {
+        let RelayRequestV1 { to, timeout_ms, kind, body } = RelayRequestV1::from_bytes(body).ok()?;
+        let request = RelayedRequestV1 { caller, kind, body };
+        let timeout = Duration::from_millis(timeout_ms).min(RELAY_TIMEOUT_MAX);
+        let call = self.replicas.env.transport.call(to, lane, KIND_RELAYED, request.to_bytes(), timeout);
+        Some(call.map(|result| RelayResponseV1::from(result).to_bytes()).boxed())
+    }
+
+    /// Handles a request that `relay` has passed on, if `relay` is permitted to do so.
+    fn relayed(&self, relay: NodeId, body: &[u8]) -> PendingResponse {
+        let RelayedRequestV1 { caller, kind, body } = RelayedRequestV1::from_bytes(body).ok()?;
+        let scope = if kind == KIND_FORWARD {
+            RelayScope::Partition(GroupId(ForwardRequestV1::from_bytes(&body).ok()?.group))
+        } else {
+            self.handlers.relay_scope(kind, &body)
+        };
+
+        let topology = self.replicas.topology.now();
+        let is_member = topology.member(caller).is_some() && !topology.has_left(caller);
+        if !is_member || !scope.permits(&topology, relay, [caller, self.replicas.options.node]) {
+            return None;
+        }
+        self.handlers.dispatch(caller, kind, &body)
     }
 
     fn raft(&self, from: NodeId, lane: Lane, kind: u16, body: Bytes) -> Option<BoxFuture<'static, Bytes>> {

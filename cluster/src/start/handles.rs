@@ -153,7 +153,7 @@ impl NodeHandles {
         let backup = Arc::new(BackupState::new(repository.is_some()));
 
         features! {
-            rpc = Rpc { uses: env, options, topology; defaults: handlers, watching_since, leader_searches; }
+            rpc = Rpc { uses: env, options, topology; defaults: handlers, watching_since, leader_searches, peers; }
             supervision = Supervision { uses: env, options, topology, keyring; defaults: tasks; }
             rules = Rules { uses: env, options, keyring, prepared; defaults: contact, view, loading, revision; }
             keys = Keys { uses: env, options; owns: ring_keys, process_random; defaults: sealed_bodies; }
