@@ -44,6 +44,7 @@ mod first_homes;
 pub mod health;
 mod homes;
 pub mod join;
+mod leadership;
 pub mod members;
 pub mod messages;
 pub mod placements;

@@ -13,8 +13,8 @@ use nethical_audit_store::{AuditStore, drop_rule};
 use nethical_env::{self, timeout};
 use nethical_ledger::command::{CommandV1, HeaderV1};
 use nethical_protocol::error::{Code, Problem};
-use nethical_protocol::ids::{ControlRevision, NodeId, ReplicaId};
-use nethical_protocol::{probe, sometimes};
+use nethical_protocol::ids::{ControlRevision, NodeId};
+use nethical_protocol::probe;
 use nethical_raft::group::{Group, Leadership};
 
 use crate::decide::LeaderContext;
@@ -106,7 +106,7 @@ impl PartitionReplica {
     }
 
     /// Watches the Raft group's leadership, and begins or ends this replica's leadership terms
-    /// accordingly. Steps down if the node's clock is skewed. Runs until the group stops.
+    /// accordingly. Runs until the group stops.
     pub async fn follow(self: Arc<Self>) {
         let mut leadership = self.group.leadership();
         loop {
@@ -115,15 +115,11 @@ impl PartitionReplica {
             let is_cleared = self.context.backup.require_backup_checked(self.group.id()).is_ok();
             self.end_stale_term(if is_cleared { now } else { Leadership::default() });
             if now.here && self.leader_state().is_none() && self.begin(now.term).await.is_err() {
-                let wait = if self.step_down_if_skewed().await { HOUSEKEEPING } else { BEGIN_RETRY };
-                self.context.env.clock.sleep(wait).await;
+                self.context.env.clock.sleep(BEGIN_RETRY).await;
                 continue;
             }
             if now.leader.is_some() {
                 *self.had_leader_at.lock() = Some(self.context.env.clock.now());
-            }
-            if now.here {
-                self.step_down_if_skewed().await;
             }
             if let Some(Err(_)) =
                 timeout(&*self.context.env.clock, self.context.env.clock.until_tick(HOUSEKEEPING), leadership.changed())
@@ -135,34 +131,10 @@ impl PartitionReplica {
         }
     }
 
-    /// Transfers leadership if this node's clock deviates from the majority's, and returns whether
-    /// a transfer was started. Of the voters with a trusted clock, the one with the longest log
-    /// takes over.
-    ///
-    /// Without the transfer, the partition would stop deciding: this leader must not timestamp
-    /// entries, but it still sends heartbeats, so no follower starts an election.
-    async fn step_down_if_skewed(&self) -> bool {
-        let clock = &*self.context.env.clock;
-        let nodes = self.context.topology.size();
-        if !self.context.clock_monitor.is_skewed(clock, nodes) {
-            return false;
-        }
-        let progress = self.group.progress();
-        let present = self.context.env.directory.present();
-        let may_lead = |node: &NodeId| present.contains(node) && self.context.clock_monitor.trusts(*node, clock, nodes);
-        let fit = progress.voting.iter().filter(|(_, node)| **node != self.context.options.node && may_lead(node));
-        let Some((successor, node)) = fit.max_by_key(|(replica, _)| progress.matched.get(replica)) else {
-            tracing::error!(
-                partition = %self.group.id(),
-                "this node's clock is skewed, but no other replica can take over as leader"
-            );
-            return false;
-        };
-        sometimes!(true, "a leader stepped down because of clock skew");
-        tracing::error!(partition = %self.group.id(), %node, "this node's clock is skewed; transferring leadership");
+    /// Ends this replica's leadership term without waiting for Raft to elect another leader. Call
+    /// this only after starting a leadership transfer, which stops Raft from accepting proposals.
+    pub fn resign(&self) {
         self.end_stale_term(Leadership::default());
-        self.group.transfer(ReplicaId(*successor)).await;
-        true
     }
 
     fn end_stale_term(&self, now: Leadership) {

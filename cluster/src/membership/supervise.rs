@@ -1,5 +1,5 @@
-//! Background maintenance of a node's Raft groups: takes snapshots, compacts logs and transfers
-//! leadership to the preferred node.
+//! Background maintenance of a node's Raft groups: takes snapshots, compacts logs and runs
+//! the health check for leadership.
 //!
 //! This module also fetches the *bootstrap record*, which contains the cluster's id and initial
 //! members. The record is stored in a Raft group of its own, the *meta group*.
@@ -14,12 +14,13 @@ use bytes::Bytes;
 use futures::future::join_all;
 
 use nethical_env::timeout;
-use nethical_protocol::ids::{GroupId, NodeId};
+use nethical_protocol::ids::GroupId;
 use nethical_protocol::limits::{SNAPSHOT_LOG_BYTES, WAL_PINNED_SEGMENTS_MAX};
-use nethical_protocol::topology::{MemberState, Topology};
-use nethical_protocol::{buggify, probe, sometimes};
+use nethical_protocol::topology::Topology;
+use nethical_protocol::{buggify, probe};
 use nethical_raft::group::{Group, Progress};
 
+use crate::membership::leadership::LeadershipRound;
 use crate::membership::messages::BootstrapRequestV1;
 use crate::membership::voters::{self, ReconfiguringGroups};
 use crate::membership::{Membership, first_homes};
@@ -40,11 +41,6 @@ const HELD_SEGMENTS_MAX: u64 = 64;
 /// Maximum number of WAL segments (128 MiB in total) that a Raft group retains because their
 /// entries have not been backed up yet.
 const BACKUP_SEGMENTS_MAX: u64 = 8;
-/// Minimum time that a node leads a group before it transfers leadership to the preferred node.
-const TRANSFER_AFTER: Duration = Duration::from_secs(3);
-/// Maximum number of entries by which the target of a leadership transfer may lag. The lag is
-/// measured against the leader's log as of the previous maintenance round.
-const SUCCESSOR_BEHIND_MAX: u64 = 64;
 /// Timeout for a quorum to confirm the leader of the meta group.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for fetching the bootstrap record from a peer.
@@ -151,21 +147,7 @@ async fn ask_bootstrap(membership: &Membership) -> Option<BootstrapRecordV1> {
 #[derive(Default, Clone, Copy)]
 pub(crate) struct RoundState {
     snapshot_at: Option<Duration>,
-    leads_since: Option<Duration>,
-    /// Last index of the log in the previous round.
-    last_index: u64,
-}
-
-impl RoundState {
-    /// Records `last_index` for the next round. Returns the log index that a replica must have
-    /// reached before leadership can be transferred to it.
-    ///
-    /// The result is based on the last index of the previous maintenance round, not the current
-    /// one. A replica in a distant region always lags by one round trip, which amounts to hundreds
-    /// of entries in a busy group.
-    fn successor_index_min(&mut self, last_index: u64) -> u64 {
-        std::mem::replace(&mut self.last_index, last_index).saturating_sub(SUCCESSOR_BEHIND_MAX)
-    }
+    leadership: LeadershipRound,
 }
 
 pub(crate) async fn round(
@@ -177,7 +159,6 @@ pub(crate) async fn round(
 ) {
     let now = membership.env.clock.now();
     let progress = group.progress();
-    let index_min = memory.successor_index_min(group.log().last_index());
     membership.replicas.record_acknowledged(group.id(), &progress);
     let pinned_max = probe::knob("snapshot.pinned-segments", WAL_PINNED_SEGMENTS_MAX);
     let pins = group.log().pinned_segments() > pinned_max;
@@ -198,28 +179,10 @@ pub(crate) async fn round(
     // keep its oldest entries forever, and the node could not delete any WAL segment.
     let needed_after = learners_matched(membership, group).into_iter().chain(backed_up(membership, group)).min();
     group.purge(if pins { 0 } else { probe::knob("snapshot.keep-entries", KEPT_ENTRIES) }, needed_after).await;
-    if !group.leadership().borrow().here {
-        memory.leads_since = None;
-        return;
+    if group.leadership().borrow().here {
+        voters::settle(membership, group, changing);
     }
-    voters::settle(membership, group, changing);
-    if let Some(silent_for) = membership.replicas.quorum_lost_for(group) {
-        return step_down_without_quorum(membership, group, &progress, silent_for).await;
-    }
-    if membership.replicas.refuses_appends(group.id()) {
-        return step_down_if_disk_full(membership, group, &progress).await;
-    }
-    let since = *memory.leads_since.get_or_insert(now);
-    if *handed_over || now.saturating_sub(since) < TRANSFER_AFTER {
-        return;
-    }
-    if let Some(successor) = successor(membership, group, &progress, index_min) {
-        sometimes!(true, "leadership was transferred");
-        tracing::info!(partition = %group.id(), successor, "transferring leadership to the preferred node");
-        group.transfer(nethical_protocol::ids::ReplicaId(successor)).await;
-        *handed_over = true;
-        memory.leads_since = Some(now);
-    }
+    memory.leadership.run(membership, group, &progress, handed_over).await;
 }
 
 /// Returns `true` if the group should take a snapshot to shorten its log.
@@ -259,74 +222,6 @@ fn backed_up(membership: &Membership, group: &Group) -> Option<u64> {
     (index > 0 && group.log().pinned_segments() < BACKUP_SEGMENTS_MAX).then_some(index)
 }
 
-/// Transfers leadership away from a leader that receives no responses from a quorum.
-///
-/// Such a leader cannot commit anything, but its heartbeats may still reach the followers and
-/// prevent an election. The transfer stops the heartbeats, so either the successor receives the
-/// transfer request or an election starts.
-async fn step_down_without_quorum(membership: &Membership, group: &Group, progress: &Progress, silent_for: Duration) {
-    let others = progress.voting.iter().filter(|(_, node)| **node != membership.options.node);
-    let Some((successor, _)) = others.max_by_key(|(replica, _)| progress.matched.get(replica)) else { return };
-    sometimes!(true, "a leader stepped down after losing its quorum");
-    tracing::warn!(partition = %group.id(), successor, ?silent_for, "this leader has lost contact with a quorum of the \
-        partition's replicas; transferring leadership");
-    group.transfer(nethical_protocol::ids::ReplicaId(*successor)).await;
-}
-
-/// Transfers leadership to a reachable voter with free disk space. A leader whose disk is nearly
-/// full must step down, because it cannot lead without appending to its log.
-async fn step_down_if_disk_full(membership: &Membership, group: &Group, progress: &Progress) {
-    let present = membership.env.directory.present();
-    let machine = &membership.machine;
-    let has_capacity = |(_, node): &(&u64, &NodeId)| present.contains(node) && !machine.is_short(**node);
-    let others = progress.voting.iter().filter(has_capacity);
-    let Some((successor, _)) = others.max_by_key(|(replica, _)| progress.matched.get(replica)) else { return };
-    tracing::warn!(partition = %group.id(), successor, "disk is nearly full; transferring leadership");
-    group.transfer(nethical_protocol::ids::ReplicaId(*successor)).await;
-}
-
-/// Returns the replica that should take over leadership, which is the replica on the preferred
-/// node.
-///
-/// Returns `None` if this node is already the preferred node. Also returns `None` if the preferred
-/// node is unreachable, has a nearly full disk or an unreliable clock, or has not received the log
-/// up to `index_min`.
-fn successor(membership: &Membership, group: &Group, progress: &Progress, index_min: u64) -> Option<u64> {
-    let topology = membership.topology.now();
-    let present = membership.env.directory.present();
-    let is_up = |node: &&NodeId| topology.member(**node).is_some_and(|member| member.state == MemberState::Up);
-    let is_there = |node: NodeId| node == membership.options.node || present.contains(&node);
-    let up: Vec<NodeId> = topology.placement(group.id())?.wanted.iter().filter(is_up).copied().collect();
-    let region = topology.home_of(group.id()).map(|home| home.spec.region.as_str());
-    let preferred = preferred_of(&up, is_there, |node| Some(topology.region(node)) == region)?;
-    if preferred == membership.options.node {
-        return None;
-    }
-    if membership.machine.is_short(preferred) {
-        return None;
-    }
-    let clock = &*membership.env.clock;
-    let nodes = membership.topology.size();
-    if !membership.clock_monitor.trusts(preferred, clock, nodes) {
-        return None;
-    }
-    let (replica, _) = progress.voting.iter().find(|(_, node)| **node == preferred)?;
-    (*progress.matched.get(replica)? >= index_min).then_some(*replica)
-}
-
-/// Chooses the preferred leader among `up`, the group's nodes that are in the state `Up`.
-///
-/// The preferred leader is the first reachable node in the region of the partition's home. If there
-/// is none, it is the first node in `up`, unless that node is unreachable.
-fn preferred_of(
-    up: &[NodeId],
-    is_there: impl Fn(NodeId) -> bool,
-    is_at_home: impl Fn(NodeId) -> bool,
-) -> Option<NodeId> {
-    let at_home = up.iter().copied().find(|node| is_there(*node) && is_at_home(*node));
-    at_home.or(up.first().copied().filter(|node| is_there(*node)))
-}
-
 /// Builds a bootstrap record from this node's configuration and a random cluster id, and encodes it
 /// as a log entry.
 fn bootstrap_entry(membership: &Membership, topology: Topology) -> Bytes {
@@ -338,30 +233,6 @@ fn bootstrap_entry(membership: &Membership, topology: Topology) -> Bytes {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_successor_may_lag_by_one_long_round_trip() {
-        // At 500 entries per second, 250 entries are appended per round, and 165 during a round
-        // trip of 330 ms.
-        let mut memory = RoundState::default();
-        memory.successor_index_min(1_000);
-        let index_min = memory.successor_index_min(1_250);
-        assert!(index_min <= 1_250 - 165);
-        assert!(index_min > 750, "a replica that is a second behind is still catching up");
-    }
-
-    #[test]
-    fn another_node_in_the_home_region_leads_if_the_first_is_drained_or_unreachable() {
-        let preferred = |up: &[u64], absent: u64| {
-            let up: Vec<NodeId> = up.iter().copied().map(NodeId).collect();
-            preferred_of(&up, |node| node.0 != absent, |node| node.0 != 2).map(|node| node.0)
-        };
-        assert_eq!(preferred(&[1, 2, 3], 0), Some(1));
-        assert_eq!(preferred(&[1, 2, 3], 1), Some(3));
-        assert_eq!(preferred(&[2, 3], 0), Some(3), "node 1 is drained, and node 2 is abroad");
-        assert_eq!(preferred(&[2, 3], 3), Some(2));
-        assert_eq!(preferred(&[1, 2], 1), None);
-    }
 
     #[test]
     fn a_group_needs_no_snapshot_if_it_applied_nothing_since_the_last_one() {

@@ -22,7 +22,7 @@ fn numbers(list: &Value) -> Vec<u64> {
     list.as_array().into_iter().flatten().filter_map(Value::as_u64).collect()
 }
 
-/// Sends `signal` to two nodes that share a partition, and checks the reads of a third node.
+/// Sends `signal` to the two followers of a partition, and checks the reads of a third node.
 fn reads_are_partial_and_quick(signal: Signal) {
     let arguments = ["--nodes=5", "--region=eu-west-1", "--partitions=6"];
     let cluster = Cluster::start_with(|_| arguments.map(str::to_owned).into()).expect("a cluster");
@@ -40,7 +40,9 @@ fn reads_are_partial_and_quick(signal: Signal) {
     let status = cluster.get(1, "/v1/status").expect("the status");
     let groups = status["partitions"].as_array().expect("partitions");
     let partitions: Vec<&Value> = groups.iter().filter(|group| group["home"] != "").collect();
-    let down: Vec<u64> = numbers(&partitions[0]["replicas"]).into_iter().take(2).collect();
+    let mut down = numbers(&partitions[0]["replicas"]);
+    down.retain(|node| partitions[0]["leader"] != *node);
+    down.truncate(2);
     let is_lost = |group: &&&Value| down.iter().all(|node| numbers(&group["replicas"]).contains(node));
     let lost: Vec<u64> = partitions.iter().filter(is_lost).filter_map(|group| group["id"].as_u64()).collect();
     let asked = (1..=5u16).find(|node| !down.contains(&u64::from(*node))).expect("a remaining node");
@@ -84,22 +86,21 @@ fn reads_are_partial_and_quick(signal: Signal) {
         read(path);
     }
 
-    // A lost partition stops being awaited after the revocation bound, unless its leader survives and
-    // stays in contact with the control group. The command and the list must agree in either case.
+    // The hold is acknowledged once the lost partitions have passed the revocation bound, even if
+    // their leaders have survived.
     let hold = ["hold", "place", "--tenant", "depot", "--allow-unmatched", "--reason", "drill"];
+    let first_placed = Instant::now();
     loop {
-        let (_, placed) = cluster.cli(asked, &hold).expect("the command line runs");
-        let awaiting = numbers(&placed["ack"]["awaiting"]);
-        let holds = read("/v1/holds?tenant=depot");
-        assert_eq!(holds["holds"][0]["reason"], "drill", "{holds}");
-        let is_past_bound = awaiting.len() < lost.len() || begun.elapsed() > Duration::from_secs(45);
-        if is_past_bound && numbers(&holds["holds"][0]["awaiting"]) == awaiting {
-            assert!(awaiting.iter().all(|partition| lost.contains(partition)), "{placed}");
+        let (code, placed) = cluster.cli(asked, &hold).expect("the command line runs");
+        if code == 0 {
             break;
         }
-        assert!(begun.elapsed() < Duration::from_secs(90), "{placed} differs from {holds}");
+        assert!(first_placed.elapsed() < Duration::from_secs(30), "the hold is not acknowledged: {placed}");
         pause(Duration::from_millis(500));
     }
+    let holds = read("/v1/holds?tenant=depot");
+    assert_eq!(holds["holds"][0]["reason"], "drill", "{holds}");
+    assert!(numbers(&holds["holds"][0]["awaiting"]).is_empty(), "{holds}");
 }
 
 #[test]

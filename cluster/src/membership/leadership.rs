@@ -1,0 +1,350 @@
+//! Decides which node should lead each Raft group, and transfers leadership to it.
+//!
+//! Raft replaces a leader only when its heartbeats stop. A leader with a stalled disk or a wrong
+//! clock still sends heartbeats, so it must step down by itself.
+//!
+//! One predicate, [`assess`], rates both the leader and its possible successors from the health
+//! that each node reports about itself. A leader steps down only for a strictly healthier node, and
+//! leadership returns to the preferred node only if that node is healthy. Leadership therefore never
+//! moves back and forth during a fault, and stays where it is if a fault affects all nodes.
+
+use std::time::Duration;
+
+use nethical_protocol::ids::{NodeId, ReplicaId};
+use nethical_protocol::sometimes;
+use nethical_protocol::status::NodeFault;
+use nethical_protocol::topology::{MemberState, Topology};
+use nethical_raft::group::{Group, Progress};
+
+use crate::membership::Membership;
+use crate::runtime::peers::NodeHealthV1;
+
+/// Minimum time that a node leads a group before it transfers leadership to the preferred node.
+const TRANSFER_AFTER: Duration = Duration::from_secs(3);
+/// Maximum number of entries by which the target of a leadership transfer may lag. The lag is
+/// measured against the leader's log as of the previous maintenance round.
+const SUCCESSOR_BEHIND_MAX: u64 = 64;
+/// How long a healthier successor must have been available before a leader with a network problem
+/// steps down. After an outage the nodes reconnect at slightly different times, which must not cause
+/// transfers.
+const NETWORK_GRACE: Duration = Duration::from_millis(1_500);
+
+/// The reason why a node should not lead a group, in ascending order of severity.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Unfit {
+    /// The node cannot replicate to one of the group's running replicas.
+    BrokenLink,
+    /// The node will stop deciding at the revocation bound.
+    NoControlContact,
+    /// The node cannot append or timestamp entries.
+    Host(NodeFault),
+    /// The leader gets no responses from a quorum, or the successor does not respond to the leader.
+    Unreachable,
+}
+
+impl Unfit {
+    /// Returns `true` if a node with this problem can still commit entries.
+    fn is_minor(self) -> bool {
+        matches!(self, Self::BrokenLink | Self::NoControlContact)
+    }
+}
+
+/// Returns the most severe reason why a node should not lead a group, or `None` if it is fit to
+/// lead. `health` is `None` for an unreachable node, and `hosts_replica` identifies the group's
+/// nodes.
+fn assess(health: Option<&NodeHealthV1>, hosts_replica: impl Fn(NodeId) -> bool) -> Option<Unfit> {
+    let Some(health) = health else { return Some(Unfit::Unreachable) };
+    let control = health.lacks_control_contact.then_some(Unfit::NoControlContact);
+    let link = health.broken_links.iter().copied().any(hosts_replica).then_some(Unfit::BrokenLink);
+    health.fault().map(Unfit::Host).or(control).or(link)
+}
+
+/// A voter on another node that could take over leadership.
+#[derive(Debug, Clone, Copy)]
+struct Candidate {
+    replica: ReplicaId,
+    unfit: Option<Unfit>,
+    /// The highest index that the replica has acknowledged.
+    matched: u64,
+    /// Whether the replica's log is recent enough for a quick transfer.
+    is_caught_up: bool,
+    /// Whether the node is neither draining nor leaving.
+    is_up: bool,
+    /// Whether the node is in the region from which the partition should be led.
+    is_at_home: bool,
+}
+
+/// Chooses the successor of an unfit leader, or returns `None` if the leader should stay.
+///
+/// A leader without a quorum steps down for any voter. It cannot commit anything, but its heartbeats
+/// may still reach the followers and prevent an election. The transfer stops the heartbeats, so
+/// either the successor receives the transfer request or an election starts.
+fn choose_successor(leader: Unfit, candidates: &[Candidate]) -> Option<ReplicaId> {
+    let is_eligible = |candidate: &Candidate| {
+        let is_healthier = candidate.unfit.is_none_or(|unfit| unfit.is_minor() && unfit < leader);
+        leader == Unfit::Unreachable || (is_healthier && (candidate.is_caught_up || !leader.is_minor()))
+    };
+    let rank = |candidate: &Candidate| {
+        let Candidate { unfit, is_caught_up, is_up, is_at_home, matched, .. } = *candidate;
+        (is_caught_up, std::cmp::Reverse(unfit), is_up, is_at_home, matched)
+    };
+    candidates.iter().copied().filter(is_eligible).max_by_key(rank).map(|candidate| candidate.replica)
+}
+
+/// The leadership state of one group that is carried from one maintenance round to the next.
+#[derive(Default, Clone, Copy)]
+pub(super) struct LeadershipRound {
+    leads_since: Option<Duration>,
+    /// Since when this leader has been unfit while a successor was available.
+    replaceable_since: Option<Duration>,
+    /// Last index of the log in the previous round.
+    last_index: u64,
+}
+
+impl LeadershipRound {
+    /// Transfers leadership if this node leads `group`, and is unfit or is not the preferred leader.
+    /// `handed_over` limits a node to one transfer to a preferred leader per round.
+    pub(super) async fn run(
+        &mut self,
+        membership: &Membership,
+        group: &Group,
+        progress: &Progress,
+        handed_over: &mut bool,
+    ) {
+        let now = membership.env.clock.now();
+        let index_min = self.successor_index_min(group.log().last_index());
+        if !group.leadership().borrow().here {
+            self.leads_since = None;
+            self.replaceable_since = None;
+            return;
+        }
+        let leads_since = *self.leads_since.get_or_insert(now);
+
+        let health = membership.replicas.has_quorum(group).then(|| membership.own_health());
+        if let Some(unfit) = assess(health.as_ref(), |node| hosts_replica(progress, node)) {
+            let successor = choose_successor(unfit, &candidates(membership, group, progress, index_min));
+            if let Some(successor) = self.after_grace(unfit, successor, now) {
+                step_down(membership, group, unfit, successor).await;
+            }
+            return;
+        }
+        self.replaceable_since = None;
+
+        if *handed_over || now.saturating_sub(leads_since) < TRANSFER_AFTER {
+            return;
+        }
+        if let Some(successor) = preferred_successor(membership, group, progress, index_min) {
+            sometimes!(true, "leadership was transferred");
+            tracing::info!(partition = %group.id(), successor = successor.0, "transferring leadership to the preferred node");
+            group.transfer(successor).await;
+            *handed_over = true;
+            self.leads_since = Some(now);
+        }
+    }
+
+    /// Returns `successor` once it is time to step down, which for a minor problem is after
+    /// [`NETWORK_GRACE`].
+    fn after_grace(&mut self, unfit: Unfit, successor: Option<ReplicaId>, now: Duration) -> Option<ReplicaId> {
+        self.replaceable_since = successor.map(|_| self.replaceable_since.unwrap_or(now));
+        let waited = now.saturating_sub(self.replaceable_since?);
+        successor.filter(|_| !unfit.is_minor() || waited >= NETWORK_GRACE)
+    }
+
+    /// Records `last_index` for the next round. Returns the log index that a replica must have
+    /// reached before leadership can be transferred to it.
+    ///
+    /// The result is based on the last index of the previous maintenance round, not the current
+    /// one. A replica in a distant region always lags by one round trip, which amounts to hundreds
+    /// of entries in a busy group.
+    fn successor_index_min(&mut self, last_index: u64) -> u64 {
+        std::mem::replace(&mut self.last_index, last_index).saturating_sub(SUCCESSOR_BEHIND_MAX)
+    }
+}
+
+fn hosts_replica(progress: &Progress, node: NodeId) -> bool {
+    progress.replicas.values().any(|host| *host == node)
+}
+
+fn is_up(topology: &Topology, node: NodeId) -> bool {
+    topology.member(node).is_some_and(|member| member.state == MemberState::Up)
+}
+
+fn is_at_home(topology: &Topology, group: &Group, node: NodeId) -> bool {
+    topology.home_of(group.id()).is_some_and(|home| home.spec.region == topology.region(node))
+}
+
+/// Rates all voters on other nodes as successors.
+fn candidates(membership: &Membership, group: &Group, progress: &Progress, index_min: u64) -> Vec<Candidate> {
+    let others = progress.voting.iter().filter(|(_, node)| **node != membership.options.node);
+    others.map(|(replica, node)| candidate(membership, group, progress, *replica, *node, index_min)).collect()
+}
+
+/// Rates the voter `replica` on `node` as a successor.
+fn candidate(
+    membership: &Membership,
+    group: &Group,
+    progress: &Progress,
+    replica: u64,
+    node: NodeId,
+    index_min: u64,
+) -> Candidate {
+    let topology = membership.topology.now();
+    let clock = &*membership.env.clock;
+    let mut health = membership.rpc.peers.lock().health(node, clock.now()).cloned();
+    if let Some(health) = &mut health {
+        // A node that reaches few peers cannot detect that its own clock is wrong.
+        // While no majority of the clocks agrees, no successor is fit, because none can begin a term.
+        health.is_clock_skewed |= !membership.clock_monitor.trusts(node, clock, membership.topology.size());
+    }
+
+    let matched = progress.matched.get(&replica).copied();
+    Candidate {
+        replica: ReplicaId(replica),
+        unfit: assess(health.as_ref(), |other| hosts_replica(progress, other)),
+        matched: matched.unwrap_or(0),
+        is_caught_up: matched.is_some_and(|matched| matched >= index_min),
+        is_up: is_up(&topology, node),
+        is_at_home: is_at_home(&topology, group, node),
+    }
+}
+
+async fn step_down(membership: &Membership, group: &Group, reason: Unfit, successor: ReplicaId) {
+    sometimes!(reason == Unfit::Unreachable, "a leader stepped down after losing its quorum");
+    sometimes!(reason == Unfit::Host(NodeFault::ClockSkew), "a leader stepped down because of clock skew");
+    tracing::warn!(partition = %group.id(), ?reason, successor = successor.0, "this node is unfit to lead; \
+        transferring leadership");
+    group.transfer(successor).await;
+
+    // Without a quorum or a working disk, Raft may report this replica as the leader indefinitely.
+    // The node would then keep accepting the partition's actions. It would also keep renewing the
+    // partition's contact with the control group, so no hold could be acknowledged.
+    if let Some(replica) = membership.replicas.partition(group.id()).filter(|_| !reason.is_minor()) {
+        replica.resign();
+    }
+}
+
+/// Returns the voter on the preferred node, if that is another node, is fit to lead and has received
+/// the log up to `index_min`.
+fn preferred_successor(
+    membership: &Membership,
+    group: &Group,
+    progress: &Progress,
+    index_min: u64,
+) -> Option<ReplicaId> {
+    let topology = membership.topology.now();
+    let own = membership.options.node;
+    let present = membership.env.directory.present();
+    let wanted = &topology.placement(group.id())?.wanted;
+    let up: Vec<NodeId> = wanted.iter().copied().filter(|node| is_up(&topology, *node)).collect();
+    let is_there = |node: NodeId| node == own || present.contains(&node);
+    let preferred =
+        preferred_of(&up, is_there, |node| is_at_home(&topology, group, node)).filter(|node| *node != own)?;
+
+    let (replica, _) = progress.voting.iter().find(|(_, node)| **node == preferred)?;
+    let candidate = candidate(membership, group, progress, *replica, preferred, index_min);
+    (candidate.unfit.is_none() && candidate.is_caught_up).then_some(candidate.replica)
+}
+
+/// Chooses the preferred leader among `up`, the group's nodes that are in the state `Up`.
+///
+/// The preferred leader is the first reachable node in the region of the partition's home. If there
+/// is none, it is the first node in `up`, unless that node is unreachable.
+fn preferred_of(
+    up: &[NodeId],
+    is_there: impl Fn(NodeId) -> bool,
+    is_at_home: impl Fn(NodeId) -> bool,
+) -> Option<NodeId> {
+    let at_home = up.iter().copied().find(|node| is_there(*node) && is_at_home(*node));
+    at_home.or(up.first().copied().filter(|node| is_there(*node)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const STALLED: Unfit = Unfit::Host(NodeFault::DiskStalled);
+    const FULL: Unfit = Unfit::Host(NodeFault::DiskFull);
+    const SKEWED: Unfit = Unfit::Host(NodeFault::ClockSkew);
+
+    fn voter(replica: u64, unfit: Option<Unfit>) -> Candidate {
+        Candidate { replica: ReplicaId(replica), unfit, matched: 9, is_caught_up: true, is_up: true, is_at_home: true }
+    }
+
+    fn chosen(leader: Unfit, candidates: &[Candidate]) -> Option<u64> {
+        choose_successor(leader, candidates).map(|replica| replica.0)
+    }
+
+    #[test]
+    fn the_most_severe_problem_that_concerns_the_group_is_reported() {
+        let assessed = |health: &NodeHealthV1| assess(Some(health), |node| node.0 <= 3);
+        let mut health = NodeHealthV1 { broken_links: vec![NodeId(4)], ..NodeHealthV1::default() };
+        assert_eq!(assessed(&health), None, "node 4 has no replica");
+        health.broken_links.push(NodeId(3));
+        assert_eq!(assessed(&health), Some(Unfit::BrokenLink));
+        health.lacks_control_contact = true;
+        assert_eq!(assessed(&health), Some(Unfit::NoControlContact));
+        health.is_disk_stalled = true;
+        assert_eq!(assessed(&health), Some(STALLED));
+        assert_eq!(assess(None, |_| true), Some(Unfit::Unreachable));
+    }
+
+    #[test]
+    fn two_unfit_nodes_never_pass_leadership_back_and_forth() {
+        let reasons = [Unfit::BrokenLink, Unfit::NoControlContact, FULL, STALLED, SKEWED];
+        for first in reasons {
+            assert_eq!(chosen(first, &[voter(2, Some(first)), voter(3, None)]), Some(3));
+            for second in reasons {
+                let passes = |from, to| chosen(from, &[voter(2, Some(to))]).is_some();
+                assert!(!(passes(first, second) && passes(second, first)), "{first:?} and {second:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_successor_must_be_able_to_commit_unless_the_leader_has_no_quorum() {
+        assert_eq!(chosen(SKEWED, &[voter(2, Some(FULL)), voter(3, Some(Unfit::Unreachable))]), None);
+        assert_eq!(chosen(STALLED, &[voter(2, Some(Unfit::NoControlContact))]), Some(2));
+        assert_eq!(chosen(Unfit::Unreachable, &[voter(2, Some(Unfit::Unreachable))]), Some(2));
+    }
+
+    #[test]
+    fn a_leader_that_can_commit_waits_for_a_caught_up_successor_and_for_the_grace_period() {
+        let lagging = [Candidate { is_caught_up: false, ..voter(2, None) }];
+        assert_eq!(chosen(Unfit::BrokenLink, &lagging), None);
+        assert_eq!(chosen(STALLED, &lagging), Some(2));
+
+        let mut round = LeadershipRound::default();
+        let mut steps_down = |unfit, has_successor: bool, second| {
+            round.after_grace(unfit, has_successor.then_some(ReplicaId(2)), Duration::from_secs(second)).is_some()
+        };
+        assert!(!steps_down(Unfit::NoControlContact, true, 10));
+        assert!(!steps_down(Unfit::NoControlContact, false, 11));
+        assert!(!steps_down(Unfit::NoControlContact, true, 12), "the grace period starts again");
+        assert!(steps_down(STALLED, true, 12));
+        assert!(steps_down(Unfit::NoControlContact, true, 14));
+    }
+
+    #[test]
+    fn a_successor_may_lag_by_one_long_round_trip() {
+        // At 500 entries per second, 250 entries are appended per round, and 165 during a round
+        // trip of 330 ms.
+        let mut memory = LeadershipRound::default();
+        memory.successor_index_min(1_000);
+        let index_min = memory.successor_index_min(1_250);
+        assert!(index_min <= 1_250 - 165);
+        assert!(index_min > 750, "a replica that is a second behind is still catching up");
+    }
+
+    #[test]
+    fn another_node_in_the_home_region_leads_if_the_first_is_drained_or_unreachable() {
+        let preferred = |up: &[u64], absent: u64| {
+            let up: Vec<NodeId> = up.iter().copied().map(NodeId).collect();
+            preferred_of(&up, |node| node.0 != absent, |node| node.0 != 2).map(|node| node.0)
+        };
+        assert_eq!(preferred(&[1, 2, 3], 0), Some(1));
+        assert_eq!(preferred(&[1, 2, 3], 1), Some(3));
+        assert_eq!(preferred(&[2, 3], 0), Some(3), "node 1 is drained, and node 2 is abroad");
+        assert_eq!(preferred(&[2, 3], 3), Some(2));
+        assert_eq!(preferred(&[1, 2], 1), None);
+    }
+}
