@@ -21,6 +21,7 @@ use crate::decide::LeaderContext;
 use crate::decide::keys::Keys;
 use crate::decide::observers::Observers;
 use crate::membership::join::Ready;
+use crate::membership::lag::LagMonitor;
 use crate::membership::messages::{
     BootstrapRequestV1, ConfirmClockRequestV1, ConfirmClockResponseV1, HelloRequestV1, HelloResponseV1, JoinRequestV2,
     JoinResponseV2, ProbeRequestV1, ProbeResponseV1, ReplicasRequestV1, ReplicasResponseV1, SettingsRequestV1,
@@ -44,6 +45,7 @@ mod first_homes;
 pub mod health;
 mod homes;
 pub mod join;
+pub mod lag;
 mod leadership;
 pub mod members;
 pub mod messages;
@@ -84,6 +86,8 @@ pub struct Membership {
     pub ready: Ready,
     /// Round-trip times to the other nodes.
     pub round_trips: RoundTripMonitor,
+    /// Tracks which voters lag in the groups that this node leads.
+    pub lag: LagMonitor,
     /// When this node started, as monotonic time and as nanoseconds since the Unix epoch.
     pub started: (Duration, u64),
 }

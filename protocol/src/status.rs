@@ -55,6 +55,10 @@ pub struct NodeStatus {
     pub unreachable_since_ms: Option<u64>,
     /// Whether the node is ready to serve decisions.
     pub ready: bool,
+    /// The most severe fault of the node's disk or clock. Absent if it has none or did not respond.
+    pub fault: Option<NodeFault>,
+    /// Ids of the running nodes that this node cannot reach directly.
+    pub broken_links: Vec<u64>,
     /// The partitions that the node leads. For each of them, a quorum has confirmed that the node
     /// is the leader.
     pub leader_of: Vec<u32>,
@@ -150,6 +154,9 @@ pub struct PartitionStatus {
     pub replicas: Vec<u64>,
     /// Ids of the nodes in `replicas` whose replica responded.
     pub reachable_replicas: Vec<u64>,
+    /// Ids of the nodes in `reachable_replicas` that count towards fault tolerance. Their replica is
+    /// running and has recent entries, and their disk and clock work.
+    pub healthy_replicas: Vec<u64>,
 }
 
 impl PartitionStatus {
@@ -165,8 +172,9 @@ word_enum! {
     pub enum Condition {
         /// All nodes are ready, and all partitions can make decisions.
         Healthy = "healthy",
-        /// All partitions can make decisions, but a node is unreachable or not ready, or the
-        /// external detector is failing or is not configured identically on all nodes.
+        /// All partitions can make decisions, but a node is unreachable or not ready, a disk, clock,
+        /// link or replica is unhealthy, or the external detector is failing or is not configured
+        /// identically on all nodes.
         Degraded = "degraded",
         /// Some partitions cannot make decisions, so their agents must wait.
         PartlyUnavailable = "partly_unavailable",
@@ -188,7 +196,7 @@ word_enum! {
         /// the external detector. Differing detector settings also count. All agents still get
         /// verdicts.
         L1 = "L1",
-        /// A node is unreachable or not ready, or some partitions cannot make decisions.
+        /// A node, link or replica is unhealthy, or some partitions cannot make decisions.
         L2 = "L2",
         /// The cluster cannot make decisions. The records and proofs stored on the node can still
         /// be read.
@@ -231,6 +239,8 @@ pub struct ClusterStatus {
     /// Human-readable description of the failures that all homes can currently survive. Empty
     /// before bootstrap.
     pub survival: String,
+    /// Whether a cluster-wide hold blocks all agents, as it does after a restore.
+    pub all_agents_held: bool,
     /// Human-readable warnings about these conditions:
     ///
     /// - The bootstrap is unfinished.

@@ -10,8 +10,10 @@ use nethical_protocol::time::rfc3339;
 use nethical_protocol::topology::MemberState;
 
 use crate::membership::diagnosis::detector::DetectorProblem;
+use crate::membership::diagnosis::faults::PartialFailure;
 
 mod detector;
+mod faults;
 
 /// Diagnoses the cluster from the status that a node has collected.
 pub fn of(status: &ClusterStatus) -> Diagnosis {
@@ -34,6 +36,7 @@ struct Triage<'a> {
     status: &'a ClusterStatus,
     gone: Vec<&'a NodeStatus>,
     unready: Vec<&'a NodeStatus>,
+    failures: Vec<PartialFailure>,
     /// The partitions that host agents.
     partitions: Vec<&'a PartitionStatus>,
     /// The partitions that cannot make decisions.
@@ -52,6 +55,7 @@ impl<'a> Triage<'a> {
             status,
             gone: status.nodes.iter().filter(|node| !node.answers()).collect(),
             unready: status.nodes.iter().filter(|node| node.answers() && !node.ready).collect(),
+            failures: faults::partial_failures(status),
             standing: partitions.iter().copied().filter(|group| !group.decides()).collect(),
             headless: others.into_iter().filter(|group| !group.decides()).collect(),
             partitions,
@@ -63,10 +67,11 @@ impl<'a> Triage<'a> {
         self.headless.iter().any(|group| GroupId(group.id) == GroupId::CONTROL)
     }
 
-    /// Returns the first part of the summary, which reports unreachable nodes or a control group
-    /// without a leader. Returns `None` if neither applies.
+    /// Returns the first part of the summary, which reports unreachable nodes, a partial failure or a
+    /// control group without a leader. Returns `None` if none of these applies.
     fn loss(&self) -> Option<String> {
         match (self.gone.len(), self.status.nodes.len()) {
+            (0, _) if !self.failures.is_empty() => Some(capitalised(&self.failures[0].cause)),
             (0, _) => self
                 .headless
                 .iter()
@@ -86,6 +91,7 @@ impl<'a> Triage<'a> {
             (0, _) if self.lacks_control_quorum() => {
                 "decisions will stop within 10 seconds, and all agents must then wait".to_owned()
             }
+            (0, _) if self.status.all_agents_held => "all agents are blocked by a cluster-wide hold".to_owned(),
             (0, _) => format!("all agents are being governed{}", self.margin()),
         }
     }
@@ -96,10 +102,9 @@ impl<'a> Triage<'a> {
         let single: Vec<_> = self.partitions.iter().filter(|group| group.replicas.len() == 1).collect();
         let homes: Vec<&str> = single.iter().map(|group| group.home.as_str()).sorted().dedup().collect();
         let needed = self.status.groups.iter().filter(|group| GroupId(group.id) != GroupId::META);
-        let spare =
-            needed.map(|group| group.reachable_replicas.len().saturating_sub(group.replicas.len() / 2 + 1)).min();
+        let spare = needed.map(|group| group.healthy_replicas.len().saturating_sub(group.replicas.len() / 2 + 1)).min();
         match (self.unready.first(), self.headless.first()) {
-            (Some(node), _) if self.gone.is_empty() => format!(", but node {} is not ready", node.id),
+            (Some(node), _) if self.loss().is_none() => format!(", but node {} is not ready", node.id),
             (_, Some(group)) => format!(", but partition {} has no leader", group.id),
             _ if !self.detector.is_empty() => format!(", but {}", self.detector[0].caveat),
             _ if single.len() == self.partitions.len() => {
@@ -112,9 +117,10 @@ impl<'a> Triage<'a> {
         }
     }
 
-    /// Returns `true` if every node is ready and every Raft group has a working leader.
+    /// Returns `true` if every node is ready and healthy, and every Raft group has a working leader.
     fn is_intact(&self) -> bool {
-        self.gone.is_empty() && self.unready.is_empty() && self.headless.is_empty() && self.standing.is_empty()
+        let are_nodes_healthy = self.gone.is_empty() && self.unready.is_empty() && self.failures.is_empty();
+        are_nodes_healthy && self.headless.is_empty() && self.standing.is_empty()
     }
 
     fn condition(&self) -> Condition {
@@ -160,7 +166,12 @@ impl<'a> Triage<'a> {
             1 => Some("1 partition is moving to other nodes".to_owned()),
             moves => Some(format!("{moves} partitions are moving to other nodes")),
         };
+        let held = self.status.all_agents_held.then(|| {
+            "a cluster-wide hold blocks all agents; review its reason, then run `nethical hold lift --all`".to_owned()
+        });
         gone.chain(silent)
+            .chain(self.failures.iter().map(|failure| format!("{}: {}", failure.cause, failure.advice)))
+            .chain(held)
             .chain(unready)
             .chain(self.unavailable_partitions())
             .chain(self.detector.iter().map(|problem| problem.detail.clone()))
@@ -194,9 +205,9 @@ impl<'a> Triage<'a> {
     /// cluster is too small.
     fn under_replicated(&self) -> Option<String> {
         let thin = || {
-            self.status.groups.iter().filter(|group| group.reachable_replicas.len() < group.replication_factor as usize)
+            self.status.groups.iter().filter(|group| group.healthy_replicas.len() < group.replication_factor as usize)
         };
-        let (fewest, copies) = thin().map(|group| (group.reachable_replicas.len(), group.replication_factor)).min()?;
+        let (fewest, copies) = thin().map(|group| (group.healthy_replicas.len(), group.replication_factor)).min()?;
         let more = match (self.status.replication_factor as usize).saturating_sub(self.status.nodes.len()) {
             0 => String::new(),
             1 => "; add 1 node".to_owned(),
@@ -219,7 +230,9 @@ impl<'a> Triage<'a> {
             // An unreachable node that is leaving the cluster does not need to be restarted. The
             // node list shows why its replicas have not moved to other nodes yet.
             _ if !self.gone.is_empty() => Some("nethical node list".to_owned()),
+            _ if !self.failures.is_empty() => Some(self.failures[0].command.clone()),
             Some(node) => Some(format!("curl 'http://{}/readyz?verbose'", bare(&node.http))),
+            None if status.all_agents_held => Some("nethical hold list".to_owned()),
             // An election takes a few seconds, so suggest checking the status again.
             None if self.condition() != Condition::Healthy => Some("nethical status".to_owned()),
             None if status.nodes.len() < status.replication_factor as usize => {

@@ -81,11 +81,13 @@ impl Health {
         }
         self.led = led;
         let is_missing = topology.active().any(|member| !present.contains(&member.node));
+        let health = membership.own_health();
+        let is_impaired = health.fault().is_some() || !health.broken_links.is_empty();
         let is_detector_failing = membership.context.detector.status().is_some_and(|status| status.failure.is_some());
         let level = match () {
             () if topology.homes.is_empty() => Level::L4,
             () if membership.rules.check_caught_up().is_err() => Level::L3,
-            () if is_missing || headless + thin > 0 || !membership.is_ready() => Level::L2,
+            () if is_missing || is_impaired || headless + thin > 0 || !membership.is_ready() => Level::L2,
             () if is_detector_failing || !membership.outages().is_empty() => Level::L1,
             () => Level::L0,
         };

@@ -183,7 +183,7 @@ mod tests {
     fn an_unreachable_member_immediately_affects_the_survival_status() {
         let survival = |gone| as_reached(&topology(), |node| node.0 != gone).survival(Some("b")).to_string();
         assert_eq!(survival(0), "survives any one region");
-        assert!(survival(2).starts_with("does not survive node"), "{}", survival(2));
+        assert!(survival(2).starts_with("does not survive the loss of node"), "{}", survival(2));
     }
 
     #[test]

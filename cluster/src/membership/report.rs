@@ -24,6 +24,7 @@ impl ReportRequestV1 {
             up_ms: ms(env.clock.now().saturating_sub(started)),
             heard: env.directory.silence().into_iter().map(|(node, silent)| (node.0, ms(silent))).collect(),
             ready: membership.is_ready(),
+            health: membership.own_health(),
             warnings: membership.home_warning().into_iter().chain(waiting).collect(),
             outages: membership.outages(),
             detector: membership.context.detector.status(),
@@ -41,11 +42,14 @@ impl ReportRequestV1 {
 }
 
 fn group_report(membership: &Membership, group: &Group, leaves: u64) -> GroupReportV1 {
-    let Progress { term, applied, voters, .. } = group.progress();
+    let progress = group.progress();
     let leads = membership.replicas.has_quorum(group);
+    let lagging = if leads { membership.lag.lagging(group.id(), &progress) } else { Vec::new() };
+    let is_running = group.is_running() && !membership.replicas.starting.lock().contains_key(&group.id());
+    let Progress { term, applied, voters, .. } = progress;
     let voters = voters.into_iter().map(|node| node.0).collect();
     let refuses = if leads { refusal(membership, group) } else { None };
-    GroupReportV1 { group: group.id().0, leads, refuses, term, applied, leaves, voters }
+    GroupReportV1 { group: group.id().0, leads, refuses, term, applied, leaves, voters, is_running, lagging }
 }
 
 /// If this node leads `group` but would currently refuse requests, returns the reason. The control

@@ -6,11 +6,14 @@ use std::sync::Arc;
 
 use itertools::Itertools;
 
+use nethical_protocol::control::HoldScope;
 use nethical_protocol::control::caller::{Caller, Permission};
 use nethical_protocol::error::Problem;
 use nethical_protocol::ids::{GroupId, NodeId};
-use nethical_protocol::status::{ClusterStatus, Diagnosis, HomeStatus, NodeStatus, PartitionStatus};
-use nethical_protocol::topology::Member;
+use nethical_protocol::settings::quarantine::HoldEffect;
+use nethical_protocol::status::{ClusterStatus, Diagnosis, HomeStatus, NodeFault, NodeStatus, PartitionStatus};
+use nethical_protocol::topology::survival::Impairments;
+use nethical_protocol::topology::{Member, Topology};
 
 use crate::membership::homes::as_reached;
 use crate::membership::{Membership, diagnosis};
@@ -35,14 +38,19 @@ pub async fn status_for(membership: Arc<Membership>, caller: Arc<Caller>) -> Res
 pub async fn cluster_status(membership: &Arc<Membership>) -> ClusterStatus {
     let reports = reports(&membership.rpc).await;
     let topology = membership.topology.now();
-    let now_ms = membership.env.clock.wall_ns() / 1_000_000;
+    let now_ns = membership.env.clock.wall_ns();
     let status_of = |group| PartitionStatus {
         home: topology.placement(group).map(|placement| placement.home.clone()).unwrap_or_default(),
         replication_factor: topology.replication_target(group) as u32,
         ..group_status(group, &membership.topology.placed(group), &reports)
     };
     let groups: Vec<PartitionStatus> = membership.topology.groups().map(status_of).collect();
-    let reached = as_reached(&topology, |node| reports.iter().any(|report| report.node == node.0));
+    let nodes: Vec<NodeStatus> =
+        topology.active().map(|member| node_status(member, &groups, &reports, now_ns / 1_000_000)).collect();
+    let (survival, homes) = fault_tolerance(&topology, &nodes, &groups);
+    let view = membership.rules.view();
+    let all_agents_held =
+        view.holds(now_ns).any(|(_, held)| held.spec.scope == HoldScope::All && held.spec.effect == HoldEffect::Block);
     // Use a set to remove duplicate warnings. For example, if no home is led from a region, every
     // node in that region reports the same warning.
     let mut warnings: BTreeSet<String> = reports.iter().flat_map(|report| report.warnings.clone()).collect();
@@ -54,14 +62,43 @@ pub async fn cluster_status(membership: &Arc<Membership>) -> ClusterStatus {
         reported_by: membership.options.node.0,
         replication_factor: topology.replicas,
         moves: topology.changes_in_progress() as u32,
-        survival: if topology.homes.is_empty() { String::new() } else { reached.survival(None).to_string() },
+        survival,
+        all_agents_held,
         warnings: warnings.into_iter().collect(),
         outages: outages.unique_by(|outage| outage.split(": ").next()).cloned().collect(),
-        homes: HomeStatus::all(&reached),
-        nodes: topology.active().map(|member| node_status(member, &groups, &reports, now_ms)).collect(),
+        homes,
+        nodes,
         groups,
     };
     ClusterStatus { diagnosis: diagnosis::of(&status), ..status }
+}
+
+/// Describes the failures that the cluster can survive, and returns the status of each home.
+///
+/// Only healthy voters and working links count. A node with a wrong clock counts as failed, because
+/// a new leader needs a majority of clocks that agree.
+fn fault_tolerance(topology: &Topology, nodes: &[NodeStatus], groups: &[PartitionStatus]) -> (String, Vec<HomeStatus>) {
+    let works = |node: &NodeStatus| node.answers() && node.fault != Some(NodeFault::ClockSkew);
+    let mut actual = as_reached(topology, |id| nodes.iter().any(|node| node.id == id.0 && works(node)));
+    let mut impaired = Impairments::default();
+    for node in nodes {
+        impaired.links.extend(node.broken_links.iter().map(|peer| (NodeId(node.id), NodeId(*peer))));
+    }
+    for placement in &mut actual.groups {
+        let id = placement.group;
+        let Some(group) = groups.iter().find(|group| group.id == id.0) else { continue };
+        // While a group is moving, its voters differ from the nodes that should host it.
+        placement.wanted = group.replicas.iter().copied().map(NodeId).collect();
+        let unhealthy = group.replicas.iter().filter(|node| !group.healthy_replicas.contains(*node));
+        impaired.replicas.extend(unhealthy.map(|node| (id, NodeId(*node))));
+    }
+
+    let mut homes = HomeStatus::all(&actual);
+    for home in homes.iter_mut().filter(|home| !home.partitions.is_empty()) {
+        home.survival = actual.impaired_survival(Some(&home.name), &impaired).to_string();
+    }
+    let survival = if homes.is_empty() { String::new() } else { actual.impaired_survival(None, &impaired).to_string() };
+    (survival, homes)
 }
 
 /// Returns the status of a member. `now_ms` is the current time in milliseconds since the Unix
@@ -83,6 +120,8 @@ fn node_status(member: &Member, groups: &[PartitionStatus], reports: &[NodeRepor
             .filter(|_| report.is_none())
             .map(|silent_ms| now_ms.saturating_sub(silent_ms)),
         ready: report.is_some_and(|report| report.ready),
+        fault: report.and_then(|report| report.health.fault()),
+        broken_links: report.iter().flat_map(|report| &report.health.broken_links).map(|peer| peer.0).collect(),
         leader_of: groups.iter().filter(|group| group.leader == Some(id)).map(|group| group.id).collect(),
         detector: report.and_then(|report| report.detector.clone()),
     }
@@ -114,6 +153,11 @@ fn group_status(group: GroupId, wanted: &[NodeId], reports: &[NodeReportV1]) -> 
     };
     // A new replica does not know the voters yet.
     let replicas = if best.voters.is_empty() { wanted_ids() } else { best.voters.clone() };
+    let is_healthy = |voter: &u64| {
+        let is_running = seen.iter().any(|(node, found)| node == voter && found.is_running);
+        let has_fault = reports.iter().any(|report| report.node == *voter && report.health.fault().is_some());
+        is_running && !has_fault && !best.lagging.contains(voter)
+    };
     PartitionStatus {
         id: group.0,
         leader: best.leads.then_some(*node),
@@ -126,6 +170,7 @@ fn group_status(group: GroupId, wanted: &[NodeId], reports: &[NodeReportV1]) -> 
             .copied()
             .filter(|voter| seen.iter().any(|(node, _)| node == voter))
             .collect(),
+        healthy_replicas: replicas.iter().copied().filter(is_healthy).collect(),
         replicas,
         ..PartitionStatus::default()
     }
@@ -133,11 +178,24 @@ fn group_status(group: GroupId, wanted: &[NodeId], reports: &[NodeReportV1]) -> 
 
 #[cfg(test)]
 mod tests {
+    use nethical_protocol::ring::RingNode;
+    use nethical_protocol::topology::home::HomeSpec;
+
     use super::*;
 
     fn report(node: u64, leads: bool, term: u64) -> NodeReportV1 {
         let voters = vec![1, 2, 3];
-        let group = GroupReportV1 { group: 4, leads, refuses: None, term, applied: 7, leaves: 5, voters };
+        let group = GroupReportV1 {
+            group: 4,
+            leads,
+            refuses: None,
+            term,
+            applied: 7,
+            leaves: 5,
+            voters,
+            is_running: true,
+            lagging: Vec::new(),
+        };
         let shadow = None;
         let canary = None;
         let cosigner = String::new();
@@ -151,6 +209,7 @@ mod tests {
             up_ms,
             heard,
             ready: true,
+            health: Default::default(),
             warnings: Vec::new(),
             outages: Vec::new(),
             detector: None,
@@ -172,6 +231,40 @@ mod tests {
         let dead = status(&[report(1, false, 3)]);
         assert_eq!((dead.leader, dead.reachable_replicas, dead.applied), (None, vec![1], 7));
         assert_eq!(status(&[report(1, true, 3), report(2, true, 4)]).leader, Some(2), "the later term counts");
+    }
+
+    /// Returns the survival line of three nodes in three regions. Node 1 leads every group, and
+    /// `change` modifies the reports.
+    fn survival(change: impl Fn(&mut [NodeReportV1; 3])) -> String {
+        let ring: Vec<RingNode> =
+            (1..).zip(["a", "b", "c"]).map(|(node, region)| RingNode::in_region(NodeId(node), region)).collect();
+        let homes = [HomeSpec::of_region("a")];
+        let topology = Topology::initial(&ring, 3).with_homes(&homes, None, Default::default()).expect("a valid home");
+        let mut reports = [report(1, true, 3), report(2, false, 3), report(3, false, 3)];
+        change(&mut reports);
+
+        let groups: Vec<PartitionStatus> =
+            topology.groups.iter().map(|one| PartitionStatus { id: one.group.0, ..status(&reports) }).collect();
+        let nodes: Vec<NodeStatus> =
+            topology.active().map(|member| node_status(member, &groups, &reports, 0)).collect();
+        let (survival, homes) = fault_tolerance(&topology, &nodes, &groups);
+        assert_eq!(homes[0].survival, survival);
+        survival
+    }
+
+    #[test]
+    fn fault_tolerance_counts_only_healthy_replicas_and_working_links() {
+        assert_eq!(survival(|_| {}), "survives any one region");
+
+        let without_three = "does not survive the loss of node 1 or node 2";
+        assert_eq!(survival(|reports| reports[2].health.is_disk_stalled = true), without_three);
+        assert_eq!(survival(|reports| reports[2].health.is_disk_full = true), without_three);
+        assert_eq!(survival(|reports| reports[2].health.is_clock_skewed = true), without_three);
+        assert_eq!(survival(|reports| reports[2].groups[0].is_running = false), without_three);
+        assert_eq!(survival(|reports| reports[0].groups[0].lagging = vec![3]), without_three);
+
+        let bridged = survival(|reports| reports[1].health.broken_links = vec![NodeId(3)]);
+        assert_eq!(bridged, "does not survive the loss of node 1");
     }
 
     #[test]

@@ -181,6 +181,9 @@ pub(crate) async fn round(
     group.purge(if pins { 0 } else { probe::knob("snapshot.keep-entries", KEPT_ENTRIES) }, needed_after).await;
     if group.leadership().borrow().here {
         voters::settle(membership, group, changing);
+        membership.lag.record(group.id(), group.log().last_index(), now);
+    } else {
+        membership.lag.forget(group.id());
     }
     memory.leadership.run(membership, group, &progress, handed_over).await;
 }

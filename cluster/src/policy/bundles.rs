@@ -122,6 +122,7 @@ mod tests {
                 up_ms: 0,
                 heard: Vec::new(),
                 ready: true,
+                health: Default::default(),
                 warnings: Vec::new(),
                 outages: Vec::new(),
                 detector: None,

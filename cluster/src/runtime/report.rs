@@ -7,6 +7,7 @@ use nethical_protocol::decision::Verdict;
 use nethical_protocol::detector::DetectorStatus;
 
 use crate::runtime::message::message;
+use crate::runtime::peers::NodeHealthV1;
 use crate::runtime::rpc::Rpc;
 
 /// Timeout for fetching a node's report.
@@ -32,6 +33,8 @@ message! {
         pub heard: Vec<(u64, u64)>,
         /// Whether the node is ready to make decisions.
         pub ready: bool,
+        /// The health of the node's disk, clock and links.
+        pub health: NodeHealthV1,
         /// Warnings for the operator. Each explains why a replica is not running, or why the node's
         /// region does not use the home settings that the node is configured with.
         pub warnings: Vec<String>,
@@ -100,6 +103,11 @@ message! {
         pub leaves: u64,
         /// Node ids of the group's voters.
         pub voters: Vec<u64>,
+        /// Whether the replica has finished starting, joining or being repaired, and has not stopped.
+        pub is_running: bool,
+        /// Node ids of the voters that lack entries from several seconds ago. Only the leader fills
+        /// this in.
+        pub lagging: Vec<u64>,
     }
 }
 

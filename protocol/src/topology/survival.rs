@@ -24,10 +24,30 @@ pub struct Survival {
     pub nodes: Vec<NodeId>,
 }
 
+/// Faults that reduce fault tolerance although no member has failed.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Impairments {
+    /// The replicas that cannot contribute to a quorum, for example because they are being repaired.
+    pub replicas: BTreeSet<(GroupId, NodeId)>,
+    /// The pairs of nodes that cannot reach each other, in either order.
+    pub links: BTreeSet<(NodeId, NodeId)>,
+}
+
+impl Impairments {
+    fn are_linked(&self, one: NodeId, other: NodeId) -> bool {
+        !self.links.contains(&(one, other)) && !self.links.contains(&(other, one))
+    }
+}
+
 impl Topology {
     /// Returns the failures that would cause an outage for `home`, or for any home if it is `None`.
     /// Members that are presumed dead are treated as already failed.
     pub fn survival(&self, home: Option<&str>) -> Survival {
+        self.impaired_survival(home, &Impairments::default())
+    }
+
+    /// Like [`Topology::survival`], but does not rely on the replicas and links in `impaired`.
+    pub fn impaired_survival(&self, home: Option<&str>, impaired: &Impairments) -> Survival {
         let is_needed = |one: &&Placement| match one.group {
             GroupId::META => false,
             GroupId::CONTROL => true,
@@ -36,7 +56,7 @@ impl Topology {
         let needed: Vec<&Placement> = self.groups.iter().filter(is_needed).collect();
         let stops = |fails: &dyn Fn(&Member) -> bool| {
             let lost = self.active().filter(|member| member.presumed_dead || fails(member));
-            self.stops_without(&needed, &lost.map(|member| member.node).collect())
+            self.stops_without(&needed, &lost.map(|member| member.node).collect(), impaired)
         };
         let regions: BTreeSet<&String> = self.active().map(|member| &member.region).collect();
         let zones: BTreeSet<(&String, &String)> = self.active().map(|member| (&member.region, &member.zone)).collect();
@@ -51,11 +71,19 @@ impl Topology {
         }
     }
 
-    fn stops_without(&self, needed: &[&Placement], lost: &BTreeSet<NodeId>) -> bool {
-        let works = |node: &&NodeId| !lost.contains(node) && !self.has_left(**node);
+    fn stops_without(&self, needed: &[&Placement], lost: &BTreeSet<NodeId>, impaired: &Impairments) -> bool {
+        // A group works if one of its replicas can lead, which requires direct links to a quorum.
+        let has_quorum = |one: &Placement| {
+            let works = |node: &NodeId| {
+                !lost.contains(node) && !self.has_left(*node) && !impaired.replicas.contains(&(one.group, *node))
+            };
+            let working = || one.wanted.iter().copied().filter(works);
+            working().any(|leader| {
+                working().filter(|node| impaired.are_linked(leader, *node)).count() * 2 > one.wanted.len()
+            })
+        };
         let members = self.active().count();
-        !has_clock_quorum(members - lost.len(), members)
-            || needed.iter().any(|one| one.wanted.iter().filter(works).count() * 2 <= one.wanted.len())
+        !has_clock_quorum(members - lost.len(), members) || !needed.iter().copied().all(has_quorum)
     }
 }
 
@@ -66,7 +94,7 @@ pub fn has_clock_quorum(known: usize, members: usize) -> bool {
     known > members / 2 || (members == 2 && known == 1)
 }
 
-/// Formats a summary such as "survives any one zone; does not survive eu-west-1".
+/// Formats a summary such as "survives any one zone; does not survive the loss of eu-west-1".
 impl std::fmt::Display for Survival {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         if self.regions.is_empty() {
@@ -78,10 +106,10 @@ impl std::fmt::Display for Survival {
             Some(zones) => ("survives any one node; ", zones.clone()),
             None => ("survives any one node; ", self.regions.clone()),
         };
-        write!(f, "{survived}does not survive {}", fatal[..fatal.len().min(NAMED_MAX)].join(", "))?;
+        write!(f, "{survived}does not survive the loss of {}", fatal[..fatal.len().min(NAMED_MAX)].join(" or "))?;
         match fatal.len().saturating_sub(NAMED_MAX) {
             0 => Ok(()),
-            more => write!(f, " and {more} more"),
+            more => write!(f, " or any of {more} more"),
         }
     }
 }

@@ -358,7 +358,7 @@ mod tests {
 
     #[test]
     fn a_status_must_report_the_fault() {
-        let healthy = status(Condition::Healthy, "does not survive node 2", &[1, 2, 3]);
+        let healthy = status(Condition::Healthy, "does not survive the loss of node 2", &[1, 2, 3]);
 
         for component in [Component::Link, Component::Disk(1), Component::Clock] {
             assert!(false_claim(&healthy, component, 5).is_some(), "{component:?}");
@@ -373,8 +373,8 @@ mod tests {
         };
 
         assert!(is_false("survives any one region", &[1, 2, 3], Component::Disk(1)));
-        assert!(is_false("survives any one node; does not survive eu", &[1, 2, 3], Component::Link));
-        assert!(!is_false("does not survive node 2, node 3", &[1, 2, 3], Component::Disk(1)));
+        assert!(is_false("survives any one node; does not survive the loss of eu", &[1, 2, 3], Component::Link));
+        assert!(!is_false("does not survive the loss of node 2 or node 3", &[1, 2, 3], Component::Disk(1)));
         assert!(!is_false("survives any one region", &[1, 2, 3, 4, 5], Component::Disk(1)));
     }
 

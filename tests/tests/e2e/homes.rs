@@ -77,7 +77,10 @@ fn a_home_is_created_used_and_widened_and_invalid_settings_are_refused_with_a_re
     let (code, home, stderr) =
         run(&cluster, "cluster home create us --region us-east-1 --residency us-east-1,us-wset-2");
     assert!(code == 0 && stderr.contains("region us-wset-2, which has no nodes"), "{code}: {stderr}");
-    assert_eq!((nodes_of(&cluster, "us"), &home["survival"]), (vec![json!([1])], &json!("does not survive node 1")));
+    assert_eq!(
+        (nodes_of(&cluster, "us"), &home["survival"]),
+        (vec![json!([1])], &json!("does not survive the loss of node 1"))
+    );
     succeed(&cluster, "tenant put shop --home us --agent-home in-*=ap-south-1");
     assert_eq!(decided_by(&cluster, "clerk"), home["partitions"][0].as_u64());
     assert_eq!(decided_by(&cluster, "in-clerk"), before["homes"][2]["partitions"][0].as_u64());
@@ -210,7 +213,7 @@ fn slow_the_ten_region_files_start_as_one_cluster() {
     );
     assert_eq!(
         (&canada["residency"], &canada["survival"]),
-        (&json!(["ca-central-1"]), &json!("does not survive node 5"))
+        (&json!(["ca-central-1"]), &json!("does not survive the loss of node 5"))
     );
 }
 

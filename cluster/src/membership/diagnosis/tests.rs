@@ -7,6 +7,7 @@ use Condition::*;
 use nethical_protocol::action::ActionKind;
 use nethical_protocol::decision::Verdict;
 use nethical_protocol::detector::{DetectorApi, DetectorFailure, DetectorOptions, DetectorStatus};
+use nethical_protocol::status::NodeFault;
 
 use super::*;
 
@@ -24,6 +25,7 @@ fn cluster(nodes: u64, partitions: u32, gone: &[u64]) -> ClusterStatus {
             replication_factor: 3,
             leader,
             replicas,
+            healthy_replicas: reachable_replicas.clone(),
             reachable_replicas,
             ..PartitionStatus::default()
         }
@@ -41,6 +43,8 @@ fn cluster(nodes: u64, partitions: u32, gone: &[u64]) -> ClusterStatus {
         started_ms: Some(1).filter(|_| !gone.contains(&id)),
         unreachable_since_ms: Some(1_798_000_000_000).filter(|_| gone.contains(&id)),
         ready: !gone.contains(&id),
+        fault: None,
+        broken_links: Vec::new(),
         leader_of: groups.iter().filter(|group| group.leader == Some(id)).map(|group| group.id).collect(),
         detector: None,
     };
@@ -103,6 +107,7 @@ fn losing_the_control_quorum_soon_stops_all_decisions() {
         id: 2,
         leader: Some(5),
         replicas: voters.clone(),
+        healthy_replicas: voters.clone(),
         reachable_replicas: voters,
         ..PartitionStatus::default()
     };
@@ -159,6 +164,7 @@ fn a_home_confined_to_one_node_by_residency_is_reported_but_not_under_replicated
     confined.replication_factor = 1;
     confined.replicas = vec![1];
     confined.reachable_replicas = vec![1];
+    confined.healthy_replicas = vec![1];
     let details = expect(&status, "All agents are being governed, but home ca is not replicated", None, Healthy);
     assert!(details.is_empty(), "{details:?}");
 }
@@ -170,6 +176,7 @@ fn a_control_group_with_four_of_five_replicas_is_under_replicated() {
     control.replication_factor = 5;
     control.replicas = vec![1, 2, 3, 4, 5];
     control.reachable_replicas = vec![1, 2, 3, 4];
+    control.healthy_replicas = vec![1, 2, 3, 4];
     status.groups.truncate(2);
     assert_eq!(of(&status).details[1], "1 of 2 partitions are under-replicated (worst: 4 of 5 replicas)");
 }
@@ -211,6 +218,49 @@ fn the_readiness_endpoint_is_suggested_for_a_node_that_is_not_ready() {
     let next = Some("curl 'http://n3.example.org:8000/readyz?verbose'");
     let details = expect(&status, "All agents are being governed, but node 3 is not ready", next, Degraded);
     assert_eq!(details, ["node 3 is reachable but not ready"]);
+}
+
+#[test]
+fn a_faulty_disk_or_clock_is_named_and_uses_up_the_fault_tolerance() {
+    for (fault, ready, cause, command) in [
+        (NodeFault::DiskStalled, false, "The disk of node 3 is stalled", "on n3.example.org: iostat -x 1"),
+        (NodeFault::DiskFull, true, "The disk of node 3 is nearly full", "on n3.example.org: df -h"),
+        (NodeFault::ClockSkew, false, "The clock of node 3 is wrong", "on n3.example.org: timedatectl"),
+    ] {
+        let mut status = cluster(3, 2, &[]);
+        status.nodes[2].fault = Some(fault);
+        status.nodes[2].ready = ready;
+        status.groups.iter_mut().for_each(|group| group.healthy_replicas = vec![1, 2]);
+        let summary = format!("{cause}: all agents are being governed, but if one more node fails, agents must wait");
+        expect(&status, &summary, Some(command), Degraded);
+    }
+}
+
+#[test]
+fn a_broken_link_is_named_once_and_no_restart_is_suggested() {
+    let mut status = cluster(3, 2, &[]);
+    status.nodes[0].broken_links = vec![3];
+    status.nodes[2].broken_links = vec![1];
+    let summary = "The link between nodes 1 and 3 is broken: all agents are being governed";
+    let details = expect(&status, summary, Some("on n1.example.org: ping n3.example.org"), Degraded);
+    assert_eq!(details.len(), 1, "{details:?}");
+}
+
+#[test]
+fn a_replica_that_is_not_up_to_date_uses_up_the_fault_tolerance() {
+    let mut status = cluster(3, 2, &[]);
+    status.groups[3].healthy_replicas = vec![1, 3];
+    let summary = "Node 2 has replicas that are not up to date: all agents are being governed, but if one more node \
+        fails, agents must wait";
+    let details = expect(&status, summary, Some("nethical cluster partition list"), Degraded);
+    assert!(details[0].ends_with("(partitions: 3)"), "{details:?}");
+}
+
+#[test]
+fn a_hold_on_all_agents_is_reported_although_the_cluster_is_healthy() {
+    let status = ClusterStatus { all_agents_held: true, ..cluster(3, 2, &[]) };
+    let details = expect(&status, "All agents are blocked by a cluster-wide hold", Some("nethical hold list"), Healthy);
+    assert!(details[0].contains("`nethical hold lift --all`"), "{details:?}");
 }
 
 /// Returns a cluster of three nodes that each have their own detector endpoint. `change` modifies

@@ -324,6 +324,8 @@ mod tests {
             started_ms,
             unreachable_since_ms,
             ready,
+            fault: None,
+            broken_links: Vec::new(),
             leader_of,
             detector: None,
         }

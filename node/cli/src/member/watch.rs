@@ -185,6 +185,8 @@ mod tests {
             started_ms: *started_ms,
             unreachable_since_ms: None,
             ready: started_ms.is_some(),
+            fault: None,
+            broken_links: vec![],
             leader_of: vec![],
             detector: None,
         };

@@ -265,7 +265,7 @@ fn print_nodes(status: &ClusterStatus) -> anyhow::Result<()> {
 fn print_partitions(status: &ClusterStatus) -> anyhow::Result<()> {
     let rows = status.groups.iter().map(|group| {
         let leader = group.leader.map_or("none".to_owned(), |leader| leader.to_string());
-        let reached = format!("{} of {}", group.reachable_replicas.len(), group.replicas.len());
+        let healthy = format!("{} of {}", group.healthy_replicas.len(), group.replicas.len());
         row![
             group.id,
             text_or_dash(&group.home),
@@ -274,11 +274,11 @@ fn print_partitions(status: &ClusterStatus) -> anyhow::Result<()> {
             group.applied,
             group.leaves,
             numbers(&group.replicas),
-            reached
+            healthy
         ]
     });
     output::print_rows(
-        &["PARTITION", "HOME", "LEADER", "TERM", "APPLIED", "LEAVES", "REPLICAS", "REACHABLE"],
+        &["PARTITION", "HOME", "LEADER", "TERM", "APPLIED", "LEAVES", "REPLICAS", "HEALTHY"],
         rows,
         "no partitions",
     )

@@ -102,17 +102,17 @@ function Details({ status }: { status: Status }) {
                 ),
             },
             {
-              title: "Replicas up",
-              cell: ({ reachable_replicas, replicas }) => (
+              title: "Healthy replicas",
+              cell: ({ healthy_replicas, replicas }) => (
                 <Badge
                   tone={
-                    reachable_replicas.length === replicas.length
+                    healthy_replicas.length === replicas.length
                       ? "good"
-                      : 2 * reachable_replicas.length > replicas.length
+                      : 2 * healthy_replicas.length > replicas.length
                         ? "warn"
                         : "bad"
                   }
-                >{`${reachable_replicas.length} of ${replicas.length}`}</Badge>
+                >{`${healthy_replicas.length} of ${replicas.length}`}</Badge>
               ),
             },
             { title: "Nodes", cell: ({ replicas }) => replicas.join(", ") },

@@ -58,7 +58,7 @@ fn a_home_that_survives_a_zone_stays_in_its_region() {
     let zonal = |spec: HomeSpec| HomeSpec { survive: (spec.region == "eu").then_some(SurvivalGoal::Zone), ..spec };
     let topology = cluster(&["eu/a", "eu/b", "eu/c", "us/a", "us/b", "ap/a", "ap/b"], zonal).expect("three zones");
     assert_eq!(regions_of(&topology, "eu"), [["eu"; 3]; 3]);
-    assert_eq!(topology.survival(Some("eu")).to_string(), "survives any one zone; does not survive eu");
+    assert_eq!(topology.survival(Some("eu")).to_string(), "survives any one zone; does not survive the loss of eu");
     assert_eq!(topology.survival(Some("us")).to_string(), "survives any one region");
     let refused = topology.check_leave(NodeId(1)).expect_err("two zones would be left");
     assert!(refused.contains("home eu cannot survive the loss of a zone"), "{refused}");
@@ -87,13 +87,16 @@ fn a_survival_goal_is_refused_if_one_failure_domain_has_half_of_the_nodes() {
 #[test]
 fn the_survival_line_names_the_smallest_failure_that_stops_agents() {
     for (places, line) in [
-        (&["eu/a", "eu/b", "eu/c", "eu/a", "eu/b", "eu/c"][..], "survives any one zone; does not survive eu"),
-        (&["eu/a", "eu/a", "eu/b"], "survives any one node; does not survive zone a of eu"),
-        (&["eu", "eu", "us"], "survives any one node; does not survive eu"),
-        (&["eu", "us"], "does not survive node 1"),
+        (
+            &["eu/a", "eu/b", "eu/c", "eu/a", "eu/b", "eu/c"][..],
+            "survives any one zone; does not survive the loss of eu",
+        ),
+        (&["eu/a", "eu/a", "eu/b"], "survives any one node; does not survive the loss of zone a of eu"),
+        (&["eu", "eu", "us"], "survives any one node; does not survive the loss of eu"),
+        (&["eu", "us"], "does not survive the loss of node 1"),
         // If `eu` fails, the other two regions do not contain a majority of the nodes. A new leader
         // needs that majority to check its clock.
-        (&["eu", "eu", "eu", "us", "ap"], "survives any one node; does not survive eu"),
+        (&["eu", "eu", "eu", "us", "ap"], "survives any one node; does not survive the loss of eu"),
     ] {
         assert_eq!(default_cluster(places).survival(None).to_string(), line, "{places:?}");
     }
@@ -130,7 +133,7 @@ fn a_cluster_grows_to_twenty_nodes_that_each_lead_a_share_of_the_slots() {
         let counts = topology.slot_counts(&topology.homes[0]);
         assert!(counts.values().all(|count| (150..=450).contains(count)), "{counts:?}");
         assert_eq!(topology.homes[0].first_partitions, parents);
-        assert_eq!(topology.survival(None).to_string(), "survives any one zone; does not survive eu");
+        assert_eq!(topology.survival(None).to_string(), "survives any one zone; does not survive the loss of eu");
     }
 }
 
@@ -140,7 +143,7 @@ fn a_presumed_dead_node_is_replaced_only_if_there_is_spare_capacity() {
     let mut topology = default_cluster(&ZONES);
     make(&mut topology, &silent(true));
     assert_eq!(settle(&mut topology).0, 0);
-    assert_eq!(topology.survival(None).to_string(), "does not survive node 2, node 3");
+    assert_eq!(topology.survival(None).to_string(), "does not survive the loss of node 2 or node 3");
     join(&mut topology, "eu/a");
     settle(&mut topology);
     assert_eq!(topology.load(NodeId(1)), 0);
