@@ -135,7 +135,7 @@ impl LeadershipRound {
         }
         if let Some(successor) = preferred_successor(membership, group, progress, index_min) {
             sometimes!(true, "leadership was transferred");
-            tracing::info!(partition = %group.id(), successor = successor.0, "transferring leadership to the preferred node");
+            tracing::info!(partition = %group.id(), %successor, "transferring leadership to the preferred node");
             group.transfer(successor).await;
             *handed_over = true;
             self.leads_since = Some(now);
@@ -211,7 +211,7 @@ fn candidate(
 async fn step_down(membership: &Membership, group: &Group, reason: Unfit, successor: ReplicaId) {
     sometimes!(reason == Unfit::Unreachable, "a leader stepped down after losing its quorum");
     sometimes!(reason == Unfit::Host(NodeFault::ClockSkew), "a leader stepped down because of clock skew");
-    tracing::warn!(partition = %group.id(), ?reason, successor = successor.0, "this node is unfit to lead; \
+    tracing::warn!(partition = %group.id(), ?reason, %successor, "this node is unfit to lead; \
         transferring leadership");
     group.transfer(successor).await;
 
