@@ -22,6 +22,7 @@ use crate::control::rate_limits::RateLimits;
 use crate::replicas::LocalReplicas;
 use crate::rules::cache::Rules;
 use crate::rules::compiled::Prepared;
+use crate::rules::transfer::PageSource;
 use crate::rules::validation::Validator;
 use crate::runtime::log_time::ClockMonitor;
 use crate::runtime::options::Options;
@@ -58,6 +59,8 @@ pub struct ControlClient {
     /// Per-tenant rate limits on configuration changes. Used only while this node leads the control
     /// group.
     pub rate_limits: RateLimits,
+    /// Serves the configuration to other nodes. Used only while this node leads the control group.
+    pub pages: PageSource,
     /// Notified when a tenant is queued for creation.
     pub tenants_wanted: Notify,
     /// Notified when the control group has new events.

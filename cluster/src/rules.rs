@@ -2,31 +2,33 @@
 //! credentials and holds (kill switches) on more than one agent. A dedicated Raft group, the
 //! *control group*, replicates it.
 //!
-//! The state is a history of events, and each event has a sequence number called its control
-//! revision. Partitions never read this state directly. Instead, each event is translated into a
-//! *control update* (a "fact" in the code), which is appended to every partition's own log. Every
-//! node also applies the events to build a [`view::ControlView`]. Unlike the control updates, this
-//! view contains names in plaintext. An event that a later event has made obsolete is eventually
-//! dropped (see [`compaction`]). This module does not decide actions.
+//! The state is a set of typed maps and a log of recent changes ([`config::Config`]). A command is
+//! validated against the maps and yields events. Each event gets a sequence number, called its
+//! control revision, updates the maps and is appended to the log ([`log`]).
+//!
+//! Every node applies the same events to its own copy ([`view::ControlView`]). Partitions never
+//! read this state directly. Instead, each event is translated into a *control update* (a "fact" in
+//! the code), which contains no names and is appended to every partition's own log. This module
+//! does not decide actions.
 //!
 //! This file declares all commands ([`ControlCommandV1`]) and events ([`EventV1`]), and their
 //! properties, such as how an event is described in the audit trail. The submodules contain the
 //! validation and the state of each kind of configuration.
 
-use std::collections::BTreeMap;
+use std::ops::Deref;
 
 use nethical_protocol::action::money;
 use nethical_protocol::api::{EventType, PriceChange};
 use nethical_protocol::control::{
-    Credential, HoldScope, HoldSpec, IssuerSpec, LimitEdit, LimitOwner, LimitSpec, Placement, TenantSpec,
+    Credential, HoldScope, HoldSpec, IssuerSpec, LimitEdit, LimitOwner, LimitSpec, TenantSpec,
 };
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{ControlRevision, KeyedId, LimitNumber};
 use nethical_protocol::limits::{NAME_BYTES_MAX, RULES_BYTES_MAX};
 use nethical_protocol::settings::quarantine::QuarantineSpec;
-use nethical_protocol::size::encoded_bytes;
 use nethical_protocol::{probe, time};
 
+use crate::rules::config::{Config, StoredTenant};
 use crate::rules::signing_keys::{EventPosition, SigningCommandV1, SigningEventV1};
 use crate::rules::tenant_policies::{BundleEventV1, TenantPolicyCommandV1, TenantPolicyEventV1};
 use crate::rules::topology::TopologyChangeV1;
@@ -37,31 +39,38 @@ mod change;
 pub mod channels;
 pub mod check;
 pub mod cluster_log;
-pub mod compaction;
 pub mod compiled;
+pub mod config;
 pub mod contact;
 pub mod credentials;
 pub mod ended;
 pub mod erasures;
 mod facts;
 pub mod grants;
+pub mod holds;
 pub mod homes;
 pub mod legal_holds;
+pub mod log;
 mod machine;
 pub mod policies;
 pub mod prices;
 pub mod quarantine;
 mod restore;
 pub mod signing_keys;
+pub mod table;
 pub mod tenant_policies;
 pub mod tools;
 pub mod topology;
+pub mod transfer;
 pub mod undo;
 pub mod validation;
 pub mod view;
 
 pub use change::{ChangeResult, ChangeV1, ControlEntryV1};
 pub use machine::ControlMachine;
+
+/// The change log is compacted once its events take this many encoded bytes.
+const COMPACT_AFTER_BYTES: u64 = 4 * 1024 * 1024;
 
 /// A command that asks the control group to change the control state.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
@@ -232,22 +241,22 @@ impl ControlCommandV1 {
     /// Validates the command against the current control state. Returns the resulting event, or
     /// `None` if the command would change nothing.
     fn event(&self, state: &ControlState, position: EventPosition) -> Result<Option<EventV1>, Problem> {
-        let bundles = || policies::Bundles::of(state.events());
+        let bundles = state.store();
         match self {
             Self::PutTenant { spec, wrapped_key } => check::put_tenant(state, spec, wrapped_key),
             Self::PutLimit(spec, edit) => check::limit::put(state, spec, edit),
             Self::RemoveLimit { tenant, id, by } => check::limit::remove(state, tenant, id, *by),
-            Self::PutPolicy { digest, text } => policies::commands::put(&bundles(), digest, text),
+            Self::PutPolicy { digest, text } => policies::commands::put(bundles, digest, text),
             Self::FirstPolicy { .. } if state.has_had_policy() => Ok(None),
-            Self::FirstPolicy { digest, text } => policies::commands::put(&bundles(), digest, text),
+            Self::FirstPolicy { digest, text } => policies::commands::put(bundles, digest, text),
             Self::PlaceHold(spec) => check::place_hold(state, spec),
             Self::LiftHold(spec) => check::lift_hold(state, spec),
-            Self::StoreBundle { digest, text } => policies::commands::store(&bundles(), digest, text),
-            Self::ActivateBundle { digest } => policies::commands::activate(&bundles(), digest),
-            Self::RollbackPolicy => policies::commands::rollback(&bundles()),
-            Self::RemoveBundle { digest } => policies::commands::remove(&bundles(), digest),
-            Self::ShadowPolicy { digest } => policies::commands::shadow(&bundles(), digest),
-            Self::CanaryBundle { digest, percent } => policies::commands::canary(&bundles(), digest, *percent),
+            Self::StoreBundle { digest, text } => policies::commands::store(bundles, digest, text),
+            Self::ActivateBundle { digest } => policies::commands::activate(bundles, digest),
+            Self::RollbackPolicy => policies::commands::rollback(bundles),
+            Self::RemoveBundle { digest } => policies::commands::remove(bundles, digest),
+            Self::ShadowPolicy { digest } => policies::commands::shadow(bundles, digest),
+            Self::CanaryBundle { digest, percent } => policies::commands::canary(bundles, digest, *percent),
             Self::PutGrant { grant, ttl_s } => grants::put(state, grant, *ttl_s),
             Self::RevokeGrant { id, tenant } => grants::revoke(state, *id, tenant.as_deref()),
             Self::PutQuarantine(spec) => quarantine::event_of(state, spec),
@@ -499,7 +508,7 @@ pub enum EventV1 {
     /// The encryption keys of a batch of a deleted tenant's agents were marked for destruction.
     TenantErased(ended::TenantErasedV1),
     /// Sets the expiry of a credential that was replaced in a key rotation. This event is produced
-    /// only when the history is compacted or the cluster is restored from a backup.
+    /// only when the cluster is restored from a backup.
     CredentialExpiry {
         /// Id of the replaced credential.
         id: String,
@@ -559,32 +568,6 @@ impl EventV1 {
             Self::TenantPolicy(event) => matches!(event.what, BundleEventV1::Stored(..)),
             _ => false,
         }
-    }
-
-    /// Returns the key of the configuration item that this event sets or removes, and `true` if the
-    /// event removes the item. Compaction keeps only the newest event for each key. An event
-    /// without a key is kept, unless compaction has a special case for its type.
-    fn rule(&self) -> Option<(RuleKey<'_>, bool)> {
-        Some(match self {
-            Self::Tenant { spec, .. } => (RuleKey::Tenant(&spec.tenant), false),
-            Self::Limit { number, .. } => (RuleKey::Limit(*number), false),
-            Self::LimitRemoved { number, .. } => (RuleKey::Limit(*number), true),
-            Self::GrantRemoved { id, .. } => (RuleKey::Grant(*id), true),
-            Self::Quarantine(spec) => (RuleKey::Quarantine(&spec.tenant), false),
-            Self::CredentialExpiry { id, .. } => (RuleKey::CredentialExpiry(id), false),
-            Self::Issuer(spec) => (RuleKey::Issuer(&spec.name), false),
-            Self::IssuerRemoved { name } => (RuleKey::Issuer(name), true),
-            Self::Blocked { network, .. } => (RuleKey::Block(network), false),
-            Self::Unblocked(network) => (RuleKey::Block(network), true),
-            Self::Channel(channel) => (RuleKey::Channel(channel.id), false),
-            Self::ChannelRemoved { id, .. } => (RuleKey::Channel(*id), true),
-            Self::TenantPolicy(event) => match &event.what {
-                BundleEventV1::Stored(digest, _) => (RuleKey::TenantBundle(&event.tenant, digest), false),
-                BundleEventV1::Removed(digest) => (RuleKey::TenantBundle(&event.tenant, digest), true),
-                BundleEventV1::Activated { .. } => (RuleKey::TenantPolicy(&event.tenant), false),
-            },
-            _ => return None,
-        })
     }
 
     /// Describes the event for the audit trail.
@@ -740,30 +723,6 @@ fn or_cluster(tenant: &str) -> &str {
     if tenant.is_empty() { "the cluster" } else { tenant }
 }
 
-/// The compaction key of an event, which identifies the configuration item that the event sets or
-/// removes.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
-enum RuleKey<'a> {
-    Tenant(&'a str),
-    Limit(LimitNumber),
-    Hold(ControlRevision),
-    Grant(ControlRevision),
-    Quarantine(&'a str),
-    Credential(&'a str),
-    /// The expiry time that a key rotation assigned to the old credential.
-    CredentialExpiry(&'a str),
-    Issuer(&'a str),
-    Block(&'a str),
-    /// A bundle that a tenant has stored.
-    TenantBundle(&'a str, &'a [u8; 32]),
-    /// A tenant's choice of active bundle.
-    TenantPolicy(&'a str),
-    Price(&'a str),
-    Channel(ControlRevision),
-    Erasure(ControlRevision),
-    Topology,
-}
-
 /// An erasure request, as stored in the control state.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct ErasureV1 {
@@ -812,12 +771,6 @@ impl RevisedEventV1 {
         let notifies = event.notifies();
         ChangeSummaryV1 { revision: *revision, by: by.clone(), what, tenant, detail, notifies, erasure }
     }
-
-    /// Returns the encoded size in bytes that counts towards [`RULES_BYTES_MAX`]. The text of
-    /// cluster bundles is excluded, because it has a separate size limit.
-    fn counted_bytes(&self) -> u64 {
-        encoded_bytes(self).saturating_sub(self.event.text().len()) as u64
-    }
 }
 
 /// A human-readable summary of a revision for the audit trail. The summary remains available after
@@ -842,54 +795,24 @@ pub struct ChangeSummaryV1 {
     pub erasure: Option<Box<ErasureV1>>,
 }
 
-/// A page of the control history: the events and summaries that the control group retains for a
-/// range of revisions.
-#[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-pub struct RulesPageV1 {
-    /// The revision that immediately precedes the range.
-    pub after: ControlRevision,
-    /// Last revision of the range.
-    pub through: ControlRevision,
-    /// Newest revision of the control group.
-    pub latest: ControlRevision,
-    /// Up to this revision, compaction has dropped the events that later events made obsolete.
-    pub compacted: ControlRevision,
-    /// Up to this revision, compaction has also dropped the summaries and the events that record a
-    /// removal (tombstones).
-    pub horizon: ControlRevision,
-    /// The retained events, in revision order.
-    pub events: Vec<RevisedEventV1>,
-    /// Summaries of the events that compaction has dropped, in revision order.
-    pub summaries: Vec<ChangeSummaryV1>,
-}
-
-/// The replicated state of the control group. It consists of the compacted event history, from
-/// which the current configuration is derived, and an undo log of earlier values.
-#[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+/// The replicated state of the control group: the configuration, to which it dereferences, and an
+/// undo log of earlier values.
+#[derive(Debug, Clone, Default, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct ControlState {
-    events: Vec<RevisedEventV1>,
-    /// Summaries of the events that compaction has dropped, in revision order. The oldest summaries
-    /// are eventually dropped too.
-    summaries: Vec<ChangeSummaryV1>,
-    revision: ControlRevision,
-    compacted: ControlRevision,
-    horizon: ControlRevision,
-    /// Size of the events in bytes, as counted towards `RULES_BYTES_MAX`.
-    bytes: u64,
-    /// The value of `bytes` immediately after the last compaction.
-    bytes_compacted: u64,
-    limits_numbered: u32,
-    erasures_open: u64,
+    config: Config,
     now_ns: u64,
     undo: undo::UndoLog,
 }
 
-impl ControlState {
-    /// Returns the newest revision.
-    pub fn revision(&self) -> ControlRevision {
-        self.revision
-    }
+impl Deref for ControlState {
+    type Target = Config;
 
+    fn deref(&self) -> &Config {
+        &self.config
+    }
+}
+
+impl ControlState {
     /// Applies a change at the given position in the control group's log. The result is
     /// deterministic, so it is the same on every replica.
     pub fn apply(&mut self, entry: &ChangeV1, position: EventPosition) -> ChangeResult {
@@ -905,15 +828,12 @@ impl ControlState {
             Err(problem) => return ChangeResult::Refused(problem),
         };
         let ends_wait = matches!(entry.change, ControlCommandV1::SettleAgentHomes(_));
-        if event.adds_rule() && !ends_wait && self.bytes >= RULES_BYTES_MAX {
+        if event.adds_rule() && !ends_wait && self.bytes() >= RULES_BYTES_MAX {
             let next = "remove limits, credentials or issuers; space is freed only after every partition has applied \
                 the change, so check that each has a leader";
             return ChangeResult::Refused(invalid(format!(
                 "the cluster's configuration has reached its maximum size of {RULES_BYTES_MAX} bytes; {next}"
             )));
-        }
-        if let EventV1::Limit { number, .. } = &event {
-            self.limits_numbered = self.limits_numbered.max(number.0);
         }
         self.make_space(event.text().len(), &entry.by);
         let left = match (&event, &entry.change) {
@@ -943,75 +863,45 @@ impl ControlState {
     /// as a separate event.
     fn make_space(&mut self, bytes: usize, by: &str) {
         if bytes > 0 {
-            let leaving = policies::Bundles::of(&self.events).capacity_for(bytes).unwrap_or_default();
+            let leaving = self.store().capacity_for(bytes).unwrap_or_default();
             leaving.into_iter().for_each(|digest| self.push(EventV1::BundleRemoved { digest }, by));
         }
     }
 
-    /// Appends an event to the history. If the event removes a bundle, the bundle's text is also
-    /// cleared from earlier events, because the history would otherwise grow with every bundle.
+    /// Commits an event as the next revision.
     fn push(&mut self, event: EventV1, by: &str) {
         if let Some(before) = undo::PreviousValueV1::of(self, &event) {
             self.undo.record(event.tenant(), before);
         }
-        if let EventV1::BundleRemoved { digest: leaving } = &event {
-            self.events.iter_mut().for_each(|held| match &mut held.event {
-                EventV1::Policy { digest, text } | EventV1::BundleStored { digest, text } if digest == leaving => {
-                    *text = String::new();
-                }
-                _ => {}
-            });
-        }
-        if let EventV1::TenantErased(ended::TenantErasedV1 { tenant, is_last: true, .. }) = &event {
-            self.forget_key(tenant);
-        }
-        match &event {
-            EventV1::SubjectErased(_) => self.erasures_open += 1,
-            EventV1::ErasuresClosed(ids) => self.erasures_open -= ids.len() as u64,
-            _ => {}
-        }
-        self.clear_personal_text(&event);
-        self.revision = ControlRevision(self.revision.0 + 1);
-        let revised = RevisedEventV1 { revision: self.revision, by: by.to_owned(), at_ns: self.now_ns, event };
-        self.bytes += revised.counted_bytes();
-        self.events.push(revised);
+        let revision = ControlRevision(self.revision().0 + 1);
+        self.config.apply(&RevisedEventV1 { revision, by: by.to_owned(), at_ns: self.now_ns, event });
     }
 
-    /// Clears the secret key of a deleted tenant whose records are being erased. The tenant's keyed
-    /// ids are HMACs of names under this key. Without the key, the ids can no longer be linked to
-    /// the names.
-    fn forget_key(&mut self, tenant: &str) {
-        for held in &mut self.events {
-            if let EventV1::Tenant { spec, wrapped_key } = &mut held.event
-                && spec.tenant == tenant
-            {
-                wrapped_key.clear();
-            }
-        }
+    /// Returns `true` if it is worth proposing a compaction up to `through`. That is the case if
+    /// the compaction covers at least `revisions_min` new revisions, if the log has reached
+    /// `COMPACT_AFTER_BYTES`, or if the state has reached its maximum size.
+    pub fn is_compaction_due(&self, through: ControlRevision, revisions_min: u64) -> bool {
+        let revisions = through.0.saturating_sub(self.log().compacted().0);
+        let is_large = self.log().bytes() >= COMPACT_AFTER_BYTES || self.bytes() >= RULES_BYTES_MAX;
+        revisions > 0 && (revisions >= revisions_min || is_large)
     }
 
-    /// Clears the personal data (the requester's name and the reason) from the hold that `event`
-    /// lifts and from all expired holds.
-    fn clear_personal_text(&mut self, event: &EventV1) {
-        let lifted = if let EventV1::HoldLifted { id, .. } = event { Some(*id) } else { None };
-        for held in &mut self.events {
-            let is_lifted = lifted == Some(held.revision);
-            if let EventV1::Hold { spec, until_ns, .. } = &mut held.event
-                && (is_lifted || (*until_ns != 0 && *until_ns <= self.now_ns))
-            {
-                (spec.reason, spec.by) = Default::default();
-            }
-        }
+    /// Drops the events up to revision `through`, which every partition must have applied.
+    /// Tombstones and summaries are kept for the last `retained` revisions up to `through`.
+    pub fn compact(&mut self, through: ControlRevision, retained: u64) {
+        let through = through.min(self.revision());
+        self.config.truncate(through, ControlRevision(through.0.saturating_sub(retained)));
     }
 
-    /// Returns `true` if a cluster policy bundle has ever been activated.
-    pub fn has_had_policy(&self) -> bool {
-        self.events.iter().any(|event| matches!(event.event, EventV1::Policy { .. } | EventV1::PolicyActivated { .. }))
+    /// Returns the configuration.
+    pub fn config(&self) -> &Config {
+        &self.config
     }
 
-    /// Returns all events that compaction has retained, in revision order.
-    pub fn events(&self) -> &[RevisedEventV1] {
-        &self.events
+    /// Returns the events that compaction has not dropped.
+    #[cfg(test)]
+    fn logged(&self) -> Vec<RevisedEventV1> {
+        self.log().events_after(ControlRevision(0)).cloned().collect()
     }
 
     /// Returns the undo log, which contains earlier configuration values.
@@ -1019,20 +909,9 @@ impl ControlState {
         &self.undo
     }
 
-    pub(crate) fn next_limit(&self) -> LimitNumber {
-        LimitNumber(self.limits_numbered + 1)
-    }
-
     pub(crate) fn now_ns(&self) -> u64 {
         self.now_ns
     }
-}
-
-/// Returns `true` if a hold that expires at `until_ns` can be discarded. A hold is retained for an
-/// hour after it expires. Each partition measures time by the timestamps in its own Raft log, which
-/// may lag, so a partition may still be enforcing the hold.
-fn is_long_expired(until_ns: u64, now_ns: u64) -> bool {
-    until_ns != 0 && now_ns.saturating_sub(until_ns) >= 3_600_000_000_000
 }
 
 /// Returns an `invalid-change` error with the given detail.
@@ -1040,36 +919,16 @@ pub(crate) fn invalid(detail: impl Into<String>) -> Problem {
     Problem::new(Code::InvalidChange, detail)
 }
 
-pub(super) fn tenants(state: &ControlState) -> BTreeMap<&str, Placement> {
-    let mut found = BTreeMap::new();
-    for event in state.events() {
-        match &event.event {
-            EventV1::Tenant { spec, .. } => {
-                found.insert(spec.tenant.as_str(), spec.placement.unwrap_or_default());
-            }
-            EventV1::TenantEnded(ended) => {
-                found.remove(ended.tenant.as_str());
-            }
-            _ => {}
-        }
-    }
-    found
-}
-
-/// Returns a tenant's latest settings and its encrypted secret key.
-fn last_tenant_event<'a>(state: &'a ControlState, name: &str) -> Option<(&'a TenantSpec, &'a [u8])> {
-    state.events().iter().rev().find_map(|event| match &event.event {
-        EventV1::Tenant { spec, wrapped_key } if spec.tenant == name => Some((spec, wrapped_key.as_slice())),
-        _ => None,
-    })
+/// Returns a tenant, or fails with `unknown-tenant` if it does not exist.
+fn existing_tenant<'a>(state: &'a ControlState, tenant: &str) -> Result<&'a StoredTenant, Problem> {
+    state
+        .stored_tenant(tenant)
+        .ok_or_else(|| Problem::new(Code::UnknownTenant, format!("there is no tenant {tenant:?}")))
 }
 
 /// Fails with `unknown-tenant` if the tenant does not exist.
 fn check_tenant(state: &ControlState, tenant: &str) -> Result<(), Problem> {
-    match tenants(state).contains_key(tenant) {
-        true => Ok(()),
-        false => Err(Problem::new(Code::UnknownTenant, format!("there is no tenant {tenant:?}"))),
-    }
+    existing_tenant(state, tenant).map(drop)
 }
 
 /// Fails if a free-text field is longer than `NAME_BYTES_MAX` bytes.

@@ -276,7 +276,7 @@ pub const KNOBS: &[(&str, &str)] = &[
     ("snapshot.every-ms", "minimum time between two snapshots of a partition"),
     ("snapshot.keep-entries", "entries that stay in the log although a snapshot covers them"),
     ("control.revocation-ms", "time for which a leader may decide after its last contact with the control group"),
-    ("control.fetch-bytes", "bytes of events that a node fetches from the control group per request"),
+    ("control.fetch-bytes", "bytes of events or of a snapshot that a node fetches from the control group per request"),
     ("control.compact-revisions", "number of control revisions after which the revision history is compacted"),
     ("control.retained-revisions", "control revisions whose descriptions and removals are kept after compaction"),
     ("actor.idle-ms", "idle time after which an agent's actor is stopped (passivated)"),

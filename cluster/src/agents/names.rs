@@ -35,7 +35,7 @@ use crate::decide::actor::seal;
 use crate::decide::observers::agent_names::{EncryptedName, NameOrigin, NameSighting};
 use crate::decide::replica::PartitionReplica;
 use crate::replicas::leaders::{call_leader, confirmed_local_leader};
-use crate::rules::view::Tenant;
+use crate::rules::view::ControlView;
 use crate::runtime::rpc::REQUEST_TIMEOUT;
 
 /// Interval between checks of whether a partition's name directory needs to be filled or swept.
@@ -130,14 +130,14 @@ pub fn forget(agents: &Agents, replica: &PartitionReplica) {
 pub struct Names {
     agents: Arc<Agents>,
     replica: Arc<PartitionReplica>,
-    tenants: BTreeMap<KeyedId, Arc<Tenant>>,
+    view: Arc<ControlView>,
 }
 
 impl Names {
     /// Creates a name reader for a partition that this node leads.
     pub fn new(agents: Arc<Agents>, replica: Arc<PartitionReplica>) -> Self {
-        let tenants = agents.rules.view().tenants().map(|tenant| (tenant.id, tenant.clone())).collect();
-        Self { agents, replica, tenants }
+        let view = agents.rules.view();
+        Self { agents, replica, view }
     }
 
     /// Returns the name of an agent, or `None` if the name is not in the directory, has been erased
@@ -155,7 +155,7 @@ impl Names {
         }
         let (_, keys) = keys_of(&self.agents, &self.replica, key)?;
         let name = String::from_utf8(body::open(&keys, &kept.sealed).ok()?.0).ok()?;
-        let is_own = self.tenants.get(&key.tenant)?.keys.keyed_id("agent", &name) == key.agent;
+        let is_own = self.view.tenant_by_id(key.tenant)?.keys.keyed_id("agent", &name) == key.agent;
         is_own.then_some(NameV1 { key: *key, name, class: kept.seen.class, at_ns: kept.seen.at_ns })
     }
 

@@ -121,7 +121,7 @@ pub async fn tenant_of(reader: &AuditReader, id: DecisionId) -> Result<String, P
     let none = || not_found("record", id);
     let (_, tenant, _) = entry::stored(reader, id).await?.leaf.event.agent().ok_or_else(none)?;
     let view = reader.rules.view();
-    let named = view.tenants().find(|known| known.id == tenant).map(|known| known.spec.tenant.clone());
+    let named = view.tenant_by_id(tenant).map(|known| known.spec.tenant.clone());
     named.ok_or_else(none)
 }
 

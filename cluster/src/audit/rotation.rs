@@ -256,7 +256,7 @@ async fn run_as_leader(rotation: &Arc<KeyRotation>) -> Result<ReconcileResult, P
     let is_idle = |signing: &Signing| {
         !signing.needs_key() && signing.overlapping().is_none() && signing.retiring().next().is_none()
     };
-    let Some(here) = here.filter(|control| !is_idle(&Signing::of(control.machine.lock().state.events()))) else {
+    let Some(here) = here.filter(|control| !is_idle(control.machine.lock().state.signing())) else {
         rotation.signing_awaits.lock().clear();
         return Ok(ReconcileResult::Idle);
     };
@@ -266,7 +266,7 @@ async fn run_as_leader(rotation: &Arc<KeyRotation>) -> Result<ReconcileResult, P
     let control = confirmed_leader(&rotation.replicas).await.map_err(lost)?;
     let (signing, log_ns) = {
         let machine = control.machine.lock();
-        (Signing::of(machine.state.events()), machine.state.now_ns())
+        (machine.state.signing().clone(), machine.state.now_ns())
     };
     if signing.needs_key() {
         rotate_key(rotation, &control, &signing).await?;

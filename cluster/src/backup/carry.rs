@@ -19,10 +19,7 @@ use crate::rules::{ChangeResult, ChangeV1, ControlCommandV1, ControlState};
 
 /// Builds the full view of a control state. This decrypts the key of every tenant.
 pub(super) fn view_of(state: &ControlState, keyring: &Keyring) -> BackupResult<ControlView> {
-    let mut view = ControlView::default();
-    let page = state.page_after(ControlRevision(0), usize::MAX);
-    view.apply_page(&page, keyring, &Prepared::default()).map_err(|error| BackupError::Other(error.to_string()))?;
-    Ok(view)
+    ControlView::of(state, keyring, &Prepared::default()).map_err(|error| BackupError::Other(error.to_string()))
 }
 
 /// Applies `commands` and returns the reason for each refusal. Commands about a tenant or

@@ -28,8 +28,8 @@ use crate::backup::repository::{
 use crate::backup::source::{Source, StateMachine, read_base, read_file};
 use crate::control::sync::facts_after;
 use crate::decide::ring_keys::KekStore;
+use crate::rules::ControlMachine;
 use crate::rules::view::ControlView;
-use crate::rules::{self, ControlMachine};
 use crate::runtime::{bootstrap, identity, topology};
 
 /// Maximum number of replay attempts per Raft group. A replay has to be repeated if a running
@@ -96,7 +96,7 @@ pub(super) struct RestorePoint {
 impl ReplayedControl {
     pub(super) fn new(catalog: CatalogV1, replayed: Replayed) -> Self {
         let StateMachine::Control(machine) = replayed.source.machine.clone() else { unreachable!("it is group 1") };
-        let changed = rules::topology::of(machine.lock().state.events());
+        let changed = machine.lock().state.topology().cloned();
         let topology = changed.unwrap_or_else(|| catalog.record.topology.clone());
         Self { catalog, replayed, machine, topology, point: None }
     }

@@ -28,8 +28,8 @@ use crate::backup::repository::{
     BackupError, BackupResult, BaseV1, BlobV1, FileLabel, GroupBackup, ManifestV1, SegmentV1, SummaryV1, TailV1,
 };
 use crate::decide::apply::PartitionMachine;
+use crate::rules::ControlMachine;
 use crate::rules::cluster_log::ClusterLog;
-use crate::rules::{ControlMachine, EventV1, RevisedEventV1};
 use crate::runtime::message::Message;
 
 /// Directory for objects that are not shared between bases, such as snapshots and batches of Raft
@@ -61,8 +61,7 @@ pub struct Source {
 }
 
 fn control_summary(machine: &ControlMachine) -> SummaryV1 {
-    let clears_key = |event: &&RevisedEventV1| matches!(&event.event, EventV1::TenantErased(erased) if erased.is_last);
-    let cleared_revision = machine.state.events().iter().rfind(clears_key).map(|event| event.revision);
+    let cleared_revision = machine.state.ended().all().filter_map(|ending| ending.last).max();
     SummaryV1 {
         position: machine.position,
         tree: machine.log.tree(),

@@ -36,9 +36,8 @@ use crate::rules::compiled::Owner;
 use crate::rules::ended::TenantDeletedV1;
 use crate::rules::homes;
 use crate::rules::legal_holds::LegalHoldV1;
-use crate::rules::policies::Bundles;
 use crate::rules::tenant_policies::{BundleChangeV1, TenantPolicyCommandV1};
-use crate::rules::topology::{self, TopologyChangeV1};
+use crate::rules::topology::TopologyChangeV1;
 use crate::rules::view::Tenant;
 use crate::rules::{AckScope, ChangeResult, ChangeV1, ControlCommandV1, ControlEntryV1, ControlMachine, ErasureV1};
 use crate::runtime::rpc::{LeaderError, REQUEST_TIMEOUT};
@@ -222,7 +221,7 @@ async fn check_kept(
     control: &SystemReplica<ControlMachine>,
     digest: &[u8; 32],
 ) -> Result<(), Problem> {
-    let kept = Bundles::of(control.machine.lock().state.events()).get(digest).cloned();
+    let kept = control.machine.lock().state.store().get(digest).cloned();
     if let Some(kept) = kept {
         client.validator().validate(Owner::Cluster, &kept.text).await?;
     }
@@ -319,7 +318,7 @@ fn missing(
 /// be missing a member that has just joined, or a new partition that has just started to accept
 /// actions.
 pub(crate) fn topology_of(client: &ControlClient, control: &SystemReplica<ControlMachine>) -> Topology {
-    let known = topology::of(control.machine.lock().state.events());
+    let known = control.machine.lock().state.topology().cloned();
     known.unwrap_or_else(|| (*client.topology.now()).clone())
 }
 

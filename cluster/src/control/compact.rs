@@ -1,5 +1,5 @@
-//! Periodically proposes compaction of the control event history ([`crate::rules::compaction`]), up
-//! to the revision that every partition has applied.
+//! Periodically proposes to truncate the change log ([`crate::rules::log`]), up to the revision that
+//! every partition has applied.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,12 +18,17 @@ const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// Minimum number of revisions that a compaction must cover. A smaller compaction is not worth the
 /// Raft entry that it costs.
 const COMPACT_REVISIONS: u64 = 256;
+/// Compaction waits for the nodes that have fetched the configuration within this time.
+const NODE_SILENCE_MAX: Duration = Duration::from_secs(5);
+/// Size of the change log at which compaction stops waiting for nodes.
+const WAITING_BYTES_MAX: u64 = 32 * 1024 * 1024;
 
-/// Compacts the history while this node leads the control group. Runs until the node stops.
+/// Compacts the change log while this node leads the control group. Runs until the node stops.
 pub async fn run(client: Arc<ControlClient>) {
     let clock = client.env.clock.clone();
     loop {
         clock.tick(CHECK_EVERY).await;
+        client.pages.drop_idle(clock.now());
         // The set of partitions is not known for certain until the bootstrap record is available.
         let Some(control) =
             local_control_leader(&client.replicas).filter(|_| client.topology.bootstrap_record().is_some())
@@ -40,6 +45,11 @@ pub async fn run(client: Arc<ControlClient>) {
         // partition up to date by applying all changes made since that partition's backup.
         let backup = &client.replicas.backup;
         let through = if backup.is_configured() { through.min(*backup.revision_of_all.lock()) } else { through };
+        // A node that falls behind the log must load a snapshot, which costs far more than the
+        // events. It also needs the events that are committed while it loads the snapshot.
+        let log_bytes = control.machine.lock().state.log().bytes();
+        let slowest = client.heard.slowest_node(clock.now().saturating_sub(NODE_SILENCE_MAX));
+        let through = slowest.filter(|_| log_bytes < WAITING_BYTES_MAX).map_or(through, |slowest| slowest.min(through));
         let revisions_min = probe::knob("control.compact-revisions", COMPACT_REVISIONS);
         let is_due = control.machine.lock().state.is_compaction_due(through, revisions_min);
         if !is_due {

@@ -121,6 +121,12 @@ impl PartitionProgress {
         ControlRevision(applied.min().unwrap_or(0))
     }
 
+    /// Returns the lowest revision among the nodes that have reported at or after time `since`.
+    pub(crate) fn slowest_node(&self, since: Duration) -> Option<ControlRevision> {
+        let held = self.reports.lock();
+        held.known.values().filter(|(_, at)| *at >= since).map(|(known, _)| ControlRevision(*known)).min()
+    }
+
     /// Returns the partitions that have not applied `revision`. Partitions that have been out of
     /// contact for longer than the revocation bound are excluded, because their leaders have
     /// stopped making decisions by then.
@@ -235,6 +241,18 @@ mod tests {
         heard.note(1, 2, 90, &[(3, 40)], Duration::ZERO);
         heard.note(1, 1, 99, &[(2, 99)], Duration::from_secs(3_600));
         assert_eq!(through(), 40);
+    }
+
+    #[test]
+    fn only_a_node_that_still_fetches_delays_compaction() {
+        let heard = PartitionProgress::default();
+        let at = Duration::from_secs;
+        heard.note(1, 1, 40, &[], at(10));
+        heard.note(1, 2, 90, &[], at(20));
+        assert_eq!(
+            [10, 11, 21].map(|since| heard.slowest_node(at(since)).map(|known| known.0)),
+            [Some(40), Some(90), None]
+        );
     }
 
     #[test]

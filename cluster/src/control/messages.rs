@@ -6,8 +6,9 @@ use nethical_protocol::topology::Change;
 
 use crate::rules::legal_holds::LegalHoldV1;
 use crate::rules::tenant_policies::BundleChangeV1;
+use crate::rules::transfer::{RulesPageV1, SnapshotCursorV1};
 use crate::rules::undo::UndoV1;
-use crate::rules::{ControlCommandV1, ErasureV1, RulesPageV1};
+use crate::rules::{ControlCommandV1, ErasureV1};
 use crate::runtime::message::message;
 use crate::runtime::rpc::leader_responses;
 
@@ -20,9 +21,9 @@ message! {
     struct FetchRulesRequestV1 {
         /// Id of the sending node.
         pub node: u64,
-        /// The page starts after this control revision.
-        pub after: u64,
-        /// The control revision that the sending node currently uses.
+        /// How much of a snapshot the sending node has received.
+        pub cursor: SnapshotCursorV1,
+        /// The control revision that the sending node currently uses. The page starts after it.
         pub known: u64,
         /// The applied control revision of each partition that the sending node leads, as
         /// (partition, revision).

@@ -37,10 +37,9 @@ const FETCH_EVERY: Duration = Duration::from_secs(1);
 /// been out of contact with the control group for too long.
 const FETCH_AGAIN: Duration = Duration::from_millis(200);
 
-/// Maximum encoded size in bytes of the events in one fetch. A fetch also returns summaries of
-/// superseded events. The same limit applies separately to the summaries.
+/// Maximum encoded size in bytes of the events or the snapshot chunk in one fetch.
 const FETCH_BYTES_MAX: u64 = 1024 * 1024;
-const _: () = assert!(2 * FETCH_BYTES_MAX as usize + ENTRY_BYTES_MAX < FRAME_BYTES_MAX);
+const _: () = assert!(FETCH_BYTES_MAX as usize + ENTRY_BYTES_MAX < FRAME_BYTES_MAX);
 
 /// Maximum number of control updates in one `ApplyControl` command.
 const FACTS_MAX: usize = 256;
@@ -57,10 +56,11 @@ impl FetchRulesRequestV1 {
             Err(hint) => return FetchRulesResponseV1::NotLeader(hint),
         };
         let term = control.group.leadership().borrow().term;
-        client.heard.note(term, self.node, self.known, &self.applied, client.env.clock.now());
-        let machine = control.machine.lock();
+        let now = client.env.clock.now();
+        client.heard.note(term, self.node, self.known, &self.applied, now);
+        let config = control.machine.lock().state.config().clone();
         let bytes_max = probe::knob("control.fetch-bytes", FETCH_BYTES_MAX) as usize;
-        FetchRulesResponseV1::Page(machine.state.page_after(ControlRevision(self.after), bytes_max))
+        FetchRulesResponseV1::Page(client.pages.page(&config, ControlRevision(self.known), self.cursor, bytes_max, now))
     }
 }
 
@@ -118,7 +118,7 @@ fn applied_here(client: &ControlClient) -> Vec<(u32, u64)> {
 async fn fetch_once(client: &Arc<ControlClient>) -> Option<bool> {
     let clock = &client.env.clock;
     nethical_env::pass(&**clock, "topology.poll").await;
-    let after = client.rules.fetched_revision();
+    let cursor = client.rules.snapshot_cursor();
     let known = client.rules.view().revision();
     let applied = applied_here(client);
     // Do not count this fetch as contact with the control group for a new partition that does not
@@ -127,7 +127,7 @@ async fn fetch_once(client: &Arc<ControlClient>) -> Option<bool> {
     // outdated configuration.
     let led = applied.iter().map(|(group, _)| GroupId(*group));
     let led: Vec<GroupId> = led.filter(|group| client.topology.is_open(*group)).collect();
-    let request = FetchRulesRequestV1 { node: client.options.node.0, after: after.0, known: known.0, applied };
+    let request = FetchRulesRequestV1 { node: client.options.node.0, cursor, known: known.0, applied };
     let sent = clock.now();
     let Some(leader) = control_leader(&client.replicas) else {
         clock.sleep(Duration::from_millis(50)).await;

@@ -34,7 +34,8 @@ use crate::replicas::leaders::{
 };
 use crate::residency::VisiblePartitions;
 use crate::rules::ControlCommandV1;
-use crate::rules::view::{ControlView, HeldScope};
+use crate::rules::holds::HeldScope;
+use crate::rules::view::ControlView;
 use crate::runtime::rpc::REQUEST_TIMEOUT;
 
 /// Default page size.

@@ -128,7 +128,7 @@ fn limit(view: &ControlView, tenant: &str, id: &str, then: Option<&LimitSpec>) -
 }
 
 fn quarantine(view: &ControlView, tenant: &str, then: &[QuarantineRule]) -> Option<Step> {
-    let now = view.quarantine().iter().find(|set| set.tenant == tenant).map_or(&[][..], |set| &set.rules);
+    let now = view.quarantine().of(tenant);
     let change = ControlCommandV1::PutQuarantine(QuarantineSpec { tenant: tenant.to_owned(), rules: then.to_vec() });
     (now != then).then(|| Step::new("quarantine rules", shown(&now, &then), change))
 }

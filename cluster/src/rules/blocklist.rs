@@ -10,36 +10,43 @@ use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::limits::NAME_BYTES_MAX;
 use nethical_protocol::network::Network;
 
+use super::table::Table;
 use super::{ControlState, EventV1, RevisedEventV1, invalid};
 
 /// Maximum number of blocked networks. A request's address is compared with each of them.
 const NETWORKS_MAX: usize = 1_024;
 
-/// The blocked networks.
+/// A block, as stored in the control state.
+#[derive(Debug, Clone, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+pub struct Block {
+    reason: String,
+    by: String,
+    since_ns: u64,
+}
+
+/// The blocks, keyed by network in canonical form.
+pub type Blocks = Table<String, Block>;
+
+/// Applies an event to the blocks. Unrelated events are ignored.
+pub(super) fn fold(blocks: &mut Blocks, event: &RevisedEventV1) {
+    if let EventV1::Blocked { network, reason, at_ns } = &event.event {
+        blocks.insert(network.clone(), Block { reason: reason.clone(), by: event.by.clone(), since_ns: *at_ns });
+    } else if let EventV1::Unblocked(network) = &event.event {
+        blocks.remove(network);
+    }
+}
+
+/// The blocked networks, parsed so that addresses can be compared with them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Blocklist(BTreeMap<Network, BlockedNetwork>);
 
 impl Blocklist {
-    fn of(state: &ControlState) -> Self {
-        let mut list = Self::default();
-        state.events().iter().for_each(|event| list.fold(event));
-        list
-    }
-
-    /// Applies an event to the block list. Unrelated events are ignored.
-    pub fn fold(&mut self, event: &RevisedEventV1) {
-        if let EventV1::Blocked { network, reason, at_ns } = &event.event
-            && let Ok(key) = network.parse::<Network>()
-        {
-            let network = network.clone();
-            let reason = reason.clone();
-            let by = event.by.clone();
-            self.0.insert(key, BlockedNetwork { network, reason, by, since_ns: *at_ns });
-        } else if let EventV1::Unblocked(network) = &event.event
-            && let Ok(key) = network.parse::<Network>()
-        {
-            self.0.remove(&key);
-        }
+    pub(super) fn of(blocks: &Blocks) -> Self {
+        let entries = blocks.iter().filter_map(|(network, block)| {
+            let Block { reason, by, since_ns } = block.clone();
+            Some((network.parse::<Network>().ok()?, BlockedNetwork { network: network.clone(), reason, by, since_ns }))
+        });
+        Self(entries.collect())
     }
 
     /// Fails with `forbidden` if `address` is in a blocked network and does not belong to one of
@@ -81,11 +88,10 @@ pub fn check_proxies(text: &str, proxies: &[Network]) -> Result<(), Problem> {
 /// the network is already blocked with the same reason.
 pub(super) fn add(state: &ControlState, text: &str, reason: &str) -> Result<Option<EventV1>, Problem> {
     let network = parse(text)?;
-    let list = Blocklist::of(state);
     check_bytes("the reason", reason, NAME_BYTES_MAX)?;
-    match list.0.get(&network) {
+    match state.blocks.get(&network.to_string()) {
         Some(listed) if listed.reason == reason => Ok(None),
-        None if list.0.len() >= NETWORKS_MAX => {
+        None if state.blocks.len() >= NETWORKS_MAX => {
             Err(invalid(format!("the block list is full ({NETWORKS_MAX} networks); remove or merge some entries")))
         }
         _ => Ok(Some(EventV1::Blocked {
@@ -100,7 +106,7 @@ pub(super) fn add(state: &ControlState, text: &str, reason: &str) -> Result<Opti
 /// list.
 pub(super) fn remove(state: &ControlState, text: &str) -> Result<Option<EventV1>, Problem> {
     let network = parse(text)?;
-    let list = Blocklist::of(state);
+    let list = Blocklist::of(&state.blocks);
     if list.0.contains_key(&network) {
         return Ok(Some(EventV1::Unblocked(network.to_string())));
     }
@@ -136,7 +142,7 @@ mod tests {
         assert_eq!(submit(&mut state, block("10.0.0.0/8", "floods")), Ok(2));
         let entry =
             BlockedNetwork { network: "10.0.0.0/8".into(), reason: "floods".into(), by: "a1".into(), since_ns: 7 };
-        assert_eq!(Blocklist::of(&state).entries(), [entry]);
+        assert_eq!(Blocklist::of(&state.blocks).entries(), [entry]);
         assert_eq!(submit(&mut state, ControlCommandV1::Unblock("10.0.0.7".into())), Err(Code::NotFound));
         assert_eq!(submit(&mut state, ControlCommandV1::Unblock("10.9.9.9/8".into())), Ok(3));
         assert_eq!(submit(&mut state, ControlCommandV1::Unblock("10.0.0.0/8".into())), Err(Code::NotFound));
@@ -155,22 +161,10 @@ mod tests {
     }
 
     #[test]
-    fn compaction_keeps_only_active_blocks() {
-        let mut state = ControlState::default();
-        for change in [block("::1", "a"), block("::2", ""), block("::1", "b"), ControlCommandV1::Unblock("::2".into())]
-        {
-            submit(&mut state, change).expect("it is valid");
-        }
-        let before = Blocklist::of(&state);
-        state.compact(state.revision(), 0);
-        assert_eq!((Blocklist::of(&state), state.events().len()), (before, 1));
-    }
-
-    #[test]
     fn addresses_of_a_blocked_network_are_refused_unless_they_are_proxies() {
         let mut state = ControlState::default();
         submit(&mut state, block("10.0.0.0/8", "")).expect("it is valid");
-        let list = Blocklist::of(&state);
+        let list = Blocklist::of(&state.blocks);
         let proxies = Network::parse_list("10.0.0.1").expect("a network");
         let passes = |address: &str| list.check(address.parse().expect("an address"), &proxies).is_ok();
         assert_eq!(["10.0.0.7", "::ffff:10.0.0.7", "10.0.0.1", "11.0.0.7"].map(passes), [false, false, true, true]);

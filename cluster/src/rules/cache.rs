@@ -14,9 +14,9 @@ use nethical_protocol::fields::is_typo;
 use nethical_protocol::ids::{ControlRevision, KeyedId};
 use nethical_protocol::limits::TENANTS_OPEN_MAX;
 
-use crate::rules::RulesPageV1;
 use crate::rules::compiled::Prepared;
 use crate::rules::contact::ControlContact;
+use crate::rules::transfer::{RulesPageV1, SnapshotCursorV1, SnapshotLoader};
 use crate::rules::view::{ControlView, Tenant, ViewError};
 use crate::runtime::options::Options;
 
@@ -29,9 +29,8 @@ pub struct Rules {
     /// Tracks when this node last reached the control group.
     pub contact: ControlContact,
     pub(crate) view: RwLock<Arc<ControlView>>,
-    /// The view under construction while a multi-page snapshot of the control state is loading. The
-    /// lock is held while a page is applied.
-    pub(crate) loading: Mutex<Option<ControlView>>,
+    /// The chunks of a snapshot that have arrived so far. The lock is held while a page is applied.
+    pub(crate) loading: Mutex<SnapshotLoader>,
     pub(crate) revision: watch::Sender<ControlRevision>,
 }
 
@@ -41,11 +40,9 @@ impl Rules {
         self.view.read().clone()
     }
 
-    /// Returns the last revision that this node has fetched from the control group. The next page
-    /// of configuration changes must start after this revision.
-    pub fn fetched_revision(&self) -> ControlRevision {
-        let loading = self.loading.lock().as_ref().map(ControlView::revision);
-        loading.unwrap_or_else(|| self.view().revision())
+    /// Returns how much of a snapshot this node has received.
+    pub fn snapshot_cursor(&self) -> SnapshotCursorV1 {
+        self.loading.lock().cursor()
     }
 
     /// Applies a page of configuration changes, and returns the revision of the view that this node
@@ -55,13 +52,9 @@ impl Rules {
         let mut loading = self.loading.lock();
         let current = self.view();
         if page.latest > current.revision() {
-            let mut next = loading.take().unwrap_or_else(|| ControlView::clone(&current));
-            next.apply_page(page, &self.keyring, &self.prepared)?;
-            if next.is_complete() && next.revision() >= current.revision() {
-                *self.view.write() = Arc::new(next);
-            } else {
-                *loading = Some(next);
-            }
+            let mut next = ControlView::clone(&current);
+            next.apply_page(page, &mut loading, &self.keyring, &self.prepared)?;
+            *self.view.write() = Arc::new(next);
         }
         let revision = self.view().revision();
         self.revision.send_replace(revision);
@@ -148,7 +141,7 @@ impl Rules {
     /// limit and leave no room for administrators.
     pub fn may_appear(&self, name: &str) -> Result<(), Problem> {
         self.may_create(name)?;
-        match self.view().tenants().count() < TENANTS_OPEN_MAX {
+        match self.view().tenant_count() < TENANTS_OPEN_MAX {
             true => Ok(()),
             false => {
                 let why = format!("tenants are no longer created automatically once there are {TENANTS_OPEN_MAX}");

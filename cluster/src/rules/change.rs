@@ -19,11 +19,11 @@ pub enum ControlEntryV1 {
     /// cluster log. Each string is a checkpoint in the C2SP signed note format. It carries only the
     /// signature of the audit log itself, without any cosignatures.
     Checkpoints(Vec<String>),
-    /// Drops events from the configuration history that later events have made obsolete.
+    /// Truncates the change log.
     Compact {
         /// The revision to compact up to. Every partition must already have applied it.
         through: ControlRevision,
-        /// Number of revisions before `through` for which removal events and summaries are
+        /// Number of revisions before `through` for which tombstones and summaries are
         /// retained.
         retained: u64,
     },

@@ -1,6 +1,5 @@
 //! Notification channels, including their encrypted addresses and secrets.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use nethical_protocol::api::{ChannelSpec, EventType};
@@ -8,6 +7,7 @@ use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::ControlRevision;
 
 use super::credentials::check_groups;
+use super::table::Table;
 use super::{ControlState, EventV1, check_name, check_tenant, invalid, or_cluster};
 
 /// Maximum number of channels per tenant. The same maximum applies to cluster-wide channels.
@@ -59,16 +59,10 @@ impl ChannelV1 {
 }
 
 /// All channels, keyed by tenant and name.
-#[derive(Debug, Clone, Default)]
-pub struct Channels(BTreeMap<(String, String), Arc<ChannelV1>>);
+#[derive(Debug, Clone, Default, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+pub struct Channels(Table<(String, String), Arc<ChannelV1>>);
 
 impl Channels {
-    fn of(state: &ControlState) -> Self {
-        let mut channels = Self::default();
-        state.events().iter().for_each(|event| channels.fold(&event.event));
-        channels
-    }
-
     /// Applies an event to the set of channels. Unrelated events are ignored.
     pub fn fold(&mut self, event: &EventV1) {
         match event {
@@ -115,7 +109,7 @@ impl Channels {
 /// Returns the event that creates or updates a channel, or `None` if the channel is unchanged.
 pub(super) fn put(state: &ControlState, asked: &ChannelV1) -> Result<Option<EventV1>, Problem> {
     let ChannelSpec { tenant, name, approvers, .. } = &asked.spec;
-    let channels = Channels::of(state);
+    let channels = state.channels();
     check_name("a channel's name", name)?;
     check_groups(None, approvers)?;
     if !tenant.is_empty() {
@@ -137,12 +131,12 @@ pub(super) fn put(state: &ControlState, asked: &ChannelV1) -> Result<Option<Even
 
 /// Returns the event that removes a channel.
 pub(super) fn remove(state: &ControlState, tenant: &str, name: &str) -> Result<Option<EventV1>, Problem> {
-    Channels::of(state).get(tenant, name).map(|channel| Some(removal(channel)))
+    state.channels().get(tenant, name).map(|channel| Some(removal(channel)))
 }
 
 /// Returns the events that remove a deleted tenant's channels.
 pub(super) fn cleanup_events(state: &ControlState, tenant: &str) -> Vec<EventV1> {
-    Channels::of(state).of_tenant(tenant).map(|channel| removal(channel)).collect()
+    state.channels().of_tenant(tenant).map(|channel| removal(channel)).collect()
 }
 
 fn removal(channel: &ChannelV1) -> EventV1 {

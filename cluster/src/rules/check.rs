@@ -13,38 +13,16 @@ use nethical_protocol::ids::ControlRevision;
 use nethical_protocol::limits::{HOLDS_MAX, TENANTS_MAX, TOOL_PATTERNS_MAX};
 
 use super::{ControlState, EventV1, check_name, check_tenant, invalid};
+use crate::rules::holds::HeldScope;
 use crate::rules::tools::{TOOL_ALIASES_MAX, alias_target, is_pattern};
-use crate::rules::{homes, last_tenant_event, tenants, tools};
+use crate::rules::{homes, tools};
 
 pub(super) mod ending;
 pub(super) mod limit;
 
-/// An active hold and the people who have so far approved lifting it.
-struct ActiveHold<'a> {
-    spec: &'a HoldSpec,
-    approved_by: BTreeSet<&'a str>,
-}
-
 /// Returns the active holds, keyed by the revision that placed them.
-fn holds(state: &ControlState) -> BTreeMap<ControlRevision, ActiveHold<'_>> {
-    let mut found = BTreeMap::new();
-    for event in state.events() {
-        match &event.event {
-            EventV1::Hold { spec, until_ns, .. } if *until_ns == 0 || *until_ns > state.now_ns() => {
-                found.insert(event.revision, ActiveHold { spec, approved_by: BTreeSet::new() });
-            }
-            EventV1::HoldVoiced { id, approver, .. } => {
-                if let Some(held) = found.get_mut(id) {
-                    held.approved_by.insert(approver.as_str());
-                }
-            }
-            EventV1::HoldLifted { id, .. } => {
-                found.remove(id);
-            }
-            _ => {}
-        }
-    }
-    found
+fn holds(state: &ControlState) -> BTreeMap<ControlRevision, &HeldScope> {
+    state.holds(state.now_ns()).collect()
 }
 
 /// Fails if adding the `new` tool patterns would exceed the tenant's maximum. The number is limited
@@ -53,10 +31,9 @@ fn check_patterns(state: &ControlState, tenant: &str, new: &BTreeSet<&str>) -> R
     if new.is_empty() {
         return Ok(());
     }
-    let limits = limit::limits(state);
     let holds = holds(state);
-    let of_limits = limits.values().map(|(_, spec)| *spec).filter(|spec| spec.tenant == tenant);
-    let of_holds = holds.values().map(|held| held.spec).filter(|spec| spec.scope.tenant() == Some(tenant));
+    let of_limits = state.limits_of(tenant).map(|(_, spec)| &**spec);
+    let of_holds = holds.values().map(|held| &held.spec).filter(|spec| spec.scope.tenant() == Some(tenant));
     let all = of_limits.flat_map(tools::patterns_of).chain(of_holds.filter_map(tools::pattern_of));
     match all.chain(new.iter().copied()).collect::<BTreeSet<_>>().len() > TOOL_PATTERNS_MAX {
         true => Err(invalid(format!("a tenant's limits and holds can use at most {TOOL_PATTERNS_MAX} tool patterns"))),
@@ -82,7 +59,7 @@ pub(super) fn put_tenant(
     spec.sla.map_or(Ok(()), |targets| targets.check())?;
     spec.retention.map_or(Ok(()), |retention| retention.check())?;
     spec.tier_ages.map_or(Ok(()), |ages| ages.check())?;
-    let last = last_tenant_event(state, &spec.tenant);
+    let last = state.stored_tenant(&spec.tenant).map(|old| (&old.spec, &old.wrapped_key));
     homes::merge(&mut spec, last.map(|(old, _)| old))?;
     match last {
         Some((old, _)) if old.placement != spec.placement => Err(invalid(format!(
@@ -104,9 +81,9 @@ pub(super) fn put_tenant(
             let older = old.tier_ages.unwrap_or_default();
             spec.tier_ages = spec.tier_ages.map(|ages| ages.or(older)).or(old.tier_ages);
             spec.tier_ages.map_or(Ok(()), |ages| ages.check())?;
-            Ok((spec != *old).then(|| EventV1::Tenant { spec, wrapped_key: key.to_vec() }))
+            Ok((spec != *old).then(|| EventV1::Tenant { spec, wrapped_key: key.clone() }))
         }
-        None if tenants(state).len() >= TENANTS_MAX => {
+        None if state.tenant_count() >= TENANTS_MAX => {
             Err(invalid(format!("a cluster can have at most {TENANTS_MAX} tenants")))
         }
         None => Ok(Some(EventV1::Tenant { spec, wrapped_key: wrapped_key.to_vec() })),
@@ -176,7 +153,7 @@ pub(super) fn place_hold(state: &ControlState, spec: &HoldSpec) -> Result<Option
     spec.check_release()?;
     tenant.map_or(Ok(()), |tenant| check_tenant(state, tenant))?;
     let in_force = holds(state);
-    if in_force.values().any(|held| is_same(held.spec, spec) && held.approved_by.is_empty()) {
+    if in_force.values().any(|held| is_same(&held.spec, spec) && held.approved_by.is_empty()) {
         return Ok(None);
     }
     // The cluster has `HOLDS_MAX` slots for active holds. A tenant may add a hold only while it
@@ -210,7 +187,7 @@ pub(super) fn lift_hold(state: &ControlState, spec: &HoldSpec) -> Result<Option<
         return Err(Problem::new(Code::NotHeld, format!("{} is not held: it has no active hold to lift", spec.scope)));
     }
     for (id, held) in in_force {
-        match release_event(id, &held, spec) {
+        match release_event(id, held, spec) {
             Ok(None) => {}
             Ok(event) => return Ok(event),
             Err(problem) => refused = Some(problem),
@@ -222,7 +199,7 @@ pub(super) fn lift_hold(state: &ControlState, spec: &HoldSpec) -> Result<Option<
 /// Returns the event for one person's request to lift a hold. The event lifts the hold, or only
 /// records the person's approval if more approvals are required. Returns `None` if this person has
 /// already approved.
-fn release_event(id: ControlRevision, held: &ActiveHold<'_>, request: &HoldSpec) -> Result<Option<EventV1>, Problem> {
+fn release_event(id: ControlRevision, held: &HeldScope, request: &HoldSpec) -> Result<Option<EventV1>, Problem> {
     let approver = request.approver.as_str();
     let names = &held.spec.approver_names;
     let is_cluster_wide = held.spec.authority.is_cluster_wide;

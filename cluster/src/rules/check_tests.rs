@@ -78,7 +78,9 @@ fn a_tenants_settings_change_and_its_key_does_not() {
     let off = put(None, Some(&["phone", "ip", "phone"]));
     assert_eq!(change(&mut state, off), ChangeResult::Revision(ControlRevision(3)));
     assert_eq!(change(&mut state, put(None, None)), ChangeResult::Unchanged(ControlRevision(3)), "omitted: unchanged");
-    let (spec, key) = last_tenant_event(&state, "t").expect("it was put");
+    let stored = state.stored_tenant("t").expect("it was put");
+    let spec = &stored.spec;
+    let key = stored.wrapped_key.as_slice();
     assert_eq!((spec.storage_redaction, key), (Some(Redaction::Standard), &[1][..]));
     assert_eq!(spec.detectors_off.as_deref(), Some(&["ip".to_owned(), "phone".to_owned()][..]));
     let ChangeResult::Refused(problem) = change(&mut state, put(None, Some(&["mind-reader"]))) else {
@@ -109,7 +111,7 @@ fn slo_targets_are_validated_and_kept_when_omitted() {
     let strict = SlaTargets { availability_ppm: 999_900, ..SlaTargets::default() };
     assert_eq!(change(&mut state, put(Some(strict))), ChangeResult::Revision(ControlRevision(1)));
     assert_eq!(change(&mut state, put(None)), ChangeResult::Unchanged(ControlRevision(1)));
-    assert_eq!(last_tenant_event(&state, "t").expect("it was put").0.sla, Some(strict));
+    assert_eq!(state.stored_tenant("t").expect("it was put").spec.sla, Some(strict));
     let endless = SlaTargets { availability_ppm: 1_000_000, ..strict };
     let ChangeResult::Refused(problem) = change(&mut state, put(Some(endless))) else { panic!("accepted") };
     assert_eq!(problem.code, Code::InvalidChange);
@@ -241,7 +243,7 @@ fn a_guarded_hold_needs_distinct_named_approvers_and_each_approval_is_a_revision
         "a repeated approval does not count twice"
     );
     assert_eq!(lift(&mut state, "cy"), ChangeResult::Revision(ControlRevision(3)));
-    assert!(matches!(&state.events()[2].event, EventV1::HoldLifted { approver, .. } if approver == "cy"));
+    assert!(matches!(&state.logged()[2].event, EventV1::HoldLifted { approver, .. } if approver == "cy"));
     assert!(matches!(lift(&mut state, "ben"), ChangeResult::Refused(_)), "nothing is held any more");
     let never = HoldSpec { approvers: 4, ..order.clone() };
     assert!(
@@ -293,7 +295,7 @@ fn an_approval_to_lift_a_hold_is_attributed_to_the_holds_tenant() {
     change(&mut state, tenant("t", Placement::Single));
     change(&mut state, ControlCommandV1::PlaceHold(HoldSpec { approvers: 2, ..hold(CLUSTER, &[], "") }));
     change(&mut state, ControlCommandV1::LiftHold(hold(CLUSTER, &[], "ann")));
-    let summary = state.events().last().expect("an event").summary();
+    let summary = state.logged().last().expect("an event").summary();
     assert_eq!((summary.what.as_str(), summary.tenant.as_str()), ("approval to lift hold 2 recorded", "t"));
 }
 
@@ -320,7 +322,7 @@ fn a_replaced_limit_keeps_its_number_and_a_recreated_limit_gets_a_new_number() {
     change(&mut state, ControlCommandV1::RemoveLimit { tenant: "t".into(), id: "l".into(), by: LimitOwner::Tenant });
     change(&mut state, ControlCommandV1::PutLimit(limit("t", vec![]), EDIT));
     let numbers: Vec<u32> = state
-        .events()
+        .logged()
         .iter()
         .filter_map(|event| match &event.event {
             EventV1::Limit { number, .. } => Some(number.0),

@@ -3,17 +3,20 @@
 //! The control group and every node build this state from the same events. Listeners authenticate
 //! callers against their own node's copy, so a request never waits for a remote lookup.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
+use std::sync::Arc;
 
+use rkyv::with::Skip;
 use sha2::{Digest, Sha256};
 
 use nethical_protocol::control::caller::{Caller, Permission, Role, forbidden};
-use nethical_protocol::control::{Credential, CredentialMatch, KEY_PREFIX, Lineage, Placement, Proof};
+use nethical_protocol::control::{Credential, CredentialMatch, KEY_PREFIX, Lineage, Proof};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::ControlRevision;
 use nethical_protocol::limits::{CREDENTIAL_AGENTS_MAX, CREDENTIALS_PER_TENANT_MAX, KEY_OVERLAP_S_MAX, NAME_BYTES_MAX};
 
-use super::{ControlState, EventV1, check_name, invalid, tenants};
+use super::table::{Index, Table, Tombstones};
+use super::{ControlState, EventV1, RevisedEventV1, check_name, invalid};
 
 pub mod cascade;
 pub mod issuers;
@@ -27,69 +30,106 @@ const CASCADES_MAX: usize = 64;
 const CREDENTIALS_KEPT_MAX: usize = 2 * CREDENTIALS_PER_TENANT_MAX;
 
 /// All credentials that have not been revoked, including expired credentials.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Credentials {
-    held: BTreeMap<String, Credential>,
+    held: Table<String, Arc<Credential>>,
     /// Maps each client certificate name to its credential id.
-    certificates: BTreeMap<String, String>,
+    certificates: Table<String, String>,
+    /// The ids of each tenant's credentials.
+    by_tenant: Index<String>,
+    /// The ids of the credentials that have the same parent.
+    children: Index<String>,
+    /// The ids of the API keys that replaced the same key.
+    successors: Index<String>,
+    /// The ids of the credentials whose expiry was set by a key rotation.
+    replaced: Table<String, ()>,
+    pub(super) revoked: Tombstones<String, ()>,
     /// The results of recent cascading revocations, oldest first. Each entry contains the cause
     /// (the revoked credential or removed issuer) and the credentials that were revoked with it.
-    cascades: VecDeque<(String, Vec<Credential>)>,
+    /// Only responses use them, so snapshots omit them.
+    #[rkyv(with = Skip)]
+    cascades: Arc<VecDeque<(String, Vec<Credential>)>>,
 }
 
 impl Credentials {
-    pub(super) fn of(state: &ControlState) -> Self {
-        let mut credentials = Self::default();
-        state.events().iter().for_each(|event| credentials.fold(&event.event));
-        credentials
-    }
-
     /// Applies an event to the set of credentials. Unrelated events are ignored.
-    pub fn fold(&mut self, event: &EventV1) {
-        match event {
+    pub(super) fn fold(&mut self, event: &RevisedEventV1) {
+        match &event.event {
             EventV1::Credential { credential, replaces } => {
-                if let Some((old, until_ns)) = replaces
-                    && let Some(held) = self.held.get_mut(old)
-                {
-                    held.until_ns = *until_ns;
+                if let Some((old, until_ns)) = replaces {
+                    self.set_expiry(old, *until_ns);
                 }
-                if let CredentialMatch::Certificate(name) = &credential.mark {
-                    self.certificates.insert(name.clone(), credential.id.clone());
-                }
-                self.held.insert(credential.id.clone(), credential.clone());
+                self.insert(credential);
             }
-            EventV1::CredentialRevoked { id, cause } => self.remove(id, cause.as_deref()),
+            EventV1::CredentialRevoked { id, cause } => {
+                self.remove(id, cause.as_deref());
+                self.revoked.insert(event.revision, id.clone(), ());
+            }
             // An issuer name can be reused. If this name was removed before, discard the list of
             // credentials that were revoked then. It must not be mixed with the list for this
             // removal.
             EventV1::IssuerRemoved { name } => {
                 let prefix = cascade::issuer_prefix(name);
-                self.cascades.retain(|(cause, _)| *cause != prefix);
+                Arc::make_mut(&mut self.cascades).retain(|(cause, _)| *cause != prefix);
             }
-            EventV1::CredentialExpiry { id, until_ns } => {
-                if let Some(held) = self.held.get_mut(id) {
-                    held.until_ns = *until_ns;
-                }
-            }
+            EventV1::CredentialExpiry { id, until_ns } => self.set_expiry(id, *until_ns),
             _ => {}
+        }
+    }
+
+    fn insert(&mut self, credential: &Credential) {
+        let id = &credential.id;
+        if let CredentialMatch::Certificate(name) = &credential.mark {
+            self.certificates.insert(name.clone(), id.clone());
+        }
+        if let Some(old) = &credential.lineage.replaces {
+            self.successors.insert_in(old, id.clone(), ());
+        }
+        self.by_tenant.insert_in(&credential.tenant, id.clone(), ());
+        self.children.insert_in(&credential.lineage.parent, id.clone(), ());
+        self.held.insert(id.clone(), Arc::new(credential.clone()));
+    }
+
+    fn set_expiry(&mut self, id: &str, until_ns: u64) {
+        if let Some(held) = self.held.get_mut(id) {
+            Arc::make_mut(held).until_ns = until_ns;
+            self.replaced.insert(id.to_owned(), ());
         }
     }
 
     /// Removes a credential. Its children are reassigned to its parent, so that revoking any
     /// remaining ancestor still revokes them.
     fn remove(&mut self, id: &str, cause: Option<&str>) {
-        let Some(removed) = self.held.remove(id) else { return };
-        self.certificates.retain(|_, held| held.as_str() != id);
-        for child in self.held.values_mut().filter(|held| held.lineage.parent == id) {
-            child.lineage.parent.clone_from(&removed.lineage.parent);
+        let Some(removed) = self.held.remove(id).map(Arc::unwrap_or_clone) else { return };
+        let parent = &removed.lineage.parent;
+        if let CredentialMatch::Certificate(name) = &removed.mark
+            && self.certificates.get(name) == Some(&removed.id)
+        {
+            self.certificates.remove(name);
         }
+        if let Some(old) = &removed.lineage.replaces {
+            self.successors.remove_in(old, &removed.id);
+        }
+        self.by_tenant.remove_in(&removed.tenant, &removed.id);
+        self.children.remove_in(parent, &removed.id);
+        self.replaced.remove(id);
+
+        let orphans = self.children.remove(id).unwrap_or_default();
+        for child in orphans.keys() {
+            self.children.insert_in(parent, child.clone(), ());
+            if let Some(held) = self.held.get_mut(child) {
+                Arc::make_mut(held).lineage.parent.clone_from(parent);
+            }
+        }
+
         let Some(cause) = cause else { return };
-        match self.cascades.back_mut() {
+        let cascades = Arc::make_mut(&mut self.cascades);
+        match cascades.back_mut() {
             Some((last, taken)) if last.as_str() == cause => taken.push(removed),
-            _ => self.cascades.push_back((cause.to_owned(), vec![removed])),
+            _ => cascades.push_back((cause.to_owned(), vec![removed])),
         }
-        if self.cascades.len() > CASCADES_MAX {
-            self.cascades.pop_front();
+        if cascades.len() > CASCADES_MAX {
+            cascades.pop_front();
         }
     }
 
@@ -108,38 +148,38 @@ impl Credentials {
                 let (id, _) = key.strip_prefix(KEY_PREFIX)?.split_once('_')?;
                 // This compares digests, which reveal nothing about the keys, so the comparison
                 // does not need to be constant-time.
-                self.held.get(id).filter(|held| held.mark == mark_of(key))
+                self.get(id).filter(|held| held.mark == mark_of(key))
             }
             Proof::Certificate(names) => {
                 let id = names.iter().find_map(|name| self.certificates.get(name))?;
-                self.held.get(id)
+                self.get(id)
             }
         }
     }
 
     /// Returns the credential with this id.
     pub fn get(&self, id: &str) -> Option<&Credential> {
-        self.held.get(id)
+        self.held.get(id).map(|held| &**held)
     }
 
     /// Returns all credentials, sorted by id.
     pub fn all(&self) -> impl Iterator<Item = &Credential> {
-        self.held.values()
+        self.held.values().map(|held| &**held)
     }
-}
 
-/// Writes each credential's current parent into the event that created the credential. When a
-/// credential is removed, its children are reassigned to their grandparent. Compaction drops the
-/// removed credential's events, so the reassignment would otherwise be lost.
-pub(super) fn record_adoptions(events: &mut [super::RevisedEventV1]) {
-    let mut current = Credentials::default();
-    events.iter().for_each(|revised| current.fold(&revised.event));
-    for revised in events {
-        if let EventV1::Credential { credential, .. } = &mut revised.event
-            && let Some(held) = current.get(&credential.id)
-        {
-            credential.lineage.parent.clone_from(&held.lineage.parent);
-        }
+    /// Returns a tenant's credentials, or the cluster-wide credentials if `tenant` is empty, sorted
+    /// by id.
+    pub(super) fn of_tenant(&self, tenant: &str) -> impl Iterator<Item = &Credential> {
+        self.by_tenant.iter_in(tenant).filter_map(|(id, _)| self.get(id))
+    }
+
+    /// Returns the credentials that were replaced in a key rotation, sorted by id.
+    pub(super) fn replaced(&self) -> impl Iterator<Item = &Credential> {
+        self.replaced.keys().filter_map(|id| self.get(id))
+    }
+
+    fn was_revoked(&self, id: &str) -> bool {
+        self.revoked.get(&id.to_owned()).is_some()
     }
 }
 
@@ -163,15 +203,17 @@ pub(super) fn put(
     ttl_s: u64,
     replaces: Option<&(String, u64)>,
 ) -> Result<Option<EventV1>, Problem> {
-    check(Some(&tenants(state)), asked)?;
-    let held = Credentials::of(state);
+    check(Some(state), asked)?;
+    let held = state.credentials();
     let now_ns = state.now_ns();
     if held.get(&asked.id).is_some() {
         return Ok(None);
     }
     check_creator(state, &asked.by)?;
-    let of_tenant = held.all().filter(|other| other.tenant == asked.tenant && other.is_valid(now_ns));
-    if of_tenant.count() >= CREDENTIALS_PER_TENANT_MAX {
+    let active_count = || held.of_tenant(&asked.tenant).filter(|other| other.is_valid(now_ns)).count();
+    if held.by_tenant.len_in(&asked.tenant) >= CREDENTIALS_PER_TENANT_MAX
+        && active_count() >= CREDENTIALS_PER_TENANT_MAX
+    {
         return Err(invalid(format!("at most {CREDENTIALS_PER_TENANT_MAX} credentials can be active; revoke one")));
     }
     if let CredentialMatch::Certificate(name) = &asked.mark
@@ -180,14 +222,14 @@ pub(super) fn put(
     {
         return Err(invalid(format!("certificate {name:?} is already registered as credential {}", other.id)));
     }
-    let replaces = replaces.map(|(old, overlap_s)| ends(&held, old, *overlap_s, now_ns)).transpose()?;
+    let replaces = replaces.map(|(old, overlap_s)| ends(held, old, *overlap_s, now_ns)).transpose()?;
     let until_ns = if ttl_s == 0 { 0 } else { now_ns.saturating_add(ttl_s.saturating_mul(SECOND_NS)) };
     let old = replaces.as_ref().map(|(old, _)| old.clone());
-    let minted_at = minted_at(&held, asked, old.as_deref(), ControlRevision(state.revision().0 + 1));
+    let minted_at = minted_at(held, asked, old.as_deref(), ControlRevision(state.revision().0 + 1));
     let lineage =
         Lineage { parent: asked.by.clone(), replaces: old, minted_at, is_by_cluster: asked.lineage.is_by_cluster };
     let credential = Credential { until_ns, since_ns: now_ns, lineage, ..asked.clone() };
-    check_expired(&held, &credential, now_ns)?;
+    check_expired(held, &credential, now_ns)?;
     Ok(Some(EventV1::Credential { credential, replaces }))
 }
 
@@ -214,8 +256,8 @@ fn minted_at(held: &Credentials, asked: &Credential, old: Option<&str>, revision
 /// credential would otherwise escape the cascading revocation.
 fn check_creator(state: &ControlState, by: &str) -> Result<(), Problem> {
     let is_revoked = match by.split_once(':') {
-        Some((issuer, _)) => issuers::Issuers::of(state).get(issuer).is_none(),
-        None => was_revoked(state, by),
+        Some((issuer, _)) => state.issuers().get(issuer).is_none(),
+        None => state.credentials().was_revoked(by),
     };
     if is_revoked { Err(forbidden(format!("credential {by} has been revoked"))) } else { Ok(()) }
 }
@@ -223,11 +265,11 @@ fn check_creator(state: &ControlState, by: &str) -> Result<(), Problem> {
 /// Returns the revocation events that make room for a new credential. Expired credentials are
 /// evicted only once their tenant has reached its maximum number of credentials.
 pub(super) fn evictions(state: &ControlState, new: &Credential) -> Vec<EventV1> {
-    let held = Credentials::of(state);
-    if held.all().filter(|other| other.tenant == new.tenant).count() < CREDENTIALS_PER_TENANT_MAX {
+    let held = state.credentials();
+    if held.by_tenant.len_in(&new.tenant) < CREDENTIALS_PER_TENANT_MAX {
         return Vec::new();
     }
-    let first = evictable(&held, new, state.now_ns());
+    let first = evictable(held, new, state.now_ns());
     first.map(|credential| EventV1::CredentialRevoked { id: credential.id.clone(), cause: None }).into_iter().collect()
 }
 
@@ -235,28 +277,23 @@ pub(super) fn evictions(state: &ControlState, new: &Credential) -> Vec<EventV1> 
 /// Credentials that a cascading revocation must pass through are never chosen. These are
 /// credentials with children, and API keys in the middle of a chain of rotations.
 fn evictable<'a>(held: &'a Credentials, new: &Credential, now_ns: u64) -> Option<&'a Credential> {
-    let mut parents = BTreeSet::new();
-    let mut replaced = BTreeSet::new();
-    for lineage in held.all().map(|other| &other.lineage).chain([&new.lineage]) {
-        parents.insert(lineage.parent.as_str());
-        replaced.extend(lineage.replaces.as_deref());
-    }
     let is_needed = |other: &Credential| {
+        let is_parent = new.lineage.parent == other.id || held.children.contains_key(&other.id);
+        let has_successor = new.lineage.replaces.as_ref() == Some(&other.id) || held.successors.contains_key(&other.id);
         let has_predecessor = other.lineage.replaces.as_deref().is_some_and(|old| held.get(old).is_some());
-        parents.contains(other.id.as_str()) || (has_predecessor && replaced.contains(other.id.as_str()))
+        is_parent || (has_predecessor && has_successor)
     };
-    let expired = held.all().filter(|other| other.tenant == new.tenant && !other.is_valid(now_ns));
+    let expired = held.of_tenant(&new.tenant).filter(|other| !other.is_valid(now_ns));
     expired.filter(|other| !is_needed(other)).min_by_key(|other| other.until_ns)
 }
 
 /// Fails if the tenant of the new credential has too many expired credentials that cannot be
 /// evicted.
 fn check_expired(held: &Credentials, new: &Credential, now_ns: u64) -> Result<(), Problem> {
-    let own: Vec<&Credential> = held.all().filter(|other| other.tenant == new.tenant).collect();
-    if own.len() < CREDENTIALS_KEPT_MAX || evictable(held, new, now_ns).is_some() {
+    if held.by_tenant.len_in(&new.tenant) < CREDENTIALS_KEPT_MAX || evictable(held, new, now_ns).is_some() {
         return Ok(());
     }
-    let first = own.iter().filter(|other| !other.is_valid(now_ns)).min_by_key(|other| other.until_ns);
+    let first = held.of_tenant(&new.tenant).filter(|other| !other.is_valid(now_ns)).min_by_key(|other| other.until_ns);
     let id = first.map_or("", |first| first.id.as_str());
     let next = format!(
         "authenticate with an unrelated credential and revoke an expired one, for example with `nethical key revoke \
@@ -284,7 +321,7 @@ fn ends(held: &Credentials, old: &str, overlap_s: u64, now_ns: u64) -> Result<(S
 
 /// Validates the fields of a new credential. The tenant's existence is checked only if `known` is
 /// given.
-pub(crate) fn check(known: Option<&BTreeMap<&str, Placement>>, asked: &Credential) -> Result<(), Problem> {
+pub(crate) fn check(known: Option<&ControlState>, asked: &Credential) -> Result<(), Problem> {
     check_name("the credential's name", &asked.name)?;
     // Every name that contains `:` is reserved, because callers with OIDC tokens are named
     // `issuer:name`, and a matching issuer could be registered later.
@@ -326,12 +363,7 @@ pub(super) fn check_groups(role: Option<Role>, groups: &[String]) -> Result<(), 
 
 /// Checks that a role is compatible with the given tenant and agents. An empty tenant means all
 /// tenants. The tenant's existence is checked only if `known` is given.
-fn check_rights(
-    known: Option<&BTreeMap<&str, Placement>>,
-    role: Role,
-    tenant: &str,
-    agents: &[String],
-) -> Result<(), Problem> {
+fn check_rights(known: Option<&ControlState>, role: Role, tenant: &str, agents: &[String]) -> Result<(), Problem> {
     let word = role.as_str();
     match tenant {
         _ if matches!(role, Role::Root | Role::Public) => {
@@ -341,7 +373,7 @@ fn check_rights(
         tenant if role == Role::ClusterAdmin && !tenant.is_empty() => {
             Err(invalid(format!("a cluster_admin cannot be restricted to tenant {tenant:?}; use tenant_admin")))
         }
-        tenant if !tenant.is_empty() && known.is_some_and(|known| !known.contains_key(tenant)) => {
+        tenant if !tenant.is_empty() && known.is_some_and(|known| known.stored_tenant(tenant).is_none()) => {
             Err(Problem::new(Code::UnknownTenant, format!("there is no tenant {tenant:?}")))
         }
         _ if role == Role::Agent && agents.is_empty() => {
@@ -357,15 +389,10 @@ fn check_rights(
 
 /// Returns the event that revokes a credential, or `None` if it is already revoked.
 pub(super) fn revoke(state: &ControlState, id: &str) -> Result<Option<EventV1>, Problem> {
-    if Credentials::of(state).get(id).is_some() {
+    if state.credentials().get(id).is_some() {
         return Ok(Some(EventV1::CredentialRevoked { id: id.to_owned(), cause: None }));
     }
-    if was_revoked(state, id) { Ok(None) } else { Err(none(id)) }
-}
-
-fn was_revoked(state: &ControlState, id: &str) -> bool {
-    let was = |event: &EventV1| matches!(event, EventV1::CredentialRevoked { id: revoked, .. } if revoked == id);
-    state.events().iter().any(|event| was(&event.event))
+    if state.credentials().was_revoked(id) { Ok(None) } else { Err(none(id)) }
 }
 
 fn none(id: &str) -> Problem {

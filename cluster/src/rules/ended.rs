@@ -6,12 +6,11 @@
 //! keys that encrypt those agents' records, as in the erasure of a single agent. A deleted tenant's
 //! name can never be reused, because old records and proofs refer to it.
 
-use std::collections::BTreeMap;
-
 use nethical_protocol::api::LostRecords;
 use nethical_protocol::ids::{ControlRevision, KeyedId};
 
-use super::{ControlState, EventV1, RevisedEventV1};
+use super::table::Table;
+use super::{EventV1, RevisedEventV1};
 
 /// The deletion of a tenant.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
@@ -48,7 +47,7 @@ pub struct TenantErasedV1 {
 }
 
 /// The state of a deleted tenant.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct DeletedTenant {
     /// Revision that deleted the tenant.
     pub revision: ControlRevision,
@@ -62,16 +61,10 @@ pub struct DeletedTenant {
 }
 
 /// The deleted tenants, keyed by name.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct DeletedTenants(BTreeMap<String, DeletedTenant>);
+#[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+pub struct DeletedTenants(Table<String, DeletedTenant>);
 
 impl DeletedTenants {
-    pub(super) fn of(state: &ControlState) -> Self {
-        let mut ended = Self::default();
-        state.events().iter().for_each(|event| ended.fold(event));
-        ended
-    }
-
     /// Applies an event to the set of deleted tenants. Unrelated events are ignored.
     pub fn fold(&mut self, event: &RevisedEventV1) {
         let revision = event.revision;

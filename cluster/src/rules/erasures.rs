@@ -3,40 +3,30 @@
 //! leader *closes* it after confirming that every partition of the tenant has completed it (see
 //! [`crate::erasure::close`]).
 //!
-//! Only the number of open erasures is limited, because compaction of the event history drops
-//! closed erasures. A closed erasure no longer needs to be enforced: the keys are gone, and each
-//! partition records which keys it destroyed.
-
-use std::collections::BTreeMap;
+//! Only the number of open erasures is limited, because closed erasures are dropped. A closed
+//! erasure no longer needs to be enforced: the keys are gone, and each partition records which keys
+//! it destroyed.
 
 use nethical_protocol::error::Problem;
 use nethical_protocol::ids::ControlRevision;
 use nethical_protocol::limits::ERASURES_OPEN_MAX;
 
-use super::{ControlState, ErasureV1, EventV1, RevisedEventV1, check_length, invalid, legal_holds, tenants};
+use super::table::Table;
+use super::{ControlState, ErasureV1, EventV1, check_length, invalid, legal_holds};
 
 /// The open erasures, keyed by the revision that requested them.
-pub type OpenErasures = BTreeMap<ControlRevision, ErasureV1>;
-
-/// Applies an event to the open erasures. Unrelated events are ignored.
-pub(super) fn fold(open: &mut OpenErasures, event: &RevisedEventV1) {
-    match &event.event {
-        EventV1::SubjectErased(erasure) => drop(open.insert(event.revision, erasure.clone())),
-        EventV1::ErasuresClosed(ids) => ids.iter().for_each(|id| drop(open.remove(id))),
-        _ => {}
-    }
-}
+pub type OpenErasures = Table<ControlRevision, ErasureV1>;
 
 /// Returns the event that opens an erasure. A repeated erasure of the same agent or person gets a
 /// new event, because it also covers the records written since the previous erasure.
 pub(super) fn open(state: &ControlState, erasure: &ErasureV1) -> Result<Option<EventV1>, Problem> {
     check_length("the reason", &erasure.reason)?;
-    if state.erasures_open >= ERASURES_OPEN_MAX as u64 {
+    if state.open_erasures().len() >= ERASURES_OPEN_MAX {
         let next = "restore the unavailable nodes that they are waiting for";
         return Err(invalid(format!("too many erasures are in progress ({ERASURES_OPEN_MAX}); {next}")));
     }
     legal_holds::check_erasure(state, erasure)?;
-    match tenants(state).contains_key(erasure.tenant.as_str()) {
+    match state.stored_tenant(&erasure.tenant).is_some() {
         true => Ok(Some(EventV1::SubjectErased(ErasureV1 { at_ns: state.now_ns(), ..erasure.clone() }))),
         false => Err(invalid(format!("there is no tenant {:?}", erasure.tenant))),
     }
@@ -44,8 +34,7 @@ pub(super) fn open(state: &ControlState, erasure: &ErasureV1) -> Result<Option<E
 
 /// Returns the event that closes the open erasures among `ids`, or `None` if none of them is open.
 pub(super) fn close(state: &ControlState, ids: &[ControlRevision]) -> Option<EventV1> {
-    let mut open = OpenErasures::new();
-    state.events().iter().for_each(|event| fold(&mut open, event));
+    let mut open = state.open_erasures().clone();
     let closed: Vec<ControlRevision> = ids.iter().copied().filter(|id| open.remove(id).is_some()).collect();
     (!closed.is_empty()).then_some(EventV1::ErasuresClosed(closed))
 }
@@ -87,23 +76,26 @@ mod tests {
     }
 
     #[test]
-    fn a_hundred_thousand_erasures_are_accepted_and_only_the_open_one_stays() {
+    fn only_open_erasures_and_recent_summaries_stay() {
         let mut state = with_tenant();
         let stuck = erase(&mut state).expect("it is accepted");
-        for _ in 0..400 {
+        for _ in 0..4 {
             let ids = (0..250).map(|_| erase(&mut state).expect("it is accepted")).collect();
             submit(&mut state, ControlCommandV1::CloseErasures(ids)).expect("they were open");
             state.compact(state.revision(), 100);
         }
-        let kept: Vec<ControlRevision> = state.events().iter().map(|event| event.revision).collect();
-        assert_eq!(kept, [ControlRevision(1), stuck, state.revision()]);
-        assert_eq!((state.erasures_open, state.summaries.len()), (1, 99));
+        assert_eq!(state.open_erasures().keys().copied().collect::<Vec<_>>(), [stuck]);
+        assert_eq!((state.logged().len(), state.closed_erasures(None, usize::MAX).len()), (0, 99));
     }
 
     #[test]
     fn at_the_maximum_closing_an_erasure_makes_room_for_one_more() {
         let mut state = with_tenant();
-        state.erasures_open = ERASURES_OPEN_MAX as u64 - 1;
+        let first = erase(&mut state).expect("it is accepted");
+        let erasure = state.open_erasures().get(&first).cloned().expect("it is open");
+        for number in 2..ERASURES_OPEN_MAX as u64 {
+            state.config.erasures.insert(ControlRevision(1_000 + number), erasure.clone());
+        }
         let last = erase(&mut state).expect("there is capacity");
         assert_eq!(erase(&mut state), None);
         let close = || ControlCommandV1::CloseErasures(vec![last, last, ControlRevision(1)]);

@@ -3,13 +3,13 @@
 //! Every node stores the control state, and it cannot be erased. A grant therefore contains only
 //! keyed digests of what it covers. The paths and names are in the audit record of its approval.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use nethical_protocol::error::Problem;
 use nethical_protocol::ids::{ControlRevision, DecisionId, KeyedId};
 use nethical_protocol::limits::{GRANT_TARGETS_MAX, GRANT_TTL_S_MAX, GRANTS_PER_TENANT_MAX};
 
+use super::table::{Index, Table, Tombstones};
 use super::{ControlState, EventV1, RevisedEventV1, check_tenant, invalid};
 use crate::runtime::problem::not_found;
 
@@ -34,46 +34,49 @@ pub struct GrantV1 {
     pub until_ns: u64,
 }
 
-/// The grants that have not been removed, by tenant and id. Some may have expired.
-#[derive(Debug, Clone, Default)]
-pub struct Grants(BTreeMap<String, BTreeMap<ControlRevision, Arc<GrantV1>>>);
+/// The grants that have not been removed. Some may have expired.
+#[derive(Debug, Clone, Default, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+pub struct Grants {
+    by_id: Table<ControlRevision, Arc<GrantV1>>,
+    by_tenant: Index<ControlRevision>,
+    /// The tenant of each recently removed grant, and whether a new grant replaced it.
+    pub(super) removed: Tombstones<ControlRevision, (String, bool)>,
+}
 
 impl Grants {
-    fn of(state: &ControlState) -> Self {
-        let mut grants = Self::default();
-        state.events().iter().for_each(|event| grants.fold(event));
-        grants
+    /// Applies an event to the grants. Unrelated events are ignored.
+    pub(super) fn fold(&mut self, event: &RevisedEventV1) {
+        if let EventV1::Grant(grant) = &event.event {
+            self.by_id.insert(event.revision, Arc::new(grant.clone()));
+            self.by_tenant.insert_in(&grant.tenant, event.revision, ());
+        } else if let EventV1::GrantRemoved { id, tenant, is_replaced } = &event.event {
+            self.by_id.remove(id);
+            self.by_tenant.remove_in(tenant, id);
+            self.removed.insert(event.revision, *id, (tenant.clone(), *is_replaced));
+        }
     }
 
-    /// Applies an event to the grants. Unrelated events are ignored.
-    pub fn fold(&mut self, event: &RevisedEventV1) {
-        if let EventV1::Grant(grant) = &event.event {
-            self.0.entry(grant.tenant.clone()).or_default().insert(event.revision, Arc::new(grant.clone()));
-        } else if let EventV1::GrantRemoved { id, tenant, .. } = &event.event
-            && let Some(of_tenant) = self.0.get_mut(tenant)
-        {
-            of_tenant.remove(id);
-        }
+    fn of_tenant(&self, tenant: &str) -> impl Iterator<Item = (ControlRevision, &Arc<GrantV1>)> {
+        self.by_tenant.iter_in(tenant).filter_map(|(id, _)| Some((*id, self.by_id.get(id)?)))
     }
 
     /// Returns the grants of a tenant, or of all tenants, ordered by id.
     pub fn list(&self, tenant: Option<&str>) -> Vec<(ControlRevision, Arc<GrantV1>)> {
-        let tenants = self.0.iter().filter(|(name, _)| tenant.is_none_or(|tenant| tenant == name.as_str()));
-        let mut grants: Vec<_> =
-            tenants.flat_map(|(_, grants)| grants).map(|(id, grant)| (*id, grant.clone())).collect();
-        grants.sort_unstable_by_key(|(id, _)| *id);
-        grants
+        match tenant {
+            Some(tenant) => self.of_tenant(tenant).map(|(id, grant)| (id, grant.clone())).collect(),
+            None => self.by_id.iter().map(|(id, grant)| (*id, grant.clone())).collect(),
+        }
     }
 
     /// Returns the grant with this id.
     pub fn get(&self, id: ControlRevision) -> Option<Arc<GrantV1>> {
-        self.0.values().find_map(|grants| grants.get(&id)).cloned()
+        self.by_id.get(&id).cloned()
     }
 
     /// Returns the id and expiry time of the grant that covers `target` for the longest time.
     pub fn covering(&self, tenant: &str, target: KeyedId) -> Option<(ControlRevision, u64)> {
-        let grants = self.0.get(tenant)?.iter().filter(|(_, grant)| grant.targets.contains(&target));
-        grants.map(|(id, grant)| (*id, grant.until_ns)).max_by_key(|(_, until_ns)| *until_ns)
+        let grants = self.of_tenant(tenant).filter(|(_, grant)| grant.targets.contains(&target));
+        grants.map(|(id, grant)| (id, grant.until_ns)).max_by_key(|(_, until_ns)| *until_ns)
     }
 }
 
@@ -86,7 +89,7 @@ pub(super) fn put(state: &ControlState, asked: &GrantV1, ttl_s: u64) -> Result<O
             "a grant must last 1 to {GRANT_TTL_S_MAX} seconds and cover 1 to {GRANT_TARGETS_MAX} objects"
         )));
     }
-    let known = Grants::of(state).list(Some(&asked.tenant));
+    let known = state.grants().list(Some(&asked.tenant));
     let is_repeat = |old: &GrantV1| old.approval == asked.approval && old.targets == asked.targets;
     if known.iter().any(|(_, old)| is_repeat(old) && old.until_ns > state.now_ns()) {
         return Ok(None);
@@ -108,33 +111,29 @@ pub(super) fn revoke(
     id: ControlRevision,
     tenant: Option<&str>,
 ) -> Result<Option<EventV1>, Problem> {
-    let events = state.events().iter().rev();
-    for revised in events.filter(|revised| tenant.is_none_or(|tenant| revised.event.tenant() == tenant)) {
-        match &revised.event {
-            EventV1::GrantRemoved { id: removed, is_replaced: true, .. } if *removed == id => {
-                return Err(invalid(format!(
-                    "grant {id} was replaced by a newer grant with the same scope; \
-                     run `nethical approval grants` to find it"
-                )));
-            }
-            EventV1::GrantRemoved { id: removed, .. } if *removed == id => return Ok(None),
-            EventV1::Grant(grant) if revised.revision == id => return Ok(Some(removal(id, grant, false))),
-            _ => {}
-        }
+    let is_visible = |owner: &str| tenant.is_none_or(|tenant| tenant == owner);
+    if let Some(grant) = state.grants().get(id).filter(|grant| is_visible(&grant.tenant)) {
+        return Ok(Some(removal(id, &grant, false)));
     }
-    Err(not_found("grant", id))
+    match state.grants().removed.get(&id).filter(|(owner, _)| is_visible(owner)) {
+        Some((_, true)) => Err(invalid(format!(
+            "grant {id} was replaced by a newer grant with the same scope; run `nethical approval grants` to find it"
+        ))),
+        Some((_, false)) => Ok(None),
+        None => Err(not_found("grant", id)),
+    }
 }
 
 /// Returns the events that remove the tenant's expired grants, and the grant that `new` replaces.
 pub(super) fn superseded(state: &ControlState, new: &GrantV1) -> Vec<EventV1> {
-    let known = Grants::of(state).list(Some(&new.tenant));
+    let known = state.grants().list(Some(&new.tenant));
     let ended = known.iter().filter(|(_, old)| is_superseded(state, old, new));
     ended.map(|(id, old)| removal(*id, old, old.targets == new.targets)).collect()
 }
 
 /// Returns the events that remove all grants of a tenant, or of all tenants.
 pub(super) fn cleanup_events(state: &ControlState, tenant: Option<&str>) -> Vec<EventV1> {
-    Grants::of(state).list(tenant).iter().map(|(id, grant)| removal(*id, grant, false)).collect()
+    state.grants().list(tenant).iter().map(|(id, grant)| removal(*id, grant, false)).collect()
 }
 
 fn is_superseded(state: &ControlState, old: &GrantV1, new: &GrantV1) -> bool {

@@ -11,10 +11,10 @@ use nethical_protocol::control::{AgentHome, Placement, TenantSpec};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{ControlRevision, NodeId};
 use nethical_protocol::settings::privacy::PrivacyMode;
-use nethical_protocol::topology::{Change, Topology};
+use nethical_protocol::topology::Topology;
 use nethical_protocol::wildcard;
 
-use super::{ControlState, EventV1, RevisedEventV1, check_name, check_tenant, invalid, last_tenant_event, tenants};
+use super::{ControlState, EventV1, check_name, existing_tenant, invalid};
 
 /// Maximum number of home assignment rules per tenant. Each rule costs one comparison per action.
 const AGENT_HOMES_MAX: usize = 64;
@@ -43,7 +43,7 @@ pub fn complete(
     topology: &Topology,
     asked: NodeId,
 ) -> Result<(), Problem> {
-    if !tenants(state).contains_key(spec.tenant.as_str()) {
+    if state.stored_tenant(&spec.tenant).is_none() {
         let near = || {
             topology.default_home(asked).ok_or_else(|| {
                 "this node's region has no home in which to store the tenant's data; specify a home for the tenant"
@@ -146,31 +146,23 @@ fn insert(rules: &mut Vec<AgentHome>, new: &AgentHome) -> Result<(), Problem> {
 ///   missed the agents that the handoff moved between partitions.
 pub(super) fn settle(state: &ControlState, settlement: &HomeRulesResultV1) -> Result<Option<EventV1>, Problem> {
     let HomeRulesResultV1 { tenant, checked, is_accepted } = settlement;
-    check_tenant(state, tenant)?;
-    let outdates = |later: &RevisedEventV1| match &later.event {
-        EventV1::Tenant { spec, .. } => spec.tenant == *tenant,
-        // Compaction merges all topology changes into one event. Assume that one of the merged
-        // changes began a handoff.
-        EventV1::Topology(_) if later.revision <= state.compacted => *is_accepted,
-        EventV1::Topology(changed) => *is_accepted && matches!(changed.change, Change::HandoffBegun(..)),
-        _ => false,
-    };
-    if state.events().iter().rev().take_while(|event| event.revision > *checked).any(outdates) {
+    let old = existing_tenant(state, tenant)?;
+    if old.revision > *checked || (*is_accepted && state.last_handoff > *checked) {
         return Ok(None);
     }
-    Ok(last_tenant_event(state, tenant).and_then(|(old, key)| {
-        let mut spec = old.clone();
-        let pending = spec.pending_agent_homes.take()?;
-        if *is_accepted {
-            spec.agent_homes = Some(pending);
-        }
-        Some(EventV1::Tenant { spec, wrapped_key: key.to_vec() })
-    }))
+
+    let mut spec = old.spec.clone();
+    let Some(pending) = spec.pending_agent_homes.take() else { return Ok(None) };
+    if *is_accepted {
+        spec.agent_homes = Some(pending);
+    }
+    Ok(Some(EventV1::Tenant { spec, wrapped_key: old.wrapped_key.clone() }))
 }
 
 #[cfg(test)]
 mod tests {
     use nethical_protocol::ids::GroupId;
+    use nethical_protocol::topology::Change;
     use nethical_protocol::topology::home::Handoff;
 
     use super::*;
@@ -203,7 +195,7 @@ mod tests {
     }
 
     fn home<'a>(state: &'a ControlState, agent: &str) -> &'a str {
-        let (spec, _) = last_tenant_event(state, "t").expect("the tenant");
+        let spec = &state.stored_tenant("t").expect("the tenant").spec;
         if spec.is_home_pending(agent) { "pending" } else { spec.home_of(agent) }
     }
 

@@ -5,14 +5,12 @@
 //! Data that was erased before the hold stays erased. While a hold is active, any erasure that
 //! could affect the covered records is refused.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
-
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::ControlRevision;
 use nethical_protocol::limits::LEGAL_HOLDS_ACTIVE_MAX;
 use nethical_protocol::settings::retention::LegalScope;
 
+use super::table::Table;
 use super::{ControlState, ErasureV1, EventV1, RevisedEventV1, check_length, check_tenant, invalid};
 
 /// A legal hold, as stored in the control state. It does not contain the name of the covered agent
@@ -62,7 +60,7 @@ impl LegalHoldV1 {
 pub struct LegalHoldLiftedV1 {
     /// Revision that set the hold.
     pub id: ControlRevision,
-    /// A copy of the hold, which is needed because compaction drops the event that set it.
+    /// The hold.
     pub hold: LegalHoldV1,
     /// Name of the person who lifted the hold, as supplied in the request.
     pub by: String,
@@ -73,7 +71,7 @@ pub struct LegalHoldLiftedV1 {
 
 /// Legal holds, keyed by the revision that set them. The entry of a lifted hold also contains the
 /// revision and the event that lifted it.
-pub type LegalHolds = BTreeMap<ControlRevision, (LegalHoldV1, Option<(ControlRevision, LegalHoldLiftedV1)>)>;
+pub type LegalHolds = Table<ControlRevision, (LegalHoldV1, Option<(ControlRevision, LegalHoldLiftedV1)>)>;
 
 /// Applies an event to the legal holds. Unrelated events are ignored.
 pub(super) fn fold(holds: &mut LegalHolds, event: &RevisedEventV1) {
@@ -84,28 +82,21 @@ pub(super) fn fold(holds: &mut LegalHolds, event: &RevisedEventV1) {
     }
 }
 
-/// Discards the holds that were lifted at or before revision `horizon`. Compaction drops the events
-/// of these holds too.
-pub(super) fn forget_lifted(holds: &mut Arc<LegalHolds>, horizon: ControlRevision) {
-    let is_old = |end: &Option<(ControlRevision, _)>| end.as_ref().is_some_and(|(lifted, _)| *lifted <= horizon);
-    if holds.values().any(|(_, end)| is_old(end)) {
-        Arc::make_mut(holds).retain(|_, (_, end)| !is_old(end));
+/// Discards the holds that were lifted at or before revision `horizon`.
+pub(super) fn forget_lifted(holds: &mut LegalHolds, horizon: ControlRevision) {
+    let old = holds.iter().filter(|(_, (_, end))| end.as_ref().is_some_and(|(lifted, _)| *lifted <= horizon));
+    let ids: Vec<ControlRevision> = old.map(|(id, _)| *id).collect();
+    for id in ids {
+        holds.remove(&id);
     }
-}
-
-fn all(state: &ControlState) -> LegalHolds {
-    let mut holds = LegalHolds::new();
-    state.events().iter().for_each(|event| fold(&mut holds, event));
-    holds
 }
 
 pub(super) fn set(state: &ControlState, asked: &LegalHoldV1) -> Result<Option<EventV1>, Problem> {
-    let held = all(state);
-    let standing = held.values().filter(|(_, end)| end.is_none());
-    if standing.clone().any(|(hold, _)| hold.is_same(asked)) {
+    let standing = || state.legal_holds().values().filter(|(_, end)| end.is_none());
+    if standing().any(|(hold, _)| hold.is_same(asked)) {
         return Ok(None);
     }
-    if standing.count() >= LEGAL_HOLDS_ACTIVE_MAX {
+    if standing().count() >= LEGAL_HOLDS_ACTIVE_MAX {
         return Err(invalid(format!("at most {LEGAL_HOLDS_ACTIVE_MAX} legal holds can be active; lift one first")));
     }
     check_tenant(state, &asked.tenant)?;
@@ -114,7 +105,7 @@ pub(super) fn set(state: &ControlState, asked: &LegalHoldV1) -> Result<Option<Ev
 
 pub(super) fn lift(state: &ControlState, id: ControlRevision, by: &str) -> Result<Option<EventV1>, Problem> {
     check_length("by", by)?;
-    match all(state).get(&id) {
+    match state.legal_holds().get(&id) {
         None => Err(Problem::new(Code::NotFound, format!("there is no legal hold {id}"))),
         Some((_, Some(_))) => Ok(None),
         Some((hold, None)) => {
@@ -126,7 +117,7 @@ pub(super) fn lift(state: &ControlState, id: ControlRevision, by: &str) -> Resul
 
 /// Fails if an active legal hold forbids the erasure. The error identifies the oldest such hold.
 pub(super) fn check_erasure(state: &ControlState, erasure: &ErasureV1) -> Result<(), Problem> {
-    let held = all(state);
+    let held = state.legal_holds();
     let Some((id, (hold, _))) = held.iter().find(|(id, (hold, end))| end.is_none() && hold.blocks(**id, erasure))
     else {
         return Ok(());
@@ -142,7 +133,7 @@ pub(super) fn check_erasure(state: &ControlState, erasure: &ErasureV1) -> Result
 
 /// Fails if the tenant cannot be deleted because a legal hold on any of its records is active.
 pub(super) fn check_end(state: &ControlState, tenant: &str) -> Result<(), Problem> {
-    let held = all(state);
+    let held = state.legal_holds();
     let mut standing = held.iter().filter(|(_, (hold, end))| end.is_none() && hold.tenant == tenant);
     let Some((id, (hold, _))) = standing.next() else { return Ok(()) };
     let what = format!("legal hold {id} on {} of tenant {tenant} is active", words(hold.scope));

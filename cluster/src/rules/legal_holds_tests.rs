@@ -129,9 +129,9 @@ fn lifted_holds_are_listed_until_the_horizon_and_active_holds_indefinitely() {
         submit(&mut state, lift(last)).expect("it stood");
         state.compact(state.revision(), 2);
     }
-    let mut holds = Arc::new(all(&state));
+    let mut holds = state.legal_holds().clone();
     let listed = |holds: &LegalHolds| holds.iter().map(|(id, (_, end))| (id.0, end.is_some())).collect::<Vec<_>>();
-    assert_eq!((listed(&holds), state.events().len()), (vec![(standing, false), (last, true)], 3));
+    assert_eq!(listed(&holds), [(standing, false), (last, true)]);
     forget_lifted(&mut holds, state.revision());
     assert_eq!(listed(&holds), [(standing, false)]);
 }
@@ -141,6 +141,6 @@ fn lifting_a_legal_hold_is_attributed_to_the_holds_tenant() {
     let mut state = control();
     let id = submit(&mut state, hold(LegalScope::Tenant)).expect("the hold is set");
     submit(&mut state, lift(id)).expect("the hold is lifted");
-    let summary = state.events().last().expect("an event").summary();
+    let summary = state.logged().last().expect("an event").summary();
     assert_eq!((summary.what.as_str(), summary.tenant.as_str()), ("legal hold 2 lifted", "bank"));
 }

@@ -11,7 +11,7 @@ use nethical_raft::types::Reply;
 
 use super::{ControlEntryV1, ControlState};
 use crate::rules::cluster_log::{ClusterLog, ClusterLogV1};
-use crate::rules::signing_keys::{EventPosition, Signing};
+use crate::rules::signing_keys::EventPosition;
 
 /// The contents of a snapshot. The encoding of this version must not change.
 #[derive(rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
@@ -64,7 +64,7 @@ impl Machine for ControlMachine {
                 Ok(if wanted { Reply::of(changed) } else { Reply::default() })
             }
             ControlEntryV1::Checkpoints(notes) => {
-                let generations = Signing::of(self.state.events()).generations();
+                let generations = self.state.signing().generations();
                 self.log.apply(&notes, &generations).map(Reply::of)
             }
             ControlEntryV1::Compact { through, retained } => {

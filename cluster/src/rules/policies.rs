@@ -4,7 +4,7 @@
 //!
 //! The control group and every node build this state from the same events. Each eviction is
 //! recorded as a separate event, because nodes could not derive it from the other events. Evictions
-//! depend on bundle sizes, and the text of a removed bundle is cleared from the history.
+//! depend on bundle sizes, and the text of a removed bundle is cleared from the change log.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,14 +18,14 @@ use super::{EventV1, RevisedEventV1};
 
 /// Number of recent policy changes for which a node keeps the bundles, so that it can explain older
 /// decisions.
-pub(super) const POLICY_REVISIONS_KEPT: usize = 16;
+const POLICY_REVISIONS_KEPT: usize = 16;
 
 /// The SHA-256 digest of a bundle's text.
 pub type BundleDigest = [u8; 32];
 
 /// When and by whom a bundle was stored. It is kept with the bundle, because the summary of the
 /// change is eventually dropped.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Provenance {
     /// Time of the change, in nanoseconds since the Unix epoch.
     pub at_ns: u64,
@@ -41,10 +41,10 @@ impl Provenance {
 }
 
 /// A stored bundle.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct StoredBundle {
     /// The bundle's text. It is empty if a later event removes the bundle, because a removal clears
-    /// the text from the event history.
+    /// the text from the change log.
     pub text: Arc<str>,
     /// Revision that stored the bundle.
     pub stored: ControlRevision,
@@ -55,24 +55,29 @@ pub struct StoredBundle {
     pub was_active: bool,
 }
 
+/// The bundles that are enforced after one policy change.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+pub struct PolicyChange {
+    /// Revision of the change.
+    pub revision: ControlRevision,
+    /// The active bundle.
+    pub active: BundleDigest,
+    /// The canary bundle, if there is one.
+    pub canary: Option<BundleDigest>,
+}
+
 /// All bundles of the cluster at one revision.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Bundles {
     kept: BTreeMap<BundleDigest, StoredBundle>,
     active: Option<(BundleDigest, ControlRevision)>,
     previous: Option<BundleDigest>,
     shadow: Option<(BundleDigest, ControlRevision)>,
     canary: Option<(Canary, ControlRevision)>,
+    changes: Vec<PolicyChange>,
 }
 
 impl Bundles {
-    /// Builds the state from a history of events.
-    pub fn of(events: &[RevisedEventV1]) -> Self {
-        let mut bundles = Self::default();
-        events.iter().for_each(|event| bundles.fold(event));
-        bundles
-    }
-
     /// Applies an event to the bundles. Unrelated events are ignored.
     pub fn fold(&mut self, event: &RevisedEventV1) {
         match &event.event {
@@ -88,8 +93,12 @@ impl Bundles {
             EventV1::PolicyShadowed { digest } => self.shadow = digest.map(|digest| (digest, event.revision)),
             EventV1::CanarySet { digest, percent } => {
                 self.canary = Some((Canary { digest: *digest, percent: *percent }, event.revision));
+                self.record_change(event.revision);
             }
-            EventV1::CanaryEnded => self.canary = None,
+            EventV1::CanaryEnded => {
+                self.canary = None;
+                self.record_change(event.revision);
+            }
             _ => {}
         }
     }
@@ -110,6 +119,20 @@ impl Bundles {
         if let Some(kept) = self.kept.get_mut(&digest) {
             kept.was_active = true;
         }
+        self.record_change(revision);
+    }
+
+    fn record_change(&mut self, revision: ControlRevision) {
+        let Some(active) = self.active() else { return };
+        self.changes.push(PolicyChange { revision, active, canary: self.canary.map(|(canary, _)| canary.digest) });
+        if self.changes.len() > POLICY_REVISIONS_KEPT {
+            self.changes.remove(0);
+        }
+    }
+
+    /// Returns the most recent changes of the active or canary bundle, oldest first.
+    pub fn changes(&self) -> &[PolicyChange] {
+        &self.changes
     }
 
     /// Returns the digest of the active bundle.

@@ -8,6 +8,7 @@ use nethical_protocol::control::ControlFact;
 use super::super::{ChangeResult, ChangeV1, ControlCommandV1, ControlState};
 use super::*;
 use crate::rules::signing_keys::EventPosition;
+use crate::rules::view::ControlView;
 
 fn digest(number: u8) -> BundleDigest {
     [number; 32]
@@ -37,7 +38,7 @@ fn code(changed: ChangeResult) -> Option<Code> {
 }
 
 fn bundles(state: &ControlState) -> Bundles {
-    Bundles::of(state.events())
+    state.store().clone()
 }
 
 fn revision(changed: ChangeResult) -> u64 {
@@ -66,7 +67,7 @@ fn storing_does_not_activate_and_activation_takes_one_revision() {
     assert_eq!(code(submit(&mut state, ControlCommandV1::ActivateBundle { digest: digest(9) })), Some(Code::NotFound));
     // The bundle is already stored, so the event contains only its digest.
     assert_eq!(revision(submit(&mut state, put(1, 10))), 4);
-    assert!(matches!(state.events()[3].event, EventV1::PolicyActivated { .. }));
+    assert!(matches!(state.logged()[3].event, EventV1::PolicyActivated { .. }));
 }
 
 #[test]
@@ -90,10 +91,10 @@ fn the_number_of_bundles_is_limited_and_candidates_are_never_evicted() {
     for number in 1..POLICY_BUNDLES_MAX as u8 {
         assert_eq!(code(submit(&mut state, store(number, 10))), None);
     }
-    let before = state.clone();
+    let before = (state.revision(), bundles(&state));
     assert_eq!(code(submit(&mut state, store(100, 10))), Some(Code::PolicyStoreFull));
     assert_eq!(code(submit(&mut state, put(100, 10))), Some(Code::PolicyStoreFull));
-    assert_eq!(before, state, "a refusal changes nothing");
+    assert_eq!(before, (state.revision(), bundles(&state)), "a refusal changes nothing");
     assert_eq!(
         code(submit(&mut state, ControlCommandV1::RemoveBundle { digest: digest(200) })),
         Some(Code::InvalidChange)
@@ -110,13 +111,13 @@ fn formerly_active_bundles_are_evicted_together_with_their_texts() {
     for number in 1..=100 {
         assert_eq!(code(submit(&mut state, put(number, bytes))), None, "bundle {number}");
     }
-    let held: usize = state.events().iter().map(|event| event.event.text().len()).sum();
+    let held: usize = state.logged().iter().map(|event| event.event.text().len()).sum();
     assert!(held <= POLICY_STORE_BYTES_MAX, "{held} bytes of texts in the history");
     let now = bundles(&state);
     assert_eq!((now.active(), now.previous()), (Some(digest(100)), Some(digest(99))));
     assert_eq!(code(submit(&mut state, ControlCommandV1::RollbackPolicy)), None, "the one before is always kept");
     assert!(now.all().all(|(_, kept)| kept.text.len() == bytes), "no kept bundle has lost its text");
-    let revisions: Vec<u64> = state.events().iter().map(|event| event.revision.0).collect();
+    let revisions: Vec<u64> = state.logged().iter().map(|event| event.revision.0).collect();
     assert_eq!(revisions, (1..=revisions.len() as u64).collect::<Vec<_>>(), "revisions stay consecutive");
     // A removed bundle can be stored again.
     assert_eq!(code(submit(&mut state, put(1, bytes))), None);
@@ -226,14 +227,24 @@ fn real(number: usize) -> (BundleDigest, String) {
     (nethical_policy::digest_of(&text), text)
 }
 
-/// Returns the view of a node that applies the whole history, as a node with an empty disk does.
-fn view(state: &ControlState) -> crate::rules::view::ControlView {
+/// Returns the view of a node that applies the whole log. A node that loads a snapshot instead must
+/// enforce the same bundles.
+fn view(state: &ControlState) -> ControlView {
     let ring = nethical_audit::keys::Keyring::default();
     let prepared = crate::rules::compiled::Prepared::default();
-    let mut view = crate::rules::view::ControlView::default();
-    for event in state.events() {
+    let mut view = ControlView::default();
+    for event in &state.logged() {
         view.fold(event, &ring, &prepared).expect("every event is taken in");
     }
+
+    let enforced = |view: &ControlView| {
+        let at = |revision, by_canary| view.bundle_at(revision, by_canary).map(|bundle| bundle.digest());
+        let changes =
+            view.store().changes().iter().map(|change| [false, true].map(|canary| at(change.revision, canary)));
+        (changes.collect::<Vec<_>>(), view.shadow().map(|bundle| bundle.digest()))
+    };
+    let loaded = ControlView::of(state, &ring, &prepared).expect("the snapshot loads");
+    assert_eq!(enforced(&loaded), enforced(&view));
     view
 }
 
@@ -244,7 +255,7 @@ fn a_new_node_loads_the_active_and_shadow_bundles_after_older_texts_are_cleared(
         let (digest, text) = real(number);
         assert_eq!(code(submit(&mut state, ControlCommandV1::PutPolicy { digest, text })), None);
     }
-    assert!(state.events()[0].event.text().is_empty(), "the oldest text has left the history");
+    assert!(state.logged()[0].event.text().is_empty(), "the oldest text has left the history");
     let (candidate, text) = real(1_000);
     submit(&mut state, ControlCommandV1::StoreBundle { digest: candidate, text });
     submit(&mut state, ControlCommandV1::ShadowPolicy { digest: Some(candidate) });
@@ -260,32 +271,13 @@ fn a_new_node_loads_the_active_and_shadow_bundles_after_older_texts_are_cleared(
     assert_eq!(view(&state).facts_after(ControlRevision(0), usize::MAX).len() as u64, state.revision().0);
 }
 
-/// Returns the active bundle and the canary bundle after each of the most recent policy changes.
-fn newest_revisions(state: &ControlState) -> Vec<(ControlRevision, Option<BundleDigest>, Option<Canary>)> {
-    let mut bundles = Bundles::default();
-    let mut found = Vec::new();
-    for revised in state.events() {
-        bundles.fold(revised);
-        if let EventV1::Policy { .. }
-        | EventV1::PolicyActivated { .. }
-        | EventV1::CanarySet { .. }
-        | EventV1::CanaryEnded = revised.event
-        {
-            found.push((revised.revision, bundles.active(), bundles.canary().map(|(canary, _)| canary)));
-        }
-    }
-    found.split_off(found.len().saturating_sub(POLICY_REVISIONS_KEPT))
-}
-
 proptest! {
     #[test]
-    fn compaction_changes_no_bundle_for_a_new_node_or_one_that_lags(
+    fn compaction_and_snapshots_change_no_bundle(
         steps in prop::collection::vec((0..12u8, 0..6u8, prop::option::weighted(0.3, 0..4u64), 0..40u8), 1..200),
     ) {
         let mut whole = ControlState::default();
         let mut state = ControlState::default();
-        let mut lagging = Bundles::default();
-        let mut known = ControlRevision(0);
         for (kind, number, lag, reads) in steps {
             // Two of the bundles are rarely activated, so that their last activations are far back
             // in the history.
@@ -305,14 +297,12 @@ proptest! {
                 state.compact(ControlRevision(state.revision().0.saturating_sub(lag)), u64::MAX);
             }
             if reads == 0 {
-                state.page_after(known, usize::MAX).events.iter().for_each(|event| lagging.fold(event));
-                known = state.revision();
-                prop_assert_eq!(&lagging, &bundles(&whole));
+                let snapshot = rkyv::to_bytes::<rkyv::rancor::Error>(&state).expect("it encodes");
+                state = rkyv::from_bytes::<ControlState, rkyv::rancor::Error>(&snapshot).expect("it decodes");
             }
         }
         state.compact(state.revision(), 0);
         prop_assert_eq!(bundles(&state), bundles(&whole));
-        prop_assert_eq!(newest_revisions(&state), newest_revisions(&whole));
     }
 }
 
@@ -327,5 +317,5 @@ fn the_history_of_policies_stays_short_and_an_ended_shadow_stays_ended() {
         revision(submit(&mut state, put((turn % 200) as u8, 1)));
         state.compact(state.revision(), 0);
     }
-    assert_eq!((state.events().len(), bundles(&state).shadow()), (POLICY_BUNDLES_MAX + 2, None));
+    assert_eq!((state.store().changes().len(), state.store().shadow()), (POLICY_REVISIONS_KEPT, None));
 }

@@ -1,7 +1,4 @@
 //! The model price table, which overrides and extends the built-in prices.
-//!
-//! Each price event contains only the prices that changed. Compaction of the event history
-//! therefore retains an event as long as it is the newest event for at least one of its models.
 
 use std::collections::BTreeMap;
 
@@ -18,16 +15,15 @@ const MODELS_MAX: usize = 32_768;
 const NAMED_MAX: usize = 3;
 
 /// The current model prices.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Prices {
     /// Prices, keyed by model name.
     pub table: BTreeMap<String, Price>,
 }
 
 impl Prices {
-    /// Applies an event to the table. Unrelated events are ignored.
-    pub fn fold(&mut self, event: &EventV1) {
-        let EventV1::Prices(change) = event else { return };
+    /// Applies a validated change to the table.
+    pub(super) fn change(&mut self, change: &PriceChange) {
         change.remove.iter().for_each(|model| drop(self.table.remove(model)));
         self.table.extend(change.set.clone());
     }
@@ -35,9 +31,8 @@ impl Prices {
 
 /// Validates a price change and returns its event, or `None` if the table would be unchanged.
 pub(super) fn event_of(state: &ControlState, asked: &PriceChange) -> Result<Option<EventV1>, Problem> {
-    let mut prices = Prices::default();
+    let mut prices = state.prices().clone();
     let mut change = asked.clone();
-    state.events().iter().for_each(|event| prices.fold(&event.event));
     for model in &change.remove {
         prices
             .table

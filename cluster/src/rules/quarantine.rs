@@ -1,8 +1,6 @@
 //! Rules that quarantine (block) an agent automatically. This module validates rule sets, tracks
 //! the current sets and converts them to the control updates that partitions apply.
 
-use std::collections::BTreeMap;
-
 use nethical_analysis::detect;
 use nethical_ledger::agent::risk::VIOLATION_SEVERITY_MIN;
 use nethical_protocol::error::Problem;
@@ -12,6 +10,7 @@ use nethical_protocol::settings::quarantine::{
     QuarantineRule, QuarantineRuleFact, QuarantineSpec, QuarantineWhen, QuarantineWhenFact,
 };
 
+use super::table::Table;
 use super::{ControlState, EventV1, check_tenant, invalid};
 
 const SECOND_NS: u64 = 1_000_000_000;
@@ -28,9 +27,7 @@ pub(super) fn event_of(state: &ControlState, spec: &QuarantineSpec) -> Result<Op
     if !wrong.is_empty() {
         return Err(invalid(wrong.join("; ")));
     }
-    let mut in_force = QuarantineRuleSets::default();
-    state.events().iter().for_each(|event| in_force.fold(&event.event));
-    let old = in_force.0.get(&spec.tenant).map_or(&[][..], |old| &old.rules);
+    let old = state.quarantine().of(&spec.tenant);
     Ok((old != spec.rules).then(|| EventV1::Quarantine(spec.clone())))
 }
 
@@ -75,17 +72,22 @@ fn problems_of(rule: &QuarantineRule) -> Vec<String> {
 }
 
 /// The current rule sets, keyed by tenant. The cluster-wide set has an empty tenant name.
-#[derive(Debug, Clone, Default)]
-pub struct QuarantineRuleSets(BTreeMap<String, QuarantineSpec>);
+#[derive(Debug, Clone, Default, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+pub struct QuarantineRuleSets(Table<String, QuarantineSpec>);
 
 impl QuarantineRuleSets {
-    /// Applies an event to the rule sets. Unrelated events are ignored.
-    pub fn fold(&mut self, event: &EventV1) {
-        let EventV1::Quarantine(spec) = event else { return };
-        match spec.rules.is_empty() {
-            true => drop(self.0.remove(&spec.tenant)),
-            false => drop(self.0.insert(spec.tenant.clone(), spec.clone())),
+    /// Replaces a rule set. An empty list of rules removes the set.
+    pub(super) fn set(&mut self, spec: &QuarantineSpec) {
+        if spec.rules.is_empty() {
+            self.0.remove(&spec.tenant);
+        } else {
+            self.0.insert(spec.tenant.clone(), spec.clone());
         }
+    }
+
+    /// Returns a tenant's rules, or the cluster-wide rules if `tenant` is empty.
+    pub fn of(&self, tenant: &str) -> &[QuarantineRule] {
+        self.0.get(tenant).map(|set| set.rules.as_slice()).unwrap_or_default()
     }
 
     /// Returns all rule sets, starting with the cluster-wide set.
@@ -151,8 +153,7 @@ mod tests {
         let two = r#"[{"when": "violations", "count": 5, "severity": 500, "within_s": 60},
             {"when": "finding", "finding": "exfiltration", "severity": 500}]"#;
         assert_eq!(put(&mut state, "", two), ChangeResult::Revision(ControlRevision(3)));
-        let mut sets = QuarantineRuleSets::default();
-        state.events().iter().for_each(|event| sets.fold(&event.event));
+        let sets = state.quarantine();
         assert_eq!(
             sets.iter().map(|set| (set.tenant.as_str(), set.rules.len())).collect::<Vec<_>>(),
             [("", 2), ("t", 1)]

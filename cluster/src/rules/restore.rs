@@ -1,14 +1,12 @@
 //! The control events that a cluster records immediately after it is restored from a backup.
 
-use std::collections::BTreeMap;
-
 use nethical_protocol::control::{HoldScope, HoldSpec};
 use nethical_protocol::error::Problem;
 use nethical_protocol::topology::{Change, Topology};
 
 use super::signing_keys::{EventPosition, SigningEventV1};
 use super::topology::TopologyChangeV1;
-use super::{ChangeResult, ChangeV1, ControlCommandV1, ControlState, EventV1, RevisedEventV1, grants};
+use super::{ChangeResult, ChangeV1, ControlCommandV1, ControlState, EventV1, grants};
 
 impl ControlState {
     /// Starts a new era (the period between two restores). This records the new topology, retires
@@ -50,24 +48,13 @@ impl ControlState {
     /// by `wrong_ns` are lifted. Credentials that were replaced in a key rotation expire
     /// immediately.
     fn endings(&self, wrong_ns: u64) -> Vec<EventV1> {
-        let mut holds = BTreeMap::new();
-        let mut replaced = BTreeMap::new();
-        for RevisedEventV1 { revision, event, .. } in self.events() {
-            match event {
-                EventV1::Hold { until_ns, .. } if (self.now_ns + 1..=wrong_ns).contains(until_ns) => {
-                    holds.insert(*revision, event.tenant().to_owned());
-                }
-                EventV1::HoldLifted { id, .. } => drop(holds.remove(id)),
-                EventV1::Credential { replaces: Some((id, until_ns)), .. }
-                | EventV1::CredentialExpiry { id, until_ns } => {
-                    replaced.insert(id.clone(), *until_ns);
-                }
-                EventV1::CredentialRevoked { id, .. } => drop(replaced.remove(id)),
-                _ => {}
-            }
-        }
-        replaced.retain(|_, until_ns| *until_ns > self.now_ns);
-        let lifted = holds.into_iter().map(|(id, tenant)| EventV1::HoldLifted { id, approver: String::new(), tenant });
-        lifted.chain(replaced.into_keys().map(|id| EventV1::CredentialExpiry { id, until_ns: self.now_ns })).collect()
+        let revived = self.holds.all().filter(|(_, held)| (self.now_ns + 1..=wrong_ns).contains(&held.until_ns));
+        let lifted = revived.map(|(id, held)| {
+            let tenant = held.spec.scope.tenant().unwrap_or_default().to_owned();
+            EventV1::HoldLifted { id, approver: String::new(), tenant }
+        });
+        let replaced = self.credentials().replaced().filter(|old| old.until_ns > self.now_ns);
+        let expired = replaced.map(|old| EventV1::CredentialExpiry { id: old.id.clone(), until_ns: self.now_ns });
+        lifted.chain(expired).collect()
     }
 }

@@ -17,7 +17,7 @@ use nethical_audit::signing_keys::{GENERATIONS_MAX, Generation, Generations};
 use nethical_protocol::error::Problem;
 use nethical_protocol::limits::OVERLAP_S_MAX;
 
-use super::{ControlState, EventV1, RevisedEventV1, check_length, invalid};
+use super::{ControlState, EventV1, check_length, invalid};
 
 const NANOS: u64 = 1_000_000_000;
 
@@ -139,7 +139,7 @@ pub struct EventPosition {
 }
 
 /// One generation of the cluster's key with its history.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct ClusterKey {
     /// The generation's number, public key and range of leaves in the cluster log.
     pub generation: Generation,
@@ -156,7 +156,7 @@ pub struct ClusterKey {
 }
 
 /// A key rotation that has been requested but not yet carried out.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct PendingRotation {
     /// Reason for the rotation.
     pub reason: String,
@@ -167,7 +167,7 @@ pub struct PendingRotation {
 }
 
 /// A node's current or former cosigning key.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct CosignerKey {
     /// Public key.
     pub public: [u8; 32],
@@ -180,7 +180,7 @@ pub struct CosignerKey {
 }
 
 /// All signing keys and their history.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Signing {
     keys: Vec<ClusterKey>,
     asked: Option<PendingRotation>,
@@ -188,13 +188,6 @@ pub struct Signing {
 }
 
 impl Signing {
-    /// Builds the state from a history of events.
-    pub fn of(events: &[RevisedEventV1]) -> Self {
-        let mut signing = Self::default();
-        events.iter().for_each(|event| signing.fold(&event.event));
-        signing
-    }
-
     /// Applies an event to the key history. Unrelated events are ignored.
     pub fn fold(&mut self, event: &EventV1) {
         let EventV1::Signing(event) = event else { return };
@@ -310,10 +303,10 @@ pub(super) fn event_of(
     command: &SigningCommandV1,
     position: EventPosition,
 ) -> Result<Option<EventV1>, Problem> {
-    let signing = Signing::of(state.events());
+    let signing = state.signing();
     let at_ns = state.now_ns();
     let event = match command {
-        SigningCommandV1::Rotate { reason, overlap_s } => rotate(&signing, reason, *overlap_s, position, at_ns)?,
+        SigningCommandV1::Rotate { reason, overlap_s } => rotate(signing, reason, *overlap_s, position, at_ns)?,
         SigningCommandV1::Turn { generation, public, term } => {
             let is_next = signing.needs_key() && *generation == signing.newest() + 1;
             if !is_next || *term != position.term {
@@ -336,7 +329,7 @@ pub(super) fn event_of(
             signing.retiring().any(is_it).then_some(SigningEventV1::Destroyed { generation, at_ns })
         }
         SigningCommandV1::Cosigner { node, before, public, reason } => {
-            cosigner(&signing, *node, *before, *public, reason, at_ns)?
+            cosigner(signing, *node, *before, *public, reason, at_ns)?
         }
     };
     Ok(event.map(EventV1::Signing))

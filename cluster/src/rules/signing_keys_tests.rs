@@ -29,7 +29,7 @@ fn is_new(changed: &ChangeResult) -> bool {
 }
 
 fn signing(state: &ControlState) -> Signing {
-    Signing::of(state.events())
+    Signing::clone(state.signing())
 }
 
 /// Returns each known key generation as its number and the first and last cluster log leaf for

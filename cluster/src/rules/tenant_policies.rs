@@ -1,10 +1,6 @@
 //! Tenants' own policy bundles: the stored bundles, the active bundle and the previously active
 //! bundle.
 //!
-//! Tenant administrators can change their bundles as often as they like, and this must not make the
-//! event history grow without limit. Each event therefore fully replaces one item, so that
-//! compaction can drop the earlier events for that item.
-//!
 //! Each partition applies control revisions at its own pace. An action is evaluated with the bundle
 //! that was active at its partition's current revision. The audit record contains that revision,
 //! which identifies the bundle.
@@ -16,6 +12,8 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
+
+use rkyv::with::Skip;
 
 use nethical_env::block_in_place;
 use nethical_policy::{Bundle, digest_of};
@@ -63,8 +61,8 @@ pub struct TenantPolicyCommandV1 {
 pub struct TenantPolicyEventV1 {
     /// Name of the tenant.
     pub tenant: String,
-    /// Keyed id of the tenant. The id is normally computed from the tenant's key. It is stored here
-    /// because, after compaction, the only event with that key may come later in the history.
+    /// Keyed id of the tenant, which the control group cannot compute because it stores the
+    /// tenant's key encrypted.
     pub id: KeyedId,
     /// The change to the tenant's bundles.
     pub what: BundleEventV1,
@@ -84,7 +82,7 @@ pub enum BundleEventV1 {
         /// The bundle that a rollback would activate.
         previous: Option<BundleDigest>,
         /// Revision of the preceding activation, or 0 if there was none. A node uses it to detect
-        /// that compaction has dropped an activation.
+        /// that the preceding activation is no longer retained.
         follows: ControlRevision,
     },
 }
@@ -104,7 +102,7 @@ impl TenantPolicyEventV1 {
 }
 
 /// A bundle that a tenant has stored.
-#[derive(Debug)]
+#[derive(Debug, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct TenantBundle {
     /// Text of the bundle.
     pub text: String,
@@ -112,6 +110,7 @@ pub struct TenantBundle {
     pub stored: ControlRevision,
     /// When and by whom the bundle was stored.
     pub provenance: Provenance,
+    #[rkyv(with = Skip)]
     parsed: OnceLock<Result<Arc<Bundle>, String>>,
 }
 
@@ -133,16 +132,19 @@ impl TenantBundle {
 }
 
 /// One activation in a tenant's history.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 struct Activation {
     revision: ControlRevision,
     follows: ControlRevision,
     digest: Option<BundleDigest>,
+    /// Keeps the bundle available to explain older decisions, even after it is removed. Snapshots
+    /// omit it, so that they contain only the stored bundles.
+    #[rkyv(with = Skip)]
     bundle: Option<Arc<TenantBundle>>,
 }
 
 /// All bundles of one tenant.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct TenantBundles {
     kept: BTreeMap<BundleDigest, Arc<TenantBundle>>,
     /// The latest activations, oldest first.
@@ -167,16 +169,8 @@ impl ActiveTenantBundle {
 }
 
 impl TenantBundles {
-    fn of(state: &ControlState, tenant: &str) -> Self {
-        let mut bundles = Self::default();
-        for revised in state.events() {
-            if let EventV1::TenantPolicy(event) = &revised.event
-                && event.tenant == tenant
-            {
-                bundles.fold(revised, &event.what);
-            }
-        }
-        bundles
+    fn of(state: &ControlState, tenant: KeyedId) -> Arc<Self> {
+        state.tenant_bundles(tenant).cloned().unwrap_or_default()
     }
 
     /// Applies an event that belongs to this tenant.
@@ -211,9 +205,9 @@ impl TenantBundles {
         let next = after.first();
         let since = last.map_or(ControlRevision(0), |last| last.revision);
         let has_gap = next.is_some_and(|next| next.follows != since);
-        let lacks_text = last.is_some_and(|last| last.digest.is_some() && last.bundle.is_none());
+        let bundle = last.and_then(|last| last.bundle.as_ref().or_else(|| self.kept.get(&last.digest?))).cloned();
+        let lacks_text = last.is_some_and(|last| last.digest.is_some()) && bundle.is_none();
         let until = next.map_or(known, |next| ControlRevision(next.revision.0.saturating_sub(1)));
-        let bundle = last.and_then(|last| last.bundle.clone());
         (revision <= known && !has_gap && !lacks_text).then_some(ActiveTenantBundle { bundle, until })
     }
 
@@ -307,13 +301,13 @@ pub fn check_size(text: &str) -> Result<(), Problem> {
 /// Returns the events for a change, in order. The list is empty if the change would have no effect.
 pub(super) fn events(state: &ControlState, command: &TenantPolicyCommandV1) -> Result<Vec<EventV1>, Problem> {
     check_tenant(state, &command.tenant)?;
-    let events = TenantBundles::of(state, &command.tenant).events(&command.change)?;
+    let events = TenantBundles::of(state, command.id).events(&command.change)?;
     Ok(events.into_iter().map(|what| event(&command.tenant, command.id, what)).collect())
 }
 
 /// Returns the events that deactivate and remove a deleted tenant's bundles.
 pub(super) fn cleanup_events(state: &ControlState, tenant: &str, id: KeyedId) -> Vec<EventV1> {
-    let bundles = TenantBundles::of(state, tenant);
+    let bundles = TenantBundles::of(state, id);
     let removed = bundles.kept.keys().map(|digest| BundleEventV1::Removed(*digest));
     bundles.activate(None).into_iter().chain(removed).map(|what| event(tenant, id, what)).collect()
 }
@@ -353,7 +347,7 @@ mod tests {
     /// Returns the bundle text that was active at `revision` and the last revision at which it was
     /// still active, or `None` if this is unknown.
     fn text_at(state: &ControlState, revision: u64) -> Option<(String, u64)> {
-        let found = TenantBundles::of(state, "t").at(ControlRevision(revision), state.revision())?;
+        let found = TenantBundles::of(state, KeyedId([1; 16])).at(ControlRevision(revision), state.revision())?;
         Some((found.bundle.map(|bundle| bundle.text.clone()).unwrap_or_default(), found.until.0))
     }
 
@@ -369,7 +363,7 @@ mod tests {
         assert_eq!(texts, [known("", 2), known("a", 3), known("", 4), known("a", 5), None]);
         assert_eq!(change(&mut state, BundleChangeV1::Remove(digest_of("a"))), Some(Code::InvalidChange));
         assert_eq!(change(&mut state, BundleChangeV1::Activate(digest_of("b"))), Some(Code::NotFound));
-        assert!(TenantBundles::of(&state, "u").active().is_none() && !state.has_had_policy());
+        assert!(TenantBundles::of(&state, KeyedId([2; 16])).active().is_none() && !state.has_had_policy());
     }
 
     #[test]
@@ -381,9 +375,12 @@ mod tests {
             assert_eq!(change(&mut state, BundleChangeV1::Put(number.to_string())), None);
         }
         let latest = state.revision();
-        state.compact(latest, 0);
-        assert_eq!(state.events().len(), 1 + TENANT_BUNDLES_MAX + 1);
-        assert_eq!((text_at(&state, latest.0), text_at(&state, latest.0 - 1)), (Some(("99".into(), latest.0)), None));
+        assert_eq!(TenantBundles::of(&state, KeyedId([1; 16])).all().count(), TENANT_BUNDLES_MAX);
+        assert_eq!((text_at(&state, latest.0), text_at(&state, 3)), (Some(("99".into(), latest.0)), None));
+
+        let snapshot = rkyv::to_bytes::<rkyv::rancor::Error>(&state).expect("it encodes");
+        let mut state = rkyv::from_bytes::<ControlState, rkyv::rancor::Error>(&snapshot).expect("it decodes");
+        assert_eq!(text_at(&state, latest.0 - 1), Some(("98".into(), latest.0 - 1)));
         assert_eq!(change(&mut state, BundleChangeV1::Rollback), None);
         assert_eq!(text_at(&state, latest.0 + 1), Some(("98".into(), latest.0 + 1)));
     }

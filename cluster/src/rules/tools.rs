@@ -14,6 +14,8 @@ use nethical_audit::keys::TenantKeys;
 use nethical_protocol::control::{HoldScope, HoldSpec, LimitSpec, ToolsFact};
 use nethical_protocol::ids::KeyedId;
 
+use super::table::Table;
+
 /// Maximum number of tool aliases per tenant.
 pub(super) const TOOL_ALIASES_MAX: usize = 256;
 
@@ -79,14 +81,9 @@ impl ToolMatcher {
 
 /// The tool patterns used by current limits and holds, keyed by tenant.
 #[derive(Clone, Default)]
-pub struct Patterns(BTreeMap<String, Arc<BTreeSet<String>>>);
+pub struct Patterns(Table<String, Arc<BTreeSet<String>>>);
 
 impl Patterns {
-    /// Returns `true` if the tenant has any patterns.
-    pub(super) fn has(&self, tenant: &str) -> bool {
-        self.0.contains_key(tenant)
-    }
-
     /// Replaces the patterns of a tenant.
     pub(super) fn set(&mut self, tenant: &str, patterns: BTreeSet<String>) {
         match patterns.is_empty() {

@@ -2,8 +2,6 @@
 //!
 //! The first topology event also contains the topology that existed before it. Nodes therefore do
 //! not have to compute the initial topology, which could differ between software versions.
-//! Compaction keeps only the last topology event. That event then becomes the first, so compaction
-//! stores the preceding topology in it.
 
 use nethical_protocol::error::Problem;
 use nethical_protocol::ids::NodeId;
@@ -11,12 +9,12 @@ use nethical_protocol::time::rfc3339;
 use nethical_protocol::topology::home::{Handoff, HomeSpec};
 use nethical_protocol::topology::{Change, Topology};
 
-use super::{ControlState, EventV1, RevisedEventV1, invalid};
+use super::{ControlState, EventV1, invalid};
 
 /// A change to the topology. The encoding of this version must not change.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct TopologyChangeV1 {
-    /// The topology before this change. It is set only in the first topology event of the history.
+    /// The topology before this change. It is set only in the first topology event.
     pub bootstrapped: Option<Topology>,
     /// The change.
     pub change: Change,
@@ -64,42 +62,15 @@ impl TopologyChangeV1 {
     }
 }
 
-/// Returns the topology after these events, or `None` if it has not changed since bootstrap.
-pub fn of(events: &[RevisedEventV1]) -> Option<Topology> {
-    let mut topology = None;
-    events.iter().for_each(|event| fold(&mut topology, &event.event));
-    topology
-}
-
-/// Applies an event to the topology. Unrelated events are ignored.
-pub(super) fn fold(topology: &mut Option<Topology>, event: &EventV1) {
-    if let EventV1::Topology(TopologyChangeV1 { bootstrapped, change }) = event {
-        if bootstrapped.is_some() {
-            topology.clone_from(bootstrapped);
-        }
-        topology.get_or_insert_default().fold(change);
-    }
-}
-
-/// Stores the result of all earlier topology changes in the last topology event, so that the
-/// earlier events can be dropped.
-pub(super) fn fold_into_last(events: &mut [RevisedEventV1]) {
-    let last = events.iter().rposition(|revised| matches!(revised.event, EventV1::Topology(_))).unwrap_or(0);
-    if let Some(before) = of(&events[..last])
-        && let EventV1::Topology(changed) = &mut events[last].event
-    {
-        changed.bootstrapped = Some(before);
-    }
-}
-
 /// Returns the event for a requested topology change, or `None` if it would change nothing.
 ///
 /// # Errors
 /// Returns `invalid-change` with the reason if the change conflicts with the current topology.
 pub(super) fn event_of(state: &ControlState, request: &TopologyChangeV1) -> Result<Option<EventV1>, Problem> {
-    let known = of(state.events());
+    let known = state.topology();
     let bootstrapped = if known.is_some() { None } else { request.bootstrapped.clone() };
-    let topology = known.or_else(|| bootstrapped.clone()).unwrap_or_default();
+    let empty = Topology::default();
+    let topology = known.or(bootstrapped.as_ref()).unwrap_or(&empty);
     let is_new = topology.check(&request.change).map_err(invalid)?;
     let change = request.change.clone();
     Ok(is_new.then_some(EventV1::Topology(TopologyChangeV1 { bootstrapped, change })))
@@ -131,30 +102,7 @@ mod tests {
             "draining two nodes leaves no majority"
         );
         assert!(matches!(drain(bootstrapped.clone(), 9), ChangeResult::Refused(_)));
-        let known = of(state.events()).expect("it has changed");
-        assert_eq!((known.epoch, known.groups), (1, bootstrapped.groups));
-    }
-
-    #[test]
-    fn compaction_leaves_one_event_from_which_new_and_lagging_nodes_get_the_topology() {
-        let nodes: Vec<RingNode> = (1..=3).map(|node| RingNode::in_region(NodeId(node), "eu-west-1")).collect();
-        let mut state = ControlState::default();
-        let mut whole = Topology::initial(&nodes, 3);
-        let mut lagging = None;
-        for turn in 0..101 {
-            let change = Change::PresumedDead { node: NodeId(2), presumed_dead: turn % 2 == 0 };
-            let request = TopologyChangeV1 { bootstrapped: Some(whole.clone()), change: change.clone() };
-            let entry = ChangeV1 { now_ns: 1, by: String::new(), change: ControlCommandV1::Topology(request) };
-            assert!(matches!(state.apply(&entry, EventPosition::default()), ChangeResult::Revision(_)));
-            whole.fold(&change);
-            if turn % 10 == 0 {
-                state.compact(state.revision(), 0);
-            }
-            if turn == 13 {
-                lagging = of(state.events());
-            }
-        }
-        state.events().iter().for_each(|revised| fold(&mut lagging, &revised.event));
-        assert_eq!((state.events().len(), of(state.events()), lagging), (1, Some(whole.clone()), Some(whole)));
+        let known = state.topology().expect("it has changed");
+        assert_eq!((known.epoch, &known.groups), (1, &bootstrapped.groups));
     }
 }

@@ -1,10 +1,10 @@
 //! The undo log, which stores earlier values of policies, limits and tenant settings.
 //!
-//! The event history cannot provide these values, because compaction drops an event within seconds
-//! once a later event replaces it. Each change therefore adds an undo record, which contains the
-//! time of the change and the value that it replaces (its *before image*). To find an item's value
-//! at 10:00, for example, take the before image from the item's first change after 10:00. Only the
-//! control group stores this log, and only [`crate::revert`] reads it.
+//! The change log cannot provide these values, because compaction may truncate it within seconds.
+//! Each change therefore adds an undo record, which contains the time of the change and the value
+//! that it replaces (its *before image*). To find an item's value at 10:00, for example, take the
+//! before image from the item's first change after 10:00. Only the control group stores this log,
+//! and only [`crate::revert`] reads it.
 //!
 //! Records expire after [`UNDO_AGE_S`] seconds. If the log exceeds [`UNDO_BYTES_MAX`], the oldest
 //! records of the tenant that uses the most space are evicted, so a busy tenant cannot evict the
@@ -18,9 +18,10 @@ use nethical_protocol::limits::{UNDO_AGE_S, UNDO_BYTES_MAX};
 use nethical_protocol::settings::quarantine::QuarantineRule;
 use nethical_protocol::size::encoded_bytes;
 
-use super::policies::{BundleDigest, Bundles};
+use super::policies::BundleDigest;
+use super::table::Table;
 use super::tenant_policies::BundleEventV1;
-use super::{ControlState, EventV1, last_tenant_event};
+use super::{ControlState, EventV1};
 
 const AGE_NS: u64 = UNDO_AGE_S * 1_000_000_000;
 /// Placeholder for the `until_ns` of a change that was made without a reliable clock. It is
@@ -60,27 +61,16 @@ impl PreviousValueV1 {
     /// Returns the value that `event` replaces. This must be called before the event is appended.
     /// Returns `None` for events that cannot be reverted.
     pub(super) fn of(state: &ControlState, event: &EventV1) -> Option<Self> {
-        let mut earlier = state.events().iter().rev().map(|revised| &revised.event);
         Some(match event {
-            EventV1::Tenant { spec, .. } => last_tenant_event(state, &spec.tenant)
-                .map_or(Self::Created, |(old, _)| Self::Settings(Box::new(old.clone()))),
+            EventV1::Tenant { spec, .. } => state
+                .stored_tenant(&spec.tenant)
+                .map_or(Self::Created, |old| Self::Settings(Box::new(old.spec.clone()))),
             EventV1::TenantEnded(_) => Self::Deleted,
-            // Search by limit number. A limit that is recreated with the same id gets a new number,
-            // so the search never mistakes the removed limit for the previous value.
             EventV1::Limit { number, spec: LimitSpec { id, .. } } | EventV1::LimitRemoved { number, id, .. } => {
-                let old = earlier.find_map(|old| match old {
-                    EventV1::Limit { number: own, spec } if own == number => Some(spec),
-                    _ => None,
-                });
-                Self::Limit(id.clone(), old.map(|old| Box::new(LimitSpec { offsets: Vec::new(), ..old.clone() })))
+                let old = state.limit(*number).map(|old| LimitSpec { offsets: Vec::new(), ..LimitSpec::clone(old) });
+                Self::Limit(id.clone(), old.map(Box::new))
             }
-            EventV1::Quarantine(spec) => {
-                let old = earlier.find_map(|old| match old {
-                    EventV1::Quarantine(old) if old.tenant == spec.tenant => Some(old.rules.clone()),
-                    _ => None,
-                });
-                Self::Quarantine(old.unwrap_or_default())
-            }
+            EventV1::Quarantine(spec) => Self::Quarantine(state.quarantine().of(&spec.tenant).to_vec()),
             EventV1::TenantPolicy(changed) => match changed.what {
                 BundleEventV1::Activated { previous, .. } => Self::TenantPolicy(previous),
                 BundleEventV1::Stored(..) | BundleEventV1::Removed(_) => return None,
@@ -90,7 +80,7 @@ impl PreviousValueV1 {
             | EventV1::PolicyShadowed { .. }
             | EventV1::CanarySet { .. }
             | EventV1::CanaryEnded => {
-                let bundles = Bundles::of(state.events());
+                let bundles = state.store();
                 let canary = bundles.canary().map(|(canary, _)| canary);
                 Self::ClusterPolicy { active: bundles.active()?, canary, shadow: bundles.shadow() }
             }
@@ -144,6 +134,11 @@ struct TenantLog {
 }
 
 impl TenantLog {
+    /// Returns the time from which the age of the oldest record, or else of the empty log, counts.
+    fn oldest_ns(&self) -> u64 {
+        self.records.front().map_or(self.dropped_ns, |record| record.until_ns)
+    }
+
     fn drop_oldest(&mut self) {
         if let Some(oldest) = self.records.pop_front() {
             self.bytes -= encoded_bytes(&oldest) as u64;
@@ -181,6 +176,12 @@ impl TenantLog {
 #[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct UndoLog {
     tenants: BTreeMap<String, TenantLog>,
+    /// Total size of all tenants' logs.
+    bytes: u64,
+    /// The tenants, ordered by the size of their logs.
+    by_size: Table<(u64, String), ()>,
+    /// The tenants, ordered by [`TenantLog::oldest_ns`].
+    by_age: Table<(u64, String), ()>,
     /// Time of the last change that had a reliable timestamp.
     dated_ns: u64,
     /// Whether the changes since `dated_ns` were made without a reliable clock.
@@ -201,6 +202,7 @@ impl UndoLog {
         if std::mem::take(&mut self.is_undated) {
             let records = self.tenants.values_mut().flat_map(|log| &mut log.records);
             records.filter(|record| record.until_ns == OPEN_END).for_each(|record| record.until_ns = now_ns);
+            self.reindex_ages();
         }
         self.dated_ns = now_ns;
     }
@@ -214,40 +216,73 @@ impl UndoLog {
         for at_ns in logs.chain([&mut self.dated_ns, &mut self.expired_ns]).filter(|at_ns| **at_ns != OPEN_END) {
             *at_ns = now_ns.min(*at_ns);
         }
+        self.reindex_ages();
+    }
+
+    fn reindex_ages(&mut self) {
+        self.by_age.clear();
+        for (tenant, log) in &self.tenants {
+            self.by_age.insert((log.oldest_ns(), tenant.clone()), ());
+        }
+    }
+
+    /// Removes a tenant's log from the map and the indexes, so that it can be changed.
+    fn take(&mut self, tenant: &str) -> TenantLog {
+        let log = self.tenants.remove(tenant).unwrap_or_default();
+        self.bytes -= log.bytes;
+        self.by_size.remove(&(log.bytes, tenant.to_owned()));
+        self.by_age.remove(&(log.oldest_ns(), tenant.to_owned()));
+        log
+    }
+
+    fn put(&mut self, tenant: &str, log: TenantLog) {
+        self.bytes += log.bytes;
+        self.by_size.insert((log.bytes, tenant.to_owned()), ());
+        self.by_age.insert((log.oldest_ns(), tenant.to_owned()), ());
+        self.tenants.insert(tenant.to_owned(), log);
     }
 
     /// Records a change. Deleting a tenant also deletes its earlier undo records, because the
     /// limits in those records can contain the names of the tenant's agents.
     pub(super) fn record(&mut self, tenant: &str, before: PreviousValueV1) {
         self.expire();
-        let log = self.tenants.entry(tenant.to_owned()).or_default();
-        if log.records.back().is_some_and(|last| last.before == PreviousValueV1::Deleted) {
+        let last = self.tenants.get(tenant).and_then(|log| log.records.back());
+        if last.is_some_and(|last| last.before == PreviousValueV1::Deleted) {
             return;
         }
+
+        let mut log = self.take(tenant);
         if before == PreviousValueV1::Deleted {
-            *log = TenantLog::default();
+            log = TenantLog::default();
         }
         let until_ns = if self.is_undated { OPEN_END } else { self.dated_ns };
         let record = UndoV1 { tenant: tenant.to_owned(), from_ns: self.dated_ns, until_ns, before };
         log.bytes += encoded_bytes(&record) as u64;
         log.records.push_back(record);
-        while self.tenants.values().map(|log| log.bytes).sum::<u64>() > UNDO_BYTES_MAX {
-            self.tenants.values_mut().max_by_key(|log| log.bytes).into_iter().for_each(TenantLog::drop_oldest);
+        self.put(tenant, log);
+
+        while self.bytes > UNDO_BYTES_MAX
+            && let Some(((_, largest), ())) = self.by_size.get_max().cloned()
+        {
+            let mut log = self.take(&largest);
+            log.drop_oldest();
+            self.put(&largest, log);
         }
     }
 
     fn expire(&mut self) {
         let oldest_ns = self.dated_ns.saturating_sub(AGE_NS);
-        self.tenants.retain(|_, log| {
-            while log.records.front().is_some_and(|record| record.until_ns <= oldest_ns) {
-                log.drop_oldest();
-            }
-            let is_over = log.records.is_empty() && log.dropped_ns <= oldest_ns;
-            if is_over {
+        while let Some(((_, tenant), ())) =
+            self.by_age.get_min().filter(|((at_ns, _), ())| *at_ns <= oldest_ns).cloned()
+        {
+            let mut log = self.take(&tenant);
+            if log.records.is_empty() {
                 self.expired_ns = self.expired_ns.max(log.dropped_ns);
+            } else {
+                log.drop_oldest();
+                self.put(&tenant, log);
             }
-            !is_over
-        });
+        }
     }
 
     /// Returns the earliest time to which any item can be reverted.

@@ -29,7 +29,8 @@ use crate::quota::messages::{
     LeaseRequestV1, LeaseTotalsRequestV1, RecallRequestV1, SettleRequestV1, SharesRequestV1, UsageRequestV1,
 };
 use crate::route::messages::{DryRunRequestV1, ForwardRequestV1, ForwardResponseV1};
-use crate::rules::{ControlCommandV1, EventV1, RevisedEventV1, RulesPageV1};
+use crate::rules::transfer::{RulesPageV1, SnapshotCursorV1};
+use crate::rules::{ControlCommandV1, EventV1, RevisedEventV1};
 use crate::runtime::bootstrap::BootstrapRecordV1;
 use crate::runtime::message::Message;
 use crate::runtime::report::ReportRequestV1;
@@ -76,7 +77,8 @@ fn samples() -> Vec<Vec<u8>> {
     let own = [
         ForwardRequestV1 { group: 2, deadline_ms: 9, actions: actions.clone(), trace }.to_bytes(),
         ForwardResponseV1 { leader: Some(1), answers }.to_bytes(),
-        FetchRulesRequestV1 { node: 1, after: 2, known: 2, applied: vec![(2, 3), (4, 5)] }.to_bytes(),
+        FetchRulesRequestV1 { node: 1, cursor: SnapshotCursorV1::default(), known: 2, applied: vec![(2, 3), (4, 5)] }
+            .to_bytes(),
         FetchRulesResponseV1::Page(RulesPageV1 { events, ..RulesPageV1::default() }).to_bytes(),
         ChangeRequestV1 { by: "a1".into(), change: ChangeRulesV1::Command(hold) }.to_bytes(),
         BansV1 { bans: vec![BanV1 { address: 1, number: 2, left_ms: 3 }] }.to_bytes(),

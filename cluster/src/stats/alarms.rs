@@ -47,9 +47,8 @@ impl AlarmsRequestV1 {
         let mut alarms = stats.segment_writer.correlation.lock().alarms();
         let view = stats.rules.view();
         let residency = stats.replicas.residency();
-        let tenants: BTreeMap<KeyedId, _> = view.tenants().map(|tenant| (tenant.id, &tenant.spec)).collect();
         for alarm in &mut alarms {
-            if !residency.may_see_agent_data(tenants.get(&alarm.tenant).copied(), from) {
+            if !residency.may_see_agent_data(view.tenant_by_id(alarm.tenant).map(|tenant| &tenant.spec), from) {
                 alarm.sample.clear();
             }
         }

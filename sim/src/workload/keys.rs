@@ -16,7 +16,6 @@ use nethical_audit::publish::Resource;
 use nethical_audit::signing_keys::{Generation, Generations};
 use nethical_cluster::api::Service;
 use nethical_cluster::rules::contact::revocation_bound;
-use nethical_cluster::rules::signing_keys::Signing;
 use nethical_env::Clock;
 use nethical_protocol::api::*;
 use nethical_protocol::error::{Code, Problem};
@@ -112,7 +111,7 @@ impl Workload {
             .into_iter()
             .filter_map(|(_, running)| running.handles.replicas.control.read().clone());
         controls.into_iter().all(|control| {
-            let signing = Signing::of(control.machine.lock().state.events());
+            let signing = control.machine.lock().state.signing().clone();
             signing.asked().is_none() && signing.overlapping().is_none() && signing.retiring().next().is_none()
         })
     }
@@ -125,7 +124,7 @@ impl Workload {
             let handles = &running.handles;
             seen.note(&handles.rules.view().signing().generations(), now);
             if let Some(control) = handles.replicas.control.read().clone() {
-                let generations = Signing::of(control.machine.lock().state.events()).generations();
+                let generations = control.machine.lock().state.signing().generations();
                 seen.note(&generations, now);
                 self.update_witness(&generations);
             }

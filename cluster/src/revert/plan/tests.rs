@@ -8,7 +8,7 @@ use proptest::prelude::*;
 use nethical_audit::keys::{Keyring, TenantKeys, wrap};
 use nethical_policy::digest_of;
 use nethical_protocol::control::{HoldScope, HoldSpec, KeyPart, LimitKind, Redaction};
-use nethical_protocol::ids::{ControlRevision, KeyedId};
+use nethical_protocol::ids::KeyedId;
 use nethical_protocol::settings::quarantine::QuarantineWhen;
 use nethical_protocol::settings::retention::Age;
 
@@ -72,10 +72,8 @@ impl Control {
 
     fn view(&self) -> ControlView {
         static PREPARED: LazyLock<Prepared> = LazyLock::new(Prepared::default);
-        let mut view = ControlView::default();
         let ring = Keyring { ring_keys: [(1, [7; 32])].into(), ..Keyring::default() };
-        view.apply_page(&self.state.page_after(ControlRevision(0), usize::MAX), &ring, &PREPARED).expect("it applies");
-        view
+        ControlView::of(&self.state, &ring, &PREPARED).expect("it loads")
     }
 
     /// Executes all steps of a revert to `at_ns`. Returns a description of each step that has a

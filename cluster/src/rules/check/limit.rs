@@ -1,34 +1,16 @@
 //! Validates a requested limit against the current control state.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use nethical_ledger::quota::bucket::Meter;
 use nethical_ledger::quota::zone::change_zone;
 use nethical_protocol::action::{money, price};
 use nethical_protocol::control::{EVERY_TENANT, KeyPart, LimitEdit, LimitKind, LimitOwner, LimitSpec, Placement};
 use nethical_protocol::error::{Code, Problem};
-use nethical_protocol::ids::LimitNumber;
 use nethical_protocol::limits::{LIMIT_NAMES_MAX, LIMITS_PER_TENANT_MAX};
 
 use super::{check_name, check_patterns};
-use crate::rules::{ControlState, EventV1, tenants, tools};
-
-/// Returns the current limits, keyed by tenant and limit id.
-pub(super) fn limits(state: &ControlState) -> BTreeMap<(&str, &str), (LimitNumber, &LimitSpec)> {
-    let mut found = BTreeMap::new();
-    for event in state.events() {
-        match &event.event {
-            EventV1::Limit { number, spec } => {
-                found.insert((spec.tenant.as_str(), spec.id.as_str()), (*number, spec));
-            }
-            EventV1::LimitRemoved { tenant, id, .. } => {
-                found.remove(&(tenant.as_str(), id.as_str()));
-            }
-            _ => {}
-        }
-    }
-    found
-}
+use crate::rules::{ControlState, EventV1, tools};
 
 pub(in crate::rules) fn put(
     state: &ControlState,
@@ -53,8 +35,7 @@ pub(in crate::rules) fn put(
     let mut spec = spec.clone();
     spec.key.sort();
     spec.key.dedup();
-    let in_force = limits(state);
-    let (number, old) = in_force.get(&(spec.tenant.as_str(), spec.id.as_str())).copied().unzip();
+    let old = state.limit_named(&spec.tenant, &spec.id);
     if let (Some(old), LimitKind::Calendar { window, .. }) = (old, spec.kind)
         && old.reset_cause(&spec).is_none()
     {
@@ -64,9 +45,8 @@ pub(in crate::rules) fn put(
         return Ok(None);
     }
     edit.check(old, &spec)?;
-    let number = number.unwrap_or_else(|| state.next_limit());
-    let others = in_force.keys().filter(|(tenant, id)| *tenant == spec.tenant && *id != spec.id).count();
-    if others >= LIMITS_PER_TENANT_MAX {
+    let number = state.limit_number(&spec.tenant, &spec.id).unwrap_or_else(|| state.next_limit());
+    if old.is_none() && state.limit_count(&spec.tenant) >= LIMITS_PER_TENANT_MAX {
         return Err(bad(format!("a tenant can have at most {LIMITS_PER_TENANT_MAX} limits")));
     }
     Ok(Some(EventV1::Limit { number, spec }))
@@ -111,7 +91,8 @@ fn placement_for(state: &ControlState, spec: &LimitSpec) -> Result<Placement, Pr
         };
     }
     let unknown = || format!("there is no tenant {:?}; create it first", spec.tenant);
-    tenants(state).get(spec.tenant.as_str()).copied().ok_or_else(|| Problem::new(Code::UnknownTenant, unknown()))
+    let tenant = state.stored_tenant(&spec.tenant).ok_or_else(|| Problem::new(Code::UnknownTenant, unknown()))?;
+    Ok(tenant.spec.placement.unwrap_or_default())
 }
 
 /// Validates a limit that is shared by agents in several partitions. The check applies in every
@@ -167,10 +148,10 @@ pub(in crate::rules) fn remove(
     id: &str,
     by: LimitOwner,
 ) -> Result<Option<EventV1>, Problem> {
-    match limits(state).get(&(tenant, id)) {
+    match state.limit_number(tenant, id).zip(state.limit_named(tenant, id)) {
         Some((number, spec)) => {
             by.check_may_change(spec)?;
-            Ok(Some(EventV1::LimitRemoved { number: *number, tenant: tenant.into(), id: id.into() }))
+            Ok(Some(EventV1::LimitRemoved { number, tenant: tenant.into(), id: id.into() }))
         }
         None => Err(Problem::new(Code::NotFound, format!("tenant {tenant} has no limit {id}"))),
     }

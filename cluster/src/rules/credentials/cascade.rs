@@ -9,7 +9,7 @@
 //!   subtree may use this option. Otherwise, an attacker could create credentials with a stolen key
 //!   and then detach them from that key.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use nethical_protocol::control::Credential;
 use nethical_protocol::control::caller::forbidden;
@@ -37,13 +37,15 @@ pub(in crate::rules) fn events(state: &ControlState, entry: &ChangeV1) -> Result
         ControlCommandV1::RemoveIssuer { name, keep_children } => (issuer_prefix(name), *keep_children),
         _ => return Ok(Vec::new()),
     };
-    let credentials = Credentials::of(state);
+    let credentials = state.credentials();
     let by = entry.by.as_str();
-    let is_bearer =
-        |id: &str| matches!(entry.change, ControlCommandV1::RemoveIssuer { .. }) && id.starts_with(cause.as_str());
-    let mut roots = generations(&credentials, &cause);
-    roots.extend(credentials.all().map(|held| held.lineage.parent.as_str()).filter(|parent| is_bearer(parent)));
-    let subtree = with_descendants(&credentials, &roots);
+    let is_issuer = matches!(entry.change, ControlCommandV1::RemoveIssuer { .. });
+    let is_bearer = |id: &str| is_issuer && id.starts_with(cause.as_str());
+    let mut roots = generations(credentials, &cause);
+    if is_issuer {
+        roots.extend(credentials.children.keys().map(String::as_str).filter(|parent| is_bearer(parent)));
+    }
+    let subtree = with_descendants(credentials, &roots);
     if keep_children && (subtree.contains(by) || is_bearer(by)) {
         let detail = "you cannot use --keep-children here, because the revocation covers your own credential; use an \
             unrelated credential or the admin token";
@@ -65,15 +67,11 @@ pub(in crate::rules) fn events(state: &ControlState, entry: &ChangeV1) -> Result
 /// rotations. The chain stops before a predecessor that has several successors. For example, if A
 /// was rotated once to B and once to C, the result for B does not include A.
 fn generations<'a>(credentials: &'a Credentials, id: &str) -> BTreeSet<&'a str> {
-    let mut successors: BTreeMap<&str, usize> = BTreeMap::new();
-    for old in credentials.all().filter_map(|held| held.lineage.replaces.as_deref()) {
-        *successors.entry(old).or_default() += 1;
-    }
     let mut ids = BTreeSet::new();
     let mut next: Option<&'a Credential> = credentials.get(id);
     while let Some(held) = next {
         let is_new = ids.insert(held.id.as_str());
-        let old = held.lineage.replaces.as_deref().filter(|old| is_new && successors.get(*old) == Some(&1));
+        let old = held.lineage.replaces.as_deref().filter(|old| is_new && credentials.successors.len_in(old) == 1);
         next = old.and_then(|old| credentials.get(old));
     }
     ids
@@ -81,15 +79,12 @@ fn generations<'a>(credentials: &'a Credentials, id: &str) -> BTreeSet<&'a str> 
 
 /// Returns `roots` together with the ids of all their descendants.
 fn with_descendants<'a>(credentials: &'a Credentials, roots: &BTreeSet<&'a str>) -> BTreeSet<&'a str> {
-    let mut children: BTreeMap<&'a str, Vec<&'a str>> = BTreeMap::new();
-    for held in credentials.all() {
-        children.entry(held.lineage.parent.as_str()).or_default().push(held.id.as_str());
-    }
     let mut ids = BTreeSet::new();
     let mut pending: Vec<&'a str> = roots.iter().copied().collect();
     while let Some(id) = pending.pop() {
-        ids.insert(id);
-        pending.extend(children.remove(id).unwrap_or_default());
+        if ids.insert(id) {
+            pending.extend(credentials.children.iter_in(id).map(|(child, _)| child.as_str()));
+        }
     }
     ids
 }

@@ -2,20 +2,20 @@
 //! removal. As with credentials, listeners look up issuers in their own node's copy of the
 //! configuration.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde_json::Value;
 use url::{Host, Url};
 
 use nethical_protocol::control::caller::Role;
-use nethical_protocol::control::{Grant, IssuerSpec, Placement, claim_of};
+use nethical_protocol::control::{Grant, IssuerSpec, claim_of};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::ControlRevision;
 use nethical_protocol::limits::{CREDENTIAL_AGENTS_MAX, ISSUER_GRANTS_MAX, ISSUERS_MAX, JWKS_BYTES_MAX};
 
 use super::check_rights;
-use crate::rules::{ControlState, EventV1, RevisedEventV1, check_name, invalid, tenants};
+use crate::rules::table::{Table, Tombstones};
+use crate::rules::{ControlState, EventV1, RevisedEventV1, check_name, invalid};
 
 pub mod mapping;
 
@@ -26,7 +26,7 @@ const NAME_MAX: usize = 32;
 const PARTS_MAX: usize = 16;
 
 /// A registered OIDC issuer.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct RegisteredIssuer {
     /// Revision that registered the issuer or last updated it.
     pub revision: ControlRevision,
@@ -35,25 +35,23 @@ pub struct RegisteredIssuer {
 }
 
 /// The registered issuers, keyed by name.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Issuers(BTreeMap<String, Arc<RegisteredIssuer>>);
+#[derive(Debug, Clone, Default, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+pub struct Issuers {
+    registered: Table<String, Arc<RegisteredIssuer>>,
+    pub(in crate::rules) removed: Tombstones<String, ()>,
+}
 
 impl Issuers {
-    pub(super) fn of(state: &ControlState) -> Self {
-        let mut issuers = Self::default();
-        state.events().iter().for_each(|event| issuers.fold(event));
-        issuers
-    }
-
     /// Applies an event to the set of issuers. Unrelated events are ignored.
     pub fn fold(&mut self, event: &RevisedEventV1) {
         match &event.event {
             EventV1::Issuer(spec) => {
                 let declared = RegisteredIssuer { revision: event.revision, spec: spec.clone() };
-                self.0.insert(spec.name.clone(), Arc::new(declared));
+                self.registered.insert(spec.name.clone(), Arc::new(declared));
             }
             EventV1::IssuerRemoved { name } => {
-                self.0.remove(name);
+                self.registered.remove(name);
+                self.removed.insert(event.revision, name.clone(), ());
             }
             _ => {}
         }
@@ -61,7 +59,7 @@ impl Issuers {
 
     /// Returns the issuer with this name.
     pub fn get(&self, name: &str) -> Option<&Arc<RegisteredIssuer>> {
-        self.0.get(name)
+        self.registered.get(name)
     }
 
     /// Returns the issuer whose tokens have this URL in their `iss` claim.
@@ -71,7 +69,7 @@ impl Issuers {
 
     /// Returns all issuers, sorted by name.
     pub fn all(&self) -> impl Iterator<Item = &Arc<RegisteredIssuer>> {
-        self.0.values()
+        self.registered.values()
     }
 }
 
@@ -79,13 +77,13 @@ impl Issuers {
 /// unchanged.
 pub(in crate::rules) fn put(state: &ControlState, spec: &IssuerSpec) -> Result<Option<EventV1>, Problem> {
     check(state, spec)?;
-    let held = Issuers::of(state);
+    let held = state.issuers();
     if let Some(other) = held.of_url(&spec.url).filter(|other| other.spec.name != spec.name) {
         return Err(invalid(format!("issuer {} already uses the URL {:?}", other.spec.name, spec.url)));
     }
     match held.get(&spec.name) {
         Some(declared) if declared.spec == *spec => Ok(None),
-        None if held.0.len() >= ISSUERS_MAX => Err(invalid(format!(
+        None if held.registered.len() >= ISSUERS_MAX => Err(invalid(format!(
             "at most {ISSUERS_MAX} OIDC issuers are allowed; \
             remove one first"
         ))),
@@ -95,18 +93,14 @@ pub(in crate::rules) fn put(state: &ControlState, spec: &IssuerSpec) -> Result<O
 
 /// Returns the event that removes an issuer, or `None` if it was already removed.
 pub(in crate::rules) fn remove(state: &ControlState, name: &str) -> Result<Option<EventV1>, Problem> {
-    if Issuers::of(state).get(name).is_some() {
+    if state.issuers().get(name).is_some() {
         return Ok(Some(EventV1::IssuerRemoved { name: name.to_owned() }));
     }
-    let was = |event: &EventV1| matches!(event, EventV1::IssuerRemoved { name: removed } if removed == name);
-    match state.events().iter().any(|event| was(&event.event)) {
-        true => Ok(None),
-        false => {
-            let shown: String = name.chars().take(NAME_MAX).collect();
-            let detail = format!("there is no issuer {shown:?}; see `nethical auth issuer list`");
-            Err(Problem::new(Code::NotFound, detail))
-        }
+    if state.issuers().removed.get(&name.to_owned()).is_some() {
+        return Ok(None);
     }
+    let shown: String = name.chars().take(NAME_MAX).collect();
+    Err(Problem::new(Code::NotFound, format!("there is no issuer {shown:?}; see `nethical auth issuer list`")))
 }
 
 fn check(state: &ControlState, spec: &IssuerSpec) -> Result<(), Problem> {
@@ -144,9 +138,8 @@ fn check(state: &ControlState, spec: &IssuerSpec) -> Result<(), Problem> {
             roles)"
         )));
     }
-    let known = tenants(state);
     let numbered = spec.grants.iter().zip(1..);
-    numbered.map(|(grant, number)| (check_grant(&known, grant), number)).try_for_each(|(checked, number)| {
+    numbered.map(|(grant, number)| (check_grant(state, grant), number)).try_for_each(|(checked, number)| {
         checked.map_err(|problem| Problem { detail: format!("grant {number}: {}", problem.detail), ..problem })
     })
 }
@@ -198,7 +191,7 @@ fn check_keys(spec: &IssuerSpec) -> Result<(), Problem> {
     }
 }
 
-fn check_grant(known: &BTreeMap<&str, Placement>, grant: &Grant) -> Result<(), Problem> {
+fn check_grant(state: &ControlState, grant: &Grant) -> Result<(), Problem> {
     if grant.claims.is_empty() || grant.claims.len() > PARTS_MAX {
         return Err(invalid(format!(
             "a grant's `if` needs 1 to {PARTS_MAX} claims; use {{\"sub\": \"*\"}} to match every token"
@@ -226,7 +219,7 @@ fn check_grant(known: &BTreeMap<&str, Placement>, grant: &Grant) -> Result<(), P
             check_name("a claim's name", claim)?;
             check_rights(None, role, "{claim}", &grant.agents)
         }
-        None => check_rights(Some(known), role, &grant.tenant, &grant.agents),
+        None => check_rights(Some(state), role, &grant.tenant, &grant.agents),
     }
 }
 

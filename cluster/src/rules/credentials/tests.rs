@@ -45,7 +45,7 @@ fn put(state: &mut ControlState, credential: Credential) -> ChangeResult {
 fn an_api_key_authenticates_until_it_is_revoked() {
     let mut state = initial_state();
     assert_eq!(put(&mut state, credential("a1", Role::Gateway, "bank")), ChangeResult::Revision(ControlRevision(2)));
-    let held = Credentials::of(&state);
+    let held = state.credentials().clone();
     assert!(held.proven(&Proof::Key(KEY.into())).is_some());
     for wrong in ["nth_a1_00fe", "nth_a2_00ff", "nth_a1", "", "a1", "nth__", "nth_a1_"] {
         assert_eq!(held.proven(&Proof::Key(wrong.into())), None, "{wrong}");
@@ -56,7 +56,7 @@ fn an_api_key_authenticates_until_it_is_revoked() {
     assert_eq!(revoke(&mut state, "a1"), ChangeResult::Revision(ControlRevision(3)));
     assert_eq!(revoke(&mut state, "a1"), ChangeResult::Unchanged(ControlRevision(3)), "a repeat is not a failure");
     assert!(matches!(revoke(&mut state, "a9"), ChangeResult::Refused(problem) if problem.code == Code::NotFound));
-    assert_eq!(Credentials::of(&state).proven(&Proof::Key(KEY.into())), None);
+    assert_eq!(state.credentials().proven(&Proof::Key(KEY.into())), None);
 }
 
 #[test]
@@ -88,7 +88,7 @@ fn a_rotated_key_stays_valid_for_the_overlap_but_not_past_its_expiry() {
     let replaces = Some(("a1".to_owned(), 60));
     let change = ControlCommandV1::PutCredential { credential: newer.clone(), ttl_s: 0, replaces };
     assert!(matches!(submit(&mut state, 100, change), ChangeResult::Revision(_)));
-    let held = Credentials::of(&state);
+    let held = state.credentials().clone();
     let old = held.get("a1").expect("it is in its overlap");
     assert!(old.is_valid(159 * SECOND_NS) && !old.is_valid(160 * SECOND_NS));
     let long = ControlCommandV1::PutCredential {
@@ -97,7 +97,7 @@ fn a_rotated_key_stays_valid_for_the_overlap_but_not_past_its_expiry() {
         replaces: Some(("a1".to_owned(), 3_600)),
     };
     submit(&mut state, 101, long);
-    assert_eq!(Credentials::of(&state).get("a1").map(|old| old.until_ns), Some(160 * SECOND_NS));
+    assert_eq!(state.credentials().get("a1").map(|old| old.until_ns), Some(160 * SECOND_NS));
 }
 
 #[test]
@@ -110,7 +110,7 @@ fn a_certificate_maps_to_only_one_credential() {
     assert!(matches!(put(&mut state, named("c1")), ChangeResult::Revision(_)));
     assert!(matches!(put(&mut state, named("c2")), ChangeResult::Refused(_)));
     let names = vec!["localhost".to_owned(), "spiffe://bank/gateway".to_owned()];
-    let held = Credentials::of(&state);
+    let held = state.credentials().clone();
     assert_eq!(held.proven(&Proof::Certificate(names)).map(|found| found.id.as_str()), Some("c1"));
     assert_eq!(held.proven(&Proof::Certificate(vec!["localhost".into()])), None);
 }
@@ -179,11 +179,11 @@ fn revocation(id: &str, keep_children: bool) -> ControlCommandV1 {
 }
 
 fn ids(state: &ControlState) -> Vec<String> {
-    Credentials::of(state).all().map(|held| held.id.clone()).collect()
+    state.credentials().all().map(|held| held.id.clone()).collect()
 }
 
 fn revoked_with(state: &ControlState, cause: &str) -> Vec<String> {
-    Credentials::of(state).revoked_with(cause).iter().map(|held| held.id.clone()).collect()
+    state.credentials().revoked_with(cause).iter().map(|held| held.id.clone()).collect()
 }
 
 #[test]
@@ -264,7 +264,7 @@ fn a_caller_records_the_revision_at_which_its_tenant_chose_its_name() {
     let mut state = family(&[("admin-token", "a"), ("a", "b"), ("corp:1f", "c"), ("admin-token", "z")]);
     create(&mut state, "a", "a2", Some("a"));
     create(&mut state, "a", "z2", Some("z"));
-    let held = Credentials::of(&state);
+    let held = state.credentials().clone();
     let minted_at = |id: &str| caller_of(held.get(id).expect("a key")).authority().minted_at.0;
     assert_eq!(["a", "b", "c", "z", "a2", "z2"].map(minted_at), [0, 4, 5, 0, 0, 8]);
 }
@@ -321,6 +321,6 @@ fn a_tenant_chosen_name_stays_marked_as_such_after_an_operator_rotates_the_key()
     let mut state = family(&[("admin-token", "a"), ("a", "b")]);
     create(&mut state, "admin-token", "a2", Some("a"));
     create(&mut state, "admin-token", "b2", Some("b"));
-    let held = Credentials::of(&state);
+    let held = state.credentials().clone();
     assert_eq!(["a2", "b2"].map(|id| held.get(id).expect("a key").lineage.minted_at.0), [0, 4]);
 }

@@ -47,14 +47,14 @@ fn grant_from(leaf_index: u64, tenant: &str, target: u8, ttl_s: u64) -> ControlC
 }
 
 fn count(state: &ControlState) -> usize {
-    Grants::of(state).list(None).len()
+    state.grants().list(None).len()
 }
 
 #[test]
 fn a_grant_belongs_to_its_tenant_and_stays_revoked_after_compaction() {
     let mut state = control();
     let id = submit(&mut state, 1, grant("bank", 1, 60)).expect("a grant");
-    let covering = |state: &ControlState, tenant: &str| Grants::of(state).covering(tenant, KeyedId([1; 16]));
+    let covering = |state: &ControlState, tenant: &str| state.grants().covering(tenant, KeyedId([1; 16]));
     state.compact(state.revision(), 0);
     assert_eq!([covering(&state, "bank"), covering(&state, "shop")], [Some((id, 61 * SECOND_NS)), None]);
 
@@ -70,7 +70,7 @@ fn a_grant_belongs_to_its_tenant_and_stays_revoked_after_compaction() {
 fn repeating_a_request_keeps_the_grant_until_it_expires() {
     let mut state = control();
     let id = submit(&mut state, 1, grant("bank", 1, 60)).expect("a grant");
-    let covering = |state: &ControlState| Grants::of(state).covering("bank", KeyedId([1; 16]));
+    let covering = |state: &ControlState| state.grants().covering("bank", KeyedId([1; 16]));
     submit(&mut state, 2, grant("bank", 1, 60)).expect("a retry");
     assert_eq!(covering(&state), Some((id, 61 * SECOND_NS)));
 
@@ -111,7 +111,7 @@ fn deleting_a_tenant_removes_its_grants_and_a_restore_removes_all() {
     let tenant = "bank".to_owned();
     let deletion = TenantDeletedV1 { tenant, id: KeyedId([3; 16]), reason: String::new(), at_ns: 0, homes: Vec::new() };
     submit(&mut state, 2, ControlCommandV1::EndTenant(deletion)).expect("it is deleted");
-    assert_eq!((Grants::of(&state).list(Some("shop")).len(), count(&state)), (1, 1));
+    assert_eq!((state.grants().list(Some("shop")).len(), count(&state)), (1, 1));
 
     let topology = Topology::initial(&[RingNode::in_region(NodeId(1), "a")], 1);
     state.open_era(&topology, 0, 3 * SECOND_NS).expect("a new era");

@@ -9,7 +9,7 @@ use nethical_protocol::settings::retention::LegalScope;
 use super::*;
 use crate::rules::legal_holds::LegalHoldV1;
 use crate::rules::signing_keys::EventPosition;
-use crate::rules::{ChangeResult, ChangeV1, ControlCommandV1, RevisedEventV1, tenants};
+use crate::rules::{ChangeResult, ChangeV1, ControlCommandV1, RevisedEventV1};
 
 const ID: KeyedId = KeyedId([7; 16]);
 
@@ -58,11 +58,11 @@ fn end(state: &mut ControlState, tenant: &str) -> ChangeResult {
 fn deleting_a_tenant_removes_only_its_own_configuration() {
     let mut state = initial_state();
     assert!(matches!(end(&mut state, "bank"), ChangeResult::Revision(_)));
-    assert_eq!(tenants(&state).into_keys().collect::<Vec<_>>(), ["shop"]);
-    assert_eq!(Credentials::of(&state).all().map(|one| one.id.as_str()).collect::<Vec<_>>(), ["shop"]);
+    assert_eq!(["bank", "shop"].map(|name| state.stored_tenant(name).is_some()), [false, true]);
+    assert_eq!(state.credentials().all().map(|one| one.id.as_str()).collect::<Vec<_>>(), ["shop"]);
     let held: Vec<_> = holds(&state).into_values().map(|held| held.spec.scope.tenant()).collect();
     assert_eq!(held, [Some("shop")]);
-    let events = state.events();
+    let events = state.logged();
     let position_of = |is: fn(&EventV1) -> bool| events.iter().position(|event| is(&event.event)).expect("an event");
     let ended = position_of(|event| matches!(event, EventV1::TenantEnded(_)));
     assert!(ended < position_of(|event| matches!(event, EventV1::HoldLifted { .. })), "no hold ends before its tenant");
@@ -113,19 +113,15 @@ fn the_tenant_key_is_cleared_when_the_last_agents_are_erased() {
             EventV1::Tenant { wrapped_key, .. } => Some(wrapped_key.len()),
             _ => None,
         };
-        state.events().iter().filter_map(of).collect::<Vec<_>>()
+        state.logged().iter().filter_map(of).collect::<Vec<_>>()
     };
     assert!(matches!(erase(&mut state, false), ChangeResult::Revision(_)));
-    assert_eq!(
-        (keys(&state), DeletedTenants::of(&state).get("bank").and_then(|ending| ending.last)),
-        (vec![1, 1], None)
-    );
+    assert_eq!((keys(&state), state.ended().get("bank").and_then(|ending| ending.last)), (vec![1, 1], None));
     let ChangeResult::Revision(last) = erase(&mut state, true) else { panic!("they are given up") };
-    let known = DeletedTenants::of(&state);
+    let known = state.ended().clone();
     let ending = known.get("bank").expect("its end");
     assert_eq!((keys(&state), ending.last), (vec![0, 1], Some(last)));
     state.compact(last, 0);
-    let parts = state.events().iter().filter(|event| matches!(event.event, EventV1::TenantErased(_)));
-    assert_eq!((parts.count(), DeletedTenants::of(&state)), (1, known));
+    assert_eq!(*state.ended(), known);
     assert!(matches!(erase(&mut state, true), ChangeResult::Unchanged(_)));
 }

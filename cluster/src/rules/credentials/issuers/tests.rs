@@ -41,7 +41,7 @@ fn an_issuer_is_declared_changed_and_removed() {
         "two issuers cannot share a URL"
     );
     assert_eq!(put(&mut state, spec("corp", "https://b.example")), ChangeResult::Revision(ControlRevision(3)));
-    assert!(Issuers::of(&state).of_url("https://a.example").is_none());
+    assert!(state.issuers().of_url("https://a.example").is_none());
     let remove = |state: &mut ControlState, name: &str| {
         submit(state, ControlCommandV1::RemoveIssuer { name: name.into(), keep_children: false })
     };

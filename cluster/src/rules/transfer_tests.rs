@@ -1,5 +1,5 @@
-//! Compares compaction with a history that is never compacted, and tests the size limits of pages
-//! and of the control state.
+//! Compares nodes that catch up from a compacted log with a control state that is never compacted.
+//! Also tests the size limits of pages and of the control state.
 
 use proptest::prelude::*;
 
@@ -10,17 +10,15 @@ use nethical_protocol::control::{
     TenantSpec,
 };
 use nethical_protocol::ids::KeyedId;
-use nethical_protocol::limits::{CREDENTIALS_PER_TENANT_MAX, LIMIT_NAMES_MAX, NAME_BYTES_MAX};
+use nethical_protocol::limits::{CREDENTIALS_PER_TENANT_MAX, LIMIT_NAMES_MAX, NAME_BYTES_MAX, RULES_BYTES_MAX};
 use nethical_protocol::settings::quarantine::{QuarantineRule, QuarantineSpec, QuarantineWhen};
-use nethical_protocol::size::encoded_bytes;
 
 use super::*;
 use crate::rules::compiled::Prepared;
-use crate::rules::credentials::Credentials;
-use crate::rules::ended::TenantDeletedV1;
+use crate::rules::ended::{TenantDeletedV1, TenantErasedV1};
 use crate::rules::signing_keys::EventPosition;
 use crate::rules::view::ControlView;
-use crate::rules::{ChangeResult, ChangeV1, ControlCommandV1, ErasureV1};
+use crate::rules::{ChangeResult, ChangeV1, ControlCommandV1, ControlState, ErasureV1};
 
 const SECOND_NS: u64 = 1_000_000_000;
 
@@ -58,6 +56,17 @@ fn credential(tenant: &str, id: String, ttl_s: u64, replaces: Option<(String, u6
         lineage: Default::default(),
     };
     ControlCommandV1::PutCredential { credential, ttl_s, replaces }
+}
+
+fn deletion(tenant: &str) -> ControlCommandV1 {
+    let tenant = tenant.to_owned();
+    ControlCommandV1::EndTenant(TenantDeletedV1 {
+        tenant,
+        id: KeyedId::NONE,
+        reason: String::new(),
+        at_ns: 0,
+        homes: Vec::new(),
+    })
 }
 
 fn created_by(creator: String, mut change: ControlCommandV1) -> ControlCommandV1 {
@@ -110,28 +119,46 @@ fn change(step: usize, kind: u8, pick: u8, known: &[String]) -> ControlCommandV1
         13 => ControlCommandV1::CloseErasures(
             (0..step as u64).step_by(1 + usize::from(pick)).map(ControlRevision).collect(),
         ),
-        _ if pick == 7 => ControlCommandV1::EndTenant(TenantDeletedV1 {
-            tenant: of.into(),
-            id: KeyedId::NONE,
-            reason: String::new(),
-            at_ns: 0,
-            homes: Vec::new(),
-        }),
+        _ if pick == 7 => deletion(of),
         _ => tenant(of, true),
     }
 }
 
-fn read_page(view: &mut ControlView, state: &ControlState, bytes_max: usize) {
-    static PREPARED: std::sync::LazyLock<Prepared> = std::sync::LazyLock::new(Prepared::default);
-    let ring = Keyring { ring_keys: [(1, [7; 32])].into(), ..Keyring::default() };
-    view.apply_page(&state.page_after(view.revision(), bytes_max), &ring, &PREPARED).expect("the page applies");
+fn encoded(config: &Config) -> Vec<u8> {
+    rkyv::to_bytes::<Error>(config).expect("it encodes").into_vec()
 }
 
-fn caught_up(mut view: ControlView, state: &ControlState) -> ControlView {
-    while view.revision() < state.revision() {
-        read_page(&mut view, state, 1_000);
+/// A node, and the leader's cache from which it is served.
+#[derive(Default)]
+struct Node {
+    view: ControlView,
+    loader: SnapshotLoader,
+    source: PageSource,
+}
+
+impl Node {
+    fn fetch(&self, state: &ControlState, bytes_max: usize) -> RulesPageV1 {
+        self.source.page(state, self.view.revision(), self.loader.cursor(), bytes_max, Duration::ZERO)
     }
-    view
+
+    fn apply(&mut self, page: &RulesPageV1) {
+        static PREPARED: std::sync::LazyLock<Prepared> = std::sync::LazyLock::new(Prepared::default);
+        let ring = Keyring { ring_keys: [(1, [7; 32])].into(), ..Keyring::default() };
+        self.view.apply_page(page, &mut self.loader, &ring, &PREPARED).expect("the page applies");
+    }
+
+    fn read_page(&mut self, state: &ControlState, bytes_max: usize) {
+        let page = self.fetch(state, bytes_max);
+        self.apply(&page);
+    }
+
+    fn caught_up(mut self, state: &ControlState) -> ControlView {
+        self.read_page(state, 1_000);
+        while self.view.revision() < state.revision() {
+            self.read_page(state, 1_000);
+        }
+        self.view
+    }
 }
 
 /// Formats a view's current configuration as a string for comparison.
@@ -140,7 +167,8 @@ fn rules(view: &ControlView, now_ns: u64) -> String {
     let limits: Vec<_> =
         view.limits().map(|(at, spec)| (at, view.limit_number(&spec.tenant, &spec.id), spec)).collect();
     let holds: Vec<_> = view.holds(now_ns).collect();
-    let rest = (view.credentials().all().collect::<Vec<_>>(), view.issuers(), view.quarantine(), view.ended());
+    let issuers: Vec<_> = view.issuers().all().collect();
+    let rest = (view.credentials().all().collect::<Vec<_>>(), issuers, view.quarantine(), view.ended());
     format!("{tenants:#?} {limits:#?} {holds:#?} {rest:#?} {:#?}", view.open_erasures())
 }
 
@@ -152,9 +180,9 @@ proptest! {
     ) {
         let mut whole = ControlState::default();
         let mut state = ControlState::default();
-        let mut views: Vec<ControlView> = std::iter::repeat_with(ControlView::default).take(3).collect();
+        let mut nodes: Vec<Node> = std::iter::repeat_with(Node::default).take(3).collect();
         for (step, (kind, pick, lag, reader)) in steps.into_iter().enumerate() {
-            let known: Vec<String> = Credentials::of(&whole).all().map(|held| held.id.clone()).collect();
+            let known: Vec<String> = whole.credentials().all().map(|held| held.id.clone()).collect();
             let asked = change(step, kind, pick, &known);
             let now_s = 300 * (step as u64 + 1);
             let results = [submit(&mut whole, now_s, asked.clone()), submit(&mut state, now_s, asked)];
@@ -162,18 +190,20 @@ proptest! {
             if let Some(lag) = lag {
                 state.compact(ControlRevision(state.revision().0.saturating_sub(lag)), retained);
             }
-            if let Some(view) = views.get_mut(usize::from(reader)) {
-                read_page(view, &state, usize::from(reader) * 1_500);
+            if let Some(node) = nodes.get_mut(usize::from(reader)) {
+                node.read_page(&state, usize::from(reader) * 1_500);
             }
         }
-        let model = caught_up(ControlView::default(), &whole);
-        for view in views.into_iter().chain([ControlView::default()]) {
-            let view = caught_up(view, &state);
-            prop_assert!(view.is_complete());
+        // A node drops expired holds with every page, and the control group only when it compacts.
+        state.compact(state.log().compacted(), retained);
+        let model = Node::default().caught_up(&whole);
+        for node in nodes.into_iter().chain([Node::default()]) {
+            let view = node.caught_up(&state);
+            prop_assert!(encoded(&view) == encoded(&state), "the node differs from the control group");
             prop_assert_eq!(rules(&view, whole.now_ns), rules(&model, whole.now_ns));
-            let facts = |view: &ControlView| view.facts_after(state.compacted, usize::MAX);
+            let facts = |view: &ControlView| view.facts_after(state.log().compacted(), usize::MAX);
             prop_assert_eq!(facts(&view), facts(&model));
-            for revision in state.horizon.0 + 1..=state.revision().0 {
+            for revision in state.log().horizon().0 + 1..=state.revision().0 {
                 prop_assert_eq!(view.change(revision), model.change(revision));
                 prop_assert_eq!(view.closed_erasures(Some(revision), 1), model.closed_erasures(Some(revision), 1));
             }
@@ -181,28 +211,79 @@ proptest! {
     }
 }
 
-#[test]
-fn pages_stay_within_their_size_limit_and_a_new_node_loads_only_the_latest_limit() {
+/// Returns a control state in which a limit of about 30 kB was set 150 times.
+fn with_large_limit() -> ControlState {
     let mut state = ControlState::default();
     submit(&mut state, 1, tenant("bank", false));
     let names: Vec<String> = (0..LIMIT_NAMES_MAX).map(|at| format!("{at:a<NAME_BYTES_MAX$}")).collect();
     for cap in 1..=150 {
         let spec = LimitSpec { tools: names.clone(), except: names.clone(), ..limit("bank", "one", cap) };
-        assert!(matches!(
-            submit(&mut state, 1, ControlCommandV1::PutLimit(spec, LimitEdit::default())),
-            ChangeResult::Revision(_)
-        ));
+        let result = submit(&mut state, 1, ControlCommandV1::PutLimit(spec, LimitEdit::default()));
+        assert!(matches!(result, ChangeResult::Revision(_)));
     }
-    let page = state.page_after(ControlRevision(0), 1_000_000);
-    assert!((950_000..1_000_100).contains(&encoded_bytes(&page)) && page.through < page.latest);
-    assert!(state.is_compaction_due(state.revision(), 256) && !state.is_compaction_due(ControlRevision(0), 256));
-    state.compact(state.revision(), 1_000);
-    let page = state.page_after(ControlRevision(0), 1_000_000);
-    assert_eq!((page.events.len(), page.summaries.len(), page.through), (2, 149, page.latest));
+    state
+}
 
-    let mut view = ControlView::default();
-    read_page(&mut view, &state, 0);
-    assert!(!view.is_complete(), "the limit that was active at its revision is missing");
+#[test]
+fn pages_stay_within_their_size_limit_and_compaction_frees_the_log() {
+    let mut state = with_large_limit();
+    let page = Node::default().fetch(&state, 1_000_000);
+    assert!((950_000..1_000_200).contains(&encoded_bytes(&page)) && (page.events.len() as u64) < page.latest.0);
+    assert!(state.is_compaction_due(state.revision(), 256) && !state.is_compaction_due(ControlRevision(0), 256));
+
+    state.compact(state.revision(), 1_000);
+    assert!(state.log().bytes() == 0 && state.bytes() < 50_000);
+}
+
+#[test]
+fn a_snapshot_loads_despite_repeated_chunks_new_changes_and_a_new_leader() {
+    let mut state = with_large_limit();
+    state.compact(state.revision(), 1_000);
+    let compacted = state.revision();
+    let mut node = Node::default();
+    node.read_page(&state, 0);
+    assert_eq!(node.view.revision(), ControlRevision(0), "a part of a snapshot is not used");
+
+    node.source = PageSource::default();
+    for turn in 0..20 {
+        submit(&mut state, 1, tenant(&format!("t{turn}"), false));
+        let page = node.fetch(&state, 0);
+        node.apply(&page);
+        node.apply(&page);
+    }
+    assert!(node.view.revision() > compacted, "the changes do not restart the transfer");
+    assert!(encoded(&node.caught_up(&state)) == encoded(&state));
+}
+
+#[test]
+fn personal_text_and_a_deleted_tenants_key_are_cleared_without_compaction() {
+    let mut state = ControlState::default();
+    let mut node = Node::default();
+    let mut is_stored_after = |now_s: u64, change: ControlCommandV1, secret: &[u8]| {
+        assert!(matches!(submit(&mut state, now_s, change), ChangeResult::Revision(_)));
+        node.read_page(&state, usize::MAX);
+        let copies = [rkyv::to_bytes::<Error>(&state).expect("it encodes").into_vec(), encoded(&node.view)];
+        copies.map(|bytes| bytes.windows(secret.len()).any(|window| window == secret))
+    };
+    let reason = "Ann Miller asked for it";
+    let hold = |ttl_s| HoldSpec { reason: reason.into(), ttl_s, ..HoldSpec::new(HoldScope::All) };
+
+    assert_eq!(is_stored_after(1, ControlCommandV1::PlaceHold(hold(0)), reason.as_bytes()), [true; 2]);
+    assert_eq!(is_stored_after(1, ControlCommandV1::LiftHold(hold(0)), reason.as_bytes()), [false; 2]);
+    assert_eq!(is_stored_after(1, ControlCommandV1::PlaceHold(hold(5)), reason.as_bytes()), [true; 2]);
+    assert_eq!(is_stored_after(6, tenant("bank", false), reason.as_bytes()), [false; 2]);
+
+    let key = wrap(&[7; 32], 1, [0; 12], &[9; 32]);
+    let last = TenantErasedV1 {
+        tenant: "bank".into(),
+        id: KeyedId::NONE,
+        agents: Vec::new(),
+        is_last: true,
+        lost_records: Vec::new(),
+    };
+    assert_eq!(is_stored_after(6, tenant("bank", true), &key), [true; 2]);
+    assert_eq!(is_stored_after(6, deletion("bank"), &key), [true; 2]);
+    assert_eq!(is_stored_after(6, ControlCommandV1::EraseTenant(last), &key), [false; 2]);
 }
 
 #[test]
@@ -210,7 +291,7 @@ fn a_full_control_state_accepts_only_changes_that_add_no_configuration() {
     let mut state = ControlState::default();
     submit(&mut state, 1, tenant("bank", false));
     submit(&mut state, 1, ControlCommandV1::PutLimit(limit("bank", "one", 1), LimitEdit::default()));
-    state.bytes = RULES_BYTES_MAX;
+    state.config.items_bytes = RULES_BYTES_MAX - state.log().bytes();
     assert!(matches!(
         submit(&mut state, 1, ControlCommandV1::PutLimit(limit("bank", "two", 1), LimitEdit::default())),
         ChangeResult::Refused(_)
@@ -236,7 +317,7 @@ fn expired_credentials_do_not_pile_up() {
     for turn in 1..CREDENTIALS_PER_TENANT_MAX as u64 + 50 {
         submit(&mut state, turn * 2, credential("bank", format!("k{turn}"), 1, None));
     }
-    let held = Credentials::of(&state);
+    let held = state.credentials();
     assert_eq!((held.all().count(), held.get("k1")), (CREDENTIALS_PER_TENANT_MAX, None));
 }
 

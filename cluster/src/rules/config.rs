@@ -1,0 +1,415 @@
+//! The cluster's configuration at one revision: a typed map for each kind of item, and the log of
+//! recent changes.
+//!
+//! The control group validates commands against a [`Config`], and every node serves requests from
+//! its own copy. Both change only by applying events, so they agree at equal revisions.
+//! A clone takes constant time, and an update takes time logarithmic in the number of tenants,
+//! limits and credentials (see [`super::table`]).
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use nethical_protocol::control::{Credential, HoldScope, LimitSpec, TenantSpec};
+use nethical_protocol::ids::{ControlRevision, KeyedId, LimitNumber};
+use nethical_protocol::size::encoded_bytes;
+use nethical_protocol::topology::{Change, Topology};
+
+use super::blocklist::{self, Blocks};
+use super::channels::Channels;
+use super::credentials::Credentials;
+use super::credentials::issuers::Issuers;
+use super::ended::DeletedTenants;
+use super::erasures::OpenErasures;
+use super::grants::Grants;
+use super::holds::{HeldScope, Holds};
+use super::legal_holds::{self, LegalHolds};
+use super::log::ChangeLog;
+use super::policies::Bundles;
+use super::prices::Prices;
+use super::quarantine::QuarantineRuleSets;
+use super::signing_keys::Signing;
+use super::table::{Table, Tombstones};
+use super::tenant_policies::TenantBundles;
+use super::{ChangeSummaryV1, ErasureV1, EventV1, RevisedEventV1};
+
+/// A tenant, as stored in the control state.
+#[derive(Debug, Clone, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+pub struct StoredTenant {
+    /// The tenant's name and settings.
+    pub spec: TenantSpec,
+    /// The tenant's secret key, encrypted with a key-encryption key.
+    pub wrapped_key: Vec<u8>,
+    /// Revision that last changed the tenant.
+    pub revision: ControlRevision,
+}
+
+/// The cluster's configuration at one revision.
+#[derive(Debug, Clone, Default, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+pub struct Config {
+    pub(super) tenants: Table<String, Arc<StoredTenant>>,
+    /// The deleted tenants whose agents have not all been erased. A lagging partition may still
+    /// need updates that are derived from their keys.
+    pub(super) erasing: Table<String, Arc<StoredTenant>>,
+    ended: DeletedTenants,
+    limits: Table<LimitNumber, Arc<LimitSpec>>,
+    /// The number of each current limit, keyed by tenant and limit id.
+    limit_numbers: Table<String, Table<String, LimitNumber>>,
+    /// The id of each recently removed limit.
+    removed_limits: Tombstones<LimitNumber, String>,
+    /// The highest number that has been assigned to a limit.
+    last_limit: LimitNumber,
+    pub(super) holds: Holds,
+    grants: Grants,
+    quarantine: QuarantineRuleSets,
+    store: Arc<Bundles>,
+    /// The bundles of each tenant that has ever stored a bundle, keyed by the tenant's keyed id.
+    tenant_bundles: Table<KeyedId, Arc<TenantBundles>>,
+    pub(super) erasures: OpenErasures,
+    /// The revision of the latest erasure of an agent or person, by tenant name.
+    last_erasures: Table<String, ControlRevision>,
+    legal_holds: LegalHolds,
+    signing: Arc<Signing>,
+    credentials: Credentials,
+    issuers: Issuers,
+    pub(super) blocks: Blocks,
+    prices: Arc<Prices>,
+    channels: Channels,
+    topology: Option<Arc<Topology>>,
+    /// Revision that began the latest handoff of hash slots, or 0 if there was none.
+    pub(super) last_handoff: ControlRevision,
+    /// Sum of [`Config::item_bytes`] over all items.
+    pub(super) items_bytes: u64,
+    log: ChangeLog,
+}
+
+impl Config {
+    /// Applies the event of the next revision to the maps, and appends it to the log.
+    pub(super) fn apply(&mut self, event: &RevisedEventV1) {
+        while let Some(id) = self.holds.redact_next_expired(event.at_ns) {
+            self.log.redact(id);
+        }
+
+        self.items_bytes = self.items_bytes.saturating_sub(self.item_bytes(event) as u64);
+        self.update_maps(event);
+        self.items_bytes = self.items_bytes.saturating_add(self.item_bytes(event) as u64);
+        self.log.push(event);
+    }
+
+    fn update_maps(&mut self, revised: &RevisedEventV1) {
+        let revision = revised.revision;
+        let event = &revised.event;
+        match event {
+            EventV1::Tenant { spec, wrapped_key } => {
+                let tenant = StoredTenant { spec: spec.clone(), wrapped_key: wrapped_key.clone(), revision };
+                self.tenants.insert(spec.tenant.clone(), Arc::new(tenant));
+            }
+            EventV1::TenantEnded(ended) => {
+                self.ended.fold(revised);
+                if let Some(tenant) = self.tenants.remove(&ended.tenant) {
+                    self.erasing.insert(ended.tenant.clone(), tenant);
+                }
+            }
+            EventV1::TenantErased(part) => {
+                self.ended.fold(revised);
+                // The tenant's keyed ids are HMACs of names under its key. Without the key, the ids
+                // can no longer be linked to the names.
+                if part.is_last {
+                    self.erasing.remove(&part.tenant);
+                    self.log.redact_matching(
+                        |earlier| matches!(earlier, EventV1::Tenant { spec, .. } if spec.tenant == part.tenant),
+                    );
+                }
+            }
+            EventV1::Limit { number, spec } => {
+                self.limits.insert(*number, Arc::new(spec.clone()));
+                self.limit_numbers.insert_in(&spec.tenant, spec.id.clone(), *number);
+                self.last_limit = self.last_limit.max(*number);
+            }
+            EventV1::LimitRemoved { number, tenant, id } => {
+                self.limits.remove(number);
+                self.limit_numbers.remove_in(tenant, id);
+                self.removed_limits.insert(revision, *number, id.clone());
+            }
+            EventV1::Hold { .. } | EventV1::HoldVoiced { .. } => self.holds.fold(revised),
+            EventV1::HoldLifted { id, .. } => {
+                self.holds.fold(revised);
+                self.log.redact(*id);
+            }
+            EventV1::Policy { .. }
+            | EventV1::BundleStored { .. }
+            | EventV1::PolicyActivated { .. }
+            | EventV1::PolicyShadowed { .. }
+            | EventV1::CanarySet { .. }
+            | EventV1::CanaryEnded => Arc::make_mut(&mut self.store).fold(revised),
+            EventV1::BundleRemoved { digest: removed } => {
+                Arc::make_mut(&mut self.store).fold(revised);
+                // The log's size excludes the texts, so the store's size limit must bound them.
+                self.log.redact_matching(|earlier| match earlier {
+                    EventV1::Policy { digest, .. } | EventV1::BundleStored { digest, .. } => digest == removed,
+                    _ => false,
+                });
+            }
+            EventV1::TenantPolicy(changed) => {
+                Arc::make_mut(self.tenant_bundles.entry(changed.id).or_default()).fold(revised, &changed.what);
+            }
+            EventV1::Grant(_) | EventV1::GrantRemoved { .. } => self.grants.fold(revised),
+            EventV1::Quarantine(spec) => self.quarantine.set(spec),
+            EventV1::SubjectErased(erasure) => {
+                self.erasures.insert(revision, erasure.clone());
+                self.last_erasures.insert(erasure.tenant.clone(), revision);
+            }
+            EventV1::ErasuresClosed(ids) => ids.iter().for_each(|id| drop(self.erasures.remove(id))),
+            EventV1::LegalHold(_) | EventV1::LegalHoldLifted(_) => legal_holds::fold(&mut self.legal_holds, revised),
+            EventV1::Signing(_) => Arc::make_mut(&mut self.signing).fold(event),
+            EventV1::Topology(changed) => {
+                if let Some(bootstrapped) = &changed.bootstrapped {
+                    self.topology = Some(Arc::new(bootstrapped.clone()));
+                }
+                Arc::make_mut(self.topology.get_or_insert_default()).fold(&changed.change);
+                if matches!(changed.change, Change::HandoffBegun(..)) {
+                    self.last_handoff = revision;
+                }
+            }
+            EventV1::Credential { .. } | EventV1::CredentialExpiry { .. } | EventV1::CredentialRevoked { .. } => {
+                self.credentials.fold(revised);
+            }
+            EventV1::Issuer(_) | EventV1::IssuerRemoved { .. } => {
+                self.issuers.fold(revised);
+                self.credentials.fold(revised);
+            }
+            EventV1::Blocked { .. } | EventV1::Unblocked(_) => blocklist::fold(&mut self.blocks, revised),
+            EventV1::Prices(change) => Arc::make_mut(&mut self.prices).change(change),
+            EventV1::Channel(_) | EventV1::ChannelRemoved { .. } => self.channels.fold(event),
+        }
+    }
+
+    /// Returns the current size of the item that `revised` sets or removes. The size is 0 for the
+    /// kinds of item that are small in total because their number is limited.
+    fn item_bytes(&self, revised: &RevisedEventV1) -> usize {
+        let tenant_bytes = |name: &str| self.tenants.get(name).map(|tenant| encoded_bytes(&tenant.spec));
+        let grant_bytes = |id: ControlRevision| self.grants.get(id).map(|grant| encoded_bytes(&*grant));
+        let channel_bytes =
+            |tenant: &str, name: &str| self.channels.get(tenant, name).ok().map(|channel| encoded_bytes(&**channel));
+        let bytes = match &revised.event {
+            EventV1::Tenant { spec, .. } => tenant_bytes(&spec.tenant),
+            EventV1::TenantEnded(ended) => tenant_bytes(&ended.tenant).or_else(|| Some(encoded_bytes(ended))),
+            EventV1::Limit { number, .. } | EventV1::LimitRemoved { number, .. } => {
+                self.limits.get(number).map(|spec| encoded_bytes(&**spec))
+            }
+            EventV1::Credential { credential: Credential { id, .. }, .. } | EventV1::CredentialRevoked { id, .. } => {
+                // The parent is excluded, because revoking another credential can change it.
+                let held = self.credentials.get(id);
+                held.map(|held| encoded_bytes(held) - encoded_bytes(&held.lineage))
+            }
+            EventV1::Grant(_) => grant_bytes(revised.revision),
+            EventV1::GrantRemoved { id, .. } => grant_bytes(*id),
+            EventV1::Channel(channel) => channel_bytes(&channel.spec.tenant, &channel.spec.name),
+            EventV1::ChannelRemoved { tenant, name, .. } => channel_bytes(tenant, name),
+            EventV1::TenantPolicy(changed) => {
+                self.tenant_bundles(changed.id).map(|own| own.all().map(|(_, bundle)| bundle.text.len()).sum::<usize>())
+            }
+            _ => None,
+        };
+        bytes.unwrap_or(0)
+    }
+
+    /// Drops the log's events up to revision `compacted`, and the summaries and tombstones up to
+    /// revision `horizon`.
+    pub(super) fn truncate(&mut self, compacted: ControlRevision, horizon: ControlRevision) {
+        self.log.truncate(compacted, horizon);
+        self.holds.expire(self.log.compacted(), self.log.latest_ns());
+
+        let horizon = self.log.horizon();
+        self.removed_limits.expire(horizon);
+        self.credentials.revoked.expire(horizon);
+        self.issuers.removed.expire(horizon);
+        self.grants.removed.expire(horizon);
+        legal_holds::forget_lifted(&mut self.legal_holds, horizon);
+    }
+
+    /// Returns the size of the items and the log, as counted towards `RULES_BYTES_MAX`.
+    pub(super) fn bytes(&self) -> u64 {
+        self.items_bytes.saturating_add(self.log.bytes())
+    }
+
+    /// Returns the newest applied revision.
+    pub fn revision(&self) -> ControlRevision {
+        self.log.latest()
+    }
+
+    /// Returns the log of recent changes.
+    pub fn log(&self) -> &ChangeLog {
+        &self.log
+    }
+
+    /// Returns the summary of a revision, or `None` if it has not been applied yet or is older than
+    /// the compaction horizon.
+    pub fn change(&self, revision: u64) -> Option<Arc<ChangeSummaryV1>> {
+        self.log.summary(ControlRevision(revision)).cloned()
+    }
+
+    /// Returns a tenant's settings and its encrypted key.
+    pub fn stored_tenant(&self, name: &str) -> Option<&StoredTenant> {
+        self.tenants.get(name).map(|tenant| &**tenant)
+    }
+
+    /// Returns the number of tenants, excluding deleted tenants.
+    pub fn tenant_count(&self) -> usize {
+        self.tenants.len()
+    }
+
+    /// Returns the deleted tenants.
+    pub fn ended(&self) -> &DeletedTenants {
+        &self.ended
+    }
+
+    /// Returns the current limit with this number.
+    pub fn limit(&self, number: LimitNumber) -> Option<&Arc<LimitSpec>> {
+        self.limits.get(&number)
+    }
+
+    /// Returns all current limits with their numbers.
+    pub fn limits(&self) -> impl Iterator<Item = (LimitNumber, &Arc<LimitSpec>)> {
+        self.limits.iter().map(|(number, spec)| (*number, spec))
+    }
+
+    /// Returns the number of the tenant's current limit with this id.
+    pub fn limit_number(&self, tenant: &str, id: &str) -> Option<LimitNumber> {
+        self.limit_numbers.get(tenant)?.get(id).copied()
+    }
+
+    /// Returns the tenant's current limit with this id.
+    pub fn limit_named(&self, tenant: &str, id: &str) -> Option<&LimitSpec> {
+        self.limit(self.limit_number(tenant, id)?).map(Arc::as_ref)
+    }
+
+    /// Returns a tenant's current limits with their numbers, sorted by id.
+    pub fn limits_of(&self, tenant: &str) -> impl Iterator<Item = (LimitNumber, &Arc<LimitSpec>)> {
+        self.limit_numbers.iter_in(tenant).filter_map(|(_, number)| Some((*number, self.limits.get(number)?)))
+    }
+
+    /// Returns how many limits a tenant has.
+    pub(super) fn limit_count(&self, tenant: &str) -> usize {
+        self.limit_numbers.len_in(tenant)
+    }
+
+    /// Returns the number for the next new limit.
+    pub(super) fn next_limit(&self) -> LimitNumber {
+        LimitNumber(self.last_limit.0 + 1)
+    }
+
+    /// Returns the id of the limit with this number, or `#<number>` if it is unknown. This also
+    /// works for limits that were removed after the compaction horizon.
+    pub fn limit_name(&self, number: LimitNumber) -> String {
+        let id = self.limit(number).map(|spec| &spec.id).or_else(|| self.removed_limits.get(&number));
+        id.cloned().unwrap_or_else(|| format!("#{number}"))
+    }
+
+    /// Returns the active holds on more than one agent, each with the revision that placed it.
+    pub fn holds(&self, now_ns: u64) -> impl Iterator<Item = (ControlRevision, &HeldScope)> {
+        self.holds.all().filter(move |(_, held)| held.until_ns == 0 || held.until_ns > now_ns)
+    }
+
+    /// Returns how many more approvals are needed to lift the holds on a scope. If the scope has
+    /// several holds, this is the maximum over those holds. A hold that any one person can lift
+    /// needs one approval.
+    pub fn missing(&self, scope: &HoldScope, now_ns: u64) -> u8 {
+        let of_scope = self.holds(now_ns).filter(|(_, held)| held.spec.scope == *scope);
+        of_scope.map(|(_, held)| held.missing()).max().unwrap_or(0)
+    }
+
+    /// Returns the always-allow grants.
+    pub fn grants(&self) -> &Grants {
+        &self.grants
+    }
+
+    /// Returns the current automatic quarantine rule sets, with the cluster-wide set first.
+    pub fn quarantine(&self) -> &QuarantineRuleSets {
+        &self.quarantine
+    }
+
+    /// Returns all stored cluster bundles.
+    pub fn store(&self) -> &Bundles {
+        &self.store
+    }
+
+    /// Returns `true` if a cluster policy bundle has ever been activated.
+    pub fn has_had_policy(&self) -> bool {
+        self.store.active().is_some()
+    }
+
+    /// Returns the text of the active bundle, or an empty string if no bundle is active.
+    pub fn policy_text(&self) -> &str {
+        self.store.active().and_then(|digest| self.store.get(&digest)).map_or("", |kept| &kept.text)
+    }
+
+    /// Returns a tenant's own bundles, or `None` if it has never stored a bundle.
+    pub fn tenant_bundles(&self, tenant: KeyedId) -> Option<&Arc<TenantBundles>> {
+        self.tenant_bundles.get(&tenant)
+    }
+
+    /// Returns the erasures that may not be complete yet.
+    pub fn open_erasures(&self) -> &OpenErasures {
+        &self.erasures
+    }
+
+    /// Returns the revision of a tenant's deletion, or else of its latest erasure.
+    pub fn last_erasure(&self, tenant: &str) -> Option<ControlRevision> {
+        self.ended.get(tenant).map(|ending| ending.revision).or_else(|| self.last_erasures.get(tenant).copied())
+    }
+
+    /// Returns the keyed id of the subject of each known erasure after revision `after`, with the
+    /// revision of the subject's latest erasure.
+    pub fn erased_subjects(&self, after: ControlRevision) -> BTreeMap<KeyedId, ControlRevision> {
+        let newer = self.log.summaries_after(after);
+        newer.filter_map(|summary| Some((summary.erasure.as_deref()?.subject, summary.revision))).collect()
+    }
+
+    /// Returns the newest `count` completed erasures after the compaction horizon. If `only` is
+    /// set, returns only the erasure that was requested at that revision.
+    pub fn closed_erasures(&self, only: Option<u64>, count: usize) -> Vec<(ControlRevision, ErasureV1)> {
+        let closed = |summary: &ChangeSummaryV1| {
+            let erasure = summary.erasure.as_deref().filter(|_| !self.erasures.contains_key(&summary.revision))?;
+            Some((summary.revision, erasure.clone()))
+        };
+        match only {
+            Some(only) => self.change(only).and_then(|summary| closed(&summary)).into_iter().collect(),
+            None => self.log.summaries_after(ControlRevision(0)).rev().filter_map(closed).take(count).collect(),
+        }
+    }
+
+    /// Returns the legal holds that are active or were lifted after the compaction horizon.
+    pub fn legal_holds(&self) -> &LegalHolds {
+        &self.legal_holds
+    }
+
+    /// Returns the public signing keys of the cluster and its nodes.
+    pub fn signing(&self) -> &Arc<Signing> {
+        &self.signing
+    }
+
+    /// Returns the callers' credentials.
+    pub fn credentials(&self) -> &Credentials {
+        &self.credentials
+    }
+
+    /// Returns the registered OIDC issuers.
+    pub fn issuers(&self) -> &Issuers {
+        &self.issuers
+    }
+
+    /// Returns the notification channels.
+    pub fn channels(&self) -> &Channels {
+        &self.channels
+    }
+
+    /// Returns the model prices.
+    pub fn prices(&self) -> &Prices {
+        &self.prices
+    }
+
+    /// Returns the cluster's topology, or `None` if it has not changed since bootstrap.
+    pub fn topology(&self) -> Option<&Topology> {
+        self.topology.as_deref()
+    }
+}

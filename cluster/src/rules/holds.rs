@@ -1,0 +1,98 @@
+//! The holds (kill switches) on more than one agent.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use nethical_protocol::control::HoldSpec;
+use nethical_protocol::ids::ControlRevision;
+
+use super::table::Table;
+use super::{EventV1, RevisedEventV1};
+
+/// How long an expired hold is retained. Each partition measures time by the timestamps in its own
+/// Raft log, which may lag, so a partition may still be enforcing the hold.
+const EXPIRED_RETAINED_NS: u64 = 3_600_000_000_000;
+
+/// A hold on more than one agent.
+#[derive(Debug, Clone, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+pub struct HeldScope {
+    /// The hold as requested. The requester's name and the reason are personal data, so they are
+    /// cleared after the hold expires.
+    pub spec: HoldSpec,
+    /// When the hold was placed, in nanoseconds since the Unix epoch.
+    pub at_ns: u64,
+    /// Log time at which the hold expires, or 0 if it never expires.
+    pub until_ns: u64,
+    /// The people who have so far approved lifting the hold.
+    pub(super) approved_by: BTreeSet<String>,
+}
+
+impl HeldScope {
+    /// Returns how many more approvals are needed to lift the hold. The result is 1 if any one
+    /// person can lift it.
+    pub fn missing(&self) -> u8 {
+        usize::from(self.spec.approvers.max(1)).saturating_sub(self.approved_by.len()) as u8
+    }
+}
+
+/// The holds that have not been lifted, keyed by the revision that placed them. Some may have
+/// expired.
+#[derive(Debug, Clone, Default, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+pub struct Holds {
+    placed: Table<ControlRevision, Arc<HeldScope>>,
+    /// Expiry time and id of each temporary hold that still has its personal data.
+    expiries: Table<(u64, ControlRevision), ()>,
+}
+
+impl Holds {
+    /// Applies an event to the holds. Unrelated events are ignored.
+    pub(super) fn fold(&mut self, event: &RevisedEventV1) {
+        match &event.event {
+            EventV1::Hold { spec, at_ns, until_ns } => {
+                let approved_by = BTreeSet::new();
+                let held = HeldScope { spec: spec.clone(), at_ns: *at_ns, until_ns: *until_ns, approved_by };
+                self.placed.insert(event.revision, Arc::new(held));
+                if *until_ns != 0 {
+                    self.expiries.insert((*until_ns, event.revision), ());
+                }
+            }
+            EventV1::HoldVoiced { id, approver, .. } => {
+                if let Some(held) = self.placed.get_mut(id) {
+                    Arc::make_mut(held).approved_by.insert(approver.clone());
+                }
+            }
+            EventV1::HoldLifted { id, .. } => {
+                if let Some(held) = self.placed.remove(id) {
+                    self.expiries.remove(&(held.until_ns, *id));
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Clears the personal data of the next hold that has expired by `now_ns`, and returns its id.
+    pub(super) fn redact_next_expired(&mut self, now_ns: u64) -> Option<ControlRevision> {
+        let ((_, id), ()) = self.expiries.pop_through(&(now_ns, ControlRevision(u64::MAX)))?;
+        if let Some(held) = self.placed.get_mut(&id).map(Arc::make_mut) {
+            (held.spec.reason, held.spec.by) = Default::default();
+        }
+        Some(id)
+    }
+
+    /// Drops the long-expired holds that were placed up to revision `compacted`. A later hold stays,
+    /// because a restore that rewinds log time may replay it and must then lift it.
+    pub(super) fn expire(&mut self, compacted: ControlRevision, now_ns: u64) {
+        let is_old =
+            |held: &HeldScope| held.until_ns != 0 && now_ns.saturating_sub(held.until_ns) >= EXPIRED_RETAINED_NS;
+        let old = self.all().filter(|(id, held)| *id <= compacted && is_old(held));
+        let ids: Vec<ControlRevision> = old.map(|(id, _)| id).collect();
+        for id in ids {
+            self.placed.remove(&id);
+        }
+    }
+
+    /// Returns all holds, including expired holds, oldest first.
+    pub(super) fn all(&self) -> impl Iterator<Item = (ControlRevision, &HeldScope)> {
+        self.placed.iter().map(|(id, held)| (*id, &**held))
+    }
+}
