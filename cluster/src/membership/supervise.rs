@@ -31,10 +31,10 @@ use crate::runtime::message::Message;
 const SNAPSHOT_EVERY_MS: u64 = 5_000;
 /// Number of entries that stay in the log even though the latest snapshot covers them.
 const KEPT_ENTRIES: u64 = 256;
-/// Number of applied entries after which the control group takes a snapshot, regardless of the size
-/// of the entries. Applying an entry validates it against the cluster's entire configuration, so
-/// replaying many entries would slow down a restart.
-const CONTROL_REPLAY_ENTRIES: u64 = 256;
+/// Number of applied entries after which the control group takes a snapshot without waiting for
+/// `SNAPSHOT_LOG_BYTES`. Its log grows slowly, and its last snapshot may contain keys and personal
+/// data that have since been cleared.
+const CONTROL_SNAPSHOT_ENTRIES: u64 = 256;
 /// Maximum number of WAL segments (1 GiB in total) that a group retains so that a learner can catch
 /// up.
 const HELD_SEGMENTS_MAX: u64 = 64;
@@ -200,8 +200,8 @@ pub(crate) async fn round(
 /// prevent too many WAL segments from being recycled.
 fn needs_snapshot(group: GroupId, progress: &Progress, new_bytes: u64, snapshot_bytes: u64, pins: bool) -> bool {
     let is_large = new_bytes > probe::knob("snapshot.log-bytes", SNAPSHOT_LOG_BYTES.max(snapshot_bytes));
-    let is_long = group == GroupId::CONTROL && progress.applied > progress.snapshot + CONTROL_REPLAY_ENTRIES;
-    progress.applied > progress.snapshot && (is_large || is_long || pins)
+    let is_long = group == GroupId::CONTROL && progress.applied > progress.snapshot + CONTROL_SNAPSHOT_ENTRIES;
+    progress.applied > progress.snapshot && (is_large || (is_long && new_bytes > snapshot_bytes) || pins)
 }
 
 /// Returns the index up to which all reachable learners have received the log, or `None` if the
@@ -245,6 +245,7 @@ mod tests {
         assert!(needs_snapshot(GroupId(2), &at(301), 100, 0, true));
         assert!(needs_snapshot(GroupId(2), &at(301), SNAPSHOT_LOG_BYTES + 1, 0, false));
         assert!(needs_snapshot(GroupId::CONTROL, &at(900), 100, 0, false));
+        assert!(!needs_snapshot(GroupId::CONTROL, &at(900), 100, 101, false));
     }
 
     #[test]
