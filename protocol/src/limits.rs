@@ -259,9 +259,9 @@ pub const ISSUER_GRANTS_MAX: usize = 256;
 pub const JWKS_BYTES_MAX: usize = 64 * 1024;
 /// Maximum time for which an old API key stays valid after rotation (90 days).
 pub const KEY_OVERLAP_S_MAX: u64 = 90 * 86_400;
-/// Maximum encoded size of all configuration changes (control events) that a cluster stores,
-/// excluding the text of the cluster's policy bundles. Every node loads these events at startup.
-/// Beyond this limit, changes that add to the configuration are rejected.
+/// Maximum encoded size of a cluster's configuration and its log of recent changes, excluding the
+/// text of the cluster's policy bundles. Every node loads both at startup. Beyond this limit,
+/// changes that add to the configuration are rejected.
 pub const RULES_BYTES_MAX: u64 = 256 * 1024 * 1024;
 /// Number of recent configuration changes whose history survives compaction (up to 700 B each on
 /// every node). The history consists of each change's description and the record of anything that
@@ -273,7 +273,7 @@ pub const UNDO_AGE_S: u64 = 30 * 86_400;
 /// keeps so that changes can be reverted. One change uses about 300 B.
 pub const UNDO_BYTES_MAX: u64 = 16 * 1024 * 1024;
 /// Maximum number of tenants per cluster in this release.
-pub const TENANTS_MAX: usize = 10_000;
+pub const TENANTS_MAX: usize = 20_000;
 /// Number of tenants at which automatic tenant creation stops. Below this number, a cluster without
 /// an admin token creates a tenant when that tenant's first action arrives.
 pub const TENANTS_OPEN_MAX: usize = 1_000;
