@@ -379,6 +379,13 @@ impl Wal {
         self.shared.state.lock().index.purged(group)
     }
 
+    /// Returns the state of every group, as recovery would find it. The result for a group is exact
+    /// only if none of its changes are pending, for example after [`Wal::flush`].
+    pub fn groups(&self) -> BTreeMap<GroupId, RecoveredGroup> {
+        let heads = self.shared.heads.lock().clone();
+        open::describe_groups(&heads, &self.shared.state.lock().index)
+    }
+
     /// Returns the current statistics.
     pub fn stats(&self) -> WalStats {
         self.shared.state.lock().stats

@@ -109,11 +109,11 @@ fn build(
         }
         pool.add_live(epoch, segment.into_file());
     }
+    *shared.heads.lock() = found.heads;
     Writer {
         shared,
         pool,
         current,
-        heads: found.heads,
         end,
         highest_epoch: found.highest_epoch,
         floor: end.oldest_epoch,
@@ -145,19 +145,24 @@ fn readable(found: &RecoveredLog) -> BTreeMap<u64, SegmentFile> {
 }
 
 fn describe(found: &RecoveredLog) -> Recovered {
+    let groups = describe_groups(&found.heads, &found.index);
+    Recovered { groups, lost_tail: found.lost_tail, torn_bytes: found.torn_bytes, rot: found.rot.clone() }
+}
+
+pub(super) fn describe_groups(heads: &BTreeMap<GroupId, Heads>, index: &Index) -> BTreeMap<GroupId, RecoveredGroup> {
     let mut groups: BTreeMap<GroupId, RecoveredGroup> = BTreeMap::new();
-    for (group, Heads { vote, committed, purged }) in &found.heads {
+    for (group, Heads { vote, committed, purged }) in heads {
         let entry = groups.entry(*group).or_default();
         entry.vote = vote.clone();
         entry.committed = committed.clone();
         entry.purged = purged.clone();
     }
-    for group in found.index.groups() {
-        let Some(bounds) = found.index.bounds(group) else { continue };
+    for group in index.groups() {
+        let Some(bounds) = index.bounds(group) else { continue };
         let entry = groups.entry(group).or_default();
         entry.first_index = Some(bounds.first);
         entry.last_index = Some(bounds.last);
         entry.last_term = Some(bounds.last_term);
     }
-    Recovered { groups, lost_tail: found.lost_tail, torn_bytes: found.torn_bytes, rot: found.rot.clone() }
+    groups
 }

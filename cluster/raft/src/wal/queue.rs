@@ -18,6 +18,7 @@ use nethical_protocol::ids::GroupId;
 
 use super::index::{Index, Location, PayloadSource};
 use super::record::{Seed, record_bytes};
+use super::recover::Heads;
 use super::watchdog::Watchdog;
 use super::{Done, WalEntry, WalStats};
 
@@ -188,6 +189,8 @@ pub(super) struct Space {
 
 pub(super) struct Shared {
     pub(super) state: Mutex<State>,
+    /// The votes and positions as of the last encoded batch. Only the writer changes them.
+    pub(super) heads: Mutex<BTreeMap<GroupId, Heads>>,
     pub(super) watchdog: Mutex<Watchdog>,
     pub(super) wake: Notify,
     pub(super) headroom: Arc<Semaphore>,
@@ -199,6 +202,7 @@ impl Shared {
         let state = State { index, files, ..State::default() };
         Self {
             state: Mutex::new(state),
+            heads: Mutex::default(),
             watchdog: Mutex::default(),
             wake: Notify::new(),
             headroom: Arc::new(Semaphore::new(capacity_bytes)),

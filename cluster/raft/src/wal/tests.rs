@@ -67,6 +67,28 @@ async fn entries_can_be_read_before_they_are_durable_and_after_a_restart() {
 }
 
 #[tokio::test]
+async fn a_flushed_log_reports_the_state_that_recovery_finds() {
+    let disk = MemoryDisk::new();
+    let scope = scope();
+    let (wal, _) = open(&disk, &scope, small_options()).await;
+    wal.save_vote(A, Bytes::from_static(b"vote")).await.unwrap();
+    wal.save_vote(B, Bytes::from_static(b"vote")).await.unwrap();
+    append_apart(&wal, A, 1..4, b"entry").await;
+    wal.save_committed(A, Bytes::from_static(b"committed"));
+    wal.purge(A, 1, Bytes::from_static(b"purged"));
+    wal.forget_group(B);
+    wal.flush().await.unwrap();
+    let before = wal.groups();
+
+    scope.kill();
+    disk.power_off();
+    let (wal, recovered) = open(&disk.reincarnate(), &Scope::new([2; 32]), small_options()).await;
+    assert_eq!((before[&A].first_index, before.len()), (Some(2), 1));
+    assert_eq!(before, recovered.groups);
+    assert_eq!(before, wal.groups());
+}
+
+#[tokio::test]
 async fn a_vote_triggers_a_sync_but_committed_positions_and_purges_do_not() {
     let disk = MemoryDisk::new();
     let scope = scope();

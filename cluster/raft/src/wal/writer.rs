@@ -40,7 +40,6 @@ pub(super) struct Writer {
     pub(super) shared: Arc<Shared>,
     pub(super) pool: Pool,
     pub(super) current: Option<Current>,
-    pub(super) heads: BTreeMap<GroupId, Heads>,
     /// Where the last batch ended. The sequence number is 0 until the first batch is written.
     pub(super) end: End,
     pub(super) highest_epoch: u64,
@@ -103,7 +102,7 @@ impl Writer {
 
     fn space(&self) -> Space {
         let segment_bytes = self.options.segment_bytes;
-        let heads_bytes: usize = self.heads.values().map(heads_bytes).sum();
+        let heads_bytes: usize = self.shared.heads.lock().values().map(heads_bytes).sum();
         let fresh_bytes = segment_bytes as usize - SegmentHead::BYTES - BatchMark::BYTES;
         let current = self.current.as_ref();
         let current_bytes = current.map(|current| segment_bytes.saturating_sub(current.end) as usize);
@@ -200,17 +199,19 @@ impl Writer {
         let mark_at = out.len();
         out.resize(mark_at + BatchMark::BYTES, 0);
         let mut body = Body { out, at, epoch, seed, placed: Vec::new() };
+        let mut all_heads = self.shared.heads.lock();
         if head.is_some() {
-            self.heads.iter().for_each(|(group, heads)| body.put_heads(*group, heads));
+            all_heads.iter().for_each(|(group, heads)| body.put_heads(*group, heads));
         }
         for op in ops {
             body.put_op(op);
-            note(&mut self.heads, op);
+            note(&mut all_heads, op);
         }
         for (group, committed) in lazy_commits {
             body.put(Header { group: group.0, ..Header::of(Kind::Committed) }, &committed);
-            self.heads.entry(group).or_default().committed = Some(committed);
+            all_heads.entry(group).or_default().committed = Some(committed);
         }
+        drop(all_heads);
         let mut out = body.out;
         let placed = body.placed;
         if at + out.len() as u64 > self.options.segment_bytes {
