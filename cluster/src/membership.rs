@@ -23,9 +23,9 @@ use crate::decide::observers::Observers;
 use crate::membership::join::Ready;
 use crate::membership::lag::LagMonitor;
 use crate::membership::messages::{
-    BootstrapRequestV1, ConfirmClockRequestV1, ConfirmClockResponseV1, HelloRequestV1, HelloResponseV1, JoinRequestV2,
-    JoinResponseV2, ProbeRequestV1, ProbeResponseV1, ReplicasRequestV1, ReplicasResponseV1, SettingsRequestV1,
-    SettingsResponseV1, TopologyRequestV1,
+    BootstrapRequestV1, BootstrappedRequestV1, BootstrappedResponseV1, ConfirmClockRequestV1, ConfirmClockResponseV1,
+    HelloRequestV1, HelloResponseV1, JoinRequestV2, JoinResponseV2, ProbeRequestV1, ProbeResponseV1, ReplicasRequestV1,
+    ReplicasResponseV1, SettingsRequestV1, SettingsResponseV1, TopologyRequestV1,
 };
 use crate::membership::round_trips::RoundTripMonitor;
 use crate::membership::status::status_for;
@@ -146,6 +146,7 @@ rpcs! {
     Membership;
     52 on Pulse via Never: ProbeRequestV1 => ProbeResponseV1;
     53: HelloRequestV1 => HelloResponseV1;
+    54: BootstrappedRequestV1 => Option<BootstrappedResponseV1>;
     57: ReportRequestV1 => NodeReportV1;
     59: BootstrapRequestV1 => Option<BootstrapRecordV1>;
     109 via Never: JoinRequestV2 => JoinResponseV2;

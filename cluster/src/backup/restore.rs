@@ -300,6 +300,7 @@ impl Offline {
     /// era.
     fn open_control(&self, control: &ReplayedControl, topology: &Topology, now_ns: u64) -> BackupResult<ControlView> {
         let mut machine = control.machine.lock();
+        machine.bootstrapped.clear();
         let leaves = machine.log.tree().0;
         let opened = machine.state.open_era(topology, leaves, now_ns);
         opened.map_err(|problem| refused(problem.detail))?;

@@ -28,7 +28,7 @@ use crate::replicas::leaders::{
 };
 use crate::rules::compiled::Owner;
 use crate::rules::view::ControlView;
-use crate::rules::{ControlCommandV1, ControlMachine};
+use crate::rules::{ControlCommandV1, ControlEntryV1, ControlMachine};
 
 /// Polling interval for control events when no notification arrives.
 const FETCH_EVERY: Duration = Duration::from_secs(1);
@@ -55,6 +55,9 @@ impl FetchRulesRequestV1 {
             Ok(control) => control,
             Err(hint) => return FetchRulesResponseV1::NotLeader(hint),
         };
+        if !record_bootstrapped(&client, &control, &self.applied).await {
+            return FetchRulesResponseV1::NotLeader(None);
+        }
         let term = control.group.leadership().borrow().term;
         let now = client.env.clock.now();
         client.heard.note(term, self.node, self.known, &self.applied, now);
@@ -62,6 +65,30 @@ impl FetchRulesRequestV1 {
         let bytes_max = probe::knob("control.fetch-bytes", FETCH_BYTES_MAX) as usize;
         FetchRulesResponseV1::Page(client.pages.page(&config, ControlRevision(self.known), self.cursor, bytes_max, now))
     }
+}
+
+/// Records that the partitions in `led` have been bootstrapped, unless that is known already.
+/// Returns `false` if the entry could not be committed.
+///
+/// A partition's leader makes decisions only after a successful fetch. No partition can therefore
+/// make a decision before its bootstrap is recorded.
+async fn record_bootstrapped(
+    client: &ControlClient,
+    control: &SystemReplica<ControlMachine>,
+    led: &[(u32, u64)],
+) -> bool {
+    let mut groups: Vec<GroupId> = {
+        let machine = control.machine.lock();
+        led.iter().map(|(group, _)| GroupId(*group)).filter(|group| !machine.bootstrapped.contains(group)).collect()
+    };
+    groups.retain(|group| client.topology.has_partition(*group));
+    if groups.is_empty() {
+        return true;
+    }
+
+    let entry = ControlEntryV1::Bootstrapped(groups).to_bytes();
+    let committed = async { control.group.propose(entry).await.ok()?.await.ok() };
+    timeout(&*client.env.clock, CALL_TIMEOUT, committed).await.flatten().is_some()
 }
 
 /// Fetches control events until this node is up to date. Returns `false` if that does not succeed

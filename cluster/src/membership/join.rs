@@ -17,11 +17,15 @@ use nethical_raft::group::Progress;
 use nethical_raft::repair::Salvage;
 
 use crate::membership::Membership;
-use crate::membership::messages::{HelloRequestV1, HelloResponseV1, JoinRequestV2, JoinResponseV2};
+use crate::membership::messages::{
+    BootstrappedRequestV1, BootstrappedResponseV1, HelloRequestV1, HelloResponseV1, JoinRequestV2, JoinResponseV2,
+};
 use crate::replicas::leaders::local_control_replica;
 
 /// Timeout for adding a learner. If it expires, the replica repeats its request.
 const ADD_TIMEOUT: Duration = Duration::from_secs(5);
+/// Timeout for a quorum to confirm the control group's leader.
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Learners that have reported to this node, their leader, that they are ready to become voters.
 /// Each report stores the term and index of the last entry that the learner had applied.
@@ -81,12 +85,7 @@ impl HelloRequestV1 {
         // partition that was added after cluster creation, this proves that the group has been
         // bootstrapped. The proof works even if this node has lost its own replica.
         let is_settled = membership.topology.now().placement(group).is_some_and(|placement| placement.is_settled);
-        // The control group logs the checkpoints of all partitions. A checkpoint there proves that
-        // the partition existed, even if its only replica is lost.
-        let newest = local_control_replica(&membership.replicas)
-            .and_then(|control| control.machine.lock().log.newest(membership.topology.now().log(group)));
-        let has_checkpoint = newest.is_some_and(|newest| newest.size > 0);
-        let has_history = has_log || has_checkpoint || (is_settled && membership.topology.was_added(group));
+        let has_history = has_log || (is_settled && membership.topology.was_added(group));
         let Some(progress) = membership.replicas.replica(group).map(|replica| replica.progress()) else {
             // A group that has moved to other nodes must have been bootstrapped. Report it as
             // bootstrapped. Otherwise, a node that lost its disk would treat the group as new and
@@ -103,10 +102,19 @@ impl HelloRequestV1 {
         let mut incarnations =
             progress.replicas.iter().filter(|(_, node)| **node == self.node).map(|(replica, _)| *replica);
         let replica = incarnations.next_back();
-        let voter = progress.voting.iter().filter(|(_, node)| **node == self.node).map(|(replica, _)| *replica).max();
         let acknowledged = replica.and_then(|replica| membership.replicas.acknowledged(group, replica, &progress));
         let bootstrapped = has_history || !progress.replicas.is_empty();
-        HelloResponseV1 { bootstrap_ready, bootstrapped, replica, acknowledged, voter, confirmed }
+        HelloResponseV1 { bootstrap_ready, bootstrapped, replica, acknowledged, confirmed }
+    }
+}
+
+impl BootstrappedRequestV1 {
+    pub(crate) async fn handle(self, membership: Arc<Membership>, _: NodeId) -> Option<BootstrappedResponseV1> {
+        let control = local_control_replica(&membership.replicas)?;
+        timeout(&*membership.env.clock, CONFIRM_TIMEOUT, control.group.confirm()).await?.ok()?;
+        let is_recorded = control.machine.lock().bootstrapped.contains(&self.group);
+        let is_bootstrapped = is_recorded && !probe::planted("starting-peer-reports-no-group");
+        Some(BootstrappedResponseV1 { is_bootstrapped })
     }
 }
 

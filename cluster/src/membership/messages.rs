@@ -60,10 +60,21 @@ message! {
         /// Highest log index that the requesting node's replica acknowledged while this peer was
         /// the leader.
         pub acknowledged: Option<u64>,
-        /// Id of the requesting node's voting replica, if there is one.
-        pub voter: Option<u64>,
         /// Whether the peer leads the group and a quorum has just confirmed its leadership.
         pub confirmed: bool,
+    }
+
+    /// Asks the control group's leader whether a partition has been bootstrapped. Other nodes send
+    /// an empty response.
+    struct BootstrappedRequestV1 {
+        /// The partition.
+        pub group: GroupId,
+    }
+
+    /// The result of a linearizable read of the control group's set of bootstrapped partitions.
+    struct BootstrappedResponseV1 {
+        /// Whether the partition is in the set.
+        pub is_bootstrapped: bool,
     }
 
     /// Asks the leader to add the sender's replica, which is either new or replaces a replica that

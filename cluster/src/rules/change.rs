@@ -1,11 +1,11 @@
-//! The entries of the control group's Raft log: configuration changes, checkpoints and compaction
-//! requests.
+//! The entries of the control group's Raft log: configuration changes, checkpoints, compaction
+//! requests and records of bootstrapped partitions.
 
 use bytes::Bytes;
 use rkyv::rancor::Error;
 
 use nethical_protocol::error::Problem;
-use nethical_protocol::ids::ControlRevision;
+use nethical_protocol::ids::{ControlRevision, GroupId};
 
 use super::ControlCommandV1;
 
@@ -27,6 +27,9 @@ pub enum ControlEntryV1 {
         /// retained.
         retained: u64,
     },
+    /// Records that these partitions have elected a leader, so that they are never bootstrapped
+    /// again.
+    Bootstrapped(Vec<GroupId>),
 }
 
 impl ControlEntryV1 {

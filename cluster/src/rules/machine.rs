@@ -1,10 +1,13 @@
 //! The control group's Raft state machine. It applies Raft entries to the control state (the
 //! cluster's configuration) and to the cluster log (the log of all partitions' audit checkpoints).
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use rkyv::rancor::Error;
 
 use nethical_env::Fault;
+use nethical_protocol::ids::GroupId;
 use nethical_protocol::sometimes;
 use nethical_raft::machine::{Machine, SnapshotEncoder};
 use nethical_raft::types::Reply;
@@ -18,6 +21,7 @@ use crate::rules::signing_keys::EventPosition;
 struct ControlSnapshotV1 {
     state: ControlState,
     log: ClusterLogV1,
+    bootstrapped: Vec<GroupId>,
 }
 
 /// State machine of the control group.
@@ -26,6 +30,9 @@ pub struct ControlMachine {
     pub state: ControlState,
     /// The cluster log.
     pub log: ClusterLog,
+    /// The partitions that have elected a leader since the cluster was created or restored. A
+    /// partition makes no decision before it is in this set.
+    pub bootstrapped: BTreeSet<GroupId>,
     /// Term and index of the last applied entry.
     pub position: (u64, u64),
 }
@@ -33,7 +40,7 @@ pub struct ControlMachine {
 impl ControlMachine {
     /// Creates a state machine with an empty control state and the given empty cluster log.
     pub fn new(log: ClusterLog) -> Self {
-        Self { state: ControlState::default(), log, position: (0, 0) }
+        Self { state: ControlState::default(), log, bootstrapped: BTreeSet::new(), position: (0, 0) }
     }
 
     /// Runs `edit` on the control state in an encoded snapshot. Returns the new snapshot and the
@@ -72,11 +79,16 @@ impl Machine for ControlMachine {
                 self.state.compact(through, retained);
                 Ok(Reply::default())
             }
+            ControlEntryV1::Bootstrapped(groups) => {
+                self.bootstrapped.extend(groups);
+                Ok(Reply::default())
+            }
         }
     }
 
     fn snapshot(&mut self) -> SnapshotEncoder {
-        let snapshot = ControlSnapshotV1 { state: self.state.clone(), log: self.log.to_snapshot() };
+        let bootstrapped = self.bootstrapped.iter().copied().collect();
+        let snapshot = ControlSnapshotV1 { state: self.state.clone(), log: self.log.to_snapshot(), bootstrapped };
         Box::new(move || Ok(rkyv::to_bytes::<Error>(&snapshot).expect("encoding into memory cannot fail").into_vec()))
     }
 
@@ -84,6 +96,7 @@ impl Machine for ControlMachine {
         let snapshot = rkyv::from_bytes::<ControlSnapshotV1, Error>(bytes)
             .map_err(|error| Fault(format!("cannot decode a snapshot of the cluster's configuration: {error}")))?;
         self.state = snapshot.state;
+        self.bootstrapped = snapshot.bootstrapped.into_iter().collect();
         self.log.restore(snapshot.log)
     }
 
@@ -93,5 +106,36 @@ impl Machine for ControlMachine {
 
     fn passed(&mut self, term: u64, index: u64) {
         self.position = (term, index);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use nethical_audit_store::AuditStore;
+    use nethical_fakes::MemoryDisk;
+    use nethical_protocol::ids::LogId;
+
+    use super::*;
+
+    async fn empty() -> ControlMachine {
+        let log = LogId { group: GroupId::CONTROL, era: 1 };
+        let store = AuditStore::open(Arc::new(MemoryDisk::new()), "test", log).await.expect("it opens");
+        ControlMachine::new(ClusterLog::new("test", store))
+    }
+
+    #[tokio::test]
+    async fn bootstrapped_partitions_survive_a_snapshot() {
+        let mut machine = empty().await;
+        for (index, group) in [(1, 3), (2, 2), (3, 3)] {
+            let entry = ControlEntryV1::Bootstrapped(vec![GroupId(group)]).to_bytes();
+            machine.apply(1, index, &entry, false).expect("it applies");
+        }
+
+        let snapshot = machine.snapshot()().expect("it encodes");
+        let mut restored = empty().await;
+        restored.restore(&snapshot).expect("it decodes");
+        assert_eq!(restored.bootstrapped, BTreeSet::from([GroupId(2), GroupId(3)]));
     }
 }

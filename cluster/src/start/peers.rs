@@ -14,7 +14,7 @@ use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::{probe, sometimes};
 use nethical_raft::group::{Group, Progress};
 
-use crate::membership::messages::{HelloRequestV1, JoinRequestV2, JoinResponseV2};
+use crate::membership::messages::{BootstrappedRequestV1, HelloRequestV1, JoinRequestV2, JoinResponseV2};
 use crate::runtime::identity::replica_id;
 use crate::start::Starter;
 
@@ -48,7 +48,6 @@ pub(super) struct PeerSurvey {
     pub(super) bootstrap_ready: usize,
     pub(super) bootstrapped: bool,
     pub(super) replica: Option<u64>,
-    pub(super) voter: Option<u64>,
     pub(super) acknowledged: u64,
     /// Whether one of the responses came from the group's leader, with its leadership confirmed by
     /// a quorum.
@@ -132,7 +131,6 @@ impl Starter {
             survey.bootstrapped |= answer.bootstrapped;
             survey.is_confirmed |= answer.confirmed;
             survey.replica = survey.replica.max(answer.replica);
-            survey.voter = survey.voter.max(answer.voter);
             survey.acknowledged = survey.acknowledged.max(answer.acknowledged.unwrap_or(0));
         }
         survey
@@ -181,11 +179,11 @@ impl Starter {
     /// its holds and fork its audit log.
     async fn has_lost_only_copy(&self, group: GroupId) -> bool {
         while self.is_only_copy(group) && !self.handles.topology.was_added(group) {
-            let mut others = self.handles.topology.holders(GroupId::CONTROL);
-            others.retain(|node| *node != self.handles.options.node);
-            let survey = self.survey_once(group, &others, PeerSurvey::default()).await;
-            if survey.bootstrapped || survey.answered * 2 >= others.len() {
-                return survey.bootstrapped;
+            for node in self.handles.topology.holders(GroupId::CONTROL) {
+                let request = BootstrappedRequestV1 { group };
+                if let Some(Some(response)) = self.handles.rpc.call_any(node, &request, JOIN_TIMEOUT).await {
+                    return response.is_bootstrapped;
+                }
             }
             self.handles.env.clock.sleep(SURVEY_INTERVAL).await;
         }

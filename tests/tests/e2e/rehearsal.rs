@@ -147,9 +147,6 @@ fn slow_a_reinstalled_node_does_not_replace_a_partitions_only_replica_with_an_em
     let _others = [1, 3].map(|node| start(&cluster.dir(node), "ANYWHERE"));
     let resident = start(&own, "eu-west-1");
     (1..=3).for_each(|node| cluster.wait_ready(node).expect("it is ready"));
-    // Wait until the cluster log has collected the partitions' checkpoints, which it does every ten
-    // seconds.
-    pause(Duration::from_secs(25));
 
     drop(resident);
     std::fs::remove_dir_all(own.join("data")).and_then(|()| std::fs::create_dir(own.join("data"))).expect("emptied");
