@@ -25,6 +25,8 @@ use nethical_protocol::ids::NodeId;
 use crate::runtime::options::Options;
 use crate::runtime::topology::TopologyWatch;
 
+pub mod children;
+
 /// Name of the metric that counts panics and other failures of tasks.
 pub const PANICS_TOTAL: &str = "nethical_task_panics_total";
 /// Restart delay after the first failure. The delay doubles with each further failure.
