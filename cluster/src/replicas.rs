@@ -30,6 +30,7 @@ use crate::runtime::rpc::Rpc;
 use crate::runtime::topology::TopologyWatch;
 
 pub mod leaders;
+pub mod lifecycle;
 pub mod meta;
 
 /// Maximum number of audit logs with unreadable segments that a node names in a status response.

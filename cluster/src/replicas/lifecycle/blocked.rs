@@ -1,0 +1,94 @@
+//! The reasons why a replica cannot make progress in its lifecycle. Each reason has an entry in
+//! `docs/operations/blocked-replicas.md`.
+
+use std::time::Duration;
+
+use itertools::Itertools;
+
+use nethical_protocol::ids::NodeId;
+
+/// Advice for a node that has lost its data and does not know any current member.
+const HOW_TO_JOIN: &str = "set cluster.joined, and list the current members in [[peers]]";
+
+/// Why a replica is waiting. Each message completes the sentence "partition 2 ...".
+#[derive(Debug, Clone, PartialEq, Eq, Hash, thiserror::Error)]
+pub enum Blocked {
+    /// An effect failed, for example because the disk is full.
+    #[error("failed to start: {0}")]
+    Failed(String),
+    /// These nodes of the group did not respond.
+    #[error("is waiting for {}, which cannot be reached", listed(.0))]
+    PeersUnreachable(Vec<NodeId>),
+    /// The group is new, and some of its replicas have not started.
+    #[error("is waiting for all of its nodes to bootstrap")]
+    PeersNotReady,
+    /// A peer has a cluster id but no quorum, and this node has no cluster id.
+    #[error(
+        "is waiting for a quorum, because node {0} has data from an existing cluster. If that data is left over from \
+         a test cluster, empty that node's data directory"
+    )]
+    PeerHasOtherData(NodeId),
+    /// The group exists, but no leader has confirmed a quorum.
+    #[error("is waiting for its leader")]
+    NoLeader,
+    /// The control group cannot confirm that the partition is new.
+    #[error("is waiting for the control group to elect a leader")]
+    NoControlLeader,
+    /// This node's topology may be too old to list the group's other replicas.
+    #[error("has lost its local data and is waiting for the control group to list other replicas")]
+    TopologyOutdated,
+    /// The cluster exists, but none of the known peers has the group.
+    #[error("has lost its data and must rejoin the cluster: {}", HOW_TO_JOIN)]
+    MustRejoin,
+    /// No peer has the group, and this node may not create it.
+    #[error(
+        "was not found on any other node, and this node cannot create it because cluster.bootstrap is not set. If the \
+         cluster already exists, {}",
+        HOW_TO_JOIN
+    )]
+    BootstrapDisabled,
+    /// The replica has run before, but the write-ahead log has no vote for it.
+    #[error("has no log on this node and is waiting for a quorum of other replicas")]
+    LogMissing,
+    /// The log starts after a snapshot that does not exist, and there is no peer to fetch it from.
+    #[error("is missing the snapshot of its only replica: put the file back or restore from a backup")]
+    SnapshotMissing,
+    /// The last attempt to repair the log or snapshot failed.
+    #[error("is corrupt and awaiting repair: {0}. If this persists, back up all nodes and restore the cluster")]
+    Unrepaired(String),
+    /// The partition has run, and no replica has its data.
+    #[error("has lost its only replica, which was on this node; restart with the original data")]
+    OnlyCopyLost,
+}
+
+fn listed(nodes: &[NodeId]) -> String {
+    nodes.iter().map(|node| format!("node {node}")).join(", ")
+}
+
+impl Blocked {
+    /// Returns the delay before the next attempt.
+    pub fn retry_after(&self) -> Duration {
+        match self {
+            Self::Failed(_) | Self::SnapshotMissing | Self::OnlyCopyLost => Duration::from_secs(2),
+            Self::LogMissing | Self::Unrepaired(_) => Duration::from_millis(500),
+            _ => Duration::from_millis(100),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn every_reason_has_a_runbook_entry_with_an_action() {
+        let (_, declaration) = include_str!("blocked.rs").split_once("pub enum Blocked {").expect("the enum");
+        let lines = declaration.lines().take_while(|line| *line != "}").map(str::trim_start);
+        let variants = lines.filter(|line| line.starts_with(char::is_uppercase) && line.ends_with(','));
+        let reasons: Vec<&str> = variants.filter_map(|line| line.split(['(', ',']).next()).collect();
+
+        let runbook = include_str!("../../../../docs/operations/blocked-replicas.md");
+        let entries = runbook.split("\n## ").skip(1).filter(|entry| entry.contains("**Action:**"));
+        let documented: Vec<&str> = entries.filter_map(|entry| entry.lines().next()).collect();
+        assert!(reasons.contains(&"OnlyCopyLost"), "{reasons:?}");
+        assert_eq!(reasons, documented);
+    }
+}

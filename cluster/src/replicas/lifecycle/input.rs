@@ -1,0 +1,171 @@
+//! The inputs of the lifecycle's transition function: the outcome of the last effect, and the
+//! node's current view of the group.
+
+use nethical_protocol::ids::NodeId;
+
+/// The result of performing an effect.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Outcome {
+    /// The effect succeeded, or a waiting replica was woken.
+    Done,
+    /// The effect failed and may have been partly performed, or an essential task panicked.
+    Failed(String),
+    /// The disk was read. `has_data` is `true` if there is a salvage file, or a log that contains
+    /// more than the initial vote.
+    Inspected { local: Local, has_data: bool },
+    /// A repair attempt failed. `is_late` is `true` once attempts have failed for five seconds.
+    Unrepaired { why: String, is_late: bool },
+    /// The peers were queried.
+    Surveyed(Survey),
+    /// Whether the control group has recorded the partition's bootstrap, or `None` if no leader
+    /// responded.
+    Recorded(Option<bool>),
+    /// The Raft core runs. `is_founder` is `true` for the first incarnation, which is the only one
+    /// that can be an initial member.
+    Started { is_founder: bool },
+    /// A join request was sent. `is_ready` is `true` if the replica has all that a voter needs.
+    Requested { is_ready: bool },
+}
+
+/// The condition of the replica's data on this node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Local {
+    /// The identity file lists no replica. Either the replica is new, or the disk was replaced.
+    Unknown,
+    /// The incarnation has ended, or its data is beyond repair.
+    Lost,
+    /// The identity file lists the replica, but the write-ahead log has no vote for it.
+    LogMissing,
+    /// A salvage file exists.
+    Salvaged,
+    /// The snapshot is corrupt.
+    SnapshotCorrupt,
+    /// Entries are missing between the snapshot and the log.
+    SnapshotMissing,
+    /// No damage was found. `is_empty` is `true` if there are no entries and no snapshot.
+    Intact { last_index: u64, is_empty: bool },
+}
+
+/// The combined responses of the group's other nodes.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Survey {
+    /// The peers that were queried.
+    pub asked: Vec<NodeId>,
+    /// The peers that did not respond.
+    pub silent: Vec<NodeId>,
+    /// A peer that was reachable but declined the request. It is also listed in `silent`.
+    pub declined: Option<NodeId>,
+    /// Number of peers that are ready for the group to be bootstrapped.
+    pub ready: usize,
+    /// Whether any peer knows that the group has been bootstrapped.
+    pub is_bootstrapped: bool,
+    /// Whether the group's leader responded, with its leadership confirmed by a quorum.
+    pub is_confirmed: bool,
+    /// The highest incarnation number of this node's replica that any peer knows, or 0.
+    pub incarnation: u16,
+    /// The highest log index that this node's replica has acknowledged to any peer.
+    pub acknowledged: u64,
+}
+
+/// What the topology requires of this node.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
+pub enum Assignment {
+    /// The node should host a replica.
+    #[default]
+    Wanted,
+    /// The group is moving away, but the replica may still be a voter.
+    Leaving,
+    /// A quorum of other nodes has confirmed the move. The node must delete its data and report it.
+    Released,
+    /// The partition was abandoned during its setup.
+    Dropped,
+    /// The current topology does not list this node for the group.
+    Stray,
+    /// The topology does not list this node for the group, but it may be outdated.
+    Unlisted,
+}
+
+/// The state of the replica's Raft core (openraft's main task).
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Core {
+    /// No core is running.
+    #[default]
+    Stopped,
+    /// The replica's own Raft membership does not list it as a voter.
+    Learner,
+    /// The replica's own Raft membership lists it as a voter.
+    Voter,
+}
+
+/// How a group comes into existence, according to the topology.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Origin {
+    /// The group is bootstrapped together with the cluster.
+    #[default]
+    Initial,
+    /// The partition is being added to a running cluster, and no quorum has confirmed its members.
+    Adding,
+    /// The partition was added and has been bootstrapped, or the topology does not list it.
+    Added,
+}
+
+/// What the node knows about itself and the group, without I/O.
+#[derive(Debug, Clone, Default)]
+pub struct View {
+    pub assignment: Assignment,
+    pub core: Core,
+    pub origin: Origin,
+    /// The other nodes that may store the group's data.
+    pub peers: Vec<NodeId>,
+    /// The highest incarnation number that may have been used before the current placement.
+    pub incarnations_before: u16,
+    /// Whether the group is a partition, as opposed to a system group.
+    pub is_partition: bool,
+    /// Whether the group is a partition that is placed on this node alone and is not moving.
+    pub is_only_copy: bool,
+    /// Whether the group's initial state comes from a backup.
+    pub is_restored: bool,
+    /// Whether the node has the bootstrap record, and has caught up with the control group's
+    /// topology since it started.
+    pub is_current: bool,
+    /// Whether the node knows the cluster id.
+    pub has_cluster_id: bool,
+    /// Whether the keyring contained the cluster id at startup, which proves that the cluster exists.
+    pub was_member: bool,
+    /// The setting `cluster.joined`.
+    pub joins: bool,
+    /// The setting `cluster.bootstrap`.
+    pub bootstraps: bool,
+}
+
+impl View {
+    fn may_bootstrap_cluster(&self) -> bool {
+        self.bootstraps && !self.was_member
+    }
+
+    /// Returns `true` if this node may bootstrap the group.
+    pub(super) fn may_bootstrap(&self) -> bool {
+        match self.origin {
+            Origin::Initial => self.may_bootstrap_cluster(),
+            Origin::Adding => self.is_current,
+            Origin::Added => false,
+        }
+    }
+
+    /// Returns `true` if every peer responded to `survey`, and the list of peers can be trusted.
+    ///
+    /// A node with an empty disk starts with the cluster's initial topology. That topology may list
+    /// this node as the only replica, although the group now has three voters. A node that has any
+    /// sign of an existing cluster therefore needs the current topology.
+    pub(super) fn is_covered_by(&self, survey: &Survey) -> bool {
+        let cluster_exists = self.joins || self.was_member;
+        let is_first_start = !cluster_exists && (!self.peers.is_empty() || self.may_bootstrap_cluster());
+        survey.silent.is_empty() && survey.asked == self.peers && (self.is_current || is_first_start)
+    }
+
+    /// Returns `true` if only the control group can confirm that the group is new. The topology
+    /// itself has this information for partitions that are added later.
+    pub(super) fn needs_record(&self) -> bool {
+        self.is_partition && self.origin == Origin::Initial
+    }
+}

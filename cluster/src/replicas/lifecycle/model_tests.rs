@@ -1,0 +1,365 @@
+//! Model-checks the production transition function with `stateright`.
+//!
+//! The model has one replica of an initial partition, its disk, the control group's record, and
+//! the other replicas as one abstract party. The node may crash between any two effects, and any
+//! write may fail before or after it reaches the disk. After a disk loss, the node has no sign that
+//! its cluster exists, as if it had been set up again from the files of `nethical init`.
+//!
+//! The model does not cover restores, or a loss of the log's newest entries that no peer reports.
+
+use stateright::{Checker, Model, Property};
+
+use super::*;
+
+/// Number of disk faults and moves in one execution. Crashes and failed writes are unlimited.
+const FAULTS_MAX: u8 = 2;
+
+const NO_AMNESIA: &str = "an incarnation runs only with its own complete log";
+const ONE_BOOTSTRAP: &str = "a group that has served is not bootstrapped again";
+const LAST_COPY_KEPT: &str = "the last copy is not deleted";
+
+/// A rule that a test removes, by hiding the fact that the rule depends on.
+#[derive(Clone, Copy, PartialEq)]
+enum Rule {
+    MissingLogIsLost,
+    NewIdExceedsKnownIds,
+    ControlGroupIsAsked,
+    DeletionNeedsQuorum,
+}
+
+struct Partition {
+    has_peers: bool,
+    without: Option<Rule>,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
+enum Peers {
+    /// The peers have no data, or there are none.
+    #[default]
+    Empty,
+    /// The peers have the data, but no leader.
+    Leaderless,
+    Quorum,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
+struct Disk {
+    /// The incarnation in the identity file, or 0.
+    incarnation: u16,
+    is_lost: bool,
+    /// The incarnation that wrote the log, or 0 if there is no log.
+    log_owner: u16,
+    /// Whether the replica has acknowledged entries, of which at least the snapshot remains.
+    has_data: bool,
+    is_snapshot_corrupt: bool,
+    has_salvage: bool,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
+struct World {
+    state: State,
+    disk: Disk,
+    has_core: bool,
+    assignment: Assignment,
+    peers: Peers,
+    /// The highest incarnation that has been a voter.
+    voter: u16,
+    /// Whether the control group has recorded the bootstrap, which allows the partition to serve.
+    is_recorded: bool,
+    faults: u8,
+    /// A bit for each incarnation that has lost a log with which it had voted.
+    amnesiacs: u16,
+    violated: Option<&'static str>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+enum Action {
+    Perform,
+    PerformIsolated,
+    FailBefore,
+    FailAfter,
+    Crash,
+    LoseDisk,
+    LoseLog,
+    CorruptSnapshot,
+    PeersElect,
+    PeersLoseLeader,
+    PeersLoseDisks,
+    Record,
+    Assign(Assignment),
+}
+
+impl World {
+    fn crash(&mut self) {
+        self.state = State::default();
+        self.has_core = false;
+    }
+
+    fn lose_log(&mut self) {
+        if self.disk.has_data && self.disk.log_owner > 0 {
+            self.amnesiacs |= 1 << self.disk.log_owner;
+        }
+        self.disk.log_owner = 0;
+    }
+
+    fn delete(&mut self) {
+        if self.disk.has_data && self.peers == Peers::Empty {
+            self.violated = Some(LAST_COPY_KEPT);
+        }
+        self.lose_log();
+        self.disk = Disk { incarnation: self.disk.incarnation, is_lost: self.disk.is_lost, ..Disk::default() };
+    }
+
+    fn become_voter(&mut self) {
+        self.disk.has_data = true;
+        self.voter = self.voter.max(self.disk.incarnation);
+    }
+}
+
+impl Partition {
+    fn peers(&self) -> Vec<NodeId> {
+        if self.has_peers { vec![NodeId(2)] } else { Vec::new() }
+    }
+
+    fn view(&self, world: &World) -> View {
+        let core = match (world.has_core, world.disk.has_data) {
+            (false, _) => Core::Stopped,
+            (true, false) => Core::Learner,
+            (true, true) => Core::Voter,
+        };
+        View {
+            assignment: world.assignment,
+            core,
+            peers: self.peers(),
+            is_partition: true,
+            is_only_copy: !self.has_peers,
+            is_current: true,
+            has_cluster_id: true,
+            bootstraps: true,
+            ..View::default()
+        }
+    }
+
+    fn inspect(&self, disk: &Disk) -> Local {
+        match disk {
+            Disk { incarnation: 0, .. } => Local::Unknown,
+            Disk { is_lost: true, .. } => Local::Lost,
+            Disk { has_salvage: true, .. } => Local::Salvaged,
+            Disk { log_owner: 0, .. } if self.without != Some(Rule::MissingLogIsLost) => Local::LogMissing,
+            Disk { is_snapshot_corrupt: true, .. } => Local::SnapshotCorrupt,
+            _ => Local::Intact { last_index: u64::from(disk.has_data), is_empty: !disk.has_data },
+        }
+    }
+
+    fn survey(&self, world: &World, is_connected: bool) -> Survey {
+        if !is_connected {
+            return Survey { asked: self.peers(), silent: self.peers(), ..Survey::default() };
+        }
+        let is_bootstrapped = world.peers != Peers::Empty;
+        let knows_id = is_bootstrapped && self.without != Some(Rule::NewIdExceedsKnownIds);
+        Survey {
+            asked: self.peers(),
+            ready: self.peers().len(),
+            is_bootstrapped,
+            is_confirmed: world.peers == Peers::Quorum || self.without == Some(Rule::DeletionNeedsQuorum),
+            incarnation: if knows_id { world.voter } else { 0 },
+            ..Survey::default()
+        }
+    }
+
+    /// Performs the pending effect on the model's disk and peers.
+    fn perform(&self, world: &mut World, is_connected: bool) -> Outcome {
+        match world.state.phase.effect() {
+            Effect::Inspect => {
+                let has_data = world.disk.has_data && world.disk.log_owner > 0;
+                return Outcome::Inspected { local: self.inspect(&world.disk), has_data };
+            }
+            Effect::Survey { .. } => return Outcome::Surveyed(self.survey(world, is_connected)),
+            Effect::ReadRecord => {
+                let is_recorded = world.is_recorded && self.without != Some(Rule::ControlGroupIsAsked);
+                return Outcome::Recorded(is_connected.then_some(is_recorded));
+            }
+            Effect::Start => {
+                let incarnation = world.disk.incarnation;
+                if world.disk.log_owner != incarnation || world.amnesiacs & (1 << incarnation) != 0 {
+                    world.violated = Some(NO_AMNESIA);
+                }
+                world.has_core = true;
+                return Outcome::Started { is_founder: incarnation == 1 };
+            }
+            Effect::Join => {
+                if is_connected && world.peers == Peers::Quorum {
+                    world.become_voter();
+                }
+                return Outcome::Requested { is_ready: true };
+            }
+            Effect::Repair if !is_connected || world.peers == Peers::Empty => {
+                return Outcome::Unrepaired { why: String::new(), is_late: true };
+            }
+            Effect::Repair => world.disk.is_snapshot_corrupt = false,
+            Effect::Salvage => world.disk.has_salvage = true,
+            Effect::RemoveSalvage => world.disk.has_salvage = false,
+            Effect::MarkLost => world.disk.is_lost = true,
+            Effect::ResetLog { floor } => {
+                world.delete();
+                world.disk.log_owner = world.disk.incarnation.max(floor) + 1;
+            }
+            Effect::SaveIncarnation { floor } => {
+                world.disk.incarnation = world.disk.incarnation.max(floor) + 1;
+                world.disk.is_lost = false;
+            }
+            Effect::Bootstrap { .. } => world.become_voter(),
+            Effect::Delete => world.delete(),
+            Effect::Stop => world.has_core = false,
+            Effect::Wait | Effect::Sync | Effect::FetchBackup | Effect::Report => {}
+        }
+        Outcome::Done
+    }
+
+    fn step(&self, world: &mut World, outcome: Outcome) {
+        let Transition { state, effect, .. } = world.state.next(outcome, &self.view(world));
+        if matches!(effect, Effect::Bootstrap { .. }) && world.is_recorded {
+            world.violated = Some(ONE_BOOTSTRAP);
+        }
+        // The reason affects only delays and messages. Omitting it keeps the state space small.
+        world.state = State { blocked: None, ..state };
+    }
+}
+
+impl Model for Partition {
+    type State = World;
+    type Action = Action;
+
+    fn init_states(&self) -> Vec<World> {
+        vec![World::default()]
+    }
+
+    fn actions(&self, world: &World, actions: &mut Vec<Action>) {
+        use Assignment::{Leaving, Released, Wanted};
+        use Effect::{Delete, Join, MarkLost, ReadRecord, RemoveSalvage, Repair, ResetLog, Salvage, SaveIncarnation};
+
+        if world.violated.is_some() {
+            return;
+        }
+        let effect = world.state.phase.effect();
+        let uses_network = matches!(effect, Effect::Survey { .. } | ReadRecord | Repair | Join);
+        let writes = matches!(effect, Salvage | RemoveSalvage | MarkLost | ResetLog { .. } | SaveIncarnation { .. })
+            || effect == Delete;
+        let may_fault = world.faults < FAULTS_MAX;
+        let has_quorum = world.peers == Peers::Quorum;
+        let is_live = world.disk.has_data && world.disk.log_owner > 0 && !world.disk.has_salvage;
+
+        // No protocol survives the loss of all other copies just after a quorum confirmed them.
+        let relies_on_peers = world.assignment == Released
+            || matches!(world.state.phase, Phase::Removing(_) | Phase::Retiring { .. } | Phase::Resetting { .. });
+        let may_lose_peers = may_fault && world.peers != Peers::Empty && !relies_on_peers;
+        let may_bootstrap = world.peers == Peers::Empty && !world.is_recorded && world.state.is_bootstrap_ready();
+        let may_elect = self.has_peers && (may_bootstrap || world.peers == Peers::Leaderless);
+        let has_leader = has_quorum || (!self.has_peers && world.has_core && world.disk.has_data);
+
+        let candidates = [
+            (Action::Perform, true),
+            (Action::PerformIsolated, uses_network),
+            (Action::FailBefore, writes || world.has_core),
+            (Action::FailAfter, writes),
+            (Action::Crash, true),
+            (Action::LoseDisk, may_fault),
+            (Action::LoseLog, may_fault && is_live),
+            (Action::CorruptSnapshot, may_fault && is_live),
+            (Action::PeersElect, may_elect),
+            (Action::PeersLoseLeader, has_quorum),
+            (Action::PeersLoseDisks, may_lose_peers),
+            (Action::Record, has_leader && !world.is_recorded),
+            (Action::Assign(Leaving), may_fault && has_quorum && world.is_recorded && world.assignment == Wanted),
+            (Action::Assign(Released), has_quorum && world.assignment == Leaving),
+            (Action::Assign(Wanted), world.assignment == Released),
+        ];
+        actions.extend(candidates.into_iter().filter(|(_, is_enabled)| *is_enabled).map(|(action, _)| action));
+    }
+
+    fn next_state(&self, before: &World, action: Action) -> Option<World> {
+        let mut world = before.clone();
+        match action {
+            Action::Perform | Action::PerformIsolated => {
+                let outcome = self.perform(&mut world, action == Action::Perform);
+                self.step(&mut world, outcome);
+            }
+            Action::FailBefore | Action::FailAfter => {
+                if action == Action::FailAfter {
+                    self.perform(&mut world, true);
+                }
+                self.step(&mut world, Outcome::Failed(String::new()));
+            }
+            Action::Crash => world.crash(),
+            Action::LoseDisk => {
+                world.crash();
+                world.lose_log();
+                world.disk = Disk::default();
+            }
+            Action::LoseLog => {
+                world.crash();
+                world.lose_log();
+            }
+            Action::CorruptSnapshot => world.disk.is_snapshot_corrupt = true,
+            Action::PeersElect => {
+                world.peers = Peers::Quorum;
+                world.voter = world.voter.max(1);
+            }
+            Action::PeersLoseLeader => world.peers = Peers::Leaderless,
+            Action::PeersLoseDisks => world.peers = Peers::Empty,
+            Action::Record => world.is_recorded = true,
+            Action::Assign(assignment) => world.assignment = assignment,
+        }
+
+        let is_loss = matches!(action, Action::LoseDisk | Action::LoseLog | Action::PeersLoseDisks);
+        let is_fault = is_loss || matches!(action, Action::CorruptSnapshot | Action::Assign(Assignment::Leaving));
+        world.faults += u8::from(is_fault);
+
+        // A group that never served and has left no trace may start over.
+        if !world.is_recorded && world.peers == Peers::Empty && !world.disk.has_data {
+            world.amnesiacs = 0;
+            world.voter = 0;
+        }
+        Some(world)
+    }
+
+    fn properties(&self) -> Vec<Property<Self>> {
+        let mut properties = vec![
+            Property::<Self>::always(NO_AMNESIA, |_, world| world.violated != Some(NO_AMNESIA)),
+            Property::<Self>::always(ONE_BOOTSTRAP, |_, world| world.violated != Some(ONE_BOOTSTRAP)),
+            Property::<Self>::always(LAST_COPY_KEPT, |_, world| world.violated != Some(LAST_COPY_KEPT)),
+            Property::<Self>::sometimes("the partition serves", |_, world| world.is_recorded),
+        ];
+        if self.has_peers {
+            properties.extend([
+                Property::<Self>::sometimes("a replacement runs", |_, world| {
+                    world.state.phase == Phase::Running && world.disk.incarnation == 3
+                }),
+                Property::<Self>::sometimes("a repair ends", |_, world| world.state.phase == Phase::FinishingRepair),
+                Property::<Self>::sometimes("a removal ends", |_, world| world.state.phase == Phase::Removed),
+            ]);
+        }
+        properties
+    }
+}
+
+#[test]
+fn no_sequence_of_crashes_and_disk_losses_violates_an_invariant() {
+    for has_peers in [false, true] {
+        Partition { has_peers, without: None }.checker().spawn_bfs().join().assert_properties();
+    }
+}
+
+#[test]
+fn the_checker_finds_a_counterexample_if_a_rule_is_removed() {
+    for (rule, has_peers, property) in [
+        (Rule::MissingLogIsLost, false, NO_AMNESIA),
+        (Rule::NewIdExceedsKnownIds, true, NO_AMNESIA),
+        (Rule::ControlGroupIsAsked, true, ONE_BOOTSTRAP),
+        (Rule::DeletionNeedsQuorum, false, LAST_COPY_KEPT),
+    ] {
+        let found = stateright::HasDiscoveries::AnyOf([property].into());
+        let checker = Partition { has_peers, without: Some(rule) }.checker().finish_when(found);
+        checker.spawn_bfs().join().assert_any_discovery(property);
+    }
+}
