@@ -38,8 +38,8 @@ pub struct LogRepair {
     pub topology: Arc<TopologyWatch>,
     pub rpc: Arc<Rpc>,
     pub replicas: Arc<LocalReplicas>,
-    /// The corrupt replicas that are waiting for repair, with the data salvaged from each.
-    pub damaged: Mutex<BTreeMap<GroupId, (ReplicaId, Arc<Salvage>)>>,
+    /// The loaded salvage files, from which this node serves its own and its peers' repairs.
+    pub salvages: Mutex<BTreeMap<GroupId, (ReplicaId, Arc<Salvage>)>>,
 }
 
 message! {
@@ -130,7 +130,7 @@ fn silent(node: NodeId) -> io::Error {
 
 impl LogRepair {
     fn salvage(&self, group: GroupId) -> Option<(ReplicaId, Arc<Salvage>)> {
-        self.damaged.lock().get(&group).cloned()
+        self.salvages.lock().get(&group).cloned()
     }
 
     fn snapshots(&self, group: GroupId) -> SnapshotStore {
@@ -139,7 +139,7 @@ impl LogRepair {
         SnapshotStore::new(env.disk.clone(), env.clock.clone(), env.blocking_pool.clone(), group, no_barrier)
     }
 
-    /// Makes one attempt to repair a replica listed in [`LogRepair::damaged`]. Returns the state of
+    /// Makes one attempt to repair a replica listed in [`LogRepair::salvages`]. Returns the state of
     /// the repaired log.
     ///
     /// # Errors

@@ -3,7 +3,7 @@
 //! Each partition is one Raft group. There are also two *system groups*. The *control group* stores
 //! the cluster's configuration, and the *meta group* stores the cluster's id and initial members.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::{Mutex, RwLock};
@@ -19,6 +19,7 @@ use nethical_raft::wal::Wal;
 
 use crate::decide::actor::term::LeaderState;
 use crate::decide::replica::PartitionReplica;
+use crate::replicas::lifecycle::State;
 use crate::replicas::meta::MetaMachine;
 use crate::residency::{Residency, VisiblePartitions};
 use crate::rules::ControlMachine;
@@ -56,12 +57,9 @@ pub struct LocalReplicas {
     pub(crate) audits: RwLock<BTreeMap<GroupId, Arc<AuditStore>>>,
     /// Last known leader of the control group.
     pub control_hint: Mutex<Option<NodeId>>,
-    pub(crate) bootstrap_ready: Mutex<BTreeSet<GroupId>>,
     pub(crate) acknowledged: Mutex<BTreeMap<(GroupId, u64), u64>>,
-    /// Replicas that are being started or replaced, each with a description of its current state.
-    pub starting: Mutex<BTreeMap<GroupId, String>>,
-    /// Raft groups that have moved to other nodes, and whose local data is being deleted.
-    pub ending: Mutex<BTreeSet<GroupId>>,
+    /// The lifecycle state that each replica's actor has last published.
+    pub(crate) lifecycles: Mutex<BTreeMap<GroupId, State>>,
 }
 
 /// A replica of a system group, which is the meta group or the control group.
@@ -144,8 +142,8 @@ impl LocalReplicas {
         }
     }
 
-    /// Stops this node's replica of a group and its background tasks. The replica can be started
-    /// again later.
+    /// Stops and unregisters this node's replica of a group, and makes its background tasks return.
+    /// Its audit log stays readable.
     pub async fn end_replica(&self, group: GroupId) {
         if let Some(replica) = self.replica(group) {
             replica.stop().await;
@@ -153,20 +151,20 @@ impl LocalReplicas {
         if let Some(partition) = self.partition(group) {
             partition.retire();
         }
-    }
+        if let Some(store) = self.audit(group) {
+            store.retire();
+        }
 
-    /// Unregisters the replica of a group that has moved to other nodes. Call [`Self::end_replica`]
-    /// first.
-    pub fn drop_replica(&self, group: GroupId) {
         match group {
             GroupId::META => *self.meta.write() = None,
             GroupId::CONTROL => *self.control.write() = None,
             group => drop(self.partitions.write().remove(&group)),
         }
-        if let Some(store) = self.audits.write().remove(&group) {
-            store.retire();
-        }
-        self.bootstrap_ready.lock().remove(&group);
+    }
+
+    /// Unregisters the audit log of a stopped replica, so that it can be deleted.
+    pub fn take_audit(&self, group: GroupId) -> Option<Arc<AuditStore>> {
+        self.audits.write().remove(&group)
     }
 
     /// Returns the Raft handles of all replicas on this node, ordered by group id.
@@ -180,14 +178,26 @@ impl LocalReplicas {
         self.topology.now().partition_of_agent(tenant, agent) == Some(leader_state.group())
     }
 
-    /// Records that this node's replica is ready to bootstrap a group.
-    pub fn mark_bootstrap_ready(&self, group: GroupId) {
-        self.bootstrap_ready.lock().insert(group);
+    /// Publishes the lifecycle state of a replica. Only the replica's actor calls this.
+    pub(crate) fn set_lifecycle(&self, group: GroupId, state: State) {
+        self.lifecycles.lock().insert(group, state);
     }
 
-    /// Returns `true` if this node's replica is ready to bootstrap the group.
+    /// Returns the replicas that are not yet full members of their groups, with their states.
+    pub fn starting(&self) -> BTreeMap<GroupId, State> {
+        let lifecycles = self.lifecycles.lock();
+        let starting = lifecycles.iter().filter(|(_, state)| state.is_starting());
+        starting.map(|(group, state)| (*group, state.clone())).collect()
+    }
+
+    /// Returns `true` if [`Self::starting`] lists the group.
+    pub fn is_starting(&self, group: GroupId) -> bool {
+        self.lifecycles.lock().get(&group).is_some_and(State::is_starting)
+    }
+
+    /// Returns `true` if this node's replica is ready for the group to be bootstrapped.
     pub fn is_bootstrap_ready(&self, group: GroupId) -> bool {
-        self.bootstrap_ready.lock().contains(&group)
+        self.lifecycles.lock().get(&group).is_some_and(State::is_bootstrap_ready)
     }
 
     /// Records the highest committed index that each replica has acknowledged to this leader.

@@ -62,15 +62,8 @@ const BASE_AGE_MAX_NS: u64 = 24 * 3_600 * 1_000_000_000;
 /// Number of entries that are read from the Raft log per call.
 const ENTRIES_AT_ONCE: u64 = 256;
 
-/// Spawns the backup task for a replica, if this node has a backup configured. The task ends when
-/// the replica stops.
-pub fn start(backups: &Arc<Backups>, group: Group, source: Source) {
-    if let Some(repository) = backups.repository.clone() {
-        backups.env.scope.spawn(run(backups.clone(), repository, group, source));
-    }
-}
-
-async fn run(backups: Arc<Backups>, repository: Repository, group: Group, source: Source) {
+/// Writes a group's backup whenever this replica is its leader. Runs until the replica stops.
+pub async fn run(backups: Arc<Backups>, repository: Repository, group: Group, source: Source) {
     let id = group.id();
     let state = &backups.replicas.backup;
     let clock = &backups.env.clock;

@@ -69,7 +69,6 @@ const VIEWS_MAX: usize = 1_000;
 /// the replica is the leader. Runs until the replica is retired.
 pub async fn run(erasure: Arc<Erasure>, replica: Arc<PartitionReplica>) {
     let group = replica.group.id();
-    erasure.env.scope.spawn(text_index::run_purge(erasure.storage.clone(), replica.clone()));
     while !replica.has_retired() {
         let result = reconcile(&erasure, &replica).await;
         if let Err(problem) = &result {

@@ -28,6 +28,7 @@ use crate::control::sync;
 use crate::membership::Membership;
 use crate::membership::messages::{ReplicaV1, ReplicasRequestV1, ReplicasResponseV1};
 use crate::replicas::leaders::group_of_agent;
+use crate::replicas::lifecycle::State;
 use crate::rules::invalid;
 
 /// Timeout for a node's report.
@@ -40,16 +41,17 @@ const FULL: &str = "has a nearly full disk";
 impl ReplicasRequestV1 {
     pub(crate) async fn handle(self, membership: Arc<Membership>, _: NodeId) -> ReplicasResponseV1 {
         let running = membership.replicas.replicas();
-        let mut starting = membership.replicas.starting.lock().clone();
+        let mut starting = membership.replicas.starting();
         let mut replicas: Vec<ReplicaV1> =
             running.iter().map(|group| report(&membership, group, starting.remove(&group.id()))).collect();
-        let unborn = |(group, waits)| ReplicaV1 { group, waits, ..ReplicaV1::default() };
+        let unborn =
+            |(group, state): (GroupId, State)| ReplicaV1 { group, waits: state.to_string(), ..ReplicaV1::default() };
         replicas.extend(starting.into_iter().map(unborn));
         ReplicasResponseV1 { replicas }
     }
 }
 
-fn report(membership: &Membership, group: &Group, starting: Option<String>) -> ReplicaV1 {
+fn report(membership: &Membership, group: &Group, starting: Option<State>) -> ReplicaV1 {
     let id = group.id();
     let leads = membership.replicas.has_quorum(group);
     let Progress { term, voting, replicas, matched, is_joint, .. } = group.progress();
@@ -65,7 +67,7 @@ fn report(membership: &Membership, group: &Group, starting: Option<String>) -> R
     } else if membership.replicas.refuses_appends(id) {
         FULL.to_owned()
     } else {
-        starting.map(|waits| membership.lacks(id).unwrap_or(waits)).unwrap_or_default()
+        starting.map(|state| membership.lacks(id).unwrap_or_else(|| state.to_string())).unwrap_or_default()
     };
     let voters = voting.into_values().collect::<BTreeSet<NodeId>>().into_iter().collect();
     ReplicaV1 { group: id, leads, term, voters, is_joint, behind: behind.collect(), waits }

@@ -116,7 +116,7 @@ impl Membership {
 
     pub(super) fn check_replicas(&self) -> Result<String, String> {
         if let Some((group, why)) =
-            self.replicas.starting.lock().iter().find(|(group, _)| self.topology.is_stable_on_node(**group))
+            self.replicas.starting().iter().find(|(group, _)| self.topology.is_stable_on_node(**group))
         {
             return Err(format!("partition {group} {why}"));
         }

@@ -45,7 +45,7 @@ fn group_report(membership: &Membership, group: &Group, leaves: u64) -> GroupRep
     let progress = group.progress();
     let leads = membership.replicas.has_quorum(group);
     let lagging = if leads { membership.lag.lagging(group.id(), &progress) } else { Vec::new() };
-    let is_running = group.is_running() && !membership.replicas.starting.lock().contains_key(&group.id());
+    let is_running = group.is_running() && !membership.replicas.is_starting(group.id());
     let Progress { term, applied, voters, .. } = progress;
     let voters = voters.into_iter().map(|node| node.0).collect();
     let refuses = if leads { refusal(membership, group) } else { None };

@@ -96,7 +96,7 @@ pub async fn remember_bootstrap(membership: Arc<Membership>) {
     let has_started = || {
         let is_missing =
             |group| membership.topology.is_stable_on_node(group) && membership.replicas.replica(group).is_none();
-        !membership.topology.groups().any(is_missing) && membership.replicas.starting.lock().is_empty()
+        !membership.topology.groups().any(is_missing) && membership.replicas.starting().is_empty()
     };
     while !has_started() || membership.replicas.wal.flush().await.is_err() {
         membership.env.clock.sleep(Duration::from_millis(20)).await;

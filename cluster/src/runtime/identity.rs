@@ -124,6 +124,11 @@ impl Identity {
         replica
     }
 
+    /// Returns the Raft groups for which this node has ever started a replica.
+    pub fn groups(&self) -> Vec<GroupId> {
+        self.incarnations.keys().copied().collect()
+    }
+
     /// Returns the Raft groups for which this node has started a replica, excluding replicas that
     /// have lost acknowledged entries.
     pub fn live_groups(&self) -> Vec<GroupId> {

@@ -1,43 +1,31 @@
-//! Handles corruption that is found at startup. The records of each Raft group that are still
-//! intact are copied from the write-ahead log to a *salvage file*. Each affected replica is then
-//! repaired before it runs.
+//! Detects lost and corrupt data, and performs the disk operations that repair or replace a replica.
+//!
+//! If the write-ahead log is corrupt, the intact records of each Raft group are copied to a *salvage
+//! file*. A replica does not run while its salvage file exists.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
 
 use nethical_env::Env;
 use nethical_protocol::ids::{GroupId, ReplicaId};
 use nethical_protocol::{probe, sometimes};
+use nethical_raft::codec::VoteV1;
+use nethical_raft::log_store::is_blank;
 use nethical_raft::repair::Salvage;
 use nethical_raft::wal::{OnFatal, RecoveredGroup, Wal, WalError, WalOptions};
 
+use crate::replicas::lifecycle::{Local, Outcome};
 use crate::runtime::identity::Identity;
-use crate::start::{Starter, no_barrier};
+use crate::start::{Starter, no_barrier, sync_directories};
 
-/// Interval between repair attempts.
-const RETRY_INTERVAL: Duration = Duration::from_millis(500);
-/// Time after which a repair is abandoned, provided that the Raft group has a quorum without the
-/// corrupt replica.
-const REPAIR_TIMEOUT: Duration = Duration::from_secs(5);
-/// Status message for a replica whose log is missing.
-const LOG_MISSING: &str = "has no log on this node and is waiting for a quorum of other replicas. If a quorum cannot \
-    be restored, see docs/operations/disaster-recovery.md";
-
-/// Opens the write-ahead log. Returns it together with all Raft groups for which this node has a
-/// log or a salvage file.
+/// Opens the write-ahead log.
 ///
 /// A corrupt write-ahead log is reset. Before that, each replica's intact records are saved to a
 /// salvage file. If they cannot be salvaged, the replica is marked as lost, so that it rejoins
 /// under a new id.
-pub(super) async fn open_log(
-    env: &Env,
-    identity: &mut Identity,
-    on_fatal: OnFatal,
-) -> Result<(Wal, BTreeMap<GroupId, RecoveredGroup>), WalError> {
+pub(super) async fn open_log(env: &Env, identity: &mut Identity, on_fatal: OnFatal) -> Result<Wal, WalError> {
     let options = WalOptions::new(on_fatal, env.clock.clone());
-    let (mut wal, mut recovered) = Wal::open(env.disk.clone(), env.scope.clone(), options.clone()).await?;
+    let (mut wal, recovered) = Wal::open(env.disk.clone(), env.scope.clone(), options.clone()).await?;
     if recovered.has_lost() {
         let mut salvaged = Salvage::from_damaged_log(&*env.disk).await?;
         // Do not overwrite existing salvage files. A replica does not run while its salvage file
@@ -57,120 +45,157 @@ pub(super) async fn open_log(
         };
         tracing::error!(rot = ?recovered.rot, "the write-ahead log is corrupt; this node's replicas {next}");
         identity.save(&env.disk).await?;
-        (wal, recovered) =
-            Wal::open(env.disk.clone(), env.scope.clone(), WalOptions { reset: true, ..options }).await?;
+        (wal, _) = Wal::open(env.disk.clone(), env.scope.clone(), WalOptions { reset: true, ..options }).await?;
     }
-    for group in Salvage::groups(&*env.disk).await? {
-        recovered.groups.insert(group, RecoveredGroup::default());
-    }
-    Ok((wal, recovered.groups))
+    Ok(wal)
 }
 
 impl Starter {
-    /// Repairs a replica whose log or snapshot is corrupt, or marks it as lost. Waits until either
-    /// the repair succeeds or the group has a quorum without this replica.
-    pub(super) async fn repair(&self, group: GroupId) -> io::Result<()> {
-        let handles = &self.handles;
-        let identity = self.identity.lock().await;
-        let Some(replica) = identity.replica(group).filter(|_| !identity.is_lost(group)) else { return Ok(()) };
-        drop(identity);
-        let repaired = match self.salvage(group).await {
-            Ok(None) if self.without_log.lock().contains(&group) && !probe::planted("missing-log-ignored") => {
-                self.await_quorum_of_others(group).await;
-                None
-            }
-            Ok(None) => return Ok(()),
-            Ok(Some(salvage)) => self.attempt_repairs(group, replica, salvage).await,
-            Err(error) if error.kind() == io::ErrorKind::InvalidData => None,
-            Err(error) => return Err(error),
+    /// Returns a group's log, unless it is missing or contains only the initial vote.
+    pub(super) fn written_log(&self, group: GroupId) -> Option<RecoveredGroup> {
+        self.handles.replicas.wal.groups().remove(&group).filter(|log| !is_blank(log))
+    }
+
+    /// Returns the id of the group's current incarnation on this node.
+    pub(super) async fn replica_id(&self, group: GroupId) -> io::Result<ReplicaId> {
+        let replica = self.identity.lock().await.replica(group);
+        replica.ok_or_else(|| io::Error::other("the identity file does not list the replica"))
+    }
+
+    /// Makes everything durable that an earlier Raft core or a failed effect may have left unsynced.
+    pub(super) async fn sync(&self) -> io::Result<()> {
+        if !probe::planted("core-restarted-on-unsynced-log") {
+            self.handles.replicas.wal.flush().await?;
+        }
+        if !probe::planted("core-restarted-on-unsynced-snapshot") {
+            sync_directories(&self.handles.env).await?;
+        }
+        Ok(())
+    }
+
+    /// Determines the condition of a replica's data. Modifies nothing.
+    pub(super) async fn inspect(&self, group: GroupId) -> io::Result<Outcome> {
+        // Until the node has the bootstrap record, it does not know the cluster id. It therefore
+        // runs only the meta group, the Raft group that stores that record.
+        if group != GroupId::META {
+            self.handles.topology.bootstrapped().await;
+        }
+
+        let (is_known, is_lost) = {
+            let identity = self.identity.lock().await;
+            (identity.replica(group).is_some(), identity.is_lost(group))
         };
-        handles.repair.damaged.lock().remove(&group);
-        if let Some(recovered) = repaired {
-            sometimes!(true, "a damaged replica was repaired");
-            self.recovered.lock().insert(group, recovered);
-            self.without_log.lock().remove(&group);
-            return Salvage::remove(&*handles.env.disk, group).await;
-        }
-        let mut identity = self.identity.lock().await;
-        identity.lose(group);
-        self.without_log.lock().remove(&group);
-        identity.save(&handles.env.disk).await
-    }
-
-    /// Waits until the group has a quorum without the local replica, whose log is missing. Nothing
-    /// is deleted before then, because the log may just be on a volume that is not mounted.
-    async fn await_quorum_of_others(&self, group: GroupId) {
-        sometimes!(true, "a replica's log was missing");
-        tracing::error!(partition = %group, "the replica's log is missing");
-        while !self.handles.topology.was_dropped(group)
-            && !self.survey_peers(group, |_, _| true, None).await.is_confirmed
-        {
-            self.handles.replicas.starting.lock().insert(group, LOG_MISSING.to_owned());
-            self.handles.env.clock.sleep(RETRY_INTERVAL).await;
-        }
-        tracing::warn!(partition = %group, "the replica will rejoin under a new id and copy its data from other nodes");
-    }
-
-    /// Returns the salvaged records of a replica that needs repair, or `None` if it needs no
-    /// repair. A replica needs repair if it already has a salvage file, if its snapshot is corrupt,
-    /// or if entries are missing between its snapshot and its log. In the last two cases, this
-    /// function creates the salvage file.
-    async fn salvage(&self, group: GroupId) -> io::Result<Option<Salvage>> {
         let disk = &*self.handles.env.disk;
-        if let Some(salvage) = Salvage::load(disk, group).await? {
-            return Ok(Some(salvage));
-        }
-        let Some(recovered) = self.recovered.lock().get(&group).cloned() else { return Ok(None) };
-        match self.snapshot_store(group, no_barrier()).load().await {
-            Err(error) if error.kind() == io::ErrorKind::InvalidData => {
-                tracing::error!(%error, "a snapshot is corrupt; repairing the replica from peers")
+        let has_salvage = Salvage::groups(disk).await?.contains(&group);
+        let local = if !is_known {
+            Local::Unknown
+        } else if is_lost {
+            Local::Lost
+        } else if has_salvage {
+            match Salvage::load(disk, group).await {
+                Ok(_) => Local::Salvaged,
+                Err(error) if error.kind() == io::ErrorKind::InvalidData => Local::Lost,
+                Err(error) => return Err(error),
             }
-            Err(error) => return Err(error),
-            Ok(snapshot) => {
-                let covered = snapshot.and_then(|snapshot| snapshot.meta.last_log_id).map(|id| id.index);
-                let purged = recovered.purged.as_ref().map(|(index, _)| *index);
-                if covered >= purged {
-                    return Ok(None);
-                }
-                // A repair needs another replica, so fail if there is none. Do not create a salvage
-                // file in that case. The operator may put the snapshot back, and the node ignores
-                // the snapshot while a salvage file exists.
-                let topology = &self.handles.topology;
-                if topology.other_replica_nodes(group).is_empty() && !topology.was_dropped(group) {
-                    let next = format!("put snap/{group}.snap back or restore from a backup");
-                    return Err(io::Error::other(format!("the only replica's snapshot is missing: {next}")));
-                }
-                tracing::error!(partition = %group, ?covered, ?purged, "snapshot is missing; repairing from peers");
-            }
-        }
-        let salvage = Salvage::from_intact_log(&self.handles.replicas.wal, group, &recovered).await?;
-        salvage.save(disk, group).await.map(|()| Some(salvage))
+        } else {
+            self.inspect_log(group).await?
+        };
+        Ok(Outcome::Inspected { local, has_data: has_salvage || self.written_log(group).is_some() })
     }
 
-    /// Retries the repair until it succeeds or is abandoned. Returns the state of the repaired log,
-    /// or `None` if the replica must be replaced.
-    async fn attempt_repairs(&self, group: GroupId, replica: ReplicaId, salvage: Salvage) -> Option<RecoveredGroup> {
-        let handles = &self.handles;
-        let begun = self.handles.env.clock.now();
-        handles.repair.damaged.lock().insert(group, (replica, Arc::new(salvage)));
-        while !handles.topology.was_dropped(group) {
-            let why = match handles.repair.attempt(group).await {
-                Ok(recovered) => return Some(recovered),
-                Err(why) => why,
-            };
-            let state = format!(
-                "is corrupt and awaiting repair: {why}. If this persists, back up all nodes and restore the \
-                     cluster"
-            );
-            handles.replicas.starting.lock().insert(group, state);
-            let is_late = handles.env.clock.now().saturating_sub(begun) >= REPAIR_TIMEOUT;
-            if is_late && self.survey_peers(group, |_, _| true, None).await.is_confirmed {
-                tracing::warn!(partition = %group, %why, "repair failed; the replica will rejoin under a new id and \
-                    copy its data from other nodes");
-                break;
+    async fn inspect_log(&self, group: GroupId) -> io::Result<Local> {
+        let has_vote = self.handles.replicas.wal.groups().get(&group).is_some_and(|log| log.vote.is_some());
+        let log = self.written_log(group);
+        let snapshots = self.snapshot_store(group, no_barrier());
+        let covered = match snapshots.load().await {
+            Ok(snapshot) => snapshot.and_then(|snapshot| snapshot.meta.last_log_id).map(|id| id.index),
+            Err(error) if error.kind() != io::ErrorKind::InvalidData => return Err(error),
+            Err(error) if log.is_some() => {
+                tracing::error!(%error, "a snapshot is corrupt; repairing the replica from peers");
+                return Ok(Local::SnapshotCorrupt);
             }
-            handles.env.clock.sleep(RETRY_INTERVAL).await;
+            Err(_) => None,
+        };
+
+        let purged = log.as_ref().and_then(|log| log.purged.as_ref()).map(|(index, _)| *index);
+        if covered < purged {
+            tracing::error!(partition = %group, ?covered, ?purged, "the replica's snapshot is missing");
+            return Ok(Local::SnapshotMissing);
         }
-        None
+        if !has_vote && !probe::planted("missing-log-ignored") {
+            return Ok(Local::LogMissing);
+        }
+
+        let last_index = snapshots.last_index(log.as_ref()).await?;
+        let intact = |last_index| Local::Intact { last_index, is_empty: last_index == 0 && covered.is_none() };
+        Ok(last_index.map_or(Local::Lost, intact))
+    }
+
+    /// Copies a replica's intact log to its salvage file.
+    pub(super) async fn salvage(&self, group: GroupId) -> io::Result<()> {
+        let log = self.written_log(group).unwrap_or_default();
+        let salvage = Salvage::from_intact_log(&self.handles.replicas.wal, group, &log).await?;
+        salvage.save(&*self.handles.env.disk, group).await
+    }
+
+    /// Makes one attempt to repair a replica. Returns the reason if the attempt failed.
+    pub(super) async fn repair(&self, group: GroupId) -> io::Result<Option<String>> {
+        let repair = &self.handles.repair;
+        let replica = self.replica_id(group).await?;
+        let is_loaded = repair.salvages.lock().contains_key(&group);
+        if !is_loaded {
+            let salvage = Salvage::load(&*self.handles.env.disk, group).await?;
+            let salvage = salvage.ok_or_else(|| io::Error::other("the salvage file has disappeared"))?;
+            repair.salvages.lock().insert(group, (replica, Arc::new(salvage)));
+        }
+
+        let repaired = match repair.attempt(group).await {
+            Ok(repaired) => repaired,
+            Err(why) => return Ok(Some(why.to_string())),
+        };
+        // No voter has cast a vote yet. Without the initial vote, the log would count as missing.
+        if repaired.vote.is_none() {
+            self.save_initial_vote(group, replica).await?;
+        }
+        Ok(None)
+    }
+
+    pub(super) async fn remove_salvage(&self, group: GroupId) -> io::Result<()> {
+        Salvage::remove(&*self.handles.env.disk, group).await
+    }
+
+    /// Durably ends the replica's incarnation. `is_replaced` is `false` if the group has moved away.
+    pub(super) async fn mark_lost(&self, group: GroupId, is_replaced: bool) -> io::Result<()> {
+        let mut identity = self.identity.lock().await;
+        sometimes!(is_replaced, "a replica had lost acknowledged entries");
+        // If the group moved away and is now moving back, its data was deleted on purpose.
+        if is_replaced && (!identity.is_lost(group) || self.handles.topology.is_stable_on_node(group)) {
+            tracing::error!(partition = %group, "the replica has lost data; it will rejoin under a new id and copy \
+                its data from other nodes");
+        }
+
+        // The mark stays in memory if saving fails, so that the incarnation cannot run again.
+        identity.lose(group);
+        identity.save(&self.handles.env.disk).await
+    }
+
+    /// Deletes a group's log, snapshot and salvage file, and begins the next incarnation's log.
+    pub(super) async fn reset_log(&self, group: GroupId, floor: u16) -> io::Result<()> {
+        let replica = self.identity.lock().await.next_replica(group, floor);
+        self.handles.replicas.wal.forget_group(group);
+        self.save_initial_vote(group, replica).await?;
+        self.snapshot_store(group, no_barrier()).forget().await
+    }
+
+    async fn save_initial_vote(&self, group: GroupId, replica: ReplicaId) -> io::Result<()> {
+        let vote = VoteV1 { term: 0, voted_for: replica.0, committed: false };
+        self.handles.replicas.wal.save_vote(group, vote.to_bytes()).await
+    }
+
+    /// Durably begins the next incarnation, whose number is higher than `floor`.
+    pub(super) async fn save_incarnation(&self, group: GroupId, floor: u16) -> io::Result<()> {
+        let mut identity = self.identity.lock().await;
+        identity.cluster_id = self.handles.membership.cluster_id.get().copied();
+        identity.update(&self.handles.env.disk, |identity| identity.begin(group, floor)).await.map(drop)
     }
 }

@@ -162,8 +162,8 @@ impl NodeHandles {
             context = LeaderContext { uses: env, options, topology, prepared, clock_monitor, machine, backup, rules, keys,
                 observers, detector; }
             replicas = LocalReplicas { uses: env, options, topology, machine, rpc, rules, backup; owns: wal; defaults: meta,
-                control, partitions, audits, control_hint, bootstrap_ready, acknowledged, starting, ending; }
-            repair = LogRepair { uses: env, options, topology, rpc, replicas; defaults: damaged; }
+                control, partitions, audits, control_hint, acknowledged, lifecycles; }
+            repair = LogRepair { uses: env, options, topology, rpc, replicas; defaults: salvages; }
             control = ControlClient { uses: env, options, topology, keyring, prepared, clock_monitor, rpc, rules,
                 replicas; defaults: asked_tenants, heard, rate_limits, pages, tenants_wanted, nudged; }
             reader = AuditReader { uses: env, options, topology, prepared, rpc, rules, keys, replicas;

@@ -248,7 +248,7 @@ async fn verified_size(proofs: &Proofs, store: &AuditStore, note: &str) -> Resul
 /// Returns a signed checkpoint of all leaves that the local replica has applied, after waiting for
 /// the segment writer to store them.
 async fn local_newest(proofs: &Proofs, group: GroupId) -> Result<PublishedResponseV1, Problem> {
-    let has_started = !proofs.replicas.starting.lock().contains_key(&group);
+    let has_started = !proofs.replicas.is_starting(group);
     let Some(replica) = proofs.replicas.partition(group).filter(|_| has_started) else {
         return Ok(PublishedResponseV1::Absent);
     };

@@ -86,8 +86,7 @@ pub async fn run(storage: Arc<AuditStorage>) {
         }
         let texts = &storage.reader.texts;
         let here: BTreeSet<_> = storage.replicas.partitions().iter().map(|replica| replica.store.log()).collect();
-        for log in
-            texts.logs().into_iter().filter(|log| !here.contains(log) && storage.replicas.starting.lock().is_empty())
+        for log in texts.logs().into_iter().filter(|log| !here.contains(log) && storage.replicas.starting().is_empty())
         {
             for first in texts.of_log(log) {
                 let _ = texts.remove((log, first)).await;

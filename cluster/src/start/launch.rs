@@ -1,0 +1,171 @@
+//! Starts a replica's state machine, its Raft core and its background tasks.
+
+use std::io;
+use std::sync::Arc;
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
+
+use nethical_audit_store::AuditStore;
+use nethical_audit_store::backup::Seed;
+use nethical_env::Fault;
+use nethical_protocol::ids::{GroupId, ReplicaId};
+use nethical_protocol::probe;
+use nethical_raft::group::{Group, GroupParts};
+use nethical_raft::log_store::LogStore;
+use nethical_raft::machine::Machine;
+use nethical_raft::snapshot::SealBarrier;
+
+use crate::agents::names;
+use crate::audit::storage::text_index;
+use crate::backup::source::{Source, StateMachine};
+use crate::backup::{offload, writer};
+use crate::decide::apply::PartitionMachine;
+use crate::decide::replica::PartitionReplica;
+use crate::erasure::erase;
+use crate::notifications::dispatch;
+use crate::replicas::SystemReplica;
+use crate::replicas::meta::MetaMachine;
+use crate::rules::ControlMachine;
+use crate::rules::cluster_log::ClusterLog;
+use crate::runtime::tasks::children::{Children, Restart};
+use crate::split;
+use crate::start::handles::NodeHandles;
+use crate::start::{Starter, no_barrier};
+
+type Start = fn(&NodeHandles, Arc<PartitionReplica>) -> BoxFuture<'static, ()>;
+
+/// The tasks of each partition replica, besides its segment writer and its backup writer.
+const PARTITION_TASKS: [(&str, Restart, Start); 7] = [
+    ("leadership", Restart::Replica, |_, replica| replica.follow().boxed()),
+    ("erasure", Restart::Task, |handles, replica| erase::run(handles.erasure.clone(), replica).boxed()),
+    ("text-purge", Restart::Task, |handles, replica| text_index::run_purge(handles.storage.clone(), replica).boxed()),
+    ("splits", Restart::Task, |handles, replica| split::run(handles.splits.clone(), replica).boxed()),
+    ("name-recovery", Restart::Task, |handles, replica| names::run(handles.agents.clone(), replica).boxed()),
+    ("notifications", Restart::Task, |handles, replica| dispatch::run(handles.notifications.clone(), replica).boxed()),
+    ("housekeeping", Restart::Task, |_, replica| replica.run_housekeeping().boxed()),
+];
+
+impl Starter {
+    /// Starts a group's replica from its log and snapshot, and returns its id. `seed` is the audit
+    /// log from a backup, if the group is being restored.
+    pub(super) async fn launch(
+        &self,
+        id: GroupId,
+        seed: Option<Seed>,
+        children: &mut Children,
+    ) -> io::Result<ReplicaId> {
+        let handles = &self.handles;
+        let replica = self.replica_id(id).await?;
+        let log = LogStore::new(handles.replicas.wal.clone(), id, self.written_log(id).as_ref())?;
+        log.observe_start(replica);
+
+        match id {
+            GroupId::META => {
+                let machine = Arc::new(Mutex::new(MetaMachine::default()));
+                let group = self.start_core(id, replica, log, machine.clone(), no_barrier()).await?;
+                *handles.replicas.meta.write() = Some(SystemReplica { group, machine });
+            }
+            GroupId::CONTROL => {
+                let (store, barrier) = self.open_audit(id, seed, children).await?;
+                let cluster_log = ClusterLog::new(&handles.options.cluster, store.clone());
+                let machine = Arc::new(Mutex::new(ControlMachine::new(cluster_log)));
+                let group = self.start_core(id, replica, log, machine.clone(), barrier).await?;
+                let system = SystemReplica { group: group.clone(), machine: machine.clone() };
+                *handles.replicas.control.write() = Some(system);
+                self.start_backup(group, Source { store, machine: StateMachine::Control(machine) }, children).await?;
+            }
+            _ => self.launch_partition(id, replica, log, seed, children).await?,
+        }
+        Ok(replica)
+    }
+
+    async fn launch_partition(
+        &self,
+        id: GroupId,
+        replica: ReplicaId,
+        log: LogStore,
+        seed: Option<Seed>,
+        children: &mut Children,
+    ) -> Result<(), Fault> {
+        let handles = &self.handles;
+        nethical_env::pass(&*handles.env.clock, "partition.start").await;
+        handles.keys.ring_keys.reopen(id);
+        let (store, barrier) = self.open_audit(id, seed, children).await?;
+        let first_era = if probe::planted("first-leaf-in-current-era") {
+            store.log().era
+        } else {
+            handles.topology.now().id_of(id, 0).log.era
+        };
+        let machine = Arc::new(Mutex::new(PartitionMachine::begun_in(first_era, store.clone())?));
+        let group = self.start_core(id, replica, log, machine.clone(), barrier).await?;
+
+        let source = Source { store: store.clone(), machine: StateMachine::Partition(machine.clone()) };
+        let partition = PartitionReplica::new(handles.context.clone(), group.clone(), machine, store);
+        handles.replicas.put_partition(partition.clone());
+
+        self.start_backup(group, source, children).await?;
+        for (name, restart, start) in PARTITION_TASKS {
+            let handles = handles.clone();
+            let partition = partition.clone();
+            children.spawn(name, restart, move || start(&handles, partition.clone())).await?;
+        }
+        Ok(())
+    }
+
+    async fn start_core(
+        &self,
+        id: GroupId,
+        replica: ReplicaId,
+        log: LogStore,
+        machine: Arc<Mutex<dyn Machine>>,
+        barrier: SealBarrier,
+    ) -> Result<Group, Fault> {
+        let timing = self.handles.options.timing;
+        let env = self.handles.env.clone();
+        let snapshot_store = self.snapshot_store(id, barrier);
+        Group::start(GroupParts { id, replica, timing, env, log, snapshot_store, machine }).await
+    }
+
+    async fn start_backup(&self, group: Group, source: Source, children: &mut Children) -> Result<(), Fault> {
+        let backups = self.handles.backups.clone();
+        let Some(repository) = backups.repository.clone() else { return Ok(()) };
+        let run = move || writer::run(backups.clone(), repository.clone(), group.clone(), source.clone()).boxed();
+        children.spawn("backup-writer", Restart::Task, run).await
+    }
+
+    /// Opens a Raft group's audit segments and starts the task that writes them.
+    async fn open_audit(
+        &self,
+        group: GroupId,
+        seed: Option<Seed>,
+        children: &mut Children,
+    ) -> Result<(Arc<AuditStore>, SealBarrier), Fault> {
+        let log = self.handles.topology.now().log(group);
+        let env = &self.handles.env;
+        let cluster = &self.handles.options.cluster;
+        let store = match seed {
+            Some(seed) => AuditStore::restore(env.disk.clone(), cluster, log, &seed, &*env.clock).await,
+            None => AuditStore::open(env.disk.clone(), cluster, log).await,
+        };
+        let store = store.map_err(|error| Fault(format!("audit segments of partition {group}: {error}")))?;
+        for lost in self.handles.topology.now().lost_records(&[group], 0) {
+            store.accept_loss(lost.first..lost.last + 1);
+        }
+        offload::attach(&self.handles.backups, &store);
+        self.handles.replicas.put_audit(store.clone());
+
+        // After a panic, the store may count records that it never wrote, so it must be reopened.
+        let written = store.clone();
+        let host = self.handles.segment_writer.clone();
+        children.spawn("segment-writer", Restart::Replica, move || written.clone().seal(host.clone()).boxed()).await?;
+
+        let sealing = store.clone();
+        let barrier: SealBarrier = Arc::new(move |leaves| {
+            let store = sealing.clone();
+            async move { store.barrier(leaves).await }.boxed()
+        });
+        Ok((store, barrier))
+    }
+}
