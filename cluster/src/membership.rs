@@ -152,7 +152,7 @@ rpcs! {
     109 via Never: JoinRequestV2 => JoinResponseV2;
     110: ReplicasRequestV1 => ReplicasResponseV1;
     111: TopologyRequestV1 => Option<Topology>;
-    130: SettingsRequestV1 => SettingsResponseV1;
+    130: SettingsRequestV1 => Option<SettingsResponseV1>;
     182: ConfirmClockRequestV1 => ConfirmClockResponseV1;
 }
 

@@ -1,7 +1,7 @@
 //! The Raft replicas on this node, and helpers that find and call the leader of a Raft group.
 //!
-//! Each partition is one Raft group. There are also two *system groups*. The *control group* stores
-//! the cluster's configuration, and the *meta group* stores the cluster's id and initial members.
+//! Each partition is one Raft group. One more group, the *control group*, stores the cluster's
+//! configuration.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,7 +20,6 @@ use nethical_raft::wal::Wal;
 use crate::decide::actor::term::LeaderState;
 use crate::decide::replica::PartitionReplica;
 use crate::replicas::lifecycle::State;
-use crate::replicas::meta::MetaMachine;
 use crate::residency::{Residency, VisiblePartitions};
 use crate::rules::ControlMachine;
 use crate::rules::cache::Rules;
@@ -32,7 +31,6 @@ use crate::runtime::topology::TopologyWatch;
 
 pub mod leaders;
 pub mod lifecycle;
-pub mod meta;
 
 /// Maximum number of audit logs with unreadable segments that a node names in a status response.
 const UNREADABLE_LOGS_MAX: usize = 16;
@@ -48,8 +46,6 @@ pub struct LocalReplicas {
     pub backup: Arc<BackupState>,
     /// Write-ahead log of the node.
     pub wal: Wal,
-    /// Replica of the meta group, if this node has one.
-    pub meta: RwLock<Option<SystemReplica<MetaMachine>>>,
     /// Replica of the control group, if this node has one.
     pub control: RwLock<Option<SystemReplica<ControlMachine>>>,
     pub(crate) partitions: RwLock<BTreeMap<GroupId, Arc<PartitionReplica>>>,
@@ -62,7 +58,7 @@ pub struct LocalReplicas {
     pub(crate) lifecycles: Mutex<BTreeMap<GroupId, State>>,
 }
 
-/// A replica of a system group, which is the meta group or the control group.
+/// A replica of the control group.
 pub struct SystemReplica<M> {
     /// Handle to the replica's Raft group.
     pub group: Group,
@@ -133,10 +129,9 @@ impl LocalReplicas {
         self.audits.write().insert(store.log().group, store);
     }
 
-    /// Returns the Raft handle of this node's replica of a partition or system group.
+    /// Returns the Raft handle of this node's replica of a partition or the control group.
     pub fn replica(&self, group: GroupId) -> Option<Group> {
         match group {
-            GroupId::META => self.meta.read().as_ref().map(|system| system.group.clone()),
             GroupId::CONTROL => self.control.read().as_ref().map(|system| system.group.clone()),
             group => self.partition(group).map(|replica| replica.group.clone()),
         }
@@ -156,7 +151,6 @@ impl LocalReplicas {
         }
 
         match group {
-            GroupId::META => *self.meta.write() = None,
             GroupId::CONTROL => *self.control.write() = None,
             group => drop(self.partitions.write().remove(&group)),
         }
@@ -169,8 +163,8 @@ impl LocalReplicas {
 
     /// Returns the Raft handles of all replicas on this node, ordered by group id.
     pub fn replicas(&self) -> Vec<Group> {
-        let system = [GroupId::META, GroupId::CONTROL].into_iter().filter_map(|group| self.replica(group));
-        system.chain(self.partitions().iter().map(|replica| replica.group.clone())).collect()
+        let control = self.replica(GroupId::CONTROL).into_iter();
+        control.chain(self.partitions().iter().map(|replica| replica.group.clone())).collect()
     }
 
     /// Returns `true` if the agent's hash slot belongs to the partition that `leader_state` leads.
@@ -220,7 +214,7 @@ impl LocalReplicas {
 
     /// Returns the rule that decides which audit record bodies may be deleted from the segment
     /// files of `store`, because they have expired or were erased. The rule is derived from the
-    /// partition state that this node has applied. The system groups get the default rule.
+    /// partition state that this node has applied. The control group gets the default rule.
     pub fn drop_rule(&self, store: &AuditStore) -> Rule {
         let stored = store.stored().0;
         let Some(replica) = self.partition(store.log().group) else { return Rule::default() };

@@ -49,8 +49,7 @@ numeric_id! {
     ReplicaId(u64)
 }
 numeric_id! {
-    /// Id of a Raft group. Group 0 is the meta group, group 1 is the control group, and partitions
-    /// start at 2.
+    /// Id of a Raft group. Group 1 is the control group, and partitions start at 2.
     GroupId(u32)
 }
 numeric_id! {
@@ -71,17 +70,13 @@ numeric_id! {
 }
 
 impl GroupId {
-    /// The meta group. This Raft group stores only the record of how the cluster was bootstrapped,
-    /// and never any tenant data.
-    pub const META: GroupId = GroupId(0);
     /// The control group. This Raft group stores the cluster's tenants, limits, policy bundles and
     /// tenant-wide holds.
     pub const CONTROL: GroupId = GroupId(1);
     /// Id of the first partition that hosts agents.
     pub const FIRST_PARTITION: u32 = 2;
 
-    /// Returns `true` if the group is a partition that hosts agents, and not the meta or control
-    /// group.
+    /// Returns `true` if the group is a partition that hosts agents, and not the control group.
     pub fn is_partition(self) -> bool {
         self.0 >= Self::FIRST_PARTITION
     }

@@ -132,8 +132,7 @@ impl HomeStatus {
 pub struct PartitionStatus {
     /// The partition's number.
     pub id: u32,
-    /// Name of the partition's home. Empty for the two cluster-wide Raft groups (the meta and
-    /// control groups), which have no home.
+    /// Name of the partition's home. Empty for the control group, which has no home.
     pub home: String,
     /// Desired number of replicas.
     pub replication_factor: u32,

@@ -1,10 +1,9 @@
 //! The cluster topology: its members, its [`home`]s (named sets of partitions), and the nodes that
 //! host each partition's replicas.
 //!
-//! Besides the partitions, a cluster has two more Raft groups. The *meta group* stores only the
-//! bootstrap record. The *control group* stores the cluster's configuration, and replicates a log
-//! of topology [`Change`]s. Every node applies these changes in order and arrives at the same
-//! topology. The [`plan`] module chooses the next change.
+//! Besides the partitions, a cluster has one more Raft group. The *control group* stores the
+//! cluster's configuration, and replicates a log of topology [`Change`]s. Every node applies these
+//! changes in order and arrives at the same topology. The [`plan`] module chooses the next change.
 //!
 //! For each partition, the topology has a *placement*. It lists the *desired* nodes, which should
 //! host the partition's replicas (`wanted`), and the *former* nodes, which may still store its
@@ -145,8 +144,7 @@ pub type RoundTrips = BTreeMap<String, BTreeMap<String, u32>>;
 pub struct Placement {
     /// The partition's id.
     pub group: GroupId,
-    /// The name of the partition's home. Empty for the two cluster-wide Raft groups (the meta and
-    /// control groups), which have no home.
+    /// The name of the partition's home. Empty for the control group, which has no home.
     pub home: String,
     /// True once the partition is open, which means ready for use. A partition that is added to a
     /// running cluster must be set up first. Until it is open, it has no agents and cannot move.

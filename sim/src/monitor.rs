@@ -166,10 +166,9 @@ impl Inner {
 /// on that node are included.
 pub fn leaderships(running: &RunningNode) -> Vec<(GroupId, Leadership)> {
     let handles = &running.handles;
-    let meta = handles.replicas.meta.read().as_ref().map(|plain| (GroupId::META, *plain.group.leadership().borrow()));
     let control =
         handles.replicas.control.read().as_ref().map(|plain| (GroupId::CONTROL, *plain.group.leadership().borrow()));
     let partitions = handles.replicas.partitions();
     let partitions = partitions.iter().map(|replica| (replica.group.id(), *replica.group.leadership().borrow()));
-    meta.into_iter().chain(control).chain(partitions).collect()
+    control.into_iter().chain(partitions).collect()
 }

@@ -185,7 +185,7 @@ fn role_of(rotation: &KeyRotation, node: NodeId) -> SigningRole {
 
 /// Returns the groups that have an audit log.
 fn audited(rotation: &KeyRotation) -> impl Iterator<Item = GroupId> {
-    rotation.topology.groups().filter(|group| rotation.topology.has_audit(*group))
+    rotation.topology.groups()
 }
 
 /// Returns all other nodes that sign checkpoints.

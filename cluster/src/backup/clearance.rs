@@ -99,7 +99,7 @@ async fn refusal_of_others(term: &Term<'_>) -> Option<String> {
             return Some(why.clone());
         }
         let passed = || answers.values().flat_map(|answer| answer.compared.iter().chain(&answer.cleared));
-        if backups.topology.groups().all(|group| group == GroupId::META || passed().any(|one| *one == group)) {
+        if backups.topology.groups().all(|group| passed().any(|one| *one == group)) {
             break;
         }
         clock.sleep(POLL_INTERVAL).await;

@@ -12,7 +12,7 @@ use crate::backup::Backups;
 use crate::backup::offload::offload_if_due;
 use crate::backup::repository::{BackupError, BackupResult, GroupBackup, ManifestV1, Repository};
 use crate::backup::source::{read_base, read_file};
-use crate::runtime::backup_state::BackupCheck;
+use crate::runtime::backup_state::{BackupCheck, CATALOG_CHECK};
 
 fn other(why: &str) -> BackupError {
     BackupError::Other(why.to_owned())
@@ -32,7 +32,7 @@ pub(super) async fn bootstrap_record(backups: &Backups) {
     let state = &backups.replicas.backup;
     let Some(cluster_id) = backups.options.restored else { return };
     if backups.topology.bootstrap_record().is_some() || state.restored_record.get().is_some() {
-        state.set_backup_check(GroupId::META, BackupCheck::Cleared);
+        state.set_backup_check(CATALOG_CHECK, BackupCheck::Cleared);
         return;
     }
     let read = async {
@@ -46,7 +46,7 @@ pub(super) async fn bootstrap_record(backups: &Backups) {
     };
     match read.await {
         Ok(catalog) => drop(state.restored_record.set(catalog.record)),
-        Err(error) => drop(state.set_backup_check(GroupId::META, BackupCheck::Pending(error.to_string()))),
+        Err(error) => drop(state.set_backup_check(CATALOG_CHECK, BackupCheck::Pending(error.to_string()))),
     }
 }
 

@@ -327,7 +327,7 @@ impl Offline {
         let mut reports = Vec::new();
         // Save the control group first. A partition's backup must not depend on configuration
         // changes that are missing from the control group's backup.
-        for group in survivor.recovered.groups.keys().copied().filter(|group| *group != GroupId::META) {
+        for group in survivor.recovered.groups.keys().copied() {
             let failed =
                 |error: BackupError| GroupReport { partition: group, entries: 0, result: error.to_string(), ok: false };
             reports.push(survivor.save(group).await.unwrap_or_else(failed));

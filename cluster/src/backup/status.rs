@@ -39,7 +39,7 @@ pub struct Verified {
 }
 
 fn led(backups: &Backups) -> Vec<Group> {
-    let is_led = |group: &Group| group.id() != GroupId::META && backups.replicas.has_quorum(group);
+    let is_led = |group: &Group| backups.replicas.has_quorum(group);
     backups.replicas.replicas().into_iter().filter(is_led).collect()
 }
 
@@ -107,7 +107,7 @@ pub async fn status(backups: &Backups, waits: bool) -> BackupStatus {
         }
         backup
     };
-    let partitions: Vec<_> = backups.topology.groups().filter(|group| *group != GroupId::META).map(of_group).collect();
+    let partitions: Vec<_> = backups.topology.groups().map(of_group).collect();
     let is_ok =
         |backup: &PartitionBackup| backup.problem.is_none() && backup.until_ns.is_some() && (backup.current || !waits);
     BackupStatus {
@@ -132,7 +132,7 @@ pub(super) fn publish(backups: &Backups) {
         _ => Duration::from_nanos(clock.wall_ns().saturating_sub(at_ns)).as_secs_f64(),
     };
     let leads = |id| led.iter().any(|group| group.id() == id);
-    for id in backups.topology.groups().filter(|id| *id != GroupId::META) {
+    for id in backups.topology.groups() {
         let at_ns = backups.replicas.backup.progress(id).map_or(0, |progress| progress.at_ns);
         gauge!(AGE_SECONDS, "partition" => id.to_string()).set(if leads(id) { age(at_ns) } else { 0.0 });
     }

@@ -512,7 +512,7 @@ mod tests {
             ControlCommandV1::Signing(SigningCommandV1::Retire { generation: 1 }),
             ControlCommandV1::Topology(TopologyChangeV1 {
                 bootstrapped: None,
-                change: Change::Unpinned { group: GroupId::META },
+                change: Change::Unpinned { group: GroupId::CONTROL },
             }),
             ControlCommandV1::EndTenant(TenantDeletedV1 {
                 tenant: name(),

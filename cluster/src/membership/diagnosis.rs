@@ -101,7 +101,7 @@ impl<'a> Triage<'a> {
     fn margin(&self) -> String {
         let single: Vec<_> = self.partitions.iter().filter(|group| group.replicas.len() == 1).collect();
         let homes: Vec<&str> = single.iter().map(|group| group.home.as_str()).sorted().dedup().collect();
-        let needed = self.status.groups.iter().filter(|group| GroupId(group.id) != GroupId::META);
+        let needed = self.status.groups.iter();
         let spare = needed.map(|group| group.healthy_replicas.len().saturating_sub(group.replicas.len() / 2 + 1)).min();
         match (self.unready.first(), self.headless.first()) {
             (Some(node), _) if self.loss().is_none() => format!(", but node {} is not ready", node.id),

@@ -1,8 +1,11 @@
-//! Plans the initial topology of a cluster. This runs on the leader of the meta group, which is the
-//! Raft group that stores the bootstrap record.
+//! Plans the initial topology of a cluster. This runs on the *creator*, which is the initial member
+//! with the lowest id among those that have the setting `cluster.bootstrap`.
+//!
+//! The creator proceeds only if every initial member responds and none has a cluster id. A cluster
+//! is therefore not created again as long as one of these nodes still belongs to it.
 //!
 //! Each initial member knows only the settings for its own region's home, and its own round-trip
-//! times. The leader collects both from all members before any partition is created. This ensures
+//! times. The creator collects both from all members before any partition is created. This ensures
 //! that no record is ever stored outside the regions that its home allows.
 
 use std::collections::BTreeMap;
@@ -26,26 +29,55 @@ use crate::runtime::topology;
 const TIMEOUT: Duration = Duration::from_secs(3);
 
 impl SettingsRequestV1 {
-    pub(crate) async fn handle(self, membership: Arc<Membership>, _: NodeId) -> SettingsResponseV1 {
+    pub(crate) async fn handle(self, membership: Arc<Membership>, _: NodeId) -> Option<SettingsResponseV1> {
         for _ in 0..SAMPLES_MIN {
             probe_all(&membership).await;
         }
         let round_trips_ms = membership.round_trips.by_region(&membership.topology.now(), membership.options.node);
-        SettingsResponseV1 { home: membership.options.home.clone(), round_trips_ms }
+        let home = membership.options.home.clone();
+        let may_create = may_create(&membership);
+        membership.cluster_id.get().is_none().then_some(SettingsResponseV1 { home, round_trips_ms, may_create })
     }
 }
 
-/// Plans the topology for the bootstrap record. Returns `None` if any initial member does not
-/// respond.
+/// Returns `true` if this node is allowed to create a cluster, and does not belong to one.
+pub(super) fn may_create(membership: &Membership) -> bool {
+    membership.options.bootstrap && !membership.options.joins && membership.cluster_id.get().is_none()
+}
+
+async fn settings_of(membership: &Membership, node: NodeId) -> Option<(NodeId, SettingsResponseV1)> {
+    Some((node, membership.rpc.call_any(node, &SettingsRequestV1 {}, TIMEOUT).await.flatten()?))
+}
+
+async fn settings_of_all(membership: &Membership, nodes: &[NodeId]) -> Option<BTreeMap<NodeId, SettingsResponseV1>> {
+    let mut calls = Vec::new();
+    for node in nodes {
+        calls.push(settings_of(membership, *node));
+    }
+    join_all(calls).await.into_iter().collect()
+}
+
+/// Plans the topology for the bootstrap record. Returns `None` if another node is the creator, or
+/// if any initial member does not respond or already has a cluster id.
 ///
 /// # Errors
 /// Fails if the members' home settings contradict each other or cannot be satisfied.
 pub(super) async fn plan(membership: &Membership) -> Result<Option<Topology>, Refusal> {
     let initial = topology::of_options(&membership.options);
-    let asked = initial.members.iter().map(|member| async {
-        Some((member.node, membership.rpc.call_any(member.node, &SettingsRequestV1 {}, TIMEOUT).await?))
-    });
-    let Some(answers) = join_all(asked).await.into_iter().collect() else { return Ok(None) };
+    let nodes: Vec<NodeId> = initial.members.iter().map(|member| member.node).collect();
+    let lower = nodes.partition_point(|node| *node < membership.options.node);
+    for node in &nodes[..lower] {
+        if settings_of(membership, *node).await.is_none_or(|(_, settings)| settings.may_create) {
+            return Ok(None);
+        }
+    }
+
+    // The first round shows that all members are running, so that the second round measures the
+    // round-trip times between all of them.
+    if settings_of_all(membership, &nodes).await.is_none() {
+        return Ok(None);
+    }
+    let Some(answers) = settings_of_all(membership, &nodes).await else { return Ok(None) };
     let refused = |why| Refusal::Differs(format!("the cluster cannot be bootstrapped: {why}"));
     combine(initial, answers, membership.options.partitions).map(Some).map_err(refused)
 }
@@ -57,7 +89,7 @@ fn combine(
 ) -> Result<Topology, String> {
     let mut homes = Vec::<(NodeId, HomeSpec)>::new();
     let mut round_trips = RoundTrips::new();
-    for (node, SettingsResponseV1 { home, round_trips_ms }) in answers {
+    for (node, SettingsResponseV1 { home, round_trips_ms, .. }) in answers {
         round_trips.entry(initial.region(node).to_owned()).or_insert(round_trips_ms);
         match homes.iter().find(|(_, known)| known.name == home.name) {
             Some((first, known)) if *known != home => {
@@ -84,7 +116,7 @@ mod tests {
             let answer = |one: &RingNode| {
                 let residency = resident.contains(&one.node.0).then(|| one.region.clone()).into_iter().collect();
                 let home = HomeSpec { residency, ..HomeSpec::of_region(&one.region) };
-                (one.node, SettingsResponseV1 { home, round_trips_ms: BTreeMap::new() })
+                (one.node, SettingsResponseV1 { home, round_trips_ms: BTreeMap::new(), may_create: true })
             };
             combine(Topology::initial(&nodes, 3), nodes.iter().map(answer).collect(), None)
         };

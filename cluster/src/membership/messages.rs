@@ -137,7 +137,8 @@ message! {
     /// Requests the bootstrap record.
     struct BootstrapRequestV1 {}
 
-    /// Requests the settings that an initial member contributes to the bootstrap record.
+    /// Requests the settings that an initial member contributes to the bootstrap record. A node
+    /// that already has a cluster id sends an empty response.
     struct SettingsRequestV1 {}
 
     /// The settings that an initial member contributes to the bootstrap record.
@@ -146,6 +147,8 @@ message! {
         pub home: HomeSpec,
         /// Round-trip time from the member to each other region, in milliseconds.
         pub round_trips_ms: BTreeMap<String, u32>,
+        /// Whether the member's configuration allows it to create the cluster.
+        pub may_create: bool,
     }
 
     /// Requests the receiver's topology, so that the sender can check whether it is still a member.

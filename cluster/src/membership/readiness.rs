@@ -9,6 +9,7 @@ use nethical_protocol::topology::MemberState;
 
 use crate::decide::replica::PartitionReplica;
 use crate::membership::Membership;
+use crate::runtime::backup_state::CATALOG_CHECK;
 use crate::runtime::bootstrap::Refusal;
 
 impl Membership {
@@ -37,7 +38,7 @@ impl Membership {
         ];
         if self.replicas.backup.is_configured() || self.replicas.backup.witness_refusal.get().is_some() {
             let cleared = || Ok("is not blocking any replica on this node".to_owned());
-            let counts = |group: GroupId| group == GroupId::META || self.topology.is_stable_on_node(group);
+            let counts = |group: GroupId| group == CATALOG_CHECK || self.topology.is_stable_on_node(group);
             checks.insert(1, check("backup", self.replicas.backup.obstacle(counts).map_or_else(cleared, Err)));
         }
         // An expired certificate does not break established connections, so the node may still
@@ -72,9 +73,15 @@ impl Membership {
                     "this node has no bootstrap record yet, and node {absent} is unreachable: all initial nodes must \
                      be running when a cluster first starts"
                 ),
-                None => {
-                    "this node has no bootstrap record yet: it is waiting for the cluster's initial settings".to_owned()
+                None if self.cluster_id.get().is_some() => {
+                    "this node belongs to an existing cluster, but has lost its bootstrap record: set cluster.joined \
+                     and list the current members in [[peers]], or restore the cluster if it has no other node"
+                        .to_owned()
                 }
+                None => "this node has no bootstrap record yet. A new cluster needs cluster.bootstrap on an initial \
+                    node, and no node may have data that is left over from a test cluster. An existing cluster needs \
+                    a quorum"
+                    .to_owned(),
             }),
         }
     }

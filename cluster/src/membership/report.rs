@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use nethical_protocol::ids::{GroupId, NodeId};
+use nethical_protocol::ids::NodeId;
 use nethical_raft::group::{Group, Progress};
 
 use crate::audit::signing;
@@ -56,9 +56,7 @@ fn group_report(membership: &Membership, group: &Group, leaves: u64) -> GroupRep
 /// group's leader can refuse requests too: like a partition leader, it must first verify that its
 /// log is not older than its backup.
 fn refusal(membership: &Membership, group: &Group) -> Option<String> {
-    if let Some(problem) =
-        membership.replicas.backup.require_backup_checked(group.id()).err().filter(|_| group.id() != GroupId::META)
-    {
+    if let Err(problem) = membership.replicas.backup.require_backup_checked(group.id()) {
         return Some(problem.detail);
     }
     let replica = membership.replicas.partition(group.id())?;

@@ -1,8 +1,8 @@
 //! Background maintenance of a node's Raft groups: takes snapshots, compacts logs and runs
 //! the health check for leadership.
 //!
-//! This module also fetches the *bootstrap record*, which contains the cluster's id and initial
-//! members. The record is stored in a Raft group of its own, the *meta group*.
+//! This module also creates or fetches the *bootstrap record*, which contains the cluster's id and
+//! initial members.
 //!
 //! All Raft groups on a node share one write-ahead log (WAL), which consists of segment files. A
 //! group *pins* a segment while the group's log entries prevent that segment from being recycled.
@@ -10,13 +10,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures::future::join_all;
 
-use nethical_env::timeout;
 use nethical_protocol::ids::GroupId;
 use nethical_protocol::limits::{SNAPSHOT_LOG_BYTES, WAL_PINNED_SEGMENTS_MAX};
-use nethical_protocol::topology::Topology;
 use nethical_protocol::{buggify, probe};
 use nethical_raft::group::{Group, Progress};
 
@@ -25,7 +22,6 @@ use crate::membership::messages::BootstrapRequestV1;
 use crate::membership::voters::{self, ReconfiguringGroups};
 use crate::membership::{Membership, first_homes};
 use crate::runtime::bootstrap::{BootstrapRecordV1, Refusal};
-use crate::runtime::message::Message;
 
 /// Minimum time between two snapshots of a group, in milliseconds.
 const SNAPSHOT_EVERY_MS: u64 = 5_000;
@@ -41,13 +37,10 @@ const HELD_SEGMENTS_MAX: u64 = 64;
 /// Maximum number of WAL segments (128 MiB in total) that a Raft group retains because their
 /// entries have not been backed up yet.
 const BACKUP_SEGMENTS_MAX: u64 = 8;
-/// Timeout for a quorum to confirm the leader of the meta group.
-const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for fetching the bootstrap record from a peer.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Obtains the bootstrap record from the local replica of the meta group or from a peer. If this
-/// node leads the meta group and no record exists yet, it writes the record first.
+/// Obtains the bootstrap record from a peer, or creates it if the cluster is new.
 ///
 /// Returns once the record has been applied, or has been found to contradict this node's
 /// configuration.
@@ -61,10 +54,11 @@ pub async fn learn_bootstrap(membership: Arc<Membership>) {
             told_at = clock.now();
             tracing::warn!("{why}");
         }
-        if let Err(refusal) = write_bootstrap(&membership).await {
-            return drop(membership.refusal.send_replace(Some(refusal)));
-        }
-        if let Some(record) = find_bootstrap(&membership).await {
+        let found = match find_bootstrap(&membership).await {
+            Ok(found) => found,
+            Err(refusal) => return drop(membership.refusal.send_replace(Some(refusal))),
+        };
+        if let Some(record) = found {
             match membership.learn(record).await {
                 Ok(()) => return,
                 Err(Refusal::Disk(why)) => {
@@ -107,34 +101,21 @@ pub async fn remember_bootstrap(membership: Arc<Membership>) {
     }
 }
 
-async fn find_bootstrap(membership: &Membership) -> Option<BootstrapRecordV1> {
-    let Some(system) = membership.replicas.meta.read().clone() else { return ask_bootstrap(membership).await };
-    let known = system.machine.lock().bootstrap_record.clone();
-    if known.is_some() || system.group.leadership().borrow().here {
-        return known;
+/// Returns a peer's bootstrap record. If no peer sends one and this node may create the cluster,
+/// returns the record from the restored backup, or a new record with a random cluster id.
+async fn find_bootstrap(membership: &Membership) -> Result<Option<BootstrapRecordV1>, Refusal> {
+    let known = ask_bootstrap(membership).await;
+    if known.is_some() || !first_homes::may_create(membership) {
+        return Ok(known);
     }
-    // This replica may have been removed from the meta group, in which case Raft never delivers the
-    // bootstrap record to it. Ask the peers for the record instead.
-    ask_bootstrap(membership).await
-}
+    if membership.options.restored.is_some() {
+        return Ok(membership.replicas.backup.restored_record.get().cloned());
+    }
 
-/// Proposes the bootstrap record if this node leads the meta group and no record exists yet.
-async fn write_bootstrap(membership: &Membership) -> Result<(), Refusal> {
-    let system = membership.replicas.meta.read().clone();
-    let Some(system) = system.filter(|system| system.group.leadership().borrow().here) else { return Ok(()) };
-    let confirmed = timeout(&*membership.env.clock, CONFIRM_TIMEOUT, system.group.confirm()).await;
-    let is_new = matches!(confirmed, Some(Ok(()))) && system.machine.lock().bootstrap_record.is_none();
-    let entry = match membership.options.restored {
-        _ if !is_new => None,
-        Some(_) => membership.replicas.backup.restored_record.get().map(Message::to_bytes),
-        None => first_homes::plan(membership).await?.map(|topology| bootstrap_entry(membership, topology)),
-    };
-    if let Some(entry) = entry
-        && let Ok(reply) = system.group.propose(entry).await
-    {
-        let _ = reply.await;
-    }
-    Ok(())
+    let Some(topology) = first_homes::plan(membership).await? else { return Ok(None) };
+    let mut cluster_id = [0; 32];
+    membership.env.scope.fill(&mut cluster_id);
+    Ok(Some(BootstrapRecordV1::of(&membership.options, topology, cluster_id)))
 }
 
 async fn ask_bootstrap(membership: &Membership) -> Option<BootstrapRecordV1> {
@@ -223,14 +204,6 @@ fn learners_matched(membership: &Membership, group: &Group) -> Option<u64> {
 fn backed_up(membership: &Membership, group: &Group) -> Option<u64> {
     let index = membership.replicas.backup.progress(group.id())?.index;
     (index > 0 && group.log().pinned_segments() < BACKUP_SEGMENTS_MAX).then_some(index)
-}
-
-/// Builds a bootstrap record from this node's configuration and a random cluster id, and encodes it
-/// as a log entry.
-fn bootstrap_entry(membership: &Membership, topology: Topology) -> Bytes {
-    let mut cluster_id = [0; 32];
-    membership.env.scope.fill(&mut cluster_id);
-    BootstrapRecordV1::of(&membership.options, topology, cluster_id).to_bytes()
 }
 
 #[cfg(test)]

@@ -154,7 +154,7 @@ async fn replay_batch(
 }
 
 fn place_of(cursor: Option<&str>, groups: &[GroupId]) -> Result<ReplayCursor, Problem> {
-    let first = groups.first().copied().unwrap_or(GroupId::META);
+    let first = groups.first().copied().unwrap_or_default();
     let Some(text) = cursor else { return Ok((first, None)) };
     if let Ok(group) = text.parse() {
         return Ok((GroupId(group), None));

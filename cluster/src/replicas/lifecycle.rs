@@ -462,16 +462,22 @@ impl State {
 
 /// Explains why a survey allowed no progress. `exists` is `true` if the group is known to have run.
 fn obstacle(exists: bool, survey: &Survey, view: &View) -> Blocked {
-    let only_copy = if view.is_current { Blocked::OnlyCopyLost } else { Blocked::TopologyOutdated };
-    match survey.declined {
-        Some(node) if !view.has_cluster_id => Blocked::PeerHasOtherData(node),
-        _ if !survey.silent.is_empty() => Blocked::PeersUnreachable(survey.silent.clone()),
-        _ if exists && !view.peers.is_empty() => Blocked::NoLeader,
-        _ if !exists && view.may_bootstrap() => Blocked::PeersNotReady,
-        _ if view.joins && !view.is_current => Blocked::TopologyOutdated,
-        _ if !exists && !view.was_member => Blocked::BootstrapDisabled,
-        _ if view.is_only_copy => only_copy,
-        _ => Blocked::MustRejoin,
+    if !survey.silent.is_empty() {
+        Blocked::PeersUnreachable(survey.silent.clone())
+    } else if exists && !view.peers.is_empty() {
+        Blocked::NoLeader
+    } else if !exists && view.may_bootstrap() {
+        Blocked::PeersNotReady
+    } else if view.joins && !view.is_current {
+        Blocked::TopologyOutdated
+    } else if !exists && !view.was_member {
+        Blocked::BootstrapDisabled
+    } else if !view.is_only_copy {
+        Blocked::MustRejoin
+    } else if view.is_current {
+        Blocked::OnlyCopyLost
+    } else {
+        Blocked::TopologyOutdated
     }
 }
 

@@ -20,6 +20,10 @@ use nethical_protocol::ids::{ControlRevision, GroupId};
 
 use crate::runtime::bootstrap::BootstrapRecordV1;
 
+/// The key under which a restored node records whether it could read the backup's catalog. No Raft
+/// group has this id.
+pub const CATALOG_CHECK: GroupId = GroupId(0);
+
 /// Retry delay suggested to callers while a replica has not passed the startup check, in
 /// milliseconds.
 const RETRY_MS: u64 = 1_000;

@@ -59,7 +59,7 @@ fn keyring(cluster_id: u8) -> Keyring {
 async fn directory() -> Arc<dyn Disk> {
     let disk: Arc<dyn Disk> = Arc::new(MemoryDisk::new());
     let mut identity = Identity::load(&disk, NodeId(1), &keyring(1)).await.unwrap();
-    identity.begin(GroupId::META, 0);
+    identity.begin(GroupId::CONTROL, 0);
     identity.save(&disk).await.unwrap();
     save(&disk, &record()).await.unwrap();
     disk

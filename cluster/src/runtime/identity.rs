@@ -37,8 +37,8 @@ pub struct Identity {
     #[rkyv(with = AsVec)]
     lost: BTreeSet<GroupId>,
     pub(super) keyring_id: [u8; 32],
-    /// The cluster id, or `None` until the id has been generated. Until then, this node runs only
-    /// the meta group, the Raft group whose leader generates the id.
+    /// The cluster id, or `None` until the id has been generated. Until then, this node runs no
+    /// Raft group.
     pub cluster_id: Option<[u8; 32]>,
 }
 
@@ -170,13 +170,13 @@ mod tests {
     async fn an_identity_round_trips_and_cannot_be_loaded_by_another_node() {
         let disk: Arc<dyn Disk> = Arc::new(MemoryDisk::new());
         let mut identity = Identity::load(&disk, NodeId(2), &keyring(1)).await.expect("a new directory");
-        identity.begin(GroupId::META, 0);
+        identity.begin(GroupId(2), 0);
         identity.begin(GroupId::CONTROL, 0);
         identity.lose(GroupId::CONTROL);
         identity.save(&disk).await.expect("saved");
         let read = Identity::load(&disk, NodeId(2), &keyring(1)).await.expect("its own");
         assert_eq!(read, identity);
-        assert!(read.is_lost(GroupId::CONTROL) && !read.is_lost(GroupId::META));
+        assert!(read.is_lost(GroupId::CONTROL) && !read.is_lost(GroupId(2)));
         let why = Identity::load(&disk, NodeId(3), &keyring(1)).await.expect_err("another's").to_string();
         assert!(why.contains("the data belongs to node 2"), "{why}");
     }
@@ -186,13 +186,13 @@ mod tests {
         let memory = MemoryDisk::new();
         let disk: Arc<dyn Disk> = Arc::new(memory.clone());
         let mut identity = Identity::load(&disk, NodeId(2), &keyring(1)).await.expect("a new directory");
-        let begin = |identity: &mut Identity| identity.begin(GroupId::META, 0);
+        let begin = |identity: &mut Identity| identity.begin(GroupId(2), 0);
         memory.fail_syncs(true);
         identity.update(&disk, begin).await.expect_err("the sync fails");
-        assert_eq!(identity.replica(GroupId::META), None);
+        assert_eq!(identity.replica(GroupId(2)), None);
         memory.fail_syncs(false);
         let replica = identity.update(&disk, begin).await.expect("saved");
-        assert_eq!(identity.replica(GroupId::META), Some(replica));
+        assert_eq!(identity.replica(GroupId(2)), Some(replica));
         assert_eq!(Identity::load(&disk, NodeId(2), &keyring(1)).await.expect("its own"), identity);
     }
 
@@ -200,7 +200,7 @@ mod tests {
     async fn the_bytes_of_the_file_are_pinned() {
         let disk: Arc<dyn Disk> = Arc::new(MemoryDisk::new());
         let mut identity = Identity::load(&disk, NodeId(2), &keyring(7)).await.expect("a new directory");
-        identity.begin(GroupId::META, 0);
+        identity.begin(GroupId(0), 0);
         identity.begin(GroupId::CONTROL, 2);
         identity.lose(GroupId::CONTROL);
         identity.save(&disk).await.expect("saved");

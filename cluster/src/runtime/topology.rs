@@ -168,10 +168,10 @@ impl TopologyWatch {
         group == GroupId::CONTROL || self.has_partition(group)
     }
 
-    /// Returns the ids of the cluster's Raft groups: the meta group, the control group and all
-    /// partitions that have finished their setup.
+    /// Returns the ids of the cluster's Raft groups: the control group and all partitions that
+    /// have finished their setup.
     pub fn groups(&self) -> impl Iterator<Item = GroupId> + use<> {
-        [GroupId::META, GroupId::CONTROL].into_iter().chain(self.partitions())
+        std::iter::once(GroupId::CONTROL).chain(self.partitions())
     }
 
     /// Returns the partitions that have finished their setup and serve requests. There are none
@@ -278,7 +278,7 @@ mod tests {
         let known = TopologyWatch::new(Topology::default(), NodeId(1));
         for (offered, expected) in [((0, 1), 0), ((5, 1), 5), ((4, 1), 5), ((5, 2), 5)] {
             known.learn(&topology(offered.0, offered.1));
-            assert_eq!((known.now().epoch, known.now().groups.len()), (expected, 3));
+            assert_eq!((known.now().epoch, known.now().groups.len()), (expected, 2));
         }
     }
 }

@@ -14,7 +14,7 @@ use futures::future::BoxFuture;
 use nethical_env::{Lane, Service};
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_raft::codec;
-use nethical_raft::group::Group;
+use nethical_raft::log_store::is_blank;
 
 use crate::control::messages::KIND_NUDGE;
 use crate::membership::messages::{BootstrapRequestV1, TopologyRequestV1};
@@ -38,6 +38,8 @@ pub struct PeerService {
     pub replicas: Arc<LocalReplicas>,
     /// The RPC handlers, which receive all other messages.
     pub handlers: Arc<RpcHandlers>,
+    /// Whether the keyring contained the cluster id at startup.
+    pub was_member: bool,
 }
 
 impl Service for PeerService {
@@ -63,14 +65,9 @@ impl Service for PeerService {
     /// Handles a message when either the sender or this node has no cluster id yet, but the other
     /// has one. The two nodes might belong to different clusters. This node therefore answers only
     /// the messages that an empty node needs to find its cluster.
-    ///
-    /// Raft messages for the meta group are answered, because that group's leader generates the
-    /// cluster id. This is safe: a node without a cluster id starts a meta group replica only if
-    /// none of its peers has an id either.
     fn handle_unbound(&self, from: NodeId, lane: Lane, kind: u16, body: Bytes) -> BoxFuture<'static, Bytes> {
         let is_answered = match kind {
-            codec::KIND_APPEND..=codec::KIND_SNAPSHOT => codec::group_of(kind, &body) == Some(GroupId::META.0),
-            BootstrapRequestV1::KIND => self.is_backed_by_quorum(),
+            BootstrapRequestV1::KIND => self.is_backed_by_quorum() || self.is_unused(),
             TopologyRequestV1::KIND => self.is_backed_by_quorum() && self.replicas.topology.now().has_left(from),
             _ => false,
         };
@@ -83,8 +80,13 @@ impl PeerService {
     /// send its cluster id to other nodes. This stops one node with a leftover disk from a test
     /// cluster from giving its id to the empty nodes of a new cluster.
     fn is_backed_by_quorum(&self) -> bool {
-        let leads = |meta: Group| meta.since_quorum_ack().is_some() && self.replicas.has_quorum(&meta);
-        self.replicas.rules.check_caught_up().is_ok() || self.replicas.replica(GroupId::META).is_some_and(leads)
+        self.replicas.rules.check_caught_up().is_ok()
+    }
+
+    /// Returns `true` if no Raft group has run on this node since the cluster was created. Such a
+    /// node sends the bootstrap record without a quorum, because no quorum can form before that.
+    fn is_unused(&self) -> bool {
+        !self.was_member && self.replicas.wal.groups().values().all(is_blank)
     }
 
     /// Passes a request from `caller` on to its destination. The request is queued before this

@@ -75,11 +75,8 @@ impl Starter {
 
     /// Determines the condition of a replica's data. Modifies nothing.
     pub(super) async fn inspect(&self, group: GroupId) -> io::Result<Outcome> {
-        // Until the node has the bootstrap record, it does not know the cluster id. It therefore
-        // runs only the meta group, the Raft group that stores that record.
-        if group != GroupId::META {
-            self.handles.topology.bootstrapped().await;
-        }
+        // Until the node has the bootstrap record, it does not know which cluster it belongs to.
+        self.handles.topology.bootstrapped().await;
 
         let (is_known, is_lost) = {
             let identity = self.identity.lock().await;

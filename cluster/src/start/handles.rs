@@ -161,7 +161,7 @@ impl NodeHandles {
             detector = ExternalDetector { uses: env, options, topology, prepared, rules; defaults: permits, health; }
             context = LeaderContext { uses: env, options, topology, prepared, clock_monitor, machine, backup, rules, keys,
                 observers, detector; }
-            replicas = LocalReplicas { uses: env, options, topology, machine, rpc, rules, backup; owns: wal; defaults: meta,
+            replicas = LocalReplicas { uses: env, options, topology, machine, rpc, rules, backup; owns: wal; defaults:
                 control, partitions, audits, control_hint, acknowledged, lifecycles; }
             repair = LogRepair { uses: env, options, topology, rpc, replicas; defaults: salvages; }
             control = ControlClient { uses: env, options, topology, keyring, prepared, clock_monitor, rpc, rules,
@@ -240,7 +240,11 @@ impl NodeHandles {
         backup::register_rpcs(&self.backups, &mut handlers);
         let handlers = self.rpc_handlers.get_or_init(|| Arc::new(handlers)).clone();
         self.rpc.handlers.get_or_init(|| Arc::downgrade(&handlers));
-        Arc::new(PeerService { replicas: self.replicas.clone(), handlers })
+        Arc::new(PeerService {
+            replicas: self.replicas.clone(),
+            handlers,
+            was_member: self.keyring.cluster_id.is_some(),
+        })
     }
 
     /// Builds the service that the client listeners use. It contains the API handlers of all

@@ -26,13 +26,12 @@ use crate::decide::replica::PartitionReplica;
 use crate::erasure::erase;
 use crate::notifications::dispatch;
 use crate::replicas::SystemReplica;
-use crate::replicas::meta::MetaMachine;
 use crate::rules::ControlMachine;
 use crate::rules::cluster_log::ClusterLog;
 use crate::runtime::tasks::children::{Children, Restart};
 use crate::split;
+use crate::start::Starter;
 use crate::start::handles::NodeHandles;
-use crate::start::{Starter, no_barrier};
 
 type Start = fn(&NodeHandles, Arc<PartitionReplica>) -> BoxFuture<'static, ()>;
 
@@ -62,11 +61,6 @@ impl Starter {
         log.observe_start(replica);
 
         match id {
-            GroupId::META => {
-                let machine = Arc::new(Mutex::new(MetaMachine::default()));
-                let group = self.start_core(id, replica, log, machine.clone(), no_barrier()).await?;
-                *handles.replicas.meta.write() = Some(SystemReplica { group, machine });
-            }
             GroupId::CONTROL => {
                 let (store, barrier) = self.open_audit(id, seed, children).await?;
                 let cluster_log = ClusterLog::new(&handles.options.cluster, store.clone());

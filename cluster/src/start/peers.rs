@@ -55,11 +55,8 @@ impl Starter {
         let peers = self.handles.topology.other_replica_nodes(group);
         let request = HelloRequestV1 { group, node: self.handles.options.node };
         let calls = peers.iter().map(|peer| self.handles.rpc.call(*peer, &request, RPC_TIMEOUT));
-        let mut survey = Survey { asked: peers.clone(), silent: Vec::new(), declined: None, ready: 0, ..before };
+        let mut survey = Survey { asked: peers.clone(), silent: Vec::new(), ready: 0, ..before };
         for (peer, answer) in peers.iter().zip(join_all(calls).await) {
-            if matches!(answer, Ok(None)) {
-                survey.declined = Some(*peer);
-            }
             let Ok(Some(answer)) = answer else {
                 survey.silent.push(*peer);
                 continue;

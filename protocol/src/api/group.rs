@@ -58,8 +58,8 @@ pub struct PartitionView {
     /// The partition's id.
     #[serde(rename = "partition")]
     pub group: GroupId,
-    /// The name of the home (set of partitions) that the partition belongs to. Empty for the two
-    /// Raft groups that store cluster-wide state: the meta group and the control group.
+    /// The name of the home (set of partitions) that the partition belongs to. Empty for the
+    /// control group.
     pub home: String,
     /// The nodes that should have a replica, with the preferred leader first.
     pub desired_nodes: Vec<NodeId>,

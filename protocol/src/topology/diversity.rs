@@ -10,9 +10,8 @@ use super::{Member, Topology};
 use crate::ids::{GroupId, NodeId};
 use crate::probe;
 
-/// Number of voters in the two cluster-wide Raft groups (the meta and control groups), if the
-/// cluster is large enough. Every home depends on these groups, so they should survive the loss of
-/// any two nodes.
+/// Number of voters in the control group, if the cluster is large enough. Every home depends on this
+/// group, so it should survive the loss of any two nodes.
 const SYSTEM_VOTERS: usize = 5;
 /// Granularity of round-trip times, in milliseconds. Regions at a similar distance compare as
 /// equal, so that node load breaks the tie.
@@ -45,8 +44,8 @@ impl PlacementPenalty {
 }
 
 impl Topology {
-    /// Returns the settings of the named home, or `None` for the meta and control groups, which
-    /// have no home.
+    /// Returns the settings of the named home, or `None` for the control group, which
+    /// has no home.
     pub(super) fn spec_of(&self, home: &str) -> Option<&HomeSpec> {
         self.home(home).map(|home| &home.spec)
     }
@@ -92,7 +91,7 @@ impl Topology {
 
     /// Returns the number of voters that a Raft group in `home` should have, given enough nodes.
     ///
-    /// The meta and control groups normally grow to five voters, but stay at three if five would
+    /// The control group normally grows to five voters, but stays at three if five would
     /// tolerate fewer failures. For example, suppose that three regions have 3, 1 and 1 nodes.
     /// Three voters, one per region, survive the loss of any region. Five voters would lose their
     /// quorum if the largest region failed.

@@ -199,7 +199,7 @@ impl Topology {
         })
     }
 
-    /// Returns the home of a partition, or `None` for the meta group, the control group and unknown
+    /// Returns the home of a partition, or `None` for the control group and unknown
     /// partitions.
     pub fn home_of(&self, group: GroupId) -> Option<&Home> {
         self.home(&self.placement(group)?.home)

@@ -31,7 +31,7 @@ impl Topology {
             false => self.hosts().filter(|other| *other != node).collect(),
         };
         for Placement { group, home, wanted, .. } in &self.groups {
-            // Require at most `replicas` nodes. The meta and control groups may have more voters
+            // Require at most `replicas` nodes. The control group may have more voters
             // than that, but they are allowed to shrink.
             let needed = wanted.len().min(self.replicas as usize);
             let left = others.iter().filter(|other| self.may_hold(home, **other)).count();

@@ -34,14 +34,14 @@ pub const MOVING_MAX: usize = 2;
 const HANDOFF_SLOTS_MAX: usize = 256;
 
 impl Topology {
-    /// Returns the topology of a new cluster before any homes are added. It contains the members,
-    /// the meta group and the control group. Every initial member computes the same topology from
+    /// Returns the topology of a new cluster before any homes are added. It contains the members
+    /// and the control group. Every initial member computes the same topology from
     /// its configuration.
     pub fn initial(nodes: &[RingNode], replicas: usize) -> Self {
         let mut members: Vec<Member> = nodes.iter().map(|node| Member::new(node, MemberState::Up)).collect();
         members.sort_by_key(|member| member.node);
-        let mut initial = Self { replicas: replicas as u32, members, ..Self::default() };
-        initial.bootstrap_groups("", 2);
+        let mut initial = Self { replicas: replicas as u32, members, next_group: GroupId::CONTROL, ..Self::default() };
+        initial.bootstrap_groups("", 1);
         initial
     }
 
@@ -298,13 +298,13 @@ impl Topology {
         self.members.iter().filter(is_host).map(|member| member.node)
     }
 
-    /// Returns the number of partitions assigned to a node. The meta and control groups are
-    /// excluded, because their load is negligible.
+    /// Returns the number of partitions assigned to a node. The control group is excluded,
+    /// because its load is negligible.
     pub(super) fn partition_load(&self, node: NodeId) -> usize {
         self.groups.iter().filter(|one| one.group.is_partition() && one.wanted.contains(&node)).count()
     }
 
-    /// Returns the number of Raft groups assigned to a node, including the meta and control groups.
+    /// Returns the number of Raft groups assigned to a node, including the control group.
     pub fn load(&self, node: NodeId) -> usize {
         self.groups.iter().filter(|placement| placement.wanted.contains(&node)).count()
     }

@@ -49,7 +49,6 @@ impl Topology {
     /// Like [`Topology::survival`], but does not rely on the replicas and links in `impaired`.
     pub fn impaired_survival(&self, home: Option<&str>, impaired: &Impairments) -> Survival {
         let is_needed = |one: &&Placement| match one.group {
-            GroupId::META => false,
             GroupId::CONTROL => true,
             _ => one.is_open && home.is_none_or(|home| one.home == home),
         };

@@ -131,7 +131,7 @@ fn a_new_node_gets_its_share_and_nothing_moves_between_the_others() {
         let mut topology = bootstrapped(count, regions, 48);
         let node = join(&mut topology, "region-0");
         let (moved, receivers) = settle(&mut topology);
-        let share = 50 * 3 / (count as usize + 1) + 1;
+        let share = 49 * 3 / (count as usize + 1) + 1;
         assert!(moved <= share && moved > 0, "{count} nodes: {moved} moved, its share is {share}");
         assert_eq!(receivers, BTreeSet::from([node]), "{count} nodes");
         assert_eq!(settle(&mut topology).0, 0);
@@ -162,14 +162,14 @@ fn a_single_node_grows_to_three_voters_at_once_and_never_has_two() {
 fn a_node_leaves_only_if_the_others_can_hold_its_replicas() {
     let mut topology = bootstrapped(3, 3, 12);
     let refused = topology.check_leave(NodeId(3)).expect_err("no node can take its replicas");
-    assert!(refused.contains("partition 0 would have 2 of 3 replicas"), "{refused}");
+    assert!(refused.contains("partition 1 would have 2 of 3 replicas"), "{refused}");
     let four = join(&mut topology, "region-0");
     assert_eq!(topology.check_leave(NodeId(3)), Ok(()));
     make(&mut topology, &Change::Became { node: NodeId(3), state: MemberState::Leaving });
     assert!(topology.check_leave(NodeId(2)).is_err(), "the second is judged with the first counted");
     settle(&mut topology);
     assert_eq!(topology.member(NodeId(3)).map(|member| member.state), Some(MemberState::Left));
-    assert_eq!(topology.load(four), 14);
+    assert_eq!(topology.load(four), 13);
     let back = Change::Announced { node: NodeId(3), addresses: Addresses::default() };
     assert_eq!(topology.check(&back), Err("node 3 has left the cluster".to_owned()));
 }
@@ -436,7 +436,7 @@ fn a_cluster_that_grows_into_three_regions_survives_the_loss_of_each() {
         join(&mut topology, region);
         settle(&mut topology);
     }
-    assert_eq!([4, 5].map(|node| topology.load(NodeId(node))), [14, 14]);
+    assert_eq!([4, 5].map(|node| topology.load(NodeId(node))), [13, 13]);
 }
 
 #[test]
@@ -450,9 +450,9 @@ fn nothing_moves_to_a_node_that_is_unreachable_or_full() {
     for order in [
         Change::Became { node: NodeId(1), state: MemberState::Leaving },
         Change::Replaced { node: NodeId(1), with: four },
-        Change::Pinned { group: GroupId(0), wanted: vec![NodeId(1), NodeId(2), four] },
+        Change::Pinned { group: GroupId::CONTROL, wanted: vec![NodeId(1), NodeId(2), four] },
     ] {
-        let why = "partition 0 would move to a nearly full disk: free up space on node 4";
+        let why = "partition 1 would move to a nearly full disk: free up space on node 4";
         assert_eq!(topology.check_space(&order, &all(&topology), &[four].into()), Err(why.to_owned()));
         assert_eq!(topology.check_space(&order, &all(&topology), &old), Ok(()));
     }
@@ -480,7 +480,7 @@ fn no_group_starts_moving_without_a_quorum_and_a_destination() {
     let present = [3, 4, 5].map(NodeId).into();
     let leave = Change::Became { node: NodeId(1), state: MemberState::Leaving };
     make(&mut topology, &leave);
-    for placement in topology.clone().at_rest(&present, NONE).groups.split_off(2) {
+    for placement in topology.clone().at_rest(&present, NONE).groups.split_off(1) {
         let had_both = [1, 2].iter().all(|node| wanted(&topology, placement.group).contains(&NodeId(*node)));
         assert_eq!(placement.wanted.contains(&NodeId(1)), had_both, "{placement:?}");
     }

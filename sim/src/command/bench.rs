@@ -23,8 +23,8 @@ use crate::Output;
 /// Length of each run in simulated seconds. It excludes the final phase, in which the cluster
 /// converges and is restarted.
 const SECONDS: u64 = 60;
-/// The fixed configuration of every run: five nodes, and six partitions in addition to the two
-/// system Raft groups (meta and control).
+/// The fixed configuration of every run: five nodes, and six partitions in addition to the control
+/// group.
 const SHAPE: Shape = Shape {
     nodes: Some(5),
     partitions: Some(6),
@@ -153,7 +153,7 @@ fn figures(campaign: Campaign, seeds: Range<u64>, repeat: u32) -> Figures {
             repeat,
             seconds: SECONDS,
             nodes: SHAPE.nodes.unwrap_or(0),
-            groups: 2 + SHAPE.partitions.unwrap_or(0),
+            groups: 1 + SHAPE.partitions.unwrap_or(0),
             heartbeat_ms: SHAPE.heartbeat_ms.unwrap_or(0),
         },
         failures: campaign.failures,

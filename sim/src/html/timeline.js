@@ -88,7 +88,7 @@ for (const e of events) if (Object.hasOwn(READ, str(e.kind))) READ[e.kind](e, ty
 const byNumber = (a, b) => a - b || String(a).localeCompare(String(b));
 const nodeList = [...nodes.values()].sort((a, b) => byNumber(a.n, b.n));
 const mostLed = nodeList.reduce((most, n) => n.led.reduce((most, l) => Math.max(most, l.groups.length), most), 1);
-const groupName = g => `g${g}` + ({ 0: ' meta', 1: ' control' }[g] ?? '');
+const groupName = g => `g${g}` + ({ 1: ' control' }[g] ?? '');
 // Assigns overlapping spans to separate rows, using at most `most` rows. Returns the number of rows used.
 const pack = (spans, most, until) => {
   const ends = [];

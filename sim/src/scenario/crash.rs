@@ -102,7 +102,7 @@ pub const SCENARIOS: &[Scenario] = &[
         what: "A new leader loses power before it has started the first per-agent actor.",
         expected: Expected::Good,
         seen: &["lead.begin"],
-        bounds: Bounds { leader_changes: (8, u64::MAX), ..USUAL },
+        bounds: Bounds { leader_changes: (6, u64::MAX), ..USUAL },
         build: |seed| {
             let draft = PlanBuilder::three(seed).each(4, 8_000, 4_000, 300, |turn| Fault::Kill { node: turn % 3 + 1 });
             draft.each(4, 8_000, 4_000, 3_500, |_| stop(0, "lead.begin", 1, 400)).done()

@@ -76,7 +76,7 @@ pub const SCENARIOS: &[Scenario] = &[
                new leader.",
         expected: Expected::Good,
         seen: &["a request needed more than one attempt", "conflicting Raft log entries were truncated"],
-        bounds: Bounds { healed_ms_max: 6_000, leader_changes: (7, u64::MAX), ..USUAL },
+        bounds: Bounds { healed_ms_max: 6_000, leader_changes: (5, u64::MAX), ..USUAL },
         build: |seed| {
             let draft = PlanBuilder::three(seed);
             let leader = draft.leader(0);
@@ -94,7 +94,7 @@ pub const SCENARIOS: &[Scenario] = &[
         what: "Clients repeat half of their answered requests while leaders lose power.",
         expected: Expected::Good,
         seen: &["a duplicate request returned the recorded response", "a duplicate request was detected during apply"],
-        bounds: Bounds { leader_changes: (8, u64::MAX), ..USUAL },
+        bounds: Bounds { leader_changes: (6, u64::MAX), ..USUAL },
         build: |seed| {
             PlanBuilder::three(seed)
                 .work(|work| work.again_permille = 500)

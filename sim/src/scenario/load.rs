@@ -95,7 +95,7 @@ pub const SCENARIOS: &[Scenario] = &[
                it.",
         expected: Expected::Good,
         seen: &["leadership was transferred"],
-        bounds: Bounds { leader_changes: (8, u64::MAX), ..USUAL },
+        bounds: Bounds { leader_changes: (6, u64::MAX), ..USUAL },
         build: |seed| {
             let draft = PlanBuilder::three(seed);
             let leaders = [draft.leader(0), draft.leader(1), draft.leader(2)];

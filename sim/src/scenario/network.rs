@@ -12,7 +12,7 @@ pub const SCENARIOS: &[Scenario] = &[
         what: "No faults are injected.",
         expected: Expected::Good,
         seen: &["a snapshot was written", "an audit segment was closed", "an entry contained several commands"],
-        bounds: Bounds { healed_ms_max: 3_000, leader_changes: (5, 16), ..USUAL },
+        bounds: Bounds { healed_ms_max: 3_000, leader_changes: (4, 16), ..USUAL },
         build: |seed| PlanBuilder::three(seed).done(),
     },
     Scenario {
@@ -28,7 +28,7 @@ pub const SCENARIOS: &[Scenario] = &[
         what: "The leader of each partition in turn is isolated while clients keep sending it requests.",
         expected: Expected::Good,
         seen: &["a request needed more than one attempt", "a decision's outcome was unknown"],
-        bounds: Bounds { healed_ms_max: 3_000, leader_changes: (9, u64::MAX), ..USUAL },
+        bounds: Bounds { healed_ms_max: 3_000, leader_changes: (7, u64::MAX), ..USUAL },
         build: |seed| {
             let draft = PlanBuilder::three(seed);
             let leaders = [draft.leader(0), draft.leader(1), draft.leader(2)];
@@ -43,7 +43,7 @@ pub const SCENARIOS: &[Scenario] = &[
         what: "Each of three nodes in turn is isolated for three seconds, with one-second gaps.",
         expected: Expected::Good,
         seen: &["a request needed more than one attempt", "conflicting Raft log entries were truncated"],
-        bounds: Bounds { healed_ms_max: 3_000, leader_changes: (9, u64::MAX), ..USUAL },
+        bounds: Bounds { healed_ms_max: 3_000, leader_changes: (7, u64::MAX), ..USUAL },
         build: |seed| {
             (0..5)
                 .fold(PlanBuilder::three(seed), |draft, turn| draft.alone(8_000 + turn * 4_000, 3_000, &[turn % 3 + 1]))
@@ -55,7 +55,7 @@ pub const SCENARIOS: &[Scenario] = &[
         what: "Each node in turn can receive messages but cannot send any.",
         expected: Expected::Good,
         seen: &["a request needed more than one attempt"],
-        bounds: Bounds { healed_ms_max: 3_000, leader_changes: (8, u64::MAX), ..USUAL },
+        bounds: Bounds { healed_ms_max: 3_000, leader_changes: (6, u64::MAX), ..USUAL },
         build: |seed| {
             let of = |node: u64| [1, 2, 3].into_iter().filter(|other| *other != node).collect::<Vec<_>>();
             PlanBuilder::three(seed).each(3, 8_000, 6_000, 5_000, |turn| cut(&[turn + 1], &of(turn + 1))).done()
@@ -67,7 +67,7 @@ pub const SCENARIOS: &[Scenario] = &[
                heartbeats prevent an election.",
         expected: Expected::Good,
         seen: &["a request needed more than one attempt", "a leader stepped down after losing its quorum"],
-        bounds: Bounds { healed_ms_max: 4_000, leader_changes: (8, u64::MAX), ..USUAL },
+        bounds: Bounds { healed_ms_max: 4_000, leader_changes: (6, u64::MAX), ..USUAL },
         build: |seed| {
             let of = |node: u64| [1, 2, 3].into_iter().filter(|other| *other != node).collect::<Vec<_>>();
             PlanBuilder::three(seed).each(3, 8_000, 6_000, 5_000, |turn| cut(&of(turn + 1), &[turn + 1])).done()
@@ -91,7 +91,7 @@ pub const SCENARIOS: &[Scenario] = &[
         what: "All links of one node go down or come back up every 200 ms for 12 seconds.",
         expected: Expected::Good,
         seen: &["a request needed more than one attempt"],
-        bounds: Bounds { healed_ms_max: 4_000, leader_changes: (5, 60), ..USUAL },
+        bounds: Bounds { healed_ms_max: 4_000, leader_changes: (4, 60), ..USUAL },
         build: |seed| {
             let flap = |from: &[u64], to: &[u64]| Fault::Flap { from: from.to_vec(), to: to.to_vec(), period_ms: 200 };
             PlanBuilder::three(seed)

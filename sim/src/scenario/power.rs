@@ -16,7 +16,7 @@ pub const SCENARIOS: &[Scenario] = &[
         what: "Each node's process is killed and restarted, one every four seconds, as in a rolling upgrade.",
         expected: Expected::Good,
         seen: &["a request needed more than one attempt"],
-        bounds: Bounds { healed_ms_max: 4_000, leader_changes: (8, u64::MAX), ..USUAL },
+        bounds: Bounds { healed_ms_max: 4_000, leader_changes: (6, u64::MAX), ..USUAL },
         build: |seed| PlanBuilder::three(seed).each(3, 8_000, 4_000, 800, |turn| Fault::Kill { node: turn + 1 }).done(),
     },
     Scenario {
@@ -24,7 +24,7 @@ pub const SCENARIOS: &[Scenario] = &[
         what: "Each of five machines loses power for a second, one every three seconds.",
         expected: Expected::Good,
         seen: &["a request needed more than one attempt"],
-        bounds: Bounds { healed_ms_max: 4_000, leader_changes: (8, u64::MAX), ..USUAL },
+        bounds: Bounds { healed_ms_max: 4_000, leader_changes: (6, u64::MAX), ..USUAL },
         build: |seed| PlanBuilder::five(seed).each(5, 8_000, 3_000, 1_000, |turn| power(&[turn + 1])).done(),
     },
     Scenario {
@@ -75,7 +75,7 @@ pub const SCENARIOS: &[Scenario] = &[
         what: "All machines lose power simultaneously, three times, while they have unsynced writes.",
         expected: Expected::Good,
         seen: &["a request needed more than one attempt"],
-        bounds: Bounds { leader_changes: (15, u64::MAX), ..USUAL },
+        bounds: Bounds { leader_changes: (12, u64::MAX), ..USUAL },
         build: |seed| PlanBuilder::three(seed).each(3, 9_000, 6_000, 500, |_| power(&[1, 2, 3])).done(),
     },
     Scenario {
@@ -83,7 +83,7 @@ pub const SCENARIOS: &[Scenario] = &[
         what: "All processes are killed simultaneously, twice, which preserves both synced and unsynced writes.",
         expected: Expected::Good,
         seen: &["a request needed more than one attempt"],
-        bounds: Bounds { leader_changes: (10, u64::MAX), ..USUAL },
+        bounds: Bounds { leader_changes: (8, u64::MAX), ..USUAL },
         build: |seed| {
             let draft = PlanBuilder::three(seed).each(3, 9_000, 0, 400, |turn| Fault::Kill { node: turn + 1 });
             draft.each(3, 16_000, 0, 400, |turn| Fault::Kill { node: turn + 1 }).done()
@@ -94,7 +94,7 @@ pub const SCENARIOS: &[Scenario] = &[
         what: "Two of three machines lose power simultaneously and restart within 40 ms, six times.",
         expected: Expected::Good,
         seen: &["a request needed more than one attempt"],
-        bounds: Bounds { leader_changes: (8, u64::MAX), ..USUAL },
+        bounds: Bounds { leader_changes: (6, u64::MAX), ..USUAL },
         build: |seed| {
             let pair = |draft: PlanBuilder, turn: u64| {
                 let at_ms = 8_000 + turn * 2_700;
@@ -108,7 +108,7 @@ pub const SCENARIOS: &[Scenario] = &[
         what: "A second machine repeatedly loses power just as the first one is about to restart.",
         expected: Expected::Good,
         seen: &["a request needed more than one attempt"],
-        bounds: Bounds { leader_changes: (8, u64::MAX), ..USUAL },
+        bounds: Bounds { leader_changes: (6, u64::MAX), ..USUAL },
         build: |seed| {
             PlanBuilder::three(seed)
                 .each(4, 8_000, 4_000, 2_000, |turn| power(&[turn % 3 + 1]))
@@ -155,7 +155,7 @@ pub const SCENARIOS: &[Scenario] = &[
         what: "Leaders delay their proposals while power losses and network partitions make other nodes take over.",
         expected: Expected::Good,
         seen: &["a decision's outcome was unknown", "a request needed more than one attempt"],
-        bounds: Bounds { leader_changes: (8, u64::MAX), ..USUAL },
+        bounds: Bounds { leader_changes: (6, u64::MAX), ..USUAL },
         build: |seed| {
             PlanBuilder::three(seed)
                 .at(8_000, 15_000, wait("propose.before", 900))

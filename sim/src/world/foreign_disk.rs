@@ -42,7 +42,7 @@ async fn foreign_disk(node: NodeId, keyring: Keyring) -> MemoryDisk {
     let disk: Arc<dyn Disk> = Arc::new(memory.clone());
     let keyring = Keyring { cluster_id: Some([0xee; 32]), ..keyring };
     let mut identity = Identity::load(&disk, node, &keyring).await.expect("an empty disk has no owner");
-    identity.begin(GroupId::META, 0);
+    identity.begin(GroupId::CONTROL, 0);
     identity.save(&disk).await.expect("a disk without faults");
     memory
 }

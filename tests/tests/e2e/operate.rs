@@ -203,7 +203,7 @@ fn slow_without_a_quorum_status_and_metrics_report_that_no_decisions_can_be_made
     let output =
         awaited_status(&cluster, 10, "2 of 3 nodes are unreachable: no decisions can be made, so all agents must wait");
     let groups = output["partitions"].as_array().expect("partitions");
-    assert!(groups.len() == 5 && groups.iter().all(|group| group["leader"].is_null()), "{output}");
+    assert!(groups.len() == 4 && groups.iter().all(|group| group["leader"].is_null()), "{output}");
     assert_eq!(cluster.cli(1, &["node", "leave", "2"]).expect("it runs").0, 3, "changes are refused immediately");
 
     let headless = || {

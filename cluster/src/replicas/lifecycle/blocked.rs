@@ -22,12 +22,6 @@ pub enum Blocked {
     /// The group is new, and some of its replicas have not started.
     #[error("is waiting for all of its nodes to bootstrap")]
     PeersNotReady,
-    /// A peer has a cluster id but no quorum, and this node has no cluster id.
-    #[error(
-        "is waiting for a quorum, because node {0} has data from an existing cluster. If that data is left over from \
-         a test cluster, empty that node's data directory"
-    )]
-    PeerHasOtherData(NodeId),
     /// The group exists, but no leader has confirmed a quorum.
     #[error("is waiting for its leader")]
     NoLeader,

@@ -53,8 +53,6 @@ pub struct Survey {
     pub asked: Vec<NodeId>,
     /// The peers that did not respond.
     pub silent: Vec<NodeId>,
-    /// A peer that was reachable but declined the request. It is also listed in `silent`.
-    pub declined: Option<NodeId>,
     /// Number of peers that are ready for the group to be bootstrapped.
     pub ready: usize,
     /// Whether any peer knows that the group has been bootstrapped.
@@ -119,7 +117,7 @@ pub struct View {
     pub peers: Vec<NodeId>,
     /// The highest incarnation number that may have been used before the current placement.
     pub incarnations_before: u16,
-    /// Whether the group is a partition, as opposed to a system group.
+    /// Whether the group is a partition, as opposed to the control group.
     pub is_partition: bool,
     /// Whether the group is a partition that is placed on this node alone and is not moving.
     pub is_only_copy: bool,
@@ -128,8 +126,6 @@ pub struct View {
     /// Whether the node has the bootstrap record, and has caught up with the control group's
     /// topology since it started.
     pub is_current: bool,
-    /// Whether the node knows the cluster id.
-    pub has_cluster_id: bool,
     /// Whether the keyring contained the cluster id at startup, which proves that the cluster exists.
     pub was_member: bool,
     /// The setting `cluster.joined`.

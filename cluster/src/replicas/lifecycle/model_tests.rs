@@ -134,7 +134,6 @@ impl Partition {
             is_partition: true,
             is_only_copy: !self.has_peers,
             is_current: true,
-            has_cluster_id: true,
             bootstraps: true,
             ..View::default()
         }

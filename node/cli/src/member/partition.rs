@@ -16,8 +16,8 @@ pub enum PartitionCommand {
     /// List partitions (shards) with their replicas, leaders and moves.
     #[command(
         after_help = "The BEHIND column lists replicas that lag more than 64 entries behind the leader's Raft log, as \
-        NODE:ENTRIES. Partition 0 (the meta group) stores only the record of the cluster's creation. Partition 1 (the \
-        control group) stores the configuration, such as tenants and policies. The other partitions host agents.\n\n\
+        NODE:ENTRIES. Partition 1 (the control group) stores the configuration, such as tenants and policies. \
+        The other partitions host agents.\n\n\
         Examples:\n  nethical cluster partition list\n  \
         nethical cluster partition list --tenant airline --agent booking-bot"
     )]

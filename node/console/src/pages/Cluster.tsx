@@ -87,7 +87,7 @@ function Details({ status }: { status: Status }) {
           columns={[
             {
               title: "Partition",
-              cell: ({ id, home }) => `${id} · ${home || (id === 0 ? "meta group" : "control group")}`,
+              cell: ({ id, home }) => `${id} · ${home || "control group"}`,
             },
             {
               title: "Leader",

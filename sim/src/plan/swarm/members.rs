@@ -64,7 +64,7 @@ fn any_order(rng: &mut ChaCha12Rng, node: u64, fleet: &FleetSpec, may_move: bool
         4 if may_move => AdminOpKind::Waver { node, for_ms: rng.random_range(200..5_000) },
         5 if may_move => AdminOpKind::Replace { node, with: fleet.regions.len() as u64 },
         3 if may_move => {
-            let group = rng.random_range(GroupId::META.0..GroupId::FIRST_PARTITION + fleet.partitions);
+            let group = rng.random_range(GroupId::CONTROL.0..GroupId::FIRST_PARTITION + fleet.partitions);
             AdminOpKind::Move { group, to: node }
         }
         _ => AdminOpKind::Drain { node, for_ms: rng.random_range(1_000..9_000) },
