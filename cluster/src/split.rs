@@ -29,11 +29,13 @@ use crate::split::messages::{
     BackedUpRequestV1, BackedUpResponseV1, PageResponseV1, ReleaseRequestV1, ReleaseResponseV1, ReleasedPageRequestV1,
     RulesCopyRequestV1,
 };
+use crate::split::progress::Progress;
 
 mod copy;
 mod handoff;
 pub mod messages;
 mod open;
+mod progress;
 
 /// Reconciliation interval for a partition that has unfinished steps.
 const REQUEUE_INTERVAL: Duration = Duration::from_millis(50);
@@ -51,6 +53,8 @@ pub struct Splits {
     /// Encoded copies of the control state that new partitions are currently fetching from this
     /// node, keyed by the fetching partition.
     pub(crate) copies: Mutex<BTreeMap<GroupId, Bytes>>,
+    /// The progress of the handoffs whose source partition this node leads.
+    pub(crate) progress: Progress,
 }
 
 /// Executes a partition's split and handoff steps whenever this replica leads it. Runs until the

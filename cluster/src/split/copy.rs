@@ -1,6 +1,6 @@
 //! Transfers encoded state between partitions in pages. The leader of the receiving partition
-//! fetches the pages from the leader of the source partition, and then proposes them to its own
-//! Raft log.
+//! fetches each page from the leader of the source partition, and commits it to its own Raft log
+//! before it requests the next. The requests therefore show the source that the copy is advancing.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use nethical_ledger::command::{HeaderV1, TransferV1};
 use nethical_ledger::outcome::OutcomeV1;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::GroupId;
-use nethical_protocol::limits::{ENTRY_BYTES_MAX, SNAPSHOT_BYTES_MAX};
+use nethical_protocol::limits::ENTRY_BYTES_MAX;
 use nethical_protocol::probe;
 use nethical_protocol::topology::Change;
 
@@ -25,11 +25,10 @@ use crate::split::messages::{PageResponseV1, PageV1};
 
 /// Timeout for fetching one page or committing one step of a transfer.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
-/// Number of pages that are proposed concurrently.
-const PAGES_IN_FLIGHT: usize = 8;
+/// Number of commands into which a page is divided. They are proposed concurrently.
+const COMMANDS_PER_PAGE: usize = 4;
 
-/// Returns the size in bytes of a page in an RPC message. Pages in the Raft log are a quarter of
-/// this size.
+/// Returns the size in bytes of a page in an RPC message.
 fn page_bytes() -> usize {
     probe::knob("propose.entry-bytes", ENTRY_BYTES_MAX as u64) as usize
 }
@@ -41,39 +40,38 @@ pub(super) fn page_of(copy: &[u8], offset: u64) -> PageV1 {
     PageV1 { total: copy.len() as u64, bytes: rest[..rest.len().min(page_bytes())].to_vec() }
 }
 
-/// Fetches the pages after `first` from the leader of `group`, and returns the complete copy.
-/// `request` builds the request for the page at a given byte offset.
-pub(super) async fn fetch<Q: RpcRequest<Response = PageResponseV1>>(
+/// Copies `first` and all later pages from the leader of `source` to the partition's Raft log. The
+/// partition's ledger buffers them until a later transfer step installs the complete copy. `request`
+/// builds the request for the page at a given byte offset.
+pub(super) async fn stage<Q: RpcRequest<Response = PageResponseV1>>(
     splits: &Splits,
-    group: GroupId,
+    replica: &PartitionReplica,
+    leader_state: &LeaderState,
+    source: GroupId,
     first: PageV1,
     request: impl Fn(u64) -> Q,
-) -> Result<Vec<u8>, Problem> {
-    let PageV1 { total, bytes: mut copy } = first;
-    while (copy.len() as u64) < total {
-        let next = request(copy.len() as u64);
-        let page = call_leader(&splits.replicas, group, &next, TIMEOUT).await?;
-        if page.total != total || page.bytes.is_empty() || copy.len() > SNAPSHOT_BYTES_MAX {
-            return Err(retry_later_error("received inconsistent pages while copying agent state between partitions"));
-        }
-        copy.extend(page.bytes);
-    }
-    Ok(copy)
-}
-
-/// Proposes `copy` page by page to the partition's Raft log. The partition's ledger buffers the
-/// pages until a later transfer step installs the complete copy.
-pub(super) async fn stage(replica: &PartitionReplica, leader_state: &LeaderState, copy: &[u8]) -> Result<(), Problem> {
-    let bytes = (page_bytes() / 4).max(1);
-    for first in (0..copy.len()).step_by(bytes * PAGES_IN_FLIGHT) {
+) -> Result<(), Problem> {
+    let total = first.total;
+    let command_bytes = page_bytes().div_ceil(COMMANDS_PER_PAGE).max(1);
+    let mut page = first;
+    let mut offset: u64 = 0;
+    loop {
         let mut proposed = Vec::new();
-        for offset in (first..copy.len()).step_by(bytes).take(PAGES_IN_FLIGHT) {
-            let page = copy[offset..copy.len().min(offset + bytes)].to_vec();
-            proposed.push(apply(replica, leader_state, TransferV1::Page { offset: offset as u64, bytes: page }));
+        for bytes in page.bytes.chunks(command_bytes) {
+            proposed.push(apply(replica, leader_state, TransferV1::Page { offset, bytes: bytes.to_vec() }));
+            offset += bytes.len() as u64;
         }
         join_all(proposed).await.into_iter().collect::<Result<(), Problem>>()?;
+        if offset >= total {
+            return Ok(());
+        }
+
+        let next = request(offset);
+        page = call_leader(&splits.replicas, source, &next, TIMEOUT).await?;
+        if page.total != total || page.bytes.is_empty() {
+            return Err(retry_later_error("received inconsistent pages while copying agent state between partitions"));
+        }
     }
-    Ok(())
 }
 
 /// Proposes a transfer step and waits for it to be applied. Fails unless the step took effect.

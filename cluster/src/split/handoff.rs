@@ -10,10 +10,10 @@
 //! transfer the state.
 //!
 //! The control group is the coordinator of a two-phase commit. The receiver requests a commit once
-//! it has stored the snapshot. The source requests an abort if that takes longer than
-//! [`ABORT_AFTER`]. The first request wins. The winner adopts or *reclaims* the slots, and then
-//! ends the handoff. A timeout at the source alone would be unsafe, because the receiver may have
-//! adopted the slots already.
+//! it has stored the snapshot. The source requests an abort if the receiver stops making
+//! [progress](super::progress). The first request wins. The winner adopts or *reclaims* the slots,
+//! and then ends the handoff. A timeout at the source alone would be unsafe, because the receiver
+//! may have adopted the slots already.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -46,10 +46,6 @@ const BUSY_INTERVAL: Duration = Duration::from_secs(1);
 /// any, so that the topology planner can choose different slots. A long wait is cheap, because
 /// waiting adds no events to the control group's history and blocks no agents.
 const BUSY_MAX: Duration = Duration::from_secs(600);
-/// How long released hash slots may wait for a commit before the source requests an abort. It
-/// allows for an election in the receiving partition, and leaves enough time to serve the slots'
-/// agents again within 15 seconds.
-const ABORT_AFTER: Duration = Duration::from_secs(8);
 /// Interval between `Tick` proposals, which advance the receiver's log time until it has passed the
 /// time at which the source released the hash slots.
 const TICK_INTERVAL: Duration = Duration::from_millis(10);
@@ -94,7 +90,7 @@ pub(super) async fn reconcile(
     Ok(if is_idle { ReconcileResult::Idle } else { ReconcileResult::Requeue })
 }
 
-/// Requests an abort if the source's hash slots have been frozen for too long. Once the handoff is
+/// Requests an abort if the handoff has stalled while its hash slots are frozen. Once the handoff is
 /// aborted, takes the slots back and reports the completion to the control group.
 async fn abort_if_stuck(
     splits: &Splits,
@@ -103,17 +99,20 @@ async fn abort_if_stuck(
     handoff: &Handoff,
 ) -> Result<(), Problem> {
     let id = handoff.id;
-    // The timeout starts at the log time of the release, so it survives a change of leader. A wrong
-    // clock can only make the request early or late.
-    let is_overdue = released_at_ns(replica, id)
-        .is_some_and(|at_ns| Duration::from_nanos(splits.env.clock.wall_ns().saturating_sub(at_ns)) >= ABORT_AFTER);
-    if is_overdue && probe::planted("source-aborts-handoff-alone") {
+    let clock = &splits.env.clock;
+    // The log time of the release survives a change of leader. A wrong clock can only make the
+    // request early or late.
+    let frozen_for =
+        released_at_ns(replica, id).map(|at_ns| Duration::from_nanos(clock.wall_ns().saturating_sub(at_ns)));
+    let is_stalled =
+        frozen_for.is_some_and(|frozen_for| splits.progress.is_stalled(handoff.from, id, frozen_for, clock.now()));
+    if is_stalled && probe::planted("source-aborts-handoff-alone") {
         return copy::apply(replica, leader_state, TransferV1::Reclaim(id)).await;
     }
 
     match handoff.decision {
         Some(HandoffDecision::Abort) => {}
-        None if is_overdue => {
+        None if is_stalled => {
             copy::report(splits, Change::HandoffDecided { id, decision: HandoffDecision::Abort }).await?;
         }
         None | Some(HandoffDecision::Commit) => return Ok(()),
@@ -125,7 +124,7 @@ async fn abort_if_stuck(
     tracing::warn!(
         partition = %handoff.from,
         receiver = %handoff.to,
-        "a handoff of agents was aborted, because the receiving partition did not store their state in time"
+        "a handoff of agents was aborted, because the receiving partition stopped copying their state"
     );
     Ok(())
 }
@@ -197,8 +196,7 @@ async fn prepare(
 ) -> Result<(), Problem> {
     let ReleasedV1 { at_ns, control_rev, first } = released(splits, leader_state, handoff, since).await?;
     let request = |offset| ReleasedPageRequestV1 { group: handoff.from, id: handoff.id, offset };
-    let state = copy::fetch(splits, handoff.from, first, request).await?;
-    copy::stage(replica, leader_state, &state).await?;
+    copy::stage(splits, replica, leader_state, handoff.from, first, request).await?;
     nethical_env::pass(&*splits.env.clock, "handoff.staged").await;
 
     await_revision(splits, replica, control_rev).await?;
@@ -317,6 +315,8 @@ impl ReleasedPageRequestV1 {
     /// slots. The snapshot is immutable and identical on all replicas.
     pub(crate) async fn handle(self, splits: Arc<Splits>, _: NodeId) -> PageResponseV1 {
         let (replica, _) = local_leader(&splits.replicas, self.group)?;
+        splits.progress.record(self.group, self.id, self.offset, splits.env.clock.now());
+
         let released = release_of(&replica.machine.lock().ledger, self.id, self.offset);
         Ok(released
             .ok_or_else(|| {

@@ -35,8 +35,7 @@ pub(super) async fn open(
 ) -> Result<(), Problem> {
     let group = replica.group.id();
     if !replica.machine.lock().ledger.has_rules() {
-        let rules = rules_of_any(splits, topology, group).await?;
-        copy::stage(replica, leader_state, &rules).await?;
+        stage_rules(splits, replica, leader_state, topology).await?;
         nethical_env::pass(&*splits.env.clock, "split.staged").await;
         // The first partition of a home starts with all hash slots. The partitions of a home are
         // set up one at a time, so no other partition can open first and also claim the slots.
@@ -52,15 +51,19 @@ pub(super) async fn open(
     Ok(())
 }
 
-/// Fetches the encoded control state from the first running partition that provides it.
-async fn rules_of_any(splits: &Splits, topology: &Topology, reader: GroupId) -> Result<Vec<u8>, Problem> {
+/// Copies the encoded control state from the first running partition that provides it.
+async fn stage_rules(
+    splits: &Splits,
+    replica: &PartitionReplica,
+    leader_state: &LeaderState,
+    topology: &Topology,
+) -> Result<(), Problem> {
+    let reader = replica.group.id();
     let sources: Vec<GroupId> = topology.partitions().collect();
     for group in sources {
         let request = move |offset| RulesCopyRequestV1 { group, reader, offset };
-        if let Ok(first) = call_leader(&splits.replicas, group, &request(0), TIMEOUT).await
-            && let Ok(rules) = copy::fetch(splits, group, first, request).await
-        {
-            return Ok(rules);
+        if let Ok(first) = call_leader(&splits.replicas, group, &request(0), TIMEOUT).await {
+            return copy::stage(splits, replica, leader_state, group, first, request).await;
         }
     }
     Err(retry_later_error("no running partition provided a copy of the cluster's configuration"))

@@ -192,7 +192,7 @@ impl NodeHandles {
             notifications = Notifications { uses: env, options, topology, keyring, rules, replicas, control, reader,
                 segment_writer, quota; defaults: webhook_limiter; }
             tenants = Tenants { uses: env, topology, rules, replicas, control, reader, agents; }
-            splits = Splits { uses: env, topology, observers, replicas, control; defaults: copies; }
+            splits = Splits { uses: env, topology, observers, replicas, control; defaults: copies, progress; }
             router = Router { uses: env, options, topology, prepared, rules, context, replicas, control, reader,
                 signer, proofs, quota; }
             stats = Stats { uses: env, options, topology, rpc, rules, replicas, reader,
