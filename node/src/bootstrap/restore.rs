@@ -35,7 +35,7 @@ use super::files::{make, replace, take_empty};
 use super::home::ClusterDirectory;
 use super::plan::{HEAD, Plan, TOKEN};
 use super::settings::{self, Settings};
-use super::{keys, provision_with};
+use super::{host, keys, provision_with};
 use crate::backup::{failure, offline};
 use crate::certs;
 use crate::config::PeerConfig;
@@ -43,6 +43,9 @@ use crate::config::keys::{HomeStores, parse_home_stores};
 
 /// Name of the restore report file in the new cluster directory.
 pub const REPORT: &str = "restore-report.json";
+/// The directory, inside the new cluster directory, to which a drill on this machine writes its
+/// backup by default.
+const LOCAL_BACKUP: &str = "backup";
 /// If the backup appears older than this, the machine's clock may be wrong, so the operator must
 /// confirm that the clock is correct.
 const CLOCK_JUMP_MAX_NS: u64 = 14 * 24 * 3_600 * 1_000_000_000;
@@ -51,8 +54,9 @@ const CLOCK_JUMP_MAX_NS: u64 = 14 * 24 * 3_600 * 1_000_000_000;
 #[derive(Debug, Default, Args)]
 pub struct RestoreArgs {
     /// Restore a cluster from the backup in this object store. The restored cluster has the same
-    /// partitions, homes (named sets of partitions) and admin token as the original. With --backup,
-    /// this store is only read. Without it, the restored cluster continues its backup here.
+    /// partitions, homes (named sets of partitions) and admin token as the original. To replace a
+    /// lost cluster, add --take-over. To rehearse, add --backup with an empty store instead: such a
+    /// drill only reads this store.
     #[arg(long, value_name = "URL", requires = "cluster", value_parser = StoreLocation::parse,
         conflicts_with_all = ["partitions", "survive", "residency", "admin_token"])]
     pub restore: Option<StoreLocation>,
@@ -61,8 +65,9 @@ pub struct RestoreArgs {
     #[arg(long, value_name = "DIR", requires = "restore")]
     pub cluster: Option<PathBuf>,
     /// Replace the former cluster: use its notification channels, its witnesses, and its stores for
-    /// keys and homes. This is implied if --restore is the former cluster's own backup.url and
-    /// --backup is not given. Any other restore is a drill, which uses none of them.
+    /// keys and homes. Without --backup, the new cluster continues its backup in the restored store
+    /// and deletes the restore points there. This is implied if --restore is the former cluster's
+    /// own backup.url and --backup is not given.
     #[arg(long, requires = "restore")]
     pub take_over: bool,
     /// Comma-separated HOME=URL pairs that give homes a backup store of their own. A home needs one
@@ -123,7 +128,7 @@ pub async fn restore(
     }
     let dir = take_empty(dir, "choose a new directory for the restored cluster")?;
     let scratch = tempfile::tempdir().context("creating a temporary directory")?;
-    let (offline, target) = open(url, &former, plan, args, scratch.path()).await?;
+    let (offline, target) = open(url, &former, plan, args, &dir, scratch.path()).await?;
     let spinner = output::spinner("replaying the backup");
     let without: Vec<GroupId> = args.without.iter().copied().map(GroupId).collect();
     let control = match &args.at {
@@ -140,7 +145,7 @@ pub async fn restore(
     let prepared = Box::pin(offline.prepare(&control, &nodes, &without, &target)).await;
     // `prepare` may have failed because the former cluster is still running, so report that cause
     // first.
-    if target.is_source || !target.is_drill {
+    if !target.is_drill {
         offline.check_stopped(&control).await.map_err(failure)?;
     }
     let mut restored = prepared.map_err(failure)?;
@@ -207,6 +212,7 @@ async fn open(
     former: &ClusterDirectory,
     plan: &Plan,
     args: &RestoreArgs,
+    dir: &Path,
     scratch: &Path,
 ) -> anyhow::Result<(Offline, Target)> {
     let keyring = Keyring { cosigning_seed: None, cluster_id: None, ..former.cluster_keys.clone() };
@@ -228,22 +234,31 @@ async fn open(
 
     let mut own_urls = given("backup.url").into_iter().chain([&catalog.location.url]);
     let is_original = !was_drill && own_urls.any(|own| StoreLocation::parse(own).is_ok_and(|own| own == *url));
-    let (location, is_drill) = choose_target(inherited, is_original, plan, args);
+    let (location, is_drill) = choose_target(inherited, is_original, plan, args, dir)?;
+    if is_drill && plan.backup.is_none() {
+        make(dir.join(LOCAL_BACKUP))?;
+    }
+
     let repository = offline(location, keyring, scratch)?.repository;
-    Ok((source, Target { repository, is_source: plan.backup.is_none(), is_drill }))
+    Ok((source, Target { repository, is_source: !is_drill && plan.backup.is_none(), is_drill }))
 }
 
-/// Returns the stores of the restored cluster, and whether it is a drill. A drill gets only the
-/// stores that the command line names.
+/// Returns the stores of the restored cluster, and whether it is a drill. A drill never writes to
+/// its source. It gets the stores that the command line names, or a directory inside the new cluster
+/// directory `dir` if all of its nodes run on this machine.
 ///
 /// `inherited` contains the store that is restored and the former cluster's other stores.
 /// `is_original` is `true` if the former cluster wrote to that store, and `false` for a copy.
+///
+/// # Errors
+/// Fails if the options select neither a takeover nor a store for the drill.
 fn choose_target(
     inherited: BackupLocation,
     is_original: bool,
     plan: &Plan,
     args: &RestoreArgs,
-) -> (BackupLocation, bool) {
+    dir: &Path,
+) -> anyhow::Result<(BackupLocation, bool)> {
     let takes_over = args.take_over || (is_original && plan.backup.is_none());
     let mut location = inherited;
     if !takes_over {
@@ -251,7 +266,23 @@ fn choose_target(
         location.home_urls.clear();
     }
 
-    if let Some(url) = &plan.backup {
+    let new_store = match &plan.backup {
+        Some(url) => Some(url.clone()),
+        None if takes_over => None,
+        None if plan.hosts.iter().all(|name| host::is_loopback(name)) => {
+            Some(StoreLocation::Directory(dir.join(LOCAL_BACKUP)))
+        }
+        None => {
+            let why = format!(
+                "{} is not the former cluster's own backup.url, so choose how to restore it. To replace the former \
+                 cluster, add --take-over. To rehearse a restore without modifying this store, add --backup with an \
+                 empty store",
+                location.url
+            );
+            return Err(stop(Exit::Refused, why));
+        }
+    };
+    if let Some(url) = new_store {
         location.url = url.to_string();
         location.region = plan.backup_region.clone().unwrap_or_else(|| "unknown".to_owned());
     }
@@ -259,7 +290,7 @@ fn choose_target(
     let mut homes: BTreeMap<String, String> = location.home_urls.drain(..).collect();
     homes.extend(args.home_backup.iter().flatten().map(|(home, url)| (home.clone(), url.to_string())));
     location.home_urls.extend(homes);
-    (location, !takes_over)
+    Ok((location, !takes_over))
 }
 
 /// Fails if a member of the former cluster still responds at its peer address.
@@ -346,19 +377,33 @@ mod tests {
         }
     }
 
+    fn target(is_original: bool, plan: &Plan, args: &RestoreArgs) -> Option<(BackupLocation, bool)> {
+        choose_target(inherited(), is_original, plan, args, Path::new("/drill")).ok()
+    }
+
+    fn only(url: &str) -> BackupLocation {
+        BackupLocation { url: url.to_owned(), region: "unknown".to_owned(), keys_url: None, home_urls: Vec::new() }
+    }
+
+    #[test]
+    fn a_drill_never_writes_to_the_copy_that_it_restores() {
+        let plain = RestoreArgs::default();
+        let local = Plan::sample(&["127.0.0.1"], 1);
+
+        assert_eq!(target(false, &local, &plain), Some((only("file:///drill/backup"), true)));
+        assert_eq!(target(false, &Plan::sample(&["127.0.0.1", "a"], 2), &plain), None);
+    }
+
     #[test]
     fn only_a_takeover_inherits_stores() {
         let in_place = Plan::sample(&["a"], 1);
         let elsewhere = Plan { backup: StoreLocation::parse("s3://new").ok(), ..Plan::sample(&["a"], 1) };
         let plain = RestoreArgs::default();
         let take_over = RestoreArgs { take_over: true, ..RestoreArgs::default() };
-        let copy = BackupLocation { keys_url: None, home_urls: Vec::new(), ..inherited() };
-        let new = BackupLocation { url: "s3://new".to_owned(), region: "unknown".to_owned(), ..copy.clone() };
 
-        assert_eq!(choose_target(inherited(), true, &in_place, &plain), (inherited(), false));
-        assert_eq!(choose_target(inherited(), false, &in_place, &take_over), (inherited(), false));
-        assert_eq!(choose_target(inherited(), false, &in_place, &plain), (copy, true));
-        assert_eq!(choose_target(inherited(), true, &elsewhere, &plain), (new, true));
+        assert_eq!(target(true, &in_place, &plain), Some((inherited(), false)));
+        assert_eq!(target(false, &in_place, &take_over), Some((inherited(), false)));
+        assert_eq!(target(true, &elsewhere, &plain), Some((only("s3://new"), true)));
     }
 
     #[test]
@@ -376,7 +421,7 @@ mod tests {
     #[test]
     fn a_drill_uses_the_home_stores_on_the_command_line() {
         let args = RestoreArgs { home_backup: parse_home_stores("tokyo=s3://drill").ok(), ..RestoreArgs::default() };
-        let (location, _) = choose_target(inherited(), false, &Plan::sample(&["a"], 1), &args);
+        let (location, _) = target(false, &Plan::sample(&["localhost"], 1), &args).expect("a target");
         assert_eq!(location.home_urls, [("tokyo".to_owned(), "s3://drill".to_owned())]);
     }
 }

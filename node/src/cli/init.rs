@@ -39,7 +39,7 @@ use crate::config::check::token_weakness;
     Examples:\n  nethical init zoo --name zoo --region eu-west-1 --host n1.example.org\n  \
     nethical init zoo --name zoo --region eu-west-1 --zone a,b,c --survive zone --host 10.0.0.1,10.0.0.2,10.0.0.3\n  \
     nethical init zoo --name zoo --residency EU_GDPR --region eu-west-1,eu-west-3,eu-central-1 --host 10.0.0.1,10.0.0.2,10.0.0.3\n  \
-    nethical init zoo2 --restore s3://backups/zoo --cluster zoo --region eu-west-1 --host 10.0.1.1,10.0.1.2,10.0.1.3\n  \
+    nethical init zoo2 --restore s3://backups/zoo --take-over --cluster zoo --region eu-west-1 --host 10.0.1.1,10.0.1.2,10.0.1.3\n  \
     nethical init drill --restore s3://backups/zoo --backup s3://drills/zoo --cluster zoo --region eu-west-1 --host 10.0.2.1")]
 pub struct InitArgs {
     /// New or empty directory in which to create the cluster's keys, certificates and node
