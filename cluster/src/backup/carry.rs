@@ -15,7 +15,7 @@ use crate::rules::ended::{DeletedTenant, TenantErasedV1};
 use crate::rules::legal_holds::LegalHoldV1;
 use crate::rules::signing_keys::EventPosition;
 use crate::rules::view::ControlView;
-use crate::rules::{ChangeResult, ChangeV1, ControlCommandV1, ControlState};
+use crate::rules::{ChangeResult, ChangeV1, ControlCommandV1, ControlMachine, ControlState};
 
 /// Builds the full view of a control state. This decrypts the key of every tenant.
 pub(super) fn view_of(state: &ControlState, keyring: &Keyring) -> BackupResult<ControlView> {
@@ -50,9 +50,26 @@ pub(super) fn commands(point: &ControlView, newest: &ControlView, now_ns: u64) -
     commands
 }
 
+/// Applies the completed tenant deletions of `newest` to an encoded snapshot of the control group,
+/// which removes the keys of those tenants. Returns the new snapshot and its revision.
+pub(super) fn erase_tenants(
+    snapshot: &[u8],
+    newest: &ControlView,
+    keyring: &Keyring,
+) -> BackupResult<(Vec<u8>, ControlRevision)> {
+    let (snapshot, revision) = ControlMachine::edit_snapshot(snapshot, |state| -> BackupResult<ControlRevision> {
+        let point = view_of(state, keyring)?;
+        let erased = newest.ended().all().filter(|deleted| deleted.last.is_some());
+        let commands = erased.flat_map(|deleted| deletion(&point, deleted)).collect();
+        let refusal = apply(state, commands, 0).pop();
+        refusal.map_or(Ok(state.revision()), |why| Err(BackupError::Other(why)))
+    })?;
+    Ok((snapshot, revision?))
+}
+
 /// Returns the commands that delete a tenant in `point`. They list no agents, because a restore
 /// takes the agents' keys from the newest state of each partition.
-pub(super) fn deletion(point: &ControlView, deleted: &DeletedTenant) -> Vec<ControlCommandV1> {
+fn deletion(point: &ControlView, deleted: &DeletedTenant) -> Vec<ControlCommandV1> {
     let tenant = &deleted.event.tenant;
     if point.tenant(tenant).is_none() && point.ended().get(tenant).is_none() {
         return Vec::new();
@@ -138,19 +155,31 @@ fn holds(point: &ControlView, newest: &ControlView, now_ns: u64) -> Vec<ControlC
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use nethical_audit::keys::wrap;
+    use nethical_audit_store::AuditStore;
+    use nethical_fakes::MemoryDisk;
     use nethical_protocol::control::caller::Role;
     use nethical_protocol::control::{Credential, HoldScope, Lineage};
+    use nethical_protocol::ids::{GroupId, LogId};
     use nethical_protocol::settings::retention::{Age, LegalScope};
+    use nethical_raft::machine::Machine;
 
     use super::*;
+    use crate::control::sync::facts_after;
+    use crate::rules::cluster_log::ClusterLog;
     use crate::rules::credentials::mark_of;
     use crate::rules::ended::TenantDeletedV1;
 
     const NOW_NS: u64 = 1_000_000_000;
 
+    fn keyring() -> Keyring {
+        Keyring { ring_keys: [(1, [7; 32])].into(), ..Keyring::default() }
+    }
+
     fn view(state: &ControlState) -> ControlView {
-        view_of(state, &Keyring { ring_keys: [(1, [7; 32])].into(), ..Keyring::default() }).expect("a view")
+        view_of(state, &keyring()).expect("a view")
     }
 
     fn after(state: &ControlState, commands: Vec<ControlCommandV1>) -> ControlState {
@@ -188,6 +217,45 @@ mod tests {
         ControlCommandV1::PutCredential { credential, ttl_s: 0, replaces: None }
     }
 
+    fn without_bank(state: &ControlState) -> ControlState {
+        let id = view(state).tenant("bank").expect("it exists").id;
+        let tenant = "bank".to_owned();
+        let event = TenantDeletedV1 { tenant, id, reason: String::new(), at_ns: 0, homes: Vec::new() };
+        let revision = ControlRevision(9);
+        let deleted = DeletedTenant { revision, event, last: Some(revision), lost_records: Vec::new() };
+        after(state, deletion(&view(state), &deleted))
+    }
+
+    fn has_key(bytes: &[u8]) -> bool {
+        let key = wrapped_key();
+        bytes.windows(key.len()).any(|window| window == key.as_slice())
+    }
+
+    #[tokio::test]
+    async fn a_pinned_snapshot_loses_a_deleted_tenants_key_and_can_still_be_restored() {
+        let log = LogId { group: GroupId::CONTROL, era: 1 };
+        let store = AuditStore::open(Arc::new(MemoryDisk::new()), "test", log).await.expect("it opens");
+        let mut machine = ControlMachine::new(ClusterLog::new("test", store));
+        let shop_key = wrap(&[7; 32], 1, [1; 12], &[8; 32]);
+        let shop = ControlCommandV1::PutTenant { spec: TenantSpec::named("shop"), wrapped_key: shop_key };
+        machine.state = after(&ControlState::default(), vec![put_tenant("bank"), shop, put_key("a1")]);
+        let pinned = machine.snapshot()().expect("it encodes");
+        let pinned_revision = machine.state.revision();
+        let newest = view(&without_bank(&machine.state));
+
+        let (edited, revision) = erase_tenants(&pinned, &newest, &keyring()).expect("it is edited");
+        assert!(has_key(&pinned) && !has_key(&edited));
+        assert_eq!(erase_tenants(&edited, &newest, &keyring()).map(|(_, again)| again), Ok(revision));
+
+        // A replay compares both revisions with the pin's summary.
+        machine.restore(&edited).expect("it decodes");
+        let restored = view(&machine.state);
+        assert_eq!(restored.revision(), revision);
+        assert_eq!(restored.ended().get("bank").and_then(|deleted| deleted.last), Some(revision));
+        assert!(restored.tenant("shop").is_some());
+        assert!(facts_after(&restored, pinned_revision).is_some(), "the pinned partitions cannot catch up");
+    }
+
     #[test]
     fn revocations_and_holds_are_carried_over_and_other_changes_are_not() {
         let point = after(&ControlState::default(), vec![put_tenant("bank"), put_key("a1"), put_key("a2")]);
@@ -222,25 +290,16 @@ mod tests {
 
     #[test]
     fn a_deleted_tenant_stays_deleted_and_loses_its_key_despite_an_earlier_legal_hold() {
-        let tenant = || "bank".to_owned();
+        let tenant = "bank".to_owned();
         let reason = "a court case".to_owned();
         let by = "ann".to_owned();
-        let hold =
-            LegalHoldV1 { tenant: tenant(), scope: LegalScope::Tenant, from_ns: 0, to_ns: 0, reason, by, at_ns: 0 };
+        let hold = LegalHoldV1 { tenant, scope: LegalScope::Tenant, from_ns: 0, to_ns: 0, reason, by, at_ns: 0 };
         let point = after(&ControlState::default(), vec![put_tenant("bank"), ControlCommandV1::SetLegalHold(hold)]);
-        let id = view(&point).tenant("bank").expect("it exists").id;
-        let event = TenantDeletedV1 { tenant: tenant(), id, reason: String::new(), at_ns: 0, homes: Vec::new() };
-        let revision = ControlRevision(9);
-        let deleted = DeletedTenant { revision, event, last: Some(revision), lost_records: Vec::new() };
-        let newest = after(&point, deletion(&view(&point), &deleted));
+        let newest = without_bank(&point);
 
-        let has_key = |state: &ControlState| {
-            let key = wrapped_key();
-            let bytes = rkyv::to_bytes::<rkyv::rancor::Error>(state).expect("encoded");
-            bytes.windows(key.len()).any(|window| window == key.as_slice())
-        };
+        let encoded = |state: &ControlState| rkyv::to_bytes::<rkyv::rancor::Error>(state).expect("encoded");
         let restored = restored(&point, &newest);
-        assert!(has_key(&point) && !has_key(&restored));
+        assert!(has_key(&encoded(&point)) && !has_key(&encoded(&restored)));
         assert!(view(&restored).ended().get("bank").is_some_and(|deleted| deleted.last.is_some()));
     }
 }

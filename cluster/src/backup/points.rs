@@ -25,7 +25,6 @@ use crate::backup::carry;
 use crate::backup::repository::{BackupError, BackupResult, Era, GroupBackup, HeadId, HeadV1, PinV1};
 use crate::backup::source::STATE;
 use crate::backup::term::Term;
-use crate::rules::ControlMachine;
 
 /// Interval between boundaries, in milliseconds.
 const INTERVAL_MS: u64 = 3_600_000;
@@ -136,18 +135,9 @@ async fn clear_tenant_keys(term: &Term<'_>, backup: &GroupBackup, era: Era, head
     let newest = rules.view();
     let keyring = rules.keyring.clone();
     let snapshot = backup.data.get_blob(&head.base.snapshot).await?;
-    let edit = move || {
-        ControlMachine::edit_snapshot(&snapshot, |state| -> BackupResult<_> {
-            let point = carry::view_of(state, &keyring)?;
-            let erased = newest.ended().all().filter(|deleted| deleted.last.is_some());
-            let commands = erased.flat_map(|deleted| carry::deletion(&point, deleted)).collect();
-            let refusal = carry::apply(state, commands, 0).pop();
-            refusal.map_or(Ok(state.revision()), |why| Err(BackupError::Other(why)))
-        })
-    };
+    let edit = move || carry::erase_tenants(&snapshot, &newest, &keyring);
     let edited = run_blocking(&*term.backups.env.blocking_pool, edit).await;
     let (snapshot, revision) = edited.ok_or_else(|| BackupError::Other("failed to edit a snapshot".to_owned()))??;
-    let revision = revision?;
     if revision == head.summary.revision {
         return Ok(());
     }
