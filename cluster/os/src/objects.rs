@@ -45,6 +45,9 @@ const GET_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time limit for a listing. A listing can take many requests, because stores return 1,000 names
 /// per request.
 const LIST_TIMEOUT: Duration = Duration::from_secs(300);
+/// Time limit for each of a listing's requests, so that a hung store fails long before
+/// [`LIST_TIMEOUT`].
+const PAGE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time limit for a removal.
 const REMOVE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The error codes that stores return for a missing bucket.
@@ -106,7 +109,7 @@ impl RealObjectStorage {
                 work.await
             };
             let in_time = timeout(inner.clock.as_ref(), max_wait, in_turn).await;
-            in_time.unwrap_or_else(|| Err(unavailable(format!("no response within {} s", max_wait.as_secs()))))
+            in_time.unwrap_or_else(|| Err(timed_out(max_wait)))
         })
     }
 }
@@ -220,7 +223,9 @@ impl Inner {
         let place = if directory.is_empty() { self.prefix.clone() } else { self.path(directory)? };
         let mut found = self.store.list(Some(&place));
         let mut objects = Vec::new();
-        while let Some(object) = found.try_next().await.map_err(refusal)? {
+        loop {
+            let next = timeout(self.clock.as_ref(), PAGE_TIMEOUT, found.try_next()).await;
+            let Some(object) = next.ok_or_else(|| timed_out(PAGE_TIMEOUT))?.map_err(refusal)? else { break };
             if objects.len() == count_max {
                 return Err(unavailable(format!(
                     "cannot list the directory: there are more than {count_max} objects in {directory:?}"
@@ -266,6 +271,10 @@ impl Inner {
 
 fn unavailable(why: String) -> ObjectError {
     ObjectError::Unavailable(why)
+}
+
+fn timed_out(waited: Duration) -> ObjectError {
+    unavailable(format!("no response within {} s", waited.as_secs()))
 }
 
 /// Converts a store's error to an [`ObjectError`]. `object_store` reports both a missing bucket and

@@ -3,6 +3,8 @@
 
 use std::fs;
 
+use object_store::memory::InMemory;
+use object_store::throttle::{ThrottleConfig, ThrottledStore};
 use tempfile::TempDir;
 
 use nethical_env::clock::RealClock;
@@ -91,6 +93,20 @@ async fn a_call_times_out_while_waiting_for_a_permit() {
     assert_eq!(message, ObjectError::Unavailable("no response within 30 s".to_owned()));
     drop(turns);
     store.remove("a").await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_listing_fails_as_soon_as_one_request_times_out() {
+    let hung = ThrottleConfig { wait_list_per_call: 2 * LIST_TIMEOUT, ..ThrottleConfig::default() };
+    let inner = Inner {
+        clock: Arc::new(RealClock::new()),
+        store: Box::new(ThrottledStore::new(InMemory::new(), hung)),
+        directory: None,
+        prefix: Path::default(),
+        calls: Semaphore::new(CALLS_MAX),
+    };
+    let store = RealObjectStorage { inner: Arc::new(inner) };
+    assert_eq!(store.list("a").await.err(), Some(timed_out(PAGE_TIMEOUT)));
 }
 
 /// No server listens on the port, so all retries fail quickly.
