@@ -125,6 +125,8 @@ async fn begin(
     // exposed to any peer.
     let known = bootstrap::check_cluster(&*env.disk, &keyring).await.map_err(refused)?;
     known.into_iter().for_each(|cluster_id| env.transport.set_cluster_id(cluster_id));
+    let is_confirmed = bootstrap::is_confirmed(&*env.disk).await.map_err(failed("the bootstrap record"))?;
+    let was_member = is_confirmed || keyring.cluster_id.is_some();
     let cluster_id = Arc::new(known.map(OnceLock::from).unwrap_or_default());
     let topology = first_topology(&env, bootstrap_record.as_ref(), &options).await.map_err(failed("the topology"))?;
     let mut identity =
@@ -155,7 +157,7 @@ async fn begin(
     if let Some(record) = bootstrap_record {
         handles.topology.set_bootstrap_record(record, &handles.options);
     }
-    handles.env.transport.serve(handles.peer_service());
+    handles.env.transport.serve(handles.peer_service(was_member));
     let known_groups = identity.groups();
     let starter = Arc::new(Starter::new(handles.clone(), identity));
     starter.wake_replicas(&known_groups);

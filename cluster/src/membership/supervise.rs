@@ -10,7 +10,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::future::{join, join_all};
 
 use nethical_protocol::ids::GroupId;
 use nethical_protocol::limits::{SNAPSHOT_LOG_BYTES, WAL_PINNED_SEGMENTS_MAX};
@@ -21,7 +21,7 @@ use crate::membership::leadership::LeadershipRound;
 use crate::membership::messages::BootstrapRequestV1;
 use crate::membership::voters::{self, ReconfiguringGroups};
 use crate::membership::{Membership, first_homes};
-use crate::runtime::bootstrap::{BootstrapRecordV1, Refusal};
+use crate::runtime::bootstrap::{self, BootstrapRecordV1, Refusal};
 
 /// Minimum time between two snapshots of a group, in milliseconds.
 const SNAPSHOT_EVERY_MS: u64 = 5_000;
@@ -72,10 +72,7 @@ pub async fn learn_bootstrap(membership: Arc<Membership>) {
     }
 }
 
-/// Stores the cluster id in the keyring file, retrying until it succeeds.
-///
-/// The stored id matters if this node later loses its data directory. The node then refuses to
-/// bootstrap a second cluster, or to start with another cluster's data directory.
+/// Records in the data directory and in the keyring that this node is part of a running cluster.
 pub async fn remember_bootstrap(membership: Arc<Membership>) {
     membership.topology.bootstrapped().await;
     // Do not store the cluster id until the control group has sent a topology. A response from the
@@ -83,6 +80,23 @@ pub async fn remember_bootstrap(membership: Arc<Membership>) {
     // node that started with another cluster's data directory would write the wrong id to a new
     // keyring.
     membership.topology.current().await;
+    join(confirm_record(&membership), store_cluster_id(&membership)).await;
+}
+
+/// Writes the second copy of the bootstrap record, retrying until it succeeds.
+async fn confirm_record(membership: &Membership) {
+    let Some(record) = membership.topology.bootstrap_record() else { return };
+    while let Err(error) = bootstrap::confirm(&*membership.env.disk, &record).await {
+        tracing::warn!(%error, "failed to save a second copy of the bootstrap record; retrying");
+        membership.env.clock.sleep(Duration::from_secs(5)).await;
+    }
+}
+
+/// Stores the cluster id in the keyring file, retrying until it succeeds.
+///
+/// The stored id matters if this node later loses its data directory. The node then refuses to
+/// bootstrap a second cluster, or to start with another cluster's data directory.
+async fn store_cluster_id(membership: &Membership) {
     let (None, Some(&cluster_id)) = (membership.keyring.cluster_id, membership.cluster_id.get()) else { return };
     // Once the keyring contains the cluster id, this node never creates the cluster's initial Raft
     // groups again. Flush its replicas of those groups to disk first. Otherwise, a crash could

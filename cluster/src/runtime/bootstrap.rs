@@ -22,6 +22,8 @@ use crate::runtime::options::Options;
 use crate::runtime::state_file::StateFile;
 
 const FILE: StateFile = StateFile { name: "bootstrap", kind: 108 };
+/// A second copy, written once the node has reached the control group. See [`confirm`].
+const CONFIRMED: StateFile = StateFile { name: "bootstrap-confirmed", ..FILE };
 
 message! {
     /// The permanent record of the settings with which the cluster was bootstrapped.
@@ -179,11 +181,34 @@ fn changed(what: &str, configured: impl std::fmt::Display, bootstrapped: impl st
     format!("{what} is {configured} in the configuration, but was {bootstrapped} when the cluster was bootstrapped")
 }
 
-/// Reads this node's copy of the bootstrap record. A corrupt copy is treated as missing, so that
+/// Reads the bootstrap record from the first intact copy. Returns `None` if there is none, so that
 /// the node fetches the record again.
 pub(crate) async fn read(disk: &dyn Disk) -> io::Result<Option<BootstrapRecordV1>> {
-    let Some(record) = FILE.read::<BootstrapRecordV1>(disk).await? else { return Ok(None) };
-    Ok(record.inspect_err(|error| tracing::warn!(%error, "ignoring corrupt bootstrap record file")).ok())
+    for file in [FILE, CONFIRMED] {
+        match file.read::<BootstrapRecordV1>(disk).await? {
+            Some(Ok(record)) => return Ok(Some(record)),
+            Some(Err(error)) => tracing::warn!(file = file.name, %error, "ignoring corrupt bootstrap record file"),
+            None => {}
+        }
+    }
+    Ok(None)
+}
+
+/// Records that this node has reached the control group, by writing a second copy of the record.
+/// Also replaces a corrupt or missing copy, because a single node has no peer to fetch it from.
+pub(crate) async fn confirm(disk: &dyn Disk, record: &BootstrapRecordV1) -> io::Result<()> {
+    for file in [FILE, CONFIRMED] {
+        let is_intact = file.read::<BootstrapRecordV1>(disk).await?.is_some_and(|copy| copy.is_ok());
+        if !is_intact {
+            file.write(disk, record).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Returns `true` if the data directory was part of a running cluster, even if it has no Raft log.
+pub(crate) async fn is_confirmed(disk: &dyn Disk) -> io::Result<bool> {
+    Ok(CONFIRMED.read::<BootstrapRecordV1>(disk).await?.is_some())
 }
 
 /// Durably saves this node's copy of the bootstrap record.

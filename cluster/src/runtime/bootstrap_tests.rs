@@ -158,6 +158,20 @@ async fn a_corrupt_bootstrap_record_is_treated_as_missing() {
 }
 
 #[tokio::test]
+async fn a_confirmed_record_survives_the_corruption_of_either_copy() {
+    let disk = directory().await;
+    assert!(!is_confirmed(&*disk).await.unwrap());
+
+    // The second round passes only if `confirm` has repaired the first copy.
+    for name in [FILE.name, CONFIRMED.name] {
+        confirm(&*disk, &record()).await.unwrap();
+        nethical_env::replace(&*disk, "state", name, Bytes::from_static(b"torn")).await.unwrap();
+        assert_eq!(fit(&*disk, &options(1..=3)).await, Ok(Some(record())), "{name}");
+        assert!(is_confirmed(&*disk).await.unwrap(), "{name}");
+    }
+}
+
+#[tokio::test]
 async fn a_disk_from_another_cluster_with_the_same_name_is_refused() {
     let disk = directory().await;
     assert_eq!(check_cluster(&*disk, &keyring(1)).await, Ok(Some([1; 32])));

@@ -38,7 +38,7 @@ pub struct PeerService {
     pub replicas: Arc<LocalReplicas>,
     /// The RPC handlers, which receive all other messages.
     pub handlers: Arc<RpcHandlers>,
-    /// Whether the keyring contained the cluster id at startup.
+    /// Whether the keyring or the data directory showed at startup that the cluster has run.
     pub was_member: bool,
 }
 
@@ -83,10 +83,10 @@ impl PeerService {
         self.replicas.rules.check_caught_up().is_ok()
     }
 
-    /// Returns `true` if no Raft group has run on this node since the cluster was created. Such a
-    /// node sends the bootstrap record without a quorum, because no quorum can form before that.
+    /// Returns `true` if this node has no sign that its cluster has ever run. Such a node sends the
+    /// bootstrap record without a quorum, because no quorum can form until its peers have the record.
     fn is_unused(&self) -> bool {
-        !self.was_member && self.replicas.wal.groups().values().all(is_blank)
+        !self.was_member && !self.replicas.topology.is_current() && self.replicas.wal.groups().values().all(is_blank)
     }
 
     /// Passes a request from `caller` on to its destination. The request is queued before this

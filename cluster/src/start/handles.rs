@@ -213,7 +213,7 @@ impl NodeHandles {
 
     /// Builds the service that handles RPCs from other nodes. Also registers the handlers with the
     /// RPC client, so that requests from this node to itself can bypass the network.
-    pub(super) fn peer_service(&self) -> Arc<PeerService> {
+    pub(super) fn peer_service(&self, was_member: bool) -> Arc<PeerService> {
         let rules = self.rules.clone();
         let topology = self.topology.clone();
         let mut handlers = RpcHandlers::new(move |from, carries| admits_request(&rules, &topology, from, carries));
@@ -240,11 +240,7 @@ impl NodeHandles {
         backup::register_rpcs(&self.backups, &mut handlers);
         let handlers = self.rpc_handlers.get_or_init(|| Arc::new(handlers)).clone();
         self.rpc.handlers.get_or_init(|| Arc::downgrade(&handlers));
-        Arc::new(PeerService {
-            replicas: self.replicas.clone(),
-            handlers,
-            was_member: self.keyring.cluster_id.is_some(),
-        })
+        Arc::new(PeerService { replicas: self.replicas.clone(), handlers, was_member })
     }
 
     /// Builds the service that the client listeners use. It contains the API handlers of all
