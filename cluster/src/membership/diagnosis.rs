@@ -41,8 +41,8 @@ struct Triage<'a> {
     partitions: Vec<&'a PartitionStatus>,
     /// The partitions that cannot make decisions.
     standing: Vec<&'a PartitionStatus>,
-    /// The cluster's internal Raft groups (control and meta) that have no working leader. A leader
-    /// counts as working only after it has verified that its data is not older than the backup.
+    /// The control group, if it has no working leader. A leader counts as working only after it has
+    /// verified that its data is not older than the backup.
     headless: Vec<&'a PartitionStatus>,
     detector: Vec<DetectorProblem>,
 }
@@ -101,8 +101,8 @@ impl<'a> Triage<'a> {
     fn margin(&self) -> String {
         let single: Vec<_> = self.partitions.iter().filter(|group| group.replicas.len() == 1).collect();
         let homes: Vec<&str> = single.iter().map(|group| group.home.as_str()).sorted().dedup().collect();
-        let needed = self.status.groups.iter();
-        let spare = needed.map(|group| group.healthy_replicas.len().saturating_sub(group.replicas.len() / 2 + 1)).min();
+        let groups = self.status.groups.iter();
+        let spare = groups.map(|group| group.healthy_replicas.len().saturating_sub(group.replicas.len() / 2 + 1)).min();
         match (self.unready.first(), self.headless.first()) {
             (Some(node), _) if self.loss().is_none() => format!(", but node {} is not ready", node.id),
             (_, Some(group)) => format!(", but partition {} has no leader", group.id),

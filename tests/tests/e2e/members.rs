@@ -134,7 +134,9 @@ fn slow_a_running_development_cluster_grows_moves_groups_and_shrinks() {
     let again = nethical().args(["node", "--config", text(&config)]).output().expect("it runs");
     assert_eq!(again.status.code(), Some(3), "a removed node must refuse to start: {again:?}");
 
-    let dead = groups()[1]["leader"].as_u64().map_or(1, |node| node as u16);
+    let control = groups()[0].clone();
+    assert_eq!(control["partition"], 1, "{control}");
+    let dead = control["leader"].as_u64().map_or(1, |node| node as u16);
     cluster.kill(dead).expect("it runs");
     let (code, printed) = cluster.cli(dead % 3 + 1, &["node", "undrain", &dead.to_string()]).expect("it runs");
     assert_eq!(code, 0, "the command waits for a new control group leader: {printed}");

@@ -30,7 +30,7 @@ fn cluster(nodes: u64, partitions: u32, gone: &[u64]) -> ClusterStatus {
             ..PartitionStatus::default()
         }
     };
-    let groups: Vec<PartitionStatus> = (0..GroupId::FIRST_PARTITION + partitions).map(group).collect();
+    let groups: Vec<PartitionStatus> = (GroupId::CONTROL.0..GroupId::FIRST_PARTITION + partitions).map(group).collect();
     let node = |id: u64| NodeStatus {
         id,
         region: "eu-west-1".into(),
@@ -78,7 +78,7 @@ fn a_cluster_of_three_tolerates_one_unreachable_node() {
         expect(&cluster(3, 12, &[3]), expected, Some("on n3.example.org: nethical node --config CONFIG"), Degraded);
     let node = "node 3 (eu-west-1, n3.example.org:8000) is unreachable from node 1: no node has reached it since \
         2026-12-23T04:26:40Z";
-    assert_eq!(details, [node, "14 of 14 partitions are under-replicated (worst: 2 of 3 replicas)"]);
+    assert_eq!(details, [node, "13 of 13 partitions are under-replicated (worst: 2 of 3 replicas)"]);
 }
 
 #[test]
@@ -86,13 +86,12 @@ fn losing_two_of_three_nodes_makes_all_partitions_unavailable() {
     let expected = "2 of 3 nodes are unreachable: no decisions can be made, so all agents must wait";
     let next = "on n2.example.org, n3.example.org: nethical node --config CONFIG";
     let details = expect(&cluster(3, 2, &[2, 3]), expected, Some(next), Unavailable);
-    assert_eq!(details[2], "partitions 0 1 2 3: no leader");
+    assert_eq!(details[2], "partitions 1 2 3: no leader");
 }
 
 #[test]
 fn losing_two_of_five_nodes_makes_some_partitions_unavailable() {
-    // Partitions 0 and 5 are on nodes 1, 2 and 3, partitions 1 and 6 on nodes 2, 3 and 4, and so
-    // on.
+    // Groups 1 and 6 are on nodes 2, 3 and 4, group 2 is on nodes 3, 4 and 5, and so on.
     let expected = "2 of 5 nodes are unreachable: 2 of 5 partitions are unavailable; their agents must wait";
     let next = "on n4.example.org, n5.example.org: nethical node --config CONFIG";
     expect(&cluster(5, 5, &[4, 5]), expected, Some(next), PartlyUnavailable);
@@ -103,7 +102,7 @@ fn losing_the_control_quorum_soon_stops_all_decisions() {
     // The control group is on nodes 2, 3 and 4.
     let mut status = cluster(5, 1, &[3, 4]);
     let voters = vec![5, 1, 2];
-    status.groups[2] = PartitionStatus {
+    status.groups[1] = PartitionStatus {
         id: 2,
         leader: Some(5),
         replicas: voters.clone(),
@@ -118,7 +117,7 @@ fn losing_the_control_quorum_soon_stops_all_decisions() {
         next,
         Unavailable,
     );
-    status.groups[2].unavailable_reason = Some("the control group has not been reached for too long".into());
+    status.groups[1].unavailable_reason = Some("the control group has not been reached for too long".into());
     let details = expect(
         &status,
         "2 of 5 nodes are unreachable: no decisions can be made, so all agents must wait",
@@ -131,7 +130,7 @@ fn losing_the_control_quorum_soon_stops_all_decisions() {
 #[test]
 fn a_leaderless_group_is_reported_even_if_all_nodes_are_reachable() {
     let mut status = cluster(3, 12, &[]);
-    status.groups[4].leader = None;
+    status.groups[3].leader = None;
     let details = expect(
         &status,
         "1 of 12 partitions is unavailable; its agents must wait",
@@ -140,7 +139,7 @@ fn a_leaderless_group_is_reported_even_if_all_nodes_are_reachable() {
     );
     assert_eq!(details, ["partition 4: no leader"]);
     status = cluster(3, 12, &[]);
-    status.groups[1].leader = None;
+    status.groups[0].leader = None;
     let expected =
         "The control group has no leader: decisions will stop within 10 seconds, and all agents must then wait";
     expect(&status, expected, Some("nethical status"), Unavailable);
@@ -151,7 +150,7 @@ fn an_unreplicated_cluster_reports_how_many_nodes_to_add() {
     let expected = "All agents are being governed, but data is not replicated: if a node fails, agents must wait";
     let next = Some("nethical node invite --cluster DIR --region REGION --host HOST --out node.join");
     let details = expect(&cluster(1, 12, &[]), expected, next, Healthy);
-    assert_eq!(details, ["14 of 14 partitions are under-replicated (worst: 1 of 3 replicas); add 2 nodes"]);
+    assert_eq!(details, ["13 of 13 partitions are under-replicated (worst: 1 of 3 replicas); add 2 nodes"]);
     let details = expect(&cluster(2, 12, &[]), expected, next, Healthy);
     assert!(details[0].ends_with("; add 1 node"), "{details:?}");
 }
@@ -159,7 +158,7 @@ fn an_unreplicated_cluster_reports_how_many_nodes_to_add() {
 #[test]
 fn a_home_confined_to_one_node_by_residency_is_reported_but_not_under_replicated() {
     let mut status = cluster(3, 3, &[]);
-    let confined = &mut status.groups[3];
+    let confined = &mut status.groups[2];
     confined.home = "ca".into();
     confined.replication_factor = 1;
     confined.replicas = vec![1];
@@ -172,12 +171,12 @@ fn a_home_confined_to_one_node_by_residency_is_reported_but_not_under_replicated
 #[test]
 fn a_control_group_with_four_of_five_replicas_is_under_replicated() {
     let mut status = cluster(5, 1, &[5]);
-    let control = &mut status.groups[1];
+    let control = &mut status.groups[0];
     control.replication_factor = 5;
     control.replicas = vec![1, 2, 3, 4, 5];
     control.reachable_replicas = vec![1, 2, 3, 4];
     control.healthy_replicas = vec![1, 2, 3, 4];
-    status.groups.truncate(2);
+    status.groups[1].healthy_replicas = vec![3, 4, 5];
     assert_eq!(of(&status).details[1], "1 of 2 partitions are under-replicated (worst: 4 of 5 replicas)");
 }
 
@@ -249,7 +248,7 @@ fn a_broken_link_is_named_once_and_no_restart_is_suggested() {
 #[test]
 fn a_replica_that_is_not_up_to_date_uses_up_the_fault_tolerance() {
     let mut status = cluster(3, 2, &[]);
-    status.groups[3].healthy_replicas = vec![1, 3];
+    status.groups[2].healthy_replicas = vec![1, 3];
     let summary = "Node 2 has replicas that are not up to date: all agents are being governed, but if one more node \
         fails, agents must wait";
     let details = expect(&status, summary, Some("nethical cluster partition list"), Degraded);
