@@ -132,6 +132,8 @@ message! {
         pub behind: Vec<(NodeId, u64)>,
         /// Why the replica cannot act as a voter yet, for example "is starting". Empty if it can.
         pub waits: String,
+        /// The running peers that the replica's node cannot reach directly.
+        pub broken_links: Vec<NodeId>,
     }
 
     /// Requests the bootstrap record.

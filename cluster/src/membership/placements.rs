@@ -62,15 +62,28 @@ fn report(membership: &Membership, group: &Group, starting: Option<State>) -> Re
     let lacks = |replica: u64| last.saturating_sub(matched.get(&replica).copied().unwrap_or(0));
     let others = newest.into_iter().filter(|(node, _)| leads && *node != membership.options.node);
     let behind = others.map(|(node, replica)| (node, lacks(replica))).filter(|(_, entries)| *entries > LAG_ENTRIES_MAX);
-    let waits = if membership.replicas.wal.is_stalled() {
+    let health = membership.own_health();
+    let waits = if health.is_disk_stalled {
         "has a stalled disk".to_owned()
+    } else if health.is_clock_skewed {
+        // The replica still votes, but a new leader also needs a majority of clocks that agree.
+        "has a wrong clock".to_owned()
     } else if membership.replicas.refuses_appends(id) {
         FULL.to_owned()
     } else {
         starting.map(|state| membership.lacks(id).unwrap_or_else(|| state.to_string())).unwrap_or_default()
     };
     let voters = voting.into_values().collect::<BTreeSet<NodeId>>().into_iter().collect();
-    ReplicaV1 { group: id, leads, term, voters, is_joint, behind: behind.collect(), waits }
+    ReplicaV1 {
+        group: id,
+        leads,
+        term,
+        voters,
+        is_joint,
+        behind: behind.collect(),
+        waits,
+        broken_links: health.broken_links,
+    }
 }
 
 /// The replica reports of all nodes that responded.
@@ -97,7 +110,16 @@ impl Reports {
         self.of(group).filter(|(_, replica)| replica.leads).max_by_key(|(_, replica)| replica.term)
     }
 
-    /// Checks that a majority of the group's voters would still be working without `node`.
+    /// Returns `true` if either node reports that it cannot reach the other.
+    fn is_link_broken(&self, group: GroupId, one: NodeId, other: NodeId) -> bool {
+        let reports = |from: NodeId, to: NodeId| {
+            self.of(group).any(|(node, replica)| node == from && replica.broken_links.contains(&to))
+        };
+        reports(one, other) || reports(other, one)
+    }
+
+    /// Checks that, without `node`, one of the group's voters would still have direct links to a
+    /// majority of working voters.
     ///
     /// The check uses the actual voters, because a node in the desired placement may not be a voter
     /// yet or may have lost its disk. Nodes in `drained` do not count as working, because they may
@@ -114,9 +136,26 @@ impl Reports {
             Some((_, replica)) => Some(format!("node {voter} {}", replica.waits)),
             None => Some(format!("node {voter} is unreachable")),
         };
-        let faults: Vec<String> = voters.iter().filter(|voter| **voter != node).filter_map(fault).collect();
-        if !voters.contains(&node) || (faults.len() + 1) * 2 < voters.len() {
+        let mut working: Vec<NodeId> = Vec::new();
+        let mut faults: Vec<String> = Vec::new();
+        for voter in voters.iter().filter(|voter| **voter != node) {
+            match fault(voter) {
+                Some(why) => faults.push(why),
+                None => working.push(*voter),
+            }
+        }
+
+        let can_lead = |leader: &NodeId| {
+            let linked = working.iter().filter(|voter| !self.is_link_broken(group, *leader, **voter));
+            linked.count() * 2 > voters.len()
+        };
+        if !voters.contains(&node) || working.iter().any(can_lead) {
             return Ok(());
+        }
+
+        for one in &working {
+            let broken = working.iter().filter(|other| one < *other && self.is_link_broken(group, *one, **other));
+            faults.extend(broken.map(|other| format!("the link between nodes {one} and {other} is broken")));
         }
         let why = if faults.is_empty() {
             "it has too few other voting \
@@ -398,7 +437,16 @@ mod tests {
         let voters = voters.iter().copied().map(NodeId).collect();
         let waits = waits.to_owned();
         let term = 3;
-        ReplicaV1 { group: GROUP, leads, term, voters, is_joint: false, behind: Vec::new(), waits }
+        ReplicaV1 {
+            group: GROUP,
+            leads,
+            term,
+            voters,
+            is_joint: false,
+            behind: Vec::new(),
+            waits,
+            broken_links: Vec::new(),
+        }
     }
 
     fn reports(replicas: Vec<(u64, ReplicaV1)>) -> Reports {
@@ -467,6 +515,18 @@ mod tests {
         let leader = (1, ReplicaV1 { behind: vec![(NodeId(3), 149)], ..replica(true, &[1, 2, 3], "") });
         assert!(spared(vec![leader, voter(3, "")], 2).expect_err("it is stuck").ends_with("149 entries behind"));
         assert!(second.expect_err("3 still votes").ends_with("node 3 is drained"));
+    }
+
+    #[test]
+    fn the_only_node_that_reaches_both_ends_of_a_broken_link_cannot_be_taken_out() {
+        let voter = |node| (node, replica(node == 1, &[1, 2, 3], ""));
+        let cut_off = ReplicaV1 { broken_links: vec![NodeId(2)], ..replica(false, &[1, 2, 3], "") };
+        let reports = reports(vec![voter(1), voter(2), (3, cut_off)]);
+        let spared = |node| reports.check_quorum_without(&placement(&[1, 2, 3], &[], true), NodeId(node), &[]);
+
+        assert!(spared(1).expect_err("it is the bridge").ends_with("the link between nodes 2 and 3 is broken"));
+        assert_eq!(spared(2), Ok(()));
+        assert_eq!(spared(3), Ok(()));
     }
 
     #[test]
