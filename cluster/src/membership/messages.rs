@@ -105,7 +105,10 @@ message! {
     }
 
     /// Requests the state of all replicas on a node.
-    struct ReplicasRequestV1 {}
+    struct ReplicasRequestV1 {
+        /// Whether the node must first test its disk with a write.
+        pub test_disk: bool,
+    }
 
     /// The state of all replicas on a node.
     struct ReplicasResponseV1 {

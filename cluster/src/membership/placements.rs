@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 
+use nethical_env::{Clock, timeout};
 use nethical_protocol::api::{
     GroupOperation, MoveStep, MoveView, PartitionList, PartitionQuery, PartitionView, ReplicaLag,
 };
@@ -21,6 +22,7 @@ use nethical_protocol::probe;
 use nethical_protocol::topology::home::Handoff;
 use nethical_protocol::topology::{Change, Member, MemberState, Placement, Topology};
 use nethical_raft::group::{Group, Progress};
+use nethical_raft::wal::Wal;
 
 use crate::control::change::submit_change_as;
 use crate::control::messages::ChangeRulesV1;
@@ -33,6 +35,8 @@ use crate::rules::invalid;
 
 /// Timeout for a node's report.
 const TIMEOUT: Duration = Duration::from_secs(1);
+/// Time after which a test write counts as stalled.
+const DISK_TEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// Number of entries by which a healthy replica may lag, to allow for entries that are in flight.
 const LAG_ENTRIES_MAX: u64 = 64;
 /// The state reported by a replica that rejects new entries because its disk is nearly full.
@@ -40,10 +44,13 @@ const FULL: &str = "has a nearly full disk";
 
 impl ReplicasRequestV1 {
     pub(crate) async fn handle(self, membership: Arc<Membership>, _: NodeId) -> ReplicasResponseV1 {
+        let wal = &membership.replicas.wal;
+        let is_stalled = wal.is_stalled() || (self.test_disk && does_write_stall(wal, &*membership.env.clock).await);
+
         let running = membership.replicas.replicas();
         let mut starting = membership.replicas.starting();
         let mut replicas: Vec<ReplicaV1> =
-            running.iter().map(|group| report(&membership, group, starting.remove(&group.id()))).collect();
+            running.iter().map(|group| report(&membership, group, starting.remove(&group.id()), is_stalled)).collect();
         let unborn =
             |(group, state): (GroupId, State)| ReplicaV1 { group, waits: state.to_string(), ..ReplicaV1::default() };
         replicas.extend(starting.into_iter().map(unborn));
@@ -51,7 +58,13 @@ impl ReplicasRequestV1 {
     }
 }
 
-fn report(membership: &Membership, group: &Group, starting: Option<State>) -> ReplicaV1 {
+/// Flushes the write-ahead log, and returns `true` if that takes too long. The log's own watchdog
+/// cannot detect a hung disk while the node has nothing to write.
+async fn does_write_stall(wal: &Wal, clock: &dyn Clock) -> bool {
+    timeout(clock, DISK_TEST_TIMEOUT, wal.flush()).await.is_none()
+}
+
+fn report(membership: &Membership, group: &Group, starting: Option<State>, is_stalled: bool) -> ReplicaV1 {
     let id = group.id();
     let leads = membership.replicas.has_quorum(group);
     let Progress { term, voting, replicas, matched, is_joint, .. } = group.progress();
@@ -63,7 +76,7 @@ fn report(membership: &Membership, group: &Group, starting: Option<State>) -> Re
     let others = newest.into_iter().filter(|(node, _)| leads && *node != membership.options.node);
     let behind = others.map(|(node, replica)| (node, lacks(replica))).filter(|(_, entries)| *entries > LAG_ENTRIES_MAX);
     let health = membership.own_health();
-    let waits = if health.is_disk_stalled {
+    let waits = if is_stalled {
         "has a stalled disk".to_owned()
     } else if health.is_clock_skewed {
         // The replica still votes, but a new leader also needs a majority of clocks that agree.
@@ -91,9 +104,17 @@ struct Reports(BTreeMap<NodeId, Vec<ReplicaV1>>);
 
 impl Reports {
     async fn collect(membership: &Arc<Membership>) -> Self {
-        let request = |node| async move {
-            Some((node, membership.rpc.call_any(node, &ReplicasRequestV1 {}, TIMEOUT).await?.replicas))
-        };
+        Self::request(membership, &ReplicasRequestV1 { test_disk: false }, TIMEOUT).await
+    }
+
+    /// Like [`Self::collect`], but also detects the hung disk of an idle node.
+    async fn collect_after_disk_test(membership: &Arc<Membership>) -> Self {
+        Self::request(membership, &ReplicasRequestV1 { test_disk: true }, DISK_TEST_TIMEOUT + TIMEOUT).await
+    }
+
+    async fn request(membership: &Arc<Membership>, message: &ReplicasRequestV1, max_wait: Duration) -> Self {
+        let request =
+            |node| async move { Some((node, membership.rpc.call_any(node, message, max_wait).await?.replicas)) };
         Self(join_all(present(membership).into_iter().map(request)).await.into_iter().flatten().collect())
     }
 
@@ -253,7 +274,7 @@ pub(super) async fn current(membership: &Arc<Membership>) -> Result<Arc<Topology
 
 /// Fails if any Raft group needs `node` for its quorum.
 pub(super) async fn check_quorum_without(membership: &Arc<Membership>, node: NodeId) -> Result<(), Problem> {
-    let reports = Reports::collect(membership).await;
+    let reports = Reports::collect_after_disk_test(membership).await;
     let topology = membership.topology.now();
     let is_drained = |member: &&Member| {
         member.state == MemberState::Draining && !probe::planted("safety-check-ignores-other-drains")
@@ -419,8 +440,11 @@ fn back(placement: &Placement, leader: Option<(NodeId, &ReplicaV1)>) -> Result<V
 
 #[cfg(test)]
 mod tests {
+    use nethical_env::{RealClock, Scope};
+    use nethical_fakes::{DiskLatency, MemoryDisk};
     use nethical_protocol::ring::RingNode;
     use nethical_protocol::topology::home::HomeSpec;
+    use nethical_raft::wal::WalOptions;
 
     use super::*;
 
@@ -527,6 +551,27 @@ mod tests {
         assert!(spared(1).expect_err("it is the bridge").ends_with("the link between nodes 2 and 3 is broken"));
         assert_eq!(spared(2), Ok(()));
         assert_eq!(spared(3), Ok(()));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_test_write_detects_the_hung_disk_of_an_idle_node() {
+        let disk = MemoryDisk::new();
+        let scope = Scope::new([1; 32]);
+        let clock = Arc::new(RealClock::new());
+        // The disk needs a clock in order to stall.
+        let instant = Duration::ZERO..Duration::ZERO;
+        disk.set_latency(clock.clone(), DiskLatency { access: instant.clone(), sync: instant }, 1);
+        let options = WalOptions {
+            segment_bytes: 65_536,
+            batch_bytes_max: 1_024,
+            ..WalOptions::new(Arc::new(|_| {}), clock.clone())
+        };
+        let (wal, _) = Wal::open(Arc::new(disk.clone()), scope.clone(), options).await.expect("the log opens");
+        assert!(!does_write_stall(&wal, &*clock).await);
+
+        disk.stall_syncs(true);
+        assert!(!wal.is_stalled(), "there is nothing to write");
+        assert!(does_write_stall(&wal, &*clock).await);
     }
 
     #[test]
