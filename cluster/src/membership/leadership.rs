@@ -25,9 +25,10 @@ const TRANSFER_AFTER: Duration = Duration::from_secs(3);
 /// measured against the leader's log as of the previous maintenance round.
 const SUCCESSOR_BEHIND_MAX: u64 = 64;
 /// How long a healthier successor must have been available before a leader with a network problem
-/// steps down. After an outage the nodes reconnect at slightly different times, which must not cause
-/// transfers.
-const NETWORK_GRACE: Duration = Duration::from_millis(1_500);
+/// steps down. An outage of the control group affects all nodes, and must not cause transfers. The
+/// leader may detect it one fetch interval before a successor does, and learns the successor's health
+/// one probe interval later. The grace period exceeds the sum of these two intervals.
+const NETWORK_GRACE: Duration = Duration::from_millis(2_500);
 
 /// The reason why a node should not lead a group, in ascending order of severity.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -321,7 +322,8 @@ mod tests {
         assert!(!steps_down(Unfit::NoControlContact, false, 11));
         assert!(!steps_down(Unfit::NoControlContact, true, 12), "the grace period starts again");
         assert!(steps_down(STALLED, true, 12));
-        assert!(steps_down(Unfit::NoControlContact, true, 14));
+        assert!(!steps_down(Unfit::NoControlContact, true, 14), "the successor's health may be outdated");
+        assert!(steps_down(Unfit::NoControlContact, true, 15));
     }
 
     #[test]
