@@ -287,6 +287,31 @@ fn personal_text_and_a_deleted_tenants_key_are_cleared_without_compaction() {
 }
 
 #[test]
+fn a_lagging_partition_receives_an_erasure_after_the_tenants_key_is_destroyed() {
+    let mut state = ControlState::default();
+    let name = || "bank".to_owned();
+    submit(&mut state, 1, tenant("bank", false));
+    let erasure = ErasureV1 {
+        tenant: name(),
+        subject: KeyedId([1; 16]),
+        is_person: true,
+        unrelated_holds: Vec::new(),
+        reason: String::new(),
+        at_ns: 0,
+    };
+    submit(&mut state, 1, ControlCommandV1::Erase(erasure));
+    let before = Node::default().caught_up(&state);
+
+    let id = before.tenant("bank").expect("it exists").id;
+    let ended = TenantDeletedV1 { tenant: name(), id, reason: String::new(), at_ns: 0, homes: Vec::new() };
+    let last = TenantErasedV1 { tenant: name(), id, agents: Vec::new(), is_last: true, lost_records: Vec::new() };
+    submit(&mut state, 1, ControlCommandV1::EndTenant(ended));
+    submit(&mut state, 1, ControlCommandV1::EraseTenant(last));
+    let after = Node::default().caught_up(&state);
+    assert_eq!(after.facts_after(ControlRevision(0), 2), before.facts_after(ControlRevision(0), 2));
+}
+
+#[test]
 fn a_full_control_state_accepts_only_changes_that_add_no_configuration() {
     let mut state = ControlState::default();
     submit(&mut state, 1, tenant("bank", false));

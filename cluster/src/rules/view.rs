@@ -422,10 +422,15 @@ impl ControlView {
     }
 
     /// Converts an event to a control update for partitions, which contains keyed ids and numbers
-    /// instead of names. Returns `None` if partitions need no update or the key of the event's tenant
-    /// has been destroyed.
+    /// instead of names. Returns `None` if partitions need no update.
+    ///
+    /// The result does not depend on this view's revision, with one exception. A deleted tenant's
+    /// limits and holds cannot be converted once its key is destroyed. Omitting them is safe, because
+    /// the deletion removes them.
     fn fact_of(&self, event: &RevisedEventV1) -> Option<ControlFact> {
-        let id_of = |tenant: &str| self.named(tenant).map(|(id, _)| id);
+        let id_of = |tenant: &str| {
+            self.named(tenant).map(|(id, _)| id).or_else(|| self.ended().get(tenant).map(|ending| ending.event.id))
+        };
         Some(match &event.event {
             EventV1::Tenant { spec, .. } => {
                 let tenant = TenantFact { tenant: id_of(&spec.tenant)?, placement: spec.placement.unwrap_or_default() };
