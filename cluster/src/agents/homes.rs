@@ -88,10 +88,10 @@ pub async fn run(agents: Arc<Agents>) {
         if local_control_leader(&agents.replicas).is_none() {
             continue;
         }
-        let view = agents.rules.view();
-        for spec in view.tenants().map(|tenant| &tenant.spec).filter(|spec| spec.pending_agent_homes.is_some()) {
-            if let Err(problem) = settle(&agents, "", &spec.tenant).await {
-                tracing::info!(tenant = spec.tenant, code = ?problem.code, "failed to activate a tenant's pending \
+        let pending = agents.rules.view().tenants_with_pending_homes();
+        for tenant in pending {
+            if let Err(problem) = settle(&agents, "", &tenant).await {
+                tracing::info!(tenant, code = ?problem.code, "failed to activate a tenant's pending \
                     home assignment rules");
             }
         }

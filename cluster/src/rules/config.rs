@@ -18,7 +18,7 @@ use super::blocklist::{self, Blocks};
 use super::channels::Channels;
 use super::credentials::Credentials;
 use super::credentials::issuers::Issuers;
-use super::ended::DeletedTenants;
+use super::ended::{DeletedTenant, DeletedTenants};
 use super::erasures::OpenErasures;
 use super::grants::Grants;
 use super::holds::{HeldScope, Holds};
@@ -261,6 +261,11 @@ impl Config {
     /// Returns the deleted tenants.
     pub fn ended(&self) -> &DeletedTenants {
         &self.ended
+    }
+
+    /// Returns the deleted tenants whose agents have not all been erased, sorted by name.
+    pub fn unfinished_deletions(&self) -> Vec<&DeletedTenant> {
+        self.erasing.keys().filter_map(|name| self.ended.get(name)).collect()
     }
 
     /// Returns the current limit with this number.

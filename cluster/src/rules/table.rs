@@ -33,6 +33,17 @@ impl<K: Ord + Clone, V: Clone> Table<K, V> {
     }
 }
 
+impl<K: Ord + Clone> Table<K, ()> {
+    /// Adds `key` to the set if `is_member` is `true`, and removes it otherwise.
+    pub(super) fn set_member(&mut self, key: K, is_member: bool) {
+        if is_member {
+            self.0.insert(key, ());
+        } else {
+            self.0.remove(&key);
+        }
+    }
+}
+
 impl<K: Ord + Clone, V: Clone> Table<String, Table<K, V>> {
     /// Inserts an entry into the inner table `name`.
     pub(super) fn insert_in(&mut self, name: &str, key: K, value: V) {

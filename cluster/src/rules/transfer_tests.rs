@@ -6,8 +6,8 @@ use proptest::prelude::*;
 use nethical_audit::keys::{Keyring, wrap};
 use nethical_protocol::control::caller::Role;
 use nethical_protocol::control::{
-    Credential, CredentialMatch, HoldScope, HoldSpec, IssuerSpec, KeyPart, LimitEdit, LimitKind, LimitOwner, LimitSpec,
-    TenantSpec,
+    AgentHome, Credential, CredentialMatch, HoldScope, HoldSpec, IssuerSpec, KeyPart, LimitEdit, LimitKind, LimitOwner,
+    LimitSpec, TenantSpec,
 };
 use nethical_protocol::ids::KeyedId;
 use nethical_protocol::limits::{CREDENTIALS_PER_TENANT_MAX, LIMIT_NAMES_MAX, NAME_BYTES_MAX, RULES_BYTES_MAX};
@@ -201,6 +201,8 @@ proptest! {
             let view = node.caught_up(&state);
             prop_assert!(encoded(&view) == encoded(&state), "the node differs from the control group");
             prop_assert_eq!(rules(&view, whole.now_ns), rules(&model, whole.now_ns));
+            let searchable = view.tenants().filter(|tenant| tenant.text_search()).map(|tenant| tenant.id);
+            prop_assert_eq!(view.text_tenants(), searchable.collect::<std::collections::BTreeSet<_>>());
             let facts = |view: &ControlView| view.facts_after(state.log().compacted(), usize::MAX);
             prop_assert_eq!(facts(&view), facts(&model));
             for revision in state.log().horizon().0 + 1..=state.revision().0 {
@@ -309,6 +311,25 @@ fn a_lagging_partition_receives_an_erasure_after_the_tenants_key_is_destroyed() 
     submit(&mut state, 1, ControlCommandV1::EraseTenant(last));
     let after = Node::default().caught_up(&state);
     assert_eq!(after.facts_after(ControlRevision(0), 2), before.facts_after(ControlRevision(0), 2));
+}
+
+#[test]
+fn a_view_lists_pending_homes_and_unfinished_deletions() {
+    let mut state = ControlState::default();
+    let counts = |state: &ControlState| {
+        let view = Node::default().caught_up(state);
+        [view.tenants_with_pending_homes().len(), view.unfinished_deletions().len()]
+    };
+    submit(&mut state, 1, tenant("bank", false));
+    assert_eq!(counts(&state), [0, 0]);
+
+    let rule = AgentHome { agents: "jp-*".into(), home: "tokyo".into() };
+    let spec = TenantSpec { agent_homes: Some(vec![rule]), ..TenantSpec::named("bank") };
+    submit(&mut state, 1, ControlCommandV1::PutTenant { spec, wrapped_key: Vec::new() });
+    assert_eq!(counts(&state), [1, 0]);
+
+    submit(&mut state, 1, deletion("bank"));
+    assert_eq!(counts(&state), [0, 1]);
 }
 
 #[test]

@@ -47,6 +47,10 @@ pub struct ControlView {
     by_id: Table<KeyedId, Arc<Tenant>>,
     /// The deleted tenants that still have a key. They are used only to derive control updates.
     deleted: Table<String, Arc<Tenant>>,
+    /// The tenants that have text search enabled.
+    with_text_search: Table<KeyedId, ()>,
+    /// The tenants that have pending home assignment rules.
+    with_pending_homes: Table<String, ()>,
     patterns: Patterns,
     /// Formerly and currently active bundles, by the revision that activated them.
     bundles: Table<ControlRevision, ActiveBundles>,
@@ -176,6 +180,8 @@ impl ControlView {
         let keys = TenantKeys::new(&unwrap_with(ring, wrapped_key)?);
         let id = keys.keyed_id("tenant", &spec.tenant);
         let tenant = Arc::new(Tenant { spec: spec.clone(), keys, id });
+        self.with_text_search.set_member(id, tenant.text_search());
+        self.with_pending_homes.set_member(spec.tenant.clone(), spec.pending_agent_homes.is_some());
         self.by_id.insert(id, tenant.clone());
         self.by_name.insert(spec.tenant.clone(), tenant);
         Ok(())
@@ -184,6 +190,8 @@ impl ControlView {
     fn delete_tenant(&mut self, name: &str) {
         if let Some(tenant) = self.by_name.remove(name) {
             self.by_id.remove(&tenant.id);
+            self.with_text_search.remove(&tenant.id);
+            self.with_pending_homes.remove(name);
             self.deleted.insert(name.to_owned(), tenant);
         }
     }
@@ -294,7 +302,12 @@ impl ControlView {
 
     /// Returns the keyed ids of the tenants that have text search enabled.
     pub fn text_tenants(&self) -> BTreeSet<KeyedId> {
-        self.tenants().filter(|tenant| tenant.text_search()).map(|tenant| tenant.id).collect()
+        self.with_text_search.keys().copied().collect()
+    }
+
+    /// Returns the names of the tenants that have pending home assignment rules.
+    pub fn tenants_with_pending_homes(&self) -> Vec<String> {
+        self.with_pending_homes.keys().cloned().collect()
     }
 
     /// Returns `true` if actions in several partitions count against the limit.

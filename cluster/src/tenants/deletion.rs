@@ -151,8 +151,9 @@ pub async fn run(tenants: Arc<Tenants>) {
         // Refresh the list of partitions first. The search must include every partition that was
         // handling requests when one of these tenants was deleted.
         view.topology().into_iter().for_each(|topology| tenants.topology.learn(topology));
-        cursors.retain(|(ended, _), _| view.ended().all().any(|one| one.revision == *ended && one.last.is_none()));
-        for ending in view.ended().all().filter(|ending| ending.last.is_none()) {
+        let unfinished = view.unfinished_deletions();
+        cursors.retain(|(ended, _), _| unfinished.iter().any(|ending| ending.revision == *ended));
+        for ending in unfinished {
             let Err(problem) = complete(&tenants, ending, &mut cursors).await else {
                 warn_at.remove(&ending.revision);
                 continue;
