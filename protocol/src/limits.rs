@@ -248,7 +248,7 @@ pub const TERMINATED_APPROVERS: u8 = 2;
 pub const HOLD_APPROVER_NAMES_MAX: usize = 16;
 /// Maximum number of credentials per tenant (about 300 B each on every node). The same limit
 /// applies to cluster-wide credentials.
-pub const CREDENTIALS_PER_TENANT_MAX: usize = 1_024;
+pub const CREDENTIALS_PER_TENANT_MAX: usize = 20_000;
 /// Maximum number of agent patterns in one credential.
 pub const CREDENTIAL_AGENTS_MAX: usize = 64;
 /// Maximum number of token issuers per cluster. Every node stores the keys of each issuer.

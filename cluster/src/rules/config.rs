@@ -16,8 +16,8 @@ use nethical_protocol::topology::{Change, Topology};
 
 use super::blocklist::{self, Blocks};
 use super::channels::Channels;
-use super::credentials::Credentials;
 use super::credentials::issuers::Issuers;
+use super::credentials::{self, Credentials};
 use super::ended::{DeletedTenant, DeletedTenants};
 use super::erasures::OpenErasures;
 use super::grants::Grants;
@@ -197,9 +197,7 @@ impl Config {
                 self.limits.get(number).map(|spec| encoded_bytes(&**spec))
             }
             EventV1::Credential { credential: Credential { id, .. }, .. } | EventV1::CredentialRevoked { id, .. } => {
-                // The parent is excluded, because revoking another credential can change it.
-                let held = self.credentials.get(id);
-                held.map(|held| encoded_bytes(held) - encoded_bytes(&held.lineage))
+                self.credentials.get(id).map(|held| credentials::counted_bytes(held) as usize)
             }
             EventV1::Grant(_) => grant_bytes(revised.revision),
             EventV1::GrantRemoved { id, .. } => grant_bytes(*id),

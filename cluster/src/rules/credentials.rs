@@ -14,6 +14,7 @@ use nethical_protocol::control::{Credential, CredentialMatch, KEY_PREFIX, Lineag
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::ControlRevision;
 use nethical_protocol::limits::{CREDENTIAL_AGENTS_MAX, CREDENTIALS_PER_TENANT_MAX, KEY_OVERLAP_S_MAX, NAME_BYTES_MAX};
+use nethical_protocol::size::encoded_bytes;
 
 use super::table::{Index, Table, Tombstones};
 use super::{ControlState, EventV1, RevisedEventV1, check_name, invalid};
@@ -25,9 +26,11 @@ const SECOND_NS: u64 = 1_000_000_000;
 /// Number of recent cascading revocations whose results are retained, so that the response to the
 /// original or a repeated request can list the revoked credentials.
 const CASCADES_MAX: usize = 64;
-/// Maximum number of stored credentials per tenant. This includes expired credentials that are
-/// retained so that a cascading revocation can reach their descendants.
-const CREDENTIALS_KEPT_MAX: usize = 2 * CREDENTIALS_PER_TENANT_MAX;
+/// Maximum encoded size of a tenant's credentials. One credential can take 20 kB, so without this
+/// limit one tenant could fill the control state. It also bounds the list of the tenant's keys.
+const TENANT_BYTES_MAX: u64 = 12 * 1024 * 1024;
+/// Once a tenant has this many credentials, each new credential evicts an expired one.
+pub(super) const EVICTION_THRESHOLD: usize = 1_024;
 
 /// All credentials that have not been revoked, including expired credentials.
 #[derive(Debug, Clone, Default, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
@@ -35,8 +38,10 @@ pub struct Credentials {
     held: Table<String, Arc<Credential>>,
     /// Maps each client certificate name to its credential id.
     certificates: Table<String, String>,
-    /// The ids of each tenant's credentials.
-    by_tenant: Index<String>,
+    /// Each tenant's credentials, keyed by [`expiry_key`].
+    by_tenant: Index<(u64, String)>,
+    /// Sum of [`counted_bytes`] over each tenant's credentials.
+    tenant_bytes: Table<String, u64>,
     /// The ids of the credentials that have the same parent.
     children: Index<String>,
     /// The ids of the API keys that replaced the same key.
@@ -44,12 +49,15 @@ pub struct Credentials {
     /// The ids of the credentials whose expiry was set by a key rotation.
     replaced: Table<String, ()>,
     pub(super) revoked: Tombstones<String, ()>,
-    /// The results of recent cascading revocations, oldest first. Each entry contains the cause
-    /// (the revoked credential or removed issuer) and the credentials that were revoked with it.
-    /// Only responses use them, so snapshots omit them.
+    /// The results of recent cascading revocations, oldest first. Only responses use them, so
+    /// snapshots omit them.
     #[rkyv(with = Skip)]
-    cascades: Arc<VecDeque<(String, Vec<Credential>)>>,
+    cascades: Arc<VecDeque<Cascade>>,
 }
+
+/// The cause of a cascading revocation (the revoked credential or removed issuer), and the
+/// credentials that were revoked with it.
+type Cascade = (String, Arc<Vec<Credential>>);
 
 impl Credentials {
     /// Applies an event to the set of credentials. Unrelated events are ignored.
@@ -85,14 +93,17 @@ impl Credentials {
         if let Some(old) = &credential.lineage.replaces {
             self.successors.insert_in(old, id.clone(), ());
         }
-        self.by_tenant.insert_in(&credential.tenant, id.clone(), ());
+        self.by_tenant.insert_in(&credential.tenant, expiry_key(credential), ());
+        *self.tenant_bytes.entry(credential.tenant.clone()).or_default() += counted_bytes(credential);
         self.children.insert_in(&credential.lineage.parent, id.clone(), ());
         self.held.insert(id.clone(), Arc::new(credential.clone()));
     }
 
     fn set_expiry(&mut self, id: &str, until_ns: u64) {
-        if let Some(held) = self.held.get_mut(id) {
-            Arc::make_mut(held).until_ns = until_ns;
+        if let Some(held) = self.held.get_mut(id).map(Arc::make_mut) {
+            self.by_tenant.remove_in(&held.tenant, &expiry_key(held));
+            held.until_ns = until_ns;
+            self.by_tenant.insert_in(&held.tenant, expiry_key(held), ());
             self.replaced.insert(id.to_owned(), ());
         }
     }
@@ -110,7 +121,13 @@ impl Credentials {
         if let Some(old) = &removed.lineage.replaces {
             self.successors.remove_in(old, &removed.id);
         }
-        self.by_tenant.remove_in(&removed.tenant, &removed.id);
+        self.by_tenant.remove_in(&removed.tenant, &expiry_key(&removed));
+        let bytes = self.bytes_of(&removed.tenant).saturating_sub(counted_bytes(&removed));
+        if bytes == 0 {
+            self.tenant_bytes.remove(&removed.tenant);
+        } else {
+            self.tenant_bytes.insert(removed.tenant.clone(), bytes);
+        }
         self.children.remove_in(parent, &removed.id);
         self.replaced.remove(id);
 
@@ -125,10 +142,11 @@ impl Credentials {
         let Some(cause) = cause else { return };
         let cascades = Arc::make_mut(&mut self.cascades);
         match cascades.back_mut() {
-            Some((last, taken)) if last.as_str() == cause => taken.push(removed),
-            _ => cascades.push_back((cause.to_owned(), vec![removed])),
+            Some((last, taken)) if last.as_str() == cause => Arc::make_mut(taken).push(removed),
+            _ => cascades.push_back((cause.to_owned(), Arc::new(vec![removed]))),
         }
-        if cascades.len() > CASCADES_MAX {
+        let retained: usize = cascades.iter().map(|(_, taken)| taken.len()).sum();
+        if cascades.len() > CASCADES_MAX || (cascades.len() > 1 && retained > CREDENTIALS_PER_TENANT_MAX) {
             cascades.pop_front();
         }
     }
@@ -168,9 +186,13 @@ impl Credentials {
     }
 
     /// Returns a tenant's credentials, or the cluster-wide credentials if `tenant` is empty, sorted
-    /// by id.
+    /// by expiry.
     pub(super) fn of_tenant(&self, tenant: &str) -> impl Iterator<Item = &Credential> {
-        self.by_tenant.iter_in(tenant).filter_map(|(id, _)| self.get(id))
+        self.by_tenant.iter_in(tenant).filter_map(|((_, id), _)| self.get(id))
+    }
+
+    fn bytes_of(&self, tenant: &str) -> u64 {
+        self.tenant_bytes.get(tenant).copied().unwrap_or(0)
     }
 
     /// Returns the credentials that were replaced in a key rotation, sorted by id.
@@ -181,6 +203,17 @@ impl Credentials {
     fn was_revoked(&self, id: &str) -> bool {
         self.revoked.get(&id.to_owned()).is_some()
     }
+}
+
+/// Returns a key that sorts credentials by expiry. Credentials that never expire come last.
+fn expiry_key(credential: &Credential) -> (u64, String) {
+    let until_ns = if credential.until_ns == 0 { u64::MAX } else { credential.until_ns };
+    (until_ns, credential.id.clone())
+}
+
+/// Returns a credential's encoded size without its lineage, which changes when its parent is revoked.
+pub(super) fn counted_bytes(credential: &Credential) -> u64 {
+    (encoded_bytes(credential) - encoded_bytes(&credential.lineage)) as u64
 }
 
 /// Returns the SHA-256 digest by which an API key is recognized.
@@ -210,12 +243,6 @@ pub(super) fn put(
         return Ok(None);
     }
     check_creator(state, &asked.by)?;
-    let active_count = || held.of_tenant(&asked.tenant).filter(|other| other.is_valid(now_ns)).count();
-    if held.by_tenant.len_in(&asked.tenant) >= CREDENTIALS_PER_TENANT_MAX
-        && active_count() >= CREDENTIALS_PER_TENANT_MAX
-    {
-        return Err(invalid(format!("at most {CREDENTIALS_PER_TENANT_MAX} credentials can be active; revoke one")));
-    }
     if let CredentialMatch::Certificate(name) = &asked.mark
         && let Some(other) = held.proven(&Proof::Certificate(vec![name.clone()]))
         && other.is_valid(now_ns)
@@ -229,7 +256,7 @@ pub(super) fn put(
     let lineage =
         Lineage { parent: asked.by.clone(), replaces: old, minted_at, is_by_cluster: asked.lineage.is_by_cluster };
     let credential = Credential { until_ns, since_ns: now_ns, lineage, ..asked.clone() };
-    check_expired(held, &credential, now_ns)?;
+    make_room(held, &credential, now_ns)?;
     Ok(Some(EventV1::Credential { credential, replaces }))
 }
 
@@ -262,47 +289,52 @@ fn check_creator(state: &ControlState, by: &str) -> Result<(), Problem> {
     if is_revoked { Err(forbidden(format!("credential {by} has been revoked"))) } else { Ok(()) }
 }
 
-/// Returns the revocation events that make room for a new credential. Expired credentials are
-/// evicted only once their tenant has reached its maximum number of credentials.
+/// Returns the revocation events that make room for a new credential.
 pub(super) fn evictions(state: &ControlState, new: &Credential) -> Vec<EventV1> {
-    let held = state.credentials();
-    if held.by_tenant.len_in(&new.tenant) < CREDENTIALS_PER_TENANT_MAX {
-        return Vec::new();
-    }
-    let first = evictable(held, new, state.now_ns());
-    first.map(|credential| EventV1::CredentialRevoked { id: credential.id.clone(), cause: None }).into_iter().collect()
+    let evicted = make_room(state.credentials(), new, state.now_ns()).unwrap_or_default();
+    evicted.into_iter().map(|old| EventV1::CredentialRevoked { id: old.id.clone(), cause: None }).collect()
 }
 
-/// Returns an expired credential to evict from the tenant of `new`, choosing the earliest expiry.
-/// Credentials that a cascading revocation must pass through are never chosen. These are
-/// credentials with children, and API keys in the middle of a chain of rotations.
-fn evictable<'a>(held: &'a Credentials, new: &Credential, now_ns: u64) -> Option<&'a Credential> {
-    let is_needed = |other: &Credential| {
-        let is_parent = new.lineage.parent == other.id || held.children.contains_key(&other.id);
-        let has_successor = new.lineage.replaces.as_ref() == Some(&other.id) || held.successors.contains_key(&other.id);
-        let has_predecessor = other.lineage.replaces.as_deref().is_some_and(|old| held.get(old).is_some());
-        is_parent || (has_predecessor && has_successor)
+/// Returns the expired credentials to evict for `new`, earliest expiry first. Fails if the tenant
+/// would exceed its maximum number or size of credentials even after all possible evictions.
+fn make_room<'a>(held: &'a Credentials, new: &Credential, now_ns: u64) -> Result<Vec<&'a Credential>, Problem> {
+    let count = held.by_tenant.len_in(&new.tenant);
+    let mut bytes = held.bytes_of(&new.tenant) + counted_bytes(new);
+    let expired = || held.of_tenant(&new.tenant).take_while(|old| !old.is_valid(now_ns));
+
+    let mut evicted = Vec::new();
+    for old in expired().filter(|old| !is_on_cascade_path(held, old, new)) {
+        if bytes <= TENANT_BYTES_MAX && (count < EVICTION_THRESHOLD || !evicted.is_empty()) {
+            break;
+        }
+        bytes = bytes.saturating_sub(counted_bytes(old));
+        evicted.push(old);
+    }
+    if bytes <= TENANT_BYTES_MAX && count - evicted.len() < CREDENTIALS_PER_TENANT_MAX {
+        return Ok(evicted);
+    }
+
+    let next = match expired().find(|old| is_on_cascade_path(held, old, new)) {
+        Some(old) => format!(
+            "authenticate with an unrelated credential and revoke an expired one, for example with `nethical key \
+             revoke {} --keep-children`",
+            old.id
+        ),
+        None => "revoke one".to_owned(),
     };
-    let expired = held.of_tenant(&new.tenant).filter(|other| !other.is_valid(now_ns));
-    expired.filter(|other| !is_needed(other)).min_by_key(|other| other.until_ns)
+    Err(invalid(format!(
+        "a tenant can have at most {CREDENTIALS_PER_TENANT_MAX} credentials with a total size of {TENANT_BYTES_MAX} \
+         bytes; {next}"
+    )))
 }
 
-/// Fails if the tenant of the new credential has too many expired credentials that cannot be
-/// evicted.
-fn check_expired(held: &Credentials, new: &Credential, now_ns: u64) -> Result<(), Problem> {
-    if held.by_tenant.len_in(&new.tenant) < CREDENTIALS_KEPT_MAX || evictable(held, new, now_ns).is_some() {
-        return Ok(());
-    }
-    let first = held.of_tenant(&new.tenant).filter(|other| !other.is_valid(now_ns)).min_by_key(|other| other.until_ns);
-    let id = first.map_or("", |first| first.id.as_str());
-    let next = format!(
-        "authenticate with an unrelated credential and revoke an expired one, for example with `nethical key revoke \
-         {id} --keep-children`"
-    );
-    Err(invalid(format!(
-        "too many credentials ({CREDENTIALS_KEPT_MAX}) are active or have created other credentials; \
-        {next}"
-    )))
+/// Returns `true` if a cascading revocation must pass through `old` once `new` exists. That is the
+/// case if `old` has children or is in the middle of a chain of rotations.
+fn is_on_cascade_path(held: &Credentials, old: &Credential, new: &Credential) -> bool {
+    let is_parent = new.lineage.parent == old.id || held.children.contains_key(&old.id);
+    let has_successor = new.lineage.replaces.as_ref() == Some(&old.id) || held.successors.contains_key(&old.id);
+    let has_predecessor = old.lineage.replaces.as_deref().is_some_and(|id| held.get(id).is_some());
+    is_parent || (has_predecessor && has_successor)
 }
 
 /// Returns the id and the new expiry time of a credential that is being rotated. A rotation never

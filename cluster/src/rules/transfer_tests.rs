@@ -10,11 +10,12 @@ use nethical_protocol::control::{
     LimitSpec, TenantSpec,
 };
 use nethical_protocol::ids::KeyedId;
-use nethical_protocol::limits::{CREDENTIALS_PER_TENANT_MAX, LIMIT_NAMES_MAX, NAME_BYTES_MAX, RULES_BYTES_MAX};
+use nethical_protocol::limits::{LIMIT_NAMES_MAX, NAME_BYTES_MAX, RULES_BYTES_MAX};
 use nethical_protocol::settings::quarantine::{QuarantineRule, QuarantineSpec, QuarantineWhen};
 
 use super::*;
 use crate::rules::compiled::Prepared;
+use crate::rules::credentials::EVICTION_THRESHOLD;
 use crate::rules::ended::{TenantDeletedV1, TenantErasedV1};
 use crate::rules::signing_keys::EventPosition;
 use crate::rules::view::ControlView;
@@ -360,11 +361,11 @@ fn a_full_control_state_accepts_only_changes_that_add_no_configuration() {
 fn expired_credentials_do_not_pile_up() {
     let mut state = ControlState::default();
     submit(&mut state, 1, tenant("bank", false));
-    for turn in 1..CREDENTIALS_PER_TENANT_MAX as u64 + 50 {
+    for turn in 1..EVICTION_THRESHOLD as u64 + 50 {
         submit(&mut state, turn * 2, credential("bank", format!("k{turn}"), 1, None));
     }
     let held = state.credentials();
-    assert_eq!((held.all().count(), held.get("k1")), (CREDENTIALS_PER_TENANT_MAX, None));
+    assert_eq!((held.all().count(), held.get("k1")), (EVICTION_THRESHOLD, None));
 }
 
 #[test]

@@ -289,12 +289,12 @@ fn children_that_are_kept_stay_below_their_other_ancestors_after_compaction() {
 fn an_expired_key_with_descendants_is_never_evicted() {
     let mut state = family(&[("admin-token", "a"), ("a", "b")]);
     create(&mut state, "a", "a2", Some("a"));
-    for turn in 0..CREDENTIALS_PER_TENANT_MAX as u64 {
+    for turn in 0..EVICTION_THRESHOLD as u64 {
         let credential = Credential { by: "b".into(), ..credential(&format!("k{turn}"), Role::Operator, "bank") };
         let change = ControlCommandV1::PutCredential { credential, ttl_s: 1, replaces: None };
         assert!(matches!(submit(&mut state, 100 + 2 * turn, change), ChangeResult::Revision(_)));
     }
-    assert_eq!(ids(&state).len(), CREDENTIALS_PER_TENANT_MAX);
+    assert_eq!(ids(&state).len(), EVICTION_THRESHOLD);
     assert!(is_accepted(&mut state, "admin-token", revocation("a", false)));
     assert!(ids(&state).is_empty());
 }
@@ -303,9 +303,9 @@ fn an_expired_key_with_descendants_is_never_evicted() {
 fn expired_keys_that_have_descendants_are_bounded() {
     let mut state = initial_state();
     let mut parent = "admin-token".to_owned();
-    for turn in 1..=CREDENTIALS_KEPT_MAX {
+    for turn in 1..=CREDENTIALS_PER_TENANT_MAX {
         let id = format!("k{turn}");
-        let until_ns = u64::from(turn < CREDENTIALS_KEPT_MAX);
+        let until_ns = u64::from(turn < CREDENTIALS_PER_TENANT_MAX);
         let lineage = Lineage { parent, ..Lineage::default() };
         let credential = Credential { until_ns, lineage, ..credential(&id, Role::TenantAdmin, "bank") };
         state.push(EventV1::Credential { credential, replaces: None }, "");
@@ -314,6 +314,36 @@ fn expired_keys_that_have_descendants_are_bounded() {
     assert!(matches!(create(&mut state, &parent, "next", None), ChangeResult::Refused(_)));
     assert!(is_accepted(&mut state, "admin-token", revocation("k1", true)));
     assert!(matches!(create(&mut state, &parent, "next", None), ChangeResult::Revision(_)));
+}
+
+#[test]
+fn one_revocation_covers_ten_thousand_keys_of_a_tenant() {
+    let mut state = family(&[("admin-token", "a")]);
+    for turn in 0..10_000 {
+        let key = Credential { by: "a".into(), ..credential(&format!("k{turn}"), Role::Agent, "bank") };
+        assert!(matches!(put(&mut state, key), ChangeResult::Revision(_)));
+    }
+
+    assert!(is_accepted(&mut state, "admin-token", revocation("a", false)));
+    let held = state.credentials();
+    assert_eq!(held.revoked_with("a").len(), 10_000);
+    assert!(held.held.is_empty() && held.by_tenant.is_empty() && held.tenant_bytes.is_empty());
+}
+
+#[test]
+fn a_tenants_credentials_are_bounded_in_bytes_and_expired_ones_make_room() {
+    let mut state = initial_state();
+    let mut is_created = |turn: u64, now_s: u64| {
+        let agents = vec!["a".repeat(NAME_BYTES_MAX); CREDENTIAL_AGENTS_MAX];
+        let credential = Credential { agents, ..credential(&format!("k{turn}"), Role::Agent, "bank") };
+        let change = ControlCommandV1::PutCredential { credential, ttl_s: 10, replaces: None };
+        matches!(submit(&mut state, now_s, change), ChangeResult::Revision(_))
+    };
+
+    let created = (0..1_000).take_while(|turn| is_created(*turn, 1)).count();
+    assert!((700..768).contains(&created), "{created}");
+    assert!(is_created(1_000, 20));
+    assert_eq!(ids(&state).len(), created);
 }
 
 #[test]
