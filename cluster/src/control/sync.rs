@@ -41,8 +41,10 @@ const FETCH_AGAIN: Duration = Duration::from_millis(200);
 const FETCH_BYTES_MAX: u64 = 1024 * 1024;
 const _: () = assert!(FETCH_BYTES_MAX as usize + ENTRY_BYTES_MAX < FRAME_BYTES_MAX);
 
-/// Maximum number of control updates in one `ApplyControl` command.
-const FACTS_MAX: usize = 256;
+/// Maximum number of control updates in one `ApplyControl` command. One revocation can produce
+/// an update for each of a tenant's keys. A partition stops making decisions unless it applies them
+/// all within the revocation bound, and each command takes several round trips.
+const FACTS_MAX: usize = 1_024;
 /// Maximum encoded size in bytes of the control updates in one `ApplyControl` command. The command
 /// contains them twice, in its header and in its body.
 const FACTS_BYTES_MAX: usize = ENTRY_BYTES_MAX / 4;
@@ -311,5 +313,28 @@ async fn activate_first_policy(client: &Arc<ControlClient>) {
             ControlCommandV1::FirstPolicy { digest: Sha256::digest(&text).into(), text },
         )
         .await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use nethical_audit::keys::Keyring;
+
+    use super::*;
+    use crate::rules::compiled::Prepared;
+    use crate::rules::signing_keys::EventPosition;
+    use crate::rules::{ChangeV1, ControlState};
+
+    #[test]
+    fn a_thousand_empty_updates_fit_into_one_command() {
+        let mut state = ControlState::default();
+        for turn in 0..1_000 {
+            let change = ControlCommandV1::Block { network: "192.0.2.1".to_owned(), reason: turn.to_string() };
+            state.apply(&ChangeV1 { now_ns: 1, by: "4f1c9a27d0e3".to_owned(), change }, EventPosition::default());
+        }
+
+        let view = ControlView::of(&state, &Keyring::default(), &Prepared::default()).expect("it loads");
+        let command = facts_after(&view, ControlRevision(0)).expect("there are updates");
+        assert!(matches!(command.header, HeaderV1::ApplyControl(control) if control.to_rev.0 == 1_000));
     }
 }
