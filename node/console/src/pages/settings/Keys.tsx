@@ -96,7 +96,7 @@ export function Keys() {
                   <>
                     <Relative at={key.since_ns} />
                     <small>
-                      by <Text>{credentials.find(({ id }) => id === key.by)?.name ?? key.by}</Text>
+                      by <Text>{treeOf(credentials).names.get(key.by) ?? key.by}</Text>
                     </small>
                   </>
                 ),
@@ -213,11 +213,34 @@ function RotateButton({ of: { id, name } }: { of: Key }) {
   );
 }
 
+interface KeyTree {
+  names: Map<string, string>;
+  children: Map<string, Key[]>;
+}
+
+const trees = new WeakMap<Key[], KeyTree>();
+
+/** Indexes a list of keys by id and by creator. The result is cached, because every row needs it. */
+function treeOf(keys: Key[]): KeyTree {
+  const cached = trees.get(keys);
+  if (cached) return cached;
+  const tree: KeyTree = { names: new Map(), children: new Map() };
+  for (const key of keys) {
+    const siblings = tree.children.get(key.by) ?? [];
+    siblings.push(key);
+    tree.children.set(key.by, siblings);
+    tree.names.set(key.id, key.name);
+  }
+  trees.set(keys, tree);
+  return tree;
+}
+
 /** Returns the API keys that were created with the key `id`, directly or indirectly. */
 function descendants(id: string, keys: Key[]): Key[] {
-  const ids = new Set([id]);
-  for (const parent of ids) for (const key of keys) if (key.by === parent) ids.add(key.id);
-  return keys.filter((key) => key.id !== id && ids.has(key.id));
+  const { children } = treeOf(keys);
+  const found = new Set(children.get(id));
+  for (const parent of found) for (const key of children.get(parent.id) ?? []) found.add(key);
+  return [...found];
 }
 
 function RevokeButton({ of: { id, name }, among }: { of: Key; among: Key[] }) {
