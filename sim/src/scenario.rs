@@ -309,7 +309,7 @@ mod tests {
             for entry in &plan.faults {
                 match &entry.fault {
                     Fault::StopAt { place, .. } | Fault::WaitAt { place, .. } => {
-                        let lists: [&[&str]; 8] = [
+                        let lists: [&[&str]; 9] = [
                             &crate::plan::swarm::PLACES,
                             &tier::PLACES,
                             &cold::PLACES,
@@ -318,6 +318,7 @@ mod tests {
                             &disk::PLACES,
                             &members::PLACES,
                             &erasure::PLACES,
+                            &split::PLACES,
                         ];
                         assert!(lists.concat().contains(&place.as_str()), "{}: {place}", scenario.name);
                     }

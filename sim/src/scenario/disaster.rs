@@ -50,7 +50,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "a-drill-precedes-a-restore",
-        what: "A backup is restored twice, first as a drill in another region. The drill must only read the backup, \
+        what: "A backup is restored twice, first as a drill in another region that must only read the backup \
                and must get an era of its own.",
         expected: Expected::Good,
         seen: &["a restore was rehearsed", RESTORED],
@@ -103,9 +103,9 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
-        name: "a-point-before-an-erasure-is-restored",
-        what: "The cluster is restored to a point before an erasure and a quarantine. Both must still apply, and all \
-               other bodies must be readable although the point's key-encryption key was destroyed.",
+        name: "restore-to-before-an-erasure",
+        what: "The cluster is restored to a point before an erasure and a quarantine, which must still apply, and \
+               all other bodies must be readable although the point's key-encryption key was destroyed.",
         expected: Expected::Good,
         seen: &["a key-encryption key was removed from the backup", RESTORED, "an erased body was restored as erased"],
         bounds: LONG,

@@ -5,6 +5,10 @@ use super::{Bounds, Expected, LONG, Scenario};
 use crate::plan::fault::Fault;
 use crate::plan::{AdminOpKind, Plan};
 
+/// Injection points that only these scenarios use.
+#[cfg(test)]
+pub const PLACES: [&str; 1] = ["handoff.committed"];
+
 const OPENED: &str = "a new partition was opened";
 const MOVED: &str = "agents were handed off to another partition";
 const RECLAIMED: &str = "a partition took back the agents of an unfinished handoff";
@@ -51,7 +55,7 @@ fn is_given_up(seed: u64) -> Plan {
 /// enough agents for the handoff to include some.
 fn loses_quorum(seed: u64, place: &str, dark_ms: u64) -> Plan {
     PlanBuilder::of(seed, &[0; 5], 1)
-        .seconds(56)
+        .seconds(50)
         .fleet(|fleet| fleet.spares = 1)
         .work(|work| work.spread_agents = 96)
         .order(7_000, AdminOpKind::Join)
@@ -137,7 +141,7 @@ pub const SCENARIOS: &[Scenario] = &[
         expected: Expected::Good,
         seen: &["handoff.staged", RECLAIMED, MOVED],
         bounds: Bounds { unanswered_max: 0, ..LONG },
-        build: |seed| loses_quorum(seed, "handoff.staged", 34_000),
+        build: |seed| loses_quorum(seed, "handoff.staged", 25_000),
     },
     Scenario {
         name: "a-committed-handoff-is-stuck",
