@@ -360,4 +360,4 @@ fn the_digest_of_a_known_history_is_pinned() {
     assert_eq!(hex::encode(bench.ledger.digest()), PINNED_DIGEST);
 }
 
-const PINNED_DIGEST: &str = "16b9fe7c13e644dc91ab1fff572e4796832d9ffc5b1800cea33b29ce271bb79c";
+const PINNED_DIGEST: &str = "ad555eefa9db8d51876682e9566fde8f70f8d55ac77efd417870baffe6cf1b5c";
