@@ -6,9 +6,10 @@ test("the search finds a page, on a phone and a wide screen", async ({ cluster, 
     await page.setViewportSize(viewport);
     await page.goto(`${cluster.url()}/docs`);
     const input = page.getByRole("searchbox");
-    // The button works only after the page's scripts have loaded.
+    const search = page.getByRole("button", { name: "Search" }).first();
+    // The button works only after the page's scripts have loaded. A dialog that opens late covers the button.
     await expect(async () => {
-      await page.getByRole("button", { name: "Search" }).first().click({ timeout: 2_000 });
+      if (!(await input.isVisible())) await search.click({ timeout: 2_000 });
       await expect(input).toBeVisible({ timeout: 2_000 });
     }).toPass();
 
