@@ -21,8 +21,8 @@ use x509_parser::prelude::{FromDer as _, X509Certificate};
 /// node loses access when it leaves the cluster, even if its certificate is still valid.
 const VALID: Duration = Duration::from_secs(10 * 365 * 86_400);
 /// Certificates are backdated by this much, so that a node with a slow clock accepts a newly issued
-/// certificate.
-const BACKDATED: Duration = Duration::from_secs(3_600);
+/// certificate. This must cover `nethical dev --sample`, whose clock starts four weeks in the past.
+const BACKDATED: Duration = Duration::from_secs(30 * 86_400);
 
 /// A certificate authority (CA), as stored on disk.
 #[derive(Clone)]
