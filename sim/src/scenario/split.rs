@@ -141,7 +141,7 @@ pub const SCENARIOS: &[Scenario] = &[
         expected: Expected::Good,
         seen: &["handoff.staged", RECLAIMED, MOVED],
         bounds: Bounds { unanswered_max: 0, ..LONG },
-        build: |seed| loses_quorum(seed, "handoff.staged", 25_000),
+        build: |seed| loses_quorum(seed, "handoff.staged", 24_000),
     },
     Scenario {
         name: "a-committed-handoff-is-stuck",
