@@ -35,3 +35,20 @@ jobs:
         with:
           tool: cargo-nextest
       - run: .ci/run
+
+  # The simulator needs an optimised build, and takes as long as all other checks together.
+  simulator:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 75
+    steps:
+      - uses: actions/checkout@v5
+      - uses: dtolnay/rust-toolchain@stable
+        with:
+          components: clippy, rustfmt
+      - uses: Swatinem/rust-cache@v2
+        with:
+          cache-on-failure: true
+      - uses: taiki-e/install-action@v2
+        with:
+          tool: cargo-nextest
+      - run: .ci/run --all simulator

@@ -2,7 +2,7 @@
 //! violation, scenarios end as expected, fixed bugs stay fixed, and injected bugs are detected.
 //!
 //! Tests that simulate a run are marked `#[ignore]` because they need an optimised build of the
-//! simulator. `.ci/run` creates that build.
+//! simulator. `.ci/run --all simulator` creates that build.
 
 #![allow(clippy::disallowed_methods, reason = "tests are the outermost layer")]
 
