@@ -39,7 +39,7 @@ use crate::quota::lease::Share;
 use crate::quota::reservation::Reservations;
 use crate::quota::table::Limit;
 use crate::quota::whole::{LimitUsageV1, TotalUsageV1};
-use crate::quota::{Quota, Subject};
+use crate::quota::{BucketKey, Quota, Subject};
 use crate::retention::Retention;
 use crate::share::FairMap;
 use crate::subject::Subjects;
@@ -397,10 +397,10 @@ impl Ledger {
         self.with_reserved(self.quota.usage(subject, now_ns.max(self.now_ns)))
     }
 
-    /// Returns this partition's counters for the limits that belong to a tenant. Usage is computed
-    /// at `now_ns` or the current log time, whichever is later.
-    pub fn counters(&self, tenant: KeyedId, now_ns: u64) -> Vec<LimitUsageV1> {
-        self.with_reserved(self.quota.counters(tenant, now_ns.max(self.now_ns)))
+    /// Returns the wanted counters of this partition, like [`Quota::counters`]. Usage is computed at
+    /// `now_ns` or the current log time, whichever is later.
+    pub fn counters(&self, is_wanted: impl Fn(&BucketKey) -> bool, now_ns: u64) -> Vec<LimitUsageV1> {
+        self.with_reserved(self.quota.counters(is_wanted, now_ns.max(self.now_ns)))
     }
 
     /// Returns the units that open reservations have set aside, indexed by limit number and counter

@@ -215,7 +215,7 @@ impl CountersRequestV1 {
         let (replica, _) = confirmed_local_leader(&quota.replicas, self.group, RPC_TIMEOUT).await?;
         let (counters, limits) = {
             let machine = replica.machine.lock();
-            let counters = machine.ledger.counters(self.tenant, quota.env.clock.wall_ns());
+            let counters = machine.ledger.counters(|key| key.tenant == self.tenant, quota.env.clock.wall_ns());
             let numbers = counters.iter().map(|counter| counter.limit).filter(|_| self.user.is_some()).dedup();
             let limits: BTreeMap<_, _> =
                 numbers.filter_map(|number| Some((number, machine.ledger.limit(number)?.fact.clone()))).collect();

@@ -79,25 +79,27 @@ async fn count_approvals_and_holds(stats: &Stats, led: &[Arc<PartitionReplica>])
 /// exactly: the call that would exceed the cap is blocked.
 async fn count_budgets(stats: &Stats, led: &[Arc<PartitionReplica>]) {
     let view = stats.rules.view();
-    let mut percents = BTreeMap::new();
-    let budgets: BTreeMap<_, _> = view
+    let budgets: BTreeSet<_> = view
         .limits()
         .filter(|(_, spec)| !matches!(spec.kind, LimitKind::Rate { .. } | LimitKind::Concurrency { .. }))
-        .filter_map(|(number, spec)| Some((number, view.tenant(&spec.tenant)?.id)))
+        .filter(|(_, spec)| view.tenant(&spec.tenant).is_some())
+        .map(|(number, _)| number)
         .collect();
-    for tenant in budgets.values().copied().collect::<BTreeSet<_>>() {
-        for replica in led {
-            let now_ns = stats.env.clock.wall_ns();
-            for counter in read(replica, |ledger| ledger.counters(tenant, now_ns)).await {
-                let percent =
-                    u128::from(counter.used.saturating_sub(counter.reserved)) * 100 / u128::from(counter.cap.max(1));
-                if percent >= 80 && budgets.contains_key(&counter.limit) {
-                    let known = percents.entry((counter.limit, counter.key)).or_insert(percent);
-                    *known = percent.max(*known);
-                }
+
+    let mut percents = BTreeMap::new();
+    let scanned = if budgets.is_empty() { &[] } else { led };
+    for replica in scanned {
+        let now_ns = stats.env.clock.wall_ns();
+        for counter in read(replica, |ledger| ledger.counters(|key| budgets.contains(&key.limit), now_ns)).await {
+            let percent =
+                u128::from(counter.used.saturating_sub(counter.reserved)) * 100 / u128::from(counter.cap.max(1));
+            if percent >= 80 {
+                let known = percents.entry((counter.limit, counter.key)).or_insert(percent);
+                *known = percent.max(*known);
             }
         }
     }
+
     let exhausted = percents.values().filter(|percent| **percent >= 99).count();
     gauge!(BUDGETS, "state" => "warning").set((percents.len() - exhausted) as f64);
     gauge!(BUDGETS, "state" => "exhausted").set(exhausted as f64);

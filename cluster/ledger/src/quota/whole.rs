@@ -170,16 +170,17 @@ impl Quota {
         self.used_at(limit, Subject { cohort, ..*subject }.counter(limit), subject.is_critical, now_ns)
     }
 
-    /// Returns the counters of the tenant's own limits that have nonzero usage in this partition,
-    /// in no particular order. This scans all counters of the partition.
-    pub fn counters(&self, tenant: KeyedId, now_ns: u64) -> Vec<LimitUsageV1> {
+    /// Returns the wanted counters that have nonzero usage in this partition, in no particular order.
+    /// A tenant's counters of cluster-wide limits are omitted. This scans all counters of the
+    /// partition.
+    pub fn counters(&self, is_wanted: impl Fn(&BucketKey) -> bool, now_ns: u64) -> Vec<LimitUsageV1> {
         let of_lease = |&LeaseKey { slot, limit, born, key, tenant, .. }: &LeaseKey| {
             (BucketKey { slot, limit, born, key, tenant, agent: KeyedId::NONE }, true)
         };
         let keys = self.buckets.keys().map(|key| (*key, false)).chain(self.leases.shares.keys().map(of_lease));
-        let used = keys.filter(|(key, _)| key.tenant == tenant).filter_map(|(key, is_leased)| {
+        let used = keys.filter(|(key, _)| is_wanted(key)).filter_map(|(key, is_leased)| {
             let limit = self.limits.version(key.limit, key.born);
-            let limit = limit.filter(|limit| limit.is_leased == is_leased && limit.fact.tenant == tenant)?;
+            let limit = limit.filter(|limit| limit.is_leased == is_leased && limit.fact.tenant == key.tenant)?;
             Some(self.used_at(limit, key, false, now_ns))
         });
         used.filter(|counter| counter.used > 0).collect()

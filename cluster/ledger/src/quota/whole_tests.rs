@@ -2,10 +2,10 @@
 //! spending.
 
 use nethical_protocol::control::{KeyPart, LimitFact, LimitKind, Placement};
-use nethical_protocol::ids::{ControlRevision, KeyedId, LimitNumber};
+use nethical_protocol::ids::{ControlRevision, KeyedId, LimitNumber, Slot};
 
 use super::*;
-use crate::command::LeaseDemandV1;
+use crate::command::{ActorKeys, CostV1, LeaseDemandV1};
 use crate::quota::lease::slot_of_lease;
 
 const SECOND_NS: u64 = 1_000_000_000;
@@ -86,4 +86,23 @@ fn an_overdraft_without_any_grant_counts_as_usage() {
         let whole = quota.whole(&lease, &[(2, ahead), (3, CountersV1::default())], now_ns).expect("the limit is known");
         assert_eq!((whole.used, whole.unknown), (7, 0), "{kind:?}");
     }
+}
+
+#[test]
+fn one_scan_returns_the_wanted_counters_of_all_tenants() {
+    let mut quota = Quota::default();
+    for number in 1..=3u8 {
+        let tenant = KeyedId([number; 16]);
+        let fact = LimitFact::new(LimitNumber(number.into()), tenant, KeyedId::NONE, LimitKind::Lifetime { cap: 5 });
+        quota.limits.set(fact, ControlRevision(1), Placement::Single);
+
+        let subject = Subject::of(ActorKeys { slot: Slot(0), tenant, agent: tenant });
+        let costs = [CostV1 { unit: KeyedId::NONE, amount: number.into(), is_reserved: false }];
+        let judgement = quota.judge(&subject, &costs, SECOND_NS);
+        quota.settle(judgement, true);
+    }
+
+    let counters = quota.counters(|key| key.limit != LimitNumber(2), SECOND_NS);
+    let used: Vec<_> = counters.iter().map(|counter| (counter.limit.0, counter.used)).collect();
+    assert_eq!(used, [(1, 1), (3, 3)]);
 }
