@@ -123,10 +123,11 @@ impl AuditStore {
     /// Lists the segments that need maintenance, by first leaf index. These are the warm segments
     /// that have not been checked against `rule`, and the segments whose move is unfinished.
     pub fn unswept(&self, rule: &Rule) -> Vec<u64> {
+        let stamp = rule.stamp();
         let inner = self.inner.lock();
         let moves = self.moves.lock();
         let is_unswept =
-            |segment: &&Arc<Closed>| segment.warm.is_some() && moves.swept.get(&segment.first()) != Some(&rule.stamp());
+            |segment: &&Arc<Closed>| segment.warm.is_some() && moves.swept.get(&segment.first()) != Some(&stamp);
         let unswept = self.undamaged(&inner).filter(is_unswept).map(|segment| segment.first());
         unswept.chain(moves.unfinished.iter().copied()).collect()
     }

@@ -95,9 +95,12 @@ async fn repair_all(storage: &AuditStorage) -> bool {
         let damaged = store.damages();
         for first in store.closed_segments() {
             let name = format!("{first:020}.");
-            let is_noted = damaged.iter().any(|damage| damage.segment.starts_with(&name));
+            if !damaged.iter().any(|damage| damage.segment.starts_with(&name)) {
+                continue;
+            }
+
             let rule = storage.replicas.drop_rule(&store);
-            if is_noted && matches!(store.scrub(first, &rule, &rate_limit).await, Some((_, false))) {
+            if matches!(store.scrub(first, &rule, &rate_limit).await, Some((_, false))) {
                 is_whole &= try_repair(storage, &store, first, &rule, &rate_limit).await;
             }
         }
