@@ -182,7 +182,7 @@ groups:
         labels: { severity: warn }
         annotations:
           summary: "The data on {{ $labels.instance }} is expected to double within a week"
-          action: "Plan for a larger disk, lower audit.warm_after_s or audit.cold_after_s, or shorten retention periods (see docs/operations/audit-storage.md)."
+          action: "Plan for a larger disk, lower the tier ages with nethical cluster home set, or shorten retention periods (see docs/operations/audit-storage.md)."
           runbook: docs/operations/runbook.md#nethicalstoragegrows
 
       - alert: NethicalDiskFillingUp

@@ -8,6 +8,7 @@ use crate::control::Redaction;
 use crate::detector::DetectorStatus;
 use crate::ids::GroupId;
 use crate::settings::privacy::PrivacyMode;
+use crate::settings::tiers::TierSchedule;
 use crate::topology::home::{Home, HomeSpec, SurvivalGoal};
 use crate::topology::{MemberState, Topology};
 
@@ -90,6 +91,8 @@ pub struct HomeStatus {
     pub storage_redaction: Redaction,
     /// Default privacy mode for tenants that are created in this home.
     pub privacy_mode: PrivacyMode,
+    /// The ages at which the home's audit records change storage tier.
+    pub tiers: TierSchedule,
     /// The home's partitions that are ready for use. Empty while the home is being set up.
     pub partitions: Vec<GroupId>,
     /// Human-readable description of the failures that the home can currently survive.
@@ -102,7 +105,7 @@ pub struct HomeStatus {
 impl HomeStatus {
     /// Returns the status of one home in `topology`.
     pub fn of(topology: &Topology, home: &Home) -> Self {
-        let HomeSpec { name, region, survive, residency, storage_redaction, privacy_mode } = home.spec.clone();
+        let HomeSpec { name, region, survive, residency, storage_redaction, privacy_mode, tiers } = home.spec.clone();
         let partitions: Vec<GroupId> = topology.partitions_of(&name).collect();
         let survival = match partitions.is_empty() {
             true => "has no partition yet".to_owned(),
@@ -115,6 +118,7 @@ impl HomeStatus {
             residency,
             storage_redaction,
             privacy_mode,
+            tiers,
             partitions,
             survival,
             unchanged: false,

@@ -162,10 +162,10 @@ pub(super) async fn run(backups: &Backups) {
     }
 }
 
-/// Returns the local segments that are old enough to offload according to the node's and the
+/// Returns the local segments that are old enough to offload according to the home's and the
 /// tenants' settings.
 async fn due(backups: &Backups, replica: &PartitionReplica) -> Vec<SegmentAge> {
-    let settings = ObjectStoreAges::of(&backups.options);
+    let settings = ObjectStoreAges::of(backups.topology.now().tiers_of(replica.group.id()));
     let Some(default_ns) = settings.offload_ns() else { return Vec::new() };
     let (now_ns, heard) = {
         let machine = replica.machine.lock();
@@ -177,7 +177,7 @@ async fn due(backups: &Backups, replica: &PartitionReplica) -> Vec<SegmentAge> {
     }
 
     let ages = Ages::warm(&view, default_ns);
-    // A tenant can ask for its segments to be offloaded earlier than the node's default. Such
+    // A tenant can ask for its segments to be offloaded earlier than the home's default. Such
     // segments go to the cold tier, so ignore the request if that tier is disabled.
     let least_ns = if settings.cold_ns.is_some() { ages.least_ns() } else { default_ns };
     let old = replica.store.offloadable_before(now_ns.saturating_sub(least_ns));

@@ -89,7 +89,8 @@ pub(super) fn for_new_node(topology: &Topology, region: &str) -> HomeSpec {
         return recorded.clone();
     }
     let allowing = topology.homes.iter().map(|home| &home.spec).filter(|spec| spec.allows(region));
-    let model = allowing.min_by_key(|spec| spec.residency.is_empty()).cloned().unwrap_or_default();
+    let model = allowing.min_by_key(|spec| spec.residency.is_empty()).cloned();
+    let model = model.unwrap_or_else(|| topology.default_home_spec());
     HomeSpec { name: region.to_owned(), region: region.to_owned(), survive: None, ..model }
 }
 
@@ -124,19 +125,23 @@ fn warning(topology: &Topology, node: NodeId, configured: &HomeSpec) -> Option<S
 }
 
 /// Formats the settings of a home as pairs of configuration key and value.
-fn settings(spec: &HomeSpec) -> [(&'static str, String); 4] {
-    [
+fn settings(spec: &HomeSpec) -> Vec<(&'static str, String)> {
+    let mut all = vec![
         ("home.survive", spec.survive.map_or("not set", SurvivalGoal::as_str).to_owned()),
         ("home.residency", residency_text(&spec.residency)),
         ("home.storage_redaction", spec.storage_redaction.as_str().to_owned()),
         ("home.privacy_mode", spec.privacy_mode.as_str().to_owned()),
-    ]
+    ];
+    all.extend(spec.tiers.settings().map(|(path, age_s)| (path, age_s.to_string())));
+    all
 }
 
 #[cfg(test)]
 mod tests {
+    use nethical_protocol::api::HomeChange;
     use nethical_protocol::ids::GroupId;
     use nethical_protocol::ring::RingNode;
+    use nethical_protocol::settings::tiers::TierSchedule;
 
     use super::*;
 
@@ -159,6 +164,36 @@ mod tests {
         let told = warning(&topology(), NodeId(1), &HomeSpec::of_region("a")).expect("it differs");
         assert!(told.contains(": home.residency is ANYWHERE, but the home uses a. "), "{told}");
         assert!(told.ends_with("`nethical cluster home set a`"), "{told}");
+    }
+
+    /// Returns the change that sets the age for the cold tier of home `a`.
+    fn cold_after(age_s: u64) -> Change {
+        let spec = HomeChange { cold_after_s: Some(age_s), ..HomeChange::default() }.applied_to(resident());
+        Change::HomeChanged { before: Box::new(resident()), spec }
+    }
+
+    #[test]
+    fn a_partition_follows_the_tier_schedule_of_its_home_instead_of_the_configuration() {
+        let mut topology = topology();
+        assert!(topology.check(&cold_after(u64::MAX)).is_err());
+        assert_eq!(topology.check(&cold_after(0)), Ok(true));
+        topology.fold(&cold_after(0));
+
+        let changed = TierSchedule { cold_after_s: 0, ..TierSchedule::default() };
+        let tiers = [1, 2, 3].map(|group| topology.tiers_of(GroupId(group)));
+        assert_eq!(tiers, [TierSchedule::DISABLED, changed, TierSchedule::default()]);
+
+        let told = warning(&topology, NodeId(1), &resident()).expect("it differs");
+        assert!(told.contains(": audit.cold_after_s is 2592000, but the home uses 0. "), "{told}");
+    }
+
+    #[test]
+    fn a_new_region_outside_every_residency_copies_the_tier_schedule_of_the_first_home() {
+        let mut topology = topology();
+        topology.fold(&cold_after(0));
+        topology.homes.truncate(1);
+        let new = for_new_node(&topology, "far");
+        assert_eq!((new.tiers.cold_after_s, new.residency.len()), (0, 0));
     }
 
     #[test]

@@ -1,5 +1,5 @@
-//! The options of a node: its cluster membership, its timers, and the ages at which audit records
-//! change storage tier.
+//! The options of a node: its cluster membership, its timers, and the external services that it
+//! uses.
 
 use nethical_audit::note::{KeyKind, VerifierKey};
 use nethical_protocol::detector::DetectorOptions;
@@ -55,15 +55,6 @@ pub struct Options {
     /// The URL at which users reach the cluster. If it is empty, the address of this node's
     /// listener is used.
     pub public_url: String,
-    /// An audit segment moves to the warm storage tier once its newest record is this many seconds
-    /// old. 0 means never.
-    pub warm_after_s: u64,
-    /// A warm audit segment moves from the local disk to the cold tier once its newest record is
-    /// this many seconds old, provided that the segment is in the backup. 0 disables the cold tier.
-    pub cold_after_s: u64,
-    /// An audit segment moves to the archive tier, and loses its text index, once it is this many
-    /// seconds old. 0 disables the archive tier.
-    pub archive_after_s: u64,
     /// Maximum rate at which this node copies audit segments from other nodes, in bytes per second.
     pub copy_bytes_per_s: u64,
     /// The independent services that check and cosign the checkpoints of the cluster log.

@@ -8,6 +8,7 @@ use anyhow::Context;
 
 use nethical_audit::keys::Keyring;
 use nethical_cli::output::{Exit, stop};
+use nethical_protocol::settings::tiers::TierSchedule;
 
 use super::keys;
 use super::settings::Settings;
@@ -96,14 +97,15 @@ pub fn nodes(dir: &Path) -> anyhow::Result<Vec<PathBuf>> {
 }
 
 /// Returns the settings in a node's configuration file that apply to every node. Paths are omitted
-/// because they may not exist on another host. The `home.*` settings are omitted because the
-/// cluster stores their current values.
+/// because they may not exist on another host. The `home.*` settings and the tier ages are
+/// omitted because the cluster stores their current values.
 fn shared(config: &Path) -> Settings {
     let is_own = |setting: &&Setting| {
         let path = setting.key.path;
         let is_place = ["node.", "home.", "listen."].iter().any(|section| path.starts_with(section))
             || setting.key.kind == Kind::Path;
-        is_place || OWN.contains(&path) || setting.origin == Origin::built_in()
+        let is_tier_age = TierSchedule::default().settings().iter().any(|(key, _)| *key == path);
+        is_place || is_tier_age || OWN.contains(&path) || setting.origin == Origin::built_in()
     };
     let loaded = Layers { config: Some(config.to_owned()), ..Layers::default() }.load();
     let shared = loaded.effective.iter().filter(|setting| !is_own(setting));

@@ -85,7 +85,8 @@ mod tests {
         // could not start if it inherited that setting.
         let region = "virginia".to_owned();
         let zone = "a".to_owned();
-        let abroad = HomeSpec::of_region("virginia");
+        let mut abroad = HomeSpec::of_region("virginia");
+        abroad.tiers.cold_after_s = 0;
         let invited =
             Invitation { node: NodeId(3), region, zone, home: abroad.clone(), members, ..Invitation::default() };
         let ports = ports(invited.node, "n3.example.org", &invited.members).expect("free ports");

@@ -28,7 +28,6 @@ use nethical_env::Clock;
 use nethical_os::objects::StoreLocation;
 use nethical_os::quic::find_duplicate;
 use nethical_protocol::ids::GroupId;
-use nethical_protocol::topology::home::HomeSpec;
 use nethical_protocol::topology::{Member, Topology};
 
 use super::files::{make, replace, take_empty};
@@ -357,7 +356,7 @@ fn write_directories(
     for member in &members {
         let home = topology.home_in(&member.region);
         let mut own = shared.clone();
-        own.extend(settings::of_home(home.map_or(&HomeSpec::default(), |home| &home.spec)));
+        own.extend(settings::of_home(&home.map_or_else(|| topology.default_home_spec(), |home| home.spec.clone())));
         settings::write(&dir.join(format!("node-{}", member.id)), HEAD, member, &own, &members)?;
     }
     replace(&dir.join(TOKEN), shared["listener.admin_token"].as_bytes())?;

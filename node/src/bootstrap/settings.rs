@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use nethical_protocol::settings::tiers::TierSchedule;
 use nethical_protocol::topology::home::HomeSpec;
 use nethical_protocol::topology::presets::residency_text;
 
@@ -38,8 +39,8 @@ pub fn joined(mut shared: Settings) -> Settings {
     shared
 }
 
-/// Converts the definition of a home (a set of partitions) to `home.*` settings. If a node's region
-/// has no home yet, the cluster creates one from the node's `home.*` settings.
+/// Converts the definition of a home (a set of partitions) to node settings. If a node's region
+/// has no home yet, the cluster creates one from these settings. A default tier schedule is omitted.
 pub fn of_home(home: &HomeSpec) -> Settings {
     let mut all = settings([
         ("home.residency", residency_text(&home.residency)),
@@ -47,6 +48,9 @@ pub fn of_home(home: &HomeSpec) -> Settings {
         ("home.privacy_mode", home.privacy_mode.as_str().to_owned()),
     ]);
     all.extend(home.survive.map(|goal| ("home.survive".to_owned(), goal.as_str().to_owned())));
+    if home.tiers != TierSchedule::default() {
+        all.extend(home.tiers.settings().map(|(path, age_s)| (path.to_owned(), age_s.to_string())));
+    }
     all
 }
 

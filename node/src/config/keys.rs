@@ -19,6 +19,7 @@ use nethical_protocol::fields::edit_distance;
 use nethical_protocol::ids::NodeId;
 use nethical_protocol::network::Network;
 use nethical_protocol::settings::privacy::PrivacyMode;
+use nethical_protocol::settings::tiers::{TIER_AGE_S_MAX, TierSchedule};
 use nethical_protocol::topology::home::{HomeSpec, SurvivalGoal, check_place_name};
 use nethical_protocol::topology::presets::Residency;
 
@@ -244,15 +245,17 @@ declare_settings! {
     witnesses: Vec<Witness> = "audit.witnesses", Witnesses, default(""),
         "Comma-separated witnesses, which are independent servers that check and cosign the audit trail. Give each \
         one's URL and public key as `URL VKEY`. Must be the same on every node.";
-    warm_after_s: u64 = "audit.warm_after_s", Integer(0, 1 << 40), default("604800"),
+    warm_after_s: u64 = "audit.warm_after_s", Integer(0, TIER_AGE_S_MAX), default("604800"),
         "Age in seconds at which an audit log file moves to the warm tier, where it is compressed further. A file's \
-        age is that of its newest record. 0 disables the warm tier.";
-    cold_after_s: u64 = "audit.cold_after_s", Integer(0, 1 << 40), default("2592000"),
+        age is that of its newest record. 0 disables the warm tier. Applies only when this region's home is created.";
+    cold_after_s: u64 = "audit.cold_after_s", Integer(0, TIER_AGE_S_MAX), default("2592000"),
         "Age in seconds at which an audit log file moves from the warm tier to the cold tier. Cold files are removed \
-        from the local disk and read from the backup. 0 disables the cold tier.";
-    archive_after_s: u64 = "audit.archive_after_s", Integer(0, 1 << 40), default("34560000"),
+        from the local disk and read from the backup. 0 disables the cold tier. Applies only when this region's home \
+        is created.";
+    archive_after_s: u64 = "audit.archive_after_s", Integer(0, TIER_AGE_S_MAX), default("34560000"),
         "Age in seconds at which an audit log file moves to the archive tier. Archived files are stored only in the \
-        backup, and have no index for text search. 0 disables the archive tier.";
+        backup, and have no index for text search. 0 disables the archive tier. Applies only when this region's home \
+        is created.";
     copy_bytes_per_s: u64 = "audit.copy_bytes_per_s", Integer(1, 1 << 40), default("67108864"),
         "Maximum rate, in bytes per second, at which this node copies audit log files from other nodes to build a new \
         replica.";
@@ -332,9 +335,10 @@ impl NodeConfig {
     /// Returns the specification of a home (a named set of partitions) for this node's region. That
     /// home is created if the region does not have one yet.
     pub fn home(&self) -> HomeSpec {
-        let Self { survive, storage_redaction, privacy_mode, .. } = *self;
+        let Self { survive, storage_redaction, privacy_mode, warm_after_s, cold_after_s, archive_after_s, .. } = *self;
+        let tiers = TierSchedule { warm_after_s, cold_after_s, archive_after_s };
         let residency = self.residency.regions.clone();
-        HomeSpec { survive, residency, storage_redaction, privacy_mode, ..HomeSpec::of_region(&self.region) }
+        HomeSpec { survive, residency, storage_redaction, privacy_mode, tiers, ..HomeSpec::of_region(&self.region) }
     }
 }
 

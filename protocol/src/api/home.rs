@@ -8,6 +8,7 @@ use utoipa::ToSchema;
 
 use crate::control::Redaction;
 use crate::settings::privacy::PrivacyMode;
+use crate::settings::tiers::TierSchedule;
 use crate::status::HomeStatus;
 use crate::topology::home::{HomeSpec, SurvivalGoal};
 
@@ -53,6 +54,12 @@ pub struct HomeChange {
     pub storage_redaction: Option<Redaction>,
     /// The privacy mode for the statistics of tenants that are created in this home from now on.
     pub privacy_mode: Option<PrivacyMode>,
+    /// Age in seconds at which audit log files move to the warm tier. 0 disables the tier.
+    pub warm_after_s: Option<u64>,
+    /// Age in seconds at which audit log files move to the cold tier. 0 disables the tier.
+    pub cold_after_s: Option<u64>,
+    /// Age in seconds at which audit log files move to the archive tier. 0 disables the tier.
+    pub archive_after_s: Option<u64>,
 }
 
 impl HomeChange {
@@ -63,6 +70,11 @@ impl HomeChange {
             residency: self.residency.unwrap_or(old.residency),
             storage_redaction: self.storage_redaction.unwrap_or(old.storage_redaction),
             privacy_mode: self.privacy_mode.unwrap_or(old.privacy_mode),
+            tiers: TierSchedule {
+                warm_after_s: self.warm_after_s.unwrap_or(old.tiers.warm_after_s),
+                cold_after_s: self.cold_after_s.unwrap_or(old.tiers.cold_after_s),
+                archive_after_s: self.archive_after_s.unwrap_or(old.tiers.archive_after_s),
+            },
             ..old
         }
     }

@@ -1,5 +1,5 @@
-//! The ages at which a tenant's audit records move to the next storage tier. Each node schedules
-//! the moves itself.
+//! The ages at which audit records move to the next storage tier. Each home has a
+//! [`TierSchedule`], which a tenant can override with [`TierAges`].
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -7,8 +7,70 @@ use utoipa::ToSchema;
 use crate::error::{Code, Problem};
 use crate::settings::retention::Age;
 
+/// Maximum age in a [`TierSchedule`], in seconds.
+pub const TIER_AGE_S_MAX: u64 = 1 << 40;
+
+const DAY_S: u64 = 24 * 60 * 60;
+
+/// The ages, in seconds, at which a home's audit log files enter each storage tier. A file's age is
+/// that of its newest record. 0 disables a tier.
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    Serialize,
+    Deserialize,
+    rkyv::Archive,
+    rkyv::Serialize,
+    rkyv::Deserialize,
+    ToSchema,
+)]
+#[serde(default)]
+pub struct TierSchedule {
+    /// Age at which a file is compressed further. Default: 7 days. Files reach the other tiers only
+    /// through the warm tier.
+    pub warm_after_s: u64,
+    /// Age at which a file is removed from the nodes' disks, so that the backup has the only copy.
+    /// Default: 30 days.
+    pub cold_after_s: u64,
+    /// Age at which a file also loses its index for text search. Default: 400 days.
+    pub archive_after_s: u64,
+}
+
+impl Default for TierSchedule {
+    fn default() -> Self {
+        Self { warm_after_s: 7 * DAY_S, cold_after_s: 30 * DAY_S, archive_after_s: 400 * DAY_S }
+    }
+}
+
+impl TierSchedule {
+    /// The schedule that moves no files.
+    pub const DISABLED: Self = Self { warm_after_s: 0, cold_after_s: 0, archive_after_s: 0 };
+
+    /// Returns each age with its key in a node's configuration file.
+    pub fn settings(self) -> [(&'static str, u64); 3] {
+        [
+            ("audit.warm_after_s", self.warm_after_s),
+            ("audit.cold_after_s", self.cold_after_s),
+            ("audit.archive_after_s", self.archive_after_s),
+        ]
+    }
+
+    /// Checks that no age exceeds [`TIER_AGE_S_MAX`].
+    pub(crate) fn check(self) -> Result<(), String> {
+        match self.settings().into_iter().find(|(_, age_s)| *age_s > TIER_AGE_S_MAX) {
+            Some((path, age_s)) => {
+                Err(format!("{path} is {age_s}, but the maximum is {TIER_AGE_S_MAX}; use 0 to disable the tier"))
+            }
+            None => Ok(()),
+        }
+    }
+}
+
 /// The ages at which a tenant's audit records change storage tier. An omitted age keeps its current
-/// value. For a new tenant, each node's own setting applies.
+/// value. For a new tenant, the home's setting applies.
 #[derive(
     Debug,
     Clone,

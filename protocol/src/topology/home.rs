@@ -26,6 +26,7 @@ use crate::control::{Redaction, TenantSpec};
 use crate::ids::{GroupId, NodeId, Slot};
 use crate::limits::{HOMES_MAX, SLOTS};
 use crate::settings::privacy::PrivacyMode;
+use crate::settings::tiers::TierSchedule;
 use crate::slot::slot_of;
 
 /// Maximum length of a region, zone or home name, in bytes. It matches the limit for Kubernetes
@@ -81,6 +82,8 @@ pub struct HomeSpec {
     pub storage_redaction: Redaction,
     /// The default privacy mode for tenants created in this home.
     pub privacy_mode: PrivacyMode,
+    /// The ages at which the home's audit records change storage tier.
+    pub tiers: TierSchedule,
 }
 
 impl HomeSpec {
@@ -205,6 +208,20 @@ impl Topology {
         self.home(&self.placement(group)?.home)
     }
 
+    /// Returns the tier schedule of a partition's home. The audit logs of the control group and of
+    /// unknown partitions stay in their current tiers.
+    pub fn tiers_of(&self, group: GroupId) -> TierSchedule {
+        self.home_of(group).map_or(TierSchedule::DISABLED, |home| home.spec.tiers)
+    }
+
+    /// Returns the settings for a new home that has no other home to copy from. They are the
+    /// defaults, except for the tier schedule, which is that of the first home. A cluster that keeps
+    /// all records on its disks thus continues to do so in a new region.
+    pub fn default_home_spec(&self) -> HomeSpec {
+        let tiers = self.homes.first().map(|home| home.spec.tiers).unwrap_or_default();
+        HomeSpec { tiers, ..HomeSpec::default() }
+    }
+
     /// Returns the home that is in `region` and named after it, or otherwise the first home in that
     /// region. The name takes precedence because a restore may move an older home into the region.
     pub fn home_in(&self, region: &str) -> Option<&Home> {
@@ -313,8 +330,11 @@ impl Topology {
         self.check_home_settings(&HomeSpec { survive, ..spec.clone() }).map(|()| true)
     }
 
-    /// Checks that at least one placement satisfies a home's residency and survival goal.
+    /// Checks that a home's tier schedule is valid, and that at least one placement satisfies its
+    /// residency and survival goal.
     pub(super) fn check_home_settings(&self, spec: &HomeSpec) -> Result<(), String> {
+        spec.tiers.check()?;
+
         let HomeSpec { name, region, residency, .. } = spec;
         if residency.len() > RESIDENCY_REGIONS_MAX {
             return Err(format!("a data residency setting can list at most {RESIDENCY_REGIONS_MAX} regions"));

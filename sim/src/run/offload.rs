@@ -20,8 +20,9 @@ impl Run {
         }
         let kept = |run: &Self| {
             run.workload.fleet.running_nodes().into_iter().find_map(|(node, running)| {
-                let after_ns = ObjectStoreAges::of(&running.handles.options).offload_ns()?;
+                let topology = running.handles.topology.now();
                 running.handles.replicas.partitions().iter().find_map(|replica| {
+                    let after_ns = ObjectStoreAges::of(topology.tiers_of(replica.group.id())).offload_ns()?;
                     let before_ns = replica.machine.lock().ledger.now_ns().saturating_sub(after_ns);
                     let first = replica.store.offloadable_before(before_ns).first()?.first;
                     Some(format!("node {node} did not offload segment {first} of partition {}", replica.group.id()))

@@ -35,11 +35,6 @@ impl Fleet {
             proxies: Vec::new(),
             public_url: String::new(),
             has_http_tls: false,
-            // The ages at which audit segments move to the next storage tier. Plans that test these
-            // moves override the ages.
-            warm_after_s: 7 * 24 * 60 * 60,
-            cold_after_s: 30 * 24 * 60 * 60,
-            archive_after_s: 400 * 24 * 60 * 60,
             copy_bytes_per_s: 1024 * 1024,
             // A restored cluster has no witness. A restore starts a new log, and the witness is
             // configured only for the log from before the restore.

@@ -1,5 +1,5 @@
-//! Computes the age at which an audit segment moves to the next storage tier, from the node's
-//! settings and per-tenant overrides. The tiers are, in order, hot, warm, cold and archive.
+//! Computes the age at which an audit segment moves to the next storage tier, from its home's
+//! schedule and per-tenant overrides. The tiers are, in order, hot, warm, cold and archive.
 //!
 //! A segment contains records of many tenants and moves as a unit, so it stays in a tier for as
 //! long as any of its tenants requires. There is one exception: a segment leaves the hot tier as
@@ -10,14 +10,13 @@ use std::collections::BTreeMap;
 
 use nethical_audit::segment::search::key_of;
 use nethical_audit_store::{AuditStore, SegmentAge};
-use nethical_protocol::settings::tiers::TierAges;
+use nethical_protocol::settings::tiers::{TierAges, TierSchedule};
 use nethical_protocol::{probe, sometimes};
 
 use crate::audit::storage::AuditStorage;
 use crate::rules::view::ControlView;
-use crate::runtime::options::Options;
 
-/// The ages at which this node moves segments to the cold and archive tiers, in nanoseconds of log
+/// The ages at which segments move to the cold and archive tiers, in nanoseconds of log
 /// time. `None` disables a tier.
 ///
 /// In both tiers, the segment file exists only in the object store. The difference is that the node
@@ -31,12 +30,12 @@ pub struct ObjectStoreAges {
 }
 
 impl ObjectStoreAges {
-    /// Reads the ages from a node's settings.
-    pub fn of(options: &Options) -> Self {
+    /// Reads the ages from a home's schedule.
+    pub fn of(tiers: TierSchedule) -> Self {
         let enabled_ns = |age_ms: u64| (age_ms > 0).then(|| age_ms.saturating_mul(1_000_000));
         Self {
-            cold_ns: enabled_ns(probe::knob("cold.after-ms", options.cold_after_s.saturating_mul(1_000))),
-            archive_ns: enabled_ns(probe::knob("archive.after-ms", options.archive_after_s.saturating_mul(1_000))),
+            cold_ns: enabled_ns(probe::knob("cold.after-ms", tiers.cold_after_s.saturating_mul(1_000))),
+            archive_ns: enabled_ns(probe::knob("archive.after-ms", tiers.archive_after_s.saturating_mul(1_000))),
         }
     }
 
@@ -167,8 +166,8 @@ mod tests {
     fn a_segment_moves_at_the_highest_age_among_its_tenants() {
         let ages = ages();
         assert_eq!(ages.due_ns(Some(&[1])), 10);
-        assert_eq!(ages.due_ns(Some(&[1, 4])), 30, "a tenant without an override uses the node's setting");
-        assert_eq!(ages.due_ns(Some(&[1, 9])), 30, "an unknown tenant uses the node's setting");
+        assert_eq!(ages.due_ns(Some(&[1, 4])), 30, "a tenant without an override uses the home's setting");
+        assert_eq!(ages.due_ns(Some(&[1, 9])), 30, "an unknown tenant uses the home's setting");
         assert_eq!(ages.due_ns(Some(&[1, 2])), u64::MAX);
         assert_eq!(ages.due_ns(Some(&[])), 30, "records of no tenant");
     }

@@ -174,7 +174,8 @@ impl<'a> Indexer<'a> {
     fn indexable_segments(&self) -> Vec<(u64, u64)> {
         let store = &self.replica.store;
         let now_ns = self.replica.machine.lock().ledger.now_ns();
-        let archive_before_ns = ObjectStoreAges::of(&self.storage.options).archive_before_ns(now_ns);
+        let tiers = self.storage.topology.now().tiers_of(store.log().group);
+        let archive_before_ns = ObjectStoreAges::of(tiers).archive_before_ns(now_ns);
 
         // Local segments come first, so that an unreachable object store does not delay their
         // indexing.

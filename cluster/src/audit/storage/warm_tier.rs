@@ -105,7 +105,8 @@ async fn reconcile(storage: &AuditStorage, store: &AuditStore) -> bool {
 /// If moving is disabled, the result is an empty list rather than `None`, because existing warm
 /// segments must still be rewritten.
 async fn old(storage: &AuditStorage, store: &AuditStore) -> Option<Vec<u64>> {
-    let after_ms = probe::knob("warm.after-ms", storage.options.warm_after_s.saturating_mul(1_000));
+    let tiers = storage.topology.now().tiers_of(store.log().group);
+    let after_ms = probe::knob("warm.after-ms", tiers.warm_after_s.saturating_mul(1_000));
     let replica = storage.replicas.partition(store.log().group)?;
     if after_ms == 0 {
         return Some(Vec::new());
@@ -126,11 +127,12 @@ fn publish_metrics(storage: &AuditStorage) {
 
 /// Computes the totals per tier over all logs on this node.
 fn tiers_of(storage: &AuditStorage) -> Tiers {
-    let ages = ObjectStoreAges::of(&storage.options);
+    let topology = storage.topology.now();
     let mut tiers = Tiers::default();
     for store in storage.replicas.audits() {
         let replica = storage.replicas.partition(store.log().group);
         let now_ns = replica.map_or(0, |replica| replica.machine.lock().ledger.now_ns());
+        let ages = ObjectStoreAges::of(topology.tiers_of(store.log().group));
         store.add_to(&mut tiers, ages.archive_before_ns(now_ns));
     }
     tiers

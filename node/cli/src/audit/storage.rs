@@ -16,7 +16,8 @@ pub const EXAMPLES: &str = "Audit records are stored in files called segments, w
     Segments older than audit.warm_after_s move to the warm tier, where their leaves are compressed together and \
     erased or expired bodies are removed. If a backup is configured (backup.url), segments older than \
     audit.cold_after_s are removed from the nodes' disks and read from the object store instead. Segments older than \
-    audit.archive_after_s move to the archive tier, which has no index for text search.\n\n\
+    audit.archive_after_s move to the archive tier, which has no index for text search. These settings are the \
+    initial ages of a home. To change them, run `nethical cluster home set`.\n\n\
     The table counts only closed segments, so it omits the newest records. For the cold and archive tiers, LOCAL DISK \
     is the size of the summary files on the node, not of the segments in the object store.\n\n\
     The RATIO column is the overall compression ratio: the records' uncompressed size divided by their file size. The \

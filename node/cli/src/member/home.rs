@@ -25,7 +25,7 @@ pub enum HomeCommand {
         partitions (shards) whose leaders are in one region. The command waits until tenants can use the new home. \
         Every region already has a home with the same name as the region. Create another home for tenants that need \
         different settings. A home cannot be removed. You can add regions to its --residency later, but you cannot \
-        remove regions.\n\n\
+        remove regions. Tier ages that you omit are copied from the region's first home.\n\n\
         Exits with 3 if the region has no nodes, or if the cluster lacks the nodes that the requested settings \
         need.\n\n\
         Examples:\n  nethical cluster home create eu --region eu-west-1 --residency EU_GDPR\n  \
@@ -38,7 +38,7 @@ pub enum HomeCommand {
         #[command(flatten)]
         home: HomeArgs,
     },
-    /// Change a home's allowed regions, fault tolerance or privacy.
+    /// Change a home's allowed regions, fault tolerance, privacy or storage tiers.
     #[command(after_help = "Settings that you omit are unchanged. The change is recorded in the audit trail, and the \
         cluster moves the home's data to other nodes if the new settings require it. --residency must include all \
         regions that the home currently allows. The value ANYWHERE removes the data residency restriction \
@@ -46,7 +46,8 @@ pub enum HomeCommand {
         Exits with 3 if the change would remove a region from --residency, or if the cluster lacks the nodes to \
         tolerate the failure given by --survive.\n\n\
         Examples:\n  nethical cluster home set eu --residency EU_GDPR,eu-central-2\n  \
-        nethical cluster home set eu-west-1 --survive zone")]
+        nethical cluster home set eu-west-1 --survive zone\n  \
+        nethical cluster home set eu-west-1 --warm-after 1d --cold-after 14d")]
     Set(HomeArgs),
 }
 
@@ -71,6 +72,18 @@ pub struct HomeArgs {
     /// the default for tenants that are created in this home.
     #[arg(long, value_name = "MODE", value_parser = one_of(PrivacyMode::ALL, PrivacyMode::as_str))]
     privacy_mode: Option<PrivacyMode>,
+    /// Age at which audit records move to the warm tier, such as 7d. 0 disables the tier. Records
+    /// reach the cold and archive tiers only through the warm tier.
+    #[arg(long, value_name = "AGE", value_parser = when::seconds)]
+    warm_after: Option<u64>,
+    /// Age at which audit records move to the cold tier, where the backup has the only copy. 0
+    /// disables the tier.
+    #[arg(long, value_name = "AGE", value_parser = when::seconds)]
+    cold_after: Option<u64>,
+    /// Age at which audit records move to the archive tier, which is like the cold tier but has no
+    /// index for text search. 0 disables the tier.
+    #[arg(long, value_name = "AGE", value_parser = when::seconds)]
+    archive_after: Option<u64>,
     #[command(flatten)]
     endpoint: EndpointArgs,
 }
@@ -79,7 +92,15 @@ impl HomeArgs {
     fn change(&self) -> HomeChange {
         let Self { survive, storage_redaction, privacy_mode, .. } = *self;
         let residency = self.residency.as_ref().map(|residency| residency.regions.clone());
-        HomeChange { survive, residency, storage_redaction, privacy_mode }
+        HomeChange {
+            survive,
+            residency,
+            storage_redaction,
+            privacy_mode,
+            warm_after_s: self.warm_after,
+            cold_after_s: self.cold_after,
+            archive_after_s: self.archive_after,
+        }
     }
 
     /// Connects to the cluster and returns the client and the member list. Prints a warning about
@@ -117,7 +138,10 @@ pub async fn run(command: HomeCommand, format: Format) -> anyhow::Result<()> {
 /// Creates a home and waits until one of its partitions can serve requests.
 async fn create(region: String, args: &HomeArgs) -> anyhow::Result<HomeStatus> {
     let (admin, members) = args.connect().await?;
-    let body = args.change().applied_to(HomeSpec { name: args.name.clone(), region, ..HomeSpec::default() });
+    let homes = admin.call(ListHomes {}).await?.homes;
+    let model = homes.iter().find(|home| home.region == region).or(homes.first());
+    let tiers = model.map(|home| home.tiers).unwrap_or_default();
+    let body = args.change().applied_to(HomeSpec { name: args.name.clone(), region, tiers, ..HomeSpec::default() });
     let created = send(&admin, CreateHome { body }).await?;
     let is_open = |home: &HomeStatus| home.name == args.name && !home.partitions.is_empty();
     let why = |found: &HomeList| {
