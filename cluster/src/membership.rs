@@ -47,6 +47,7 @@ mod homes;
 pub mod join;
 pub mod lag;
 mod leadership;
+mod local_settings;
 pub mod members;
 pub mod messages;
 pub mod placements;

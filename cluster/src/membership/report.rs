@@ -7,7 +7,7 @@ use nethical_protocol::ids::NodeId;
 use nethical_raft::group::{Group, Progress};
 
 use crate::audit::signing;
-use crate::membership::Membership;
+use crate::membership::{Membership, local_settings};
 use crate::runtime::report::{GroupReportV1, NodeReportV1, ReportRequestV1};
 
 impl ReportRequestV1 {
@@ -26,6 +26,7 @@ impl ReportRequestV1 {
             ready: membership.is_ready(),
             health: membership.own_health(),
             warnings: membership.home_warning().into_iter().chain(waiting).collect(),
+            settings: local_settings::of(&membership.options),
             outages: membership.outages(),
             detector: membership.context.detector.status(),
             groups: membership

@@ -16,7 +16,7 @@ use nethical_protocol::topology::survival::Impairments;
 use nethical_protocol::topology::{Member, Topology};
 
 use crate::membership::homes::as_reached;
-use crate::membership::{Membership, diagnosis};
+use crate::membership::{Membership, diagnosis, local_settings};
 use crate::runtime::report::{GroupReportV1, NodeReportV1, reports};
 
 /// Returns the cluster status, restricted to what `caller` may see. A caller without cluster-wide
@@ -55,6 +55,8 @@ pub async fn cluster_status(membership: &Arc<Membership>) -> ClusterStatus {
     // node in that region reports the same warning.
     let mut warnings: BTreeSet<String> = reports.iter().flat_map(|report| report.warnings.clone()).collect();
     warnings.extend(topology.unmet_goals().chain(membership.check_bootstrap().err()));
+    let settings = reports.iter().map(|report| (report.node, report.settings.as_slice()));
+    warnings.extend(local_settings::differences(settings));
     // Nodes may describe the same outage differently, so keep only one outage per service.
     let outages = reports.iter().flat_map(|report| &report.outages);
     let status = ClusterStatus {
@@ -211,6 +213,7 @@ mod tests {
             ready: true,
             health: Default::default(),
             warnings: Vec::new(),
+            settings: Vec::new(),
             outages: Vec::new(),
             detector: None,
             groups: vec![group],

@@ -124,6 +124,7 @@ mod tests {
                 ready: true,
                 health: Default::default(),
                 warnings: Vec::new(),
+                settings: Vec::new(),
                 outages: Vec::new(),
                 detector: None,
                 groups: Vec::new(),

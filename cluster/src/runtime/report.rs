@@ -38,6 +38,9 @@ message! {
         /// Warnings for the operator. Each explains why a replica is not running, or why the node's
         /// region does not use the home settings that the node is configured with.
         pub warnings: Vec<String>,
+        /// The node's settings that should be equal on all nodes, as pairs of configuration key and
+        /// value.
+        pub settings: Vec<(String, String)>,
         /// Human-readable descriptions of the external services that are failing for this node.
         pub outages: Vec<String>,
         /// Status of the external detector, if the node has one.

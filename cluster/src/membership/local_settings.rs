@@ -1,0 +1,103 @@
+//! Compares the settings that should be equal on all nodes, but that each node reads from its own
+//! configuration.
+//!
+//! These settings are not in the control state. A node needs its Raft timers, its clock limit and
+//! its backup store before it can read that state. A restore also copies the control state, so a
+//! drill would inherit the stores of the production cluster. Witnesses are often reached through a
+//! proxy on the node's own host.
+
+use std::collections::BTreeMap;
+
+use itertools::Itertools;
+
+use crate::runtime::options::{BackupLocation, Options};
+
+/// Returns this node's values as pairs of configuration key and text. The text omits the parts that
+/// may differ between nodes, such as the URL of a witness, which may be that of a local TLS proxy.
+pub(super) fn of(options: &Options) -> Vec<(String, String)> {
+    let witnesses = options.witnesses.iter().map(|witness| witness.key.to_string()).sorted().join(",");
+    let settings = [
+        ("cluster.replace_after_s", options.replace_after_s.to_string()),
+        ("cluster.clock_jump_max_s", options.clock_jump_max_s.to_string()),
+        ("raft.heartbeat_ms", options.timing.heartbeat_ms.to_string()),
+        ("raft.election_min_ms", options.timing.election_min_ms.to_string()),
+        ("raft.election_max_ms", options.timing.election_max_ms.to_string()),
+        ("tls.http", options.has_http_tls.to_string()),
+        ("audit.witnesses", witnesses),
+    ];
+    let all = settings.into_iter().chain(of_backup(options.backup.as_ref()));
+    all.map(|(path, value)| (path.to_owned(), value)).collect()
+}
+
+fn of_backup(location: Option<&BackupLocation>) -> Vec<(&'static str, String)> {
+    let Some(BackupLocation { url, region, keys_url, home_urls }) = location else {
+        return vec![("backup.url", String::new())];
+    };
+
+    // Nodes may mount the main store at different paths.
+    let url = if url.starts_with("file://") { "a directory" } else { url.as_str() };
+    vec![
+        ("backup.url", url.to_owned()),
+        ("backup.region", region.clone()),
+        ("backup.keys_url", keys_url.clone().unwrap_or_default()),
+        ("backup.home_urls", home_urls.iter().map(|(home, url)| format!("{home}={url}")).sorted().join(",")),
+    ]
+}
+
+/// Returns one warning for each setting that has different values on different nodes. Each item of
+/// `nodes` is a node id and the result of [`of`] on that node.
+pub(super) fn differences<'a>(nodes: impl IntoIterator<Item = (u64, &'a [(String, String)])>) -> Vec<String> {
+    let mut by_path: BTreeMap<&str, BTreeMap<&str, Vec<u64>>> = BTreeMap::new();
+    for (node, settings) in nodes {
+        for (path, value) in settings {
+            by_path.entry(path.as_str()).or_default().entry(value.as_str()).or_default().push(node);
+        }
+    }
+
+    let differing = by_path.into_iter().filter(|(_, values)| values.len() > 1);
+    differing.map(|(path, values)| describe(path, &values)).collect()
+}
+
+fn describe(path: &str, values: &BTreeMap<&str, Vec<u64>>) -> String {
+    let mut groups = values.iter().map(|(value, nodes)| {
+        let noun = if nodes.len() == 1 { "node" } else { "nodes" };
+        let value = if value.is_empty() { "not set" } else { *value };
+        format!("{noun} {}: {value}", nodes.iter().sorted().join(" "))
+    });
+    format!(
+        "{path} differs between nodes ({}); use the same value on every node, and restart the nodes that you change",
+        groups.join("; ")
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the warnings for nodes 1, 2, … with these values of `backup.url`.
+    fn warnings(urls: &[Option<&str>]) -> Vec<String> {
+        let settings = |url: &Option<&str>| -> Vec<(String, String)> {
+            let location = url.map(|url| BackupLocation {
+                url: url.to_owned(),
+                region: "a".to_owned(),
+                keys_url: None,
+                home_urls: Vec::new(),
+            });
+            of_backup(location.as_ref()).into_iter().map(|(path, value)| (path.to_owned(), value)).collect()
+        };
+        let nodes: Vec<_> = urls.iter().map(settings).collect();
+        differences((1..).zip(nodes.iter().map(Vec::as_slice)))
+    }
+
+    #[test]
+    fn a_warning_names_the_setting_and_the_value_on_each_node() {
+        let expected = "backup.url differs between nodes (node 2: not set; nodes 1 3: s3://a; node 4: s3://b); use \
+            the same value on every node, and restart the nodes that you change";
+        assert_eq!(warnings(&[Some("s3://a"), None, Some("s3://a"), Some("s3://b")]), [expected]);
+    }
+
+    #[test]
+    fn different_mount_points_of_the_backup_are_not_a_difference() {
+        assert_eq!(warnings(&[Some("file:///mnt/a"), Some("file:///mnt/b")]), Vec::<String>::new());
+    }
+}
