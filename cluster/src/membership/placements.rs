@@ -356,11 +356,14 @@ pub(super) async fn moves(membership: &Arc<Membership>) -> Vec<MoveView> {
 }
 
 fn open_handoff(membership: &Membership, Handoff { from, to, slots, .. }: &Handoff) -> MoveView {
-    let waiting_for = format!(
+    let mut waiting_for = format!(
         "partition {from} is handing off up to {} hash slots of agents; slots with open reservations or approvals are \
          not moved",
         slots.len()
     );
+    if membership.replicas.backup.is_configured() {
+        waiting_for.push_str("; each handoff waits until the previous one is backed up (`nethical backup status`)");
+    }
     MoveView { group: *to, from: Vec::new(), to: membership.topology.placed(*to), step: MoveStep::Handoff, waiting_for }
 }
 

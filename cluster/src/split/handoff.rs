@@ -245,14 +245,24 @@ async fn released(
 
 /// Waits until the partition has applied a control revision.
 async fn await_revision(splits: &Splits, replica: &PartitionReplica, revision: ControlRevision) -> Result<(), Problem> {
-    let mut position = replica.machine.lock().position();
-    let is_behind = || replica.machine.lock().ledger.control_revision() < revision;
-    timeout(&*splits.env.clock, TIMEOUT, async { while is_behind() && position.changed().await.is_ok() {} }).await;
-    if is_behind() {
-        Err(retry_later_error("the receiving partition has not applied the required configuration changes yet"))
-    } else {
+    if await_ledger(splits, replica, TIMEOUT, move |ledger| ledger.control_revision() >= revision).await {
         Ok(())
+    } else {
+        Err(retry_later_error("the receiving partition has not applied the required configuration changes yet"))
     }
+}
+
+/// Waits up to `max_wait` until the partition's ledger meets `condition`, and returns whether it does.
+async fn await_ledger(
+    splits: &Splits,
+    replica: &PartitionReplica,
+    max_wait: Duration,
+    condition: impl Fn(&Ledger) -> bool + Send + Sync,
+) -> bool {
+    let mut position = replica.machine.lock().position();
+    let is_met = || condition(&replica.machine.lock().ledger);
+    timeout(&*splits.env.clock, max_wait, async { while !is_met() && position.changed().await.is_ok() {} }).await;
+    is_met()
 }
 
 /// Waits until the receiving partition's log time is later than `at_ns`, the time at which the
@@ -287,15 +297,28 @@ fn release_of(ledger: &Ledger, id: u64, offset: u64) -> Option<ReleasedV1> {
     Some(ReleasedV1 { at_ns: released.at_ns, control_rev: released.control_rev, first })
 }
 
+/// Returns `true` if releasing the slots of handoff `id` would replace the frozen state of an earlier
+/// handoff. The source keeps that state [until the receivers are backed up](are_receivers_backed_up).
+fn replaces_frozen_state(ledger: &Ledger, id: u64) -> bool {
+    ledger.ownership().released.as_ref().is_some_and(|released| released.id < id)
+}
+
 impl ReleaseRequestV1 {
-    /// Stops serving the handoff's hash slots, except for slots that cannot be moved yet. This node
-    /// must lead the source partition.
+    /// Stops serving the handoff's hash slots, except for slots that cannot be moved yet. Releases
+    /// nothing until the source's previous handoff is in the backup. This node must lead the source
+    /// partition.
     pub(crate) async fn handle(self, splits: Arc<Splits>, _: NodeId) -> ReleaseResponseV1 {
         let Self { handoff: Handoff { id, from, slots, .. }, since, gives_up } = self;
         let (replica, leader_state) = local_leader(&splits.replicas, from)?;
         let released = || release_of(&replica.machine.lock().ledger, id, 0);
         if let Some(released) = released() {
             return Ok(Some(released));
+        }
+        // This also applies to a handoff that gives up, because it releases an empty set of slots.
+        if splits.replicas.backup.is_configured()
+            && !await_ledger(&splits, &replica, BUSY_INTERVAL, move |ledger| !replaces_frozen_state(ledger, id)).await
+        {
+            return Ok(None);
         }
         if !gives_up && replica.machine.lock().ledger.movable(&slots).is_empty() {
             return Ok(None);
@@ -326,5 +349,27 @@ impl ReleasedPageRequestV1 {
                 )
             })?
             .first)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use nethical_ledger::command::CommandV1;
+
+    use super::*;
+
+    fn apply(ledger: &mut Ledger, step: TransferV1) {
+        ledger.apply(1, &CommandV1 { header: HeaderV1::Transfer(step), body: Vec::new() });
+    }
+
+    #[test]
+    fn the_next_release_waits_until_the_frozen_state_is_discarded() {
+        let mut source = Ledger::new(2);
+        apply(&mut source, TransferV1::Release { id: 7, slots: vec![Slot(0)], since: ControlRevision(0) });
+        assert!(replaces_frozen_state(&source, 8));
+        assert!(!replaces_frozen_state(&source, 7), "a repeated request must not wait");
+
+        apply(&mut source, TransferV1::Forget(7));
+        assert!(!replaces_frozen_state(&source, 8));
     }
 }

@@ -82,6 +82,6 @@ leader_responses! {
     /// The requested page.
     PageResponseV1 = PageV1;
     /// The confirmation that the source has released the hash slots, or `None` if none of the slots
-    /// can be moved yet.
+    /// can be moved yet or the source's previous handoff is not backed up yet.
     ReleaseResponseV1 = Option<ReleasedV1>;
 }
