@@ -5,6 +5,7 @@
 //! backends. The module adds the guarantees of [`ObjectStorage`]:
 //!
 //! - Every call has a timeout, and only a few calls run concurrently.
+//! - A store that stops responding fails a call within seconds, but a slow transfer continues.
 //! - No call reads more bytes than were requested.
 //! - Objects in a directory are synced to disk before the write is acknowledged.
 //!
@@ -45,11 +46,17 @@ const GET_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time limit for a listing. A listing can take many requests, because stores return 1,000 names
 /// per request.
 const LIST_TIMEOUT: Duration = Duration::from_secs(300);
-/// Time limit for each of a listing's requests, so that a hung store fails long before
+/// Time limit for each of a listing's requests, so that a lost request fails long before
 /// [`LIST_TIMEOUT`].
 const PAGE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time limit for a removal.
 const REMOVE_TIMEOUT: Duration = Duration::from_secs(30);
+/// Time limit for a response, and for each further chunk of an object that is being read.
+const STALL_TIMEOUT: Duration = Duration::from_secs(8);
+/// Interval between probes of the store during a request whose progress cannot be observed.
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+/// The object whose metadata a probe requests. It need not exist.
+const PROBE_NAME: &str = "probe";
 /// The error codes that stores return for a missing bucket.
 const NO_BUCKET: [&str; 2] = ["NoSuchBucket", "ContainerNotFound"];
 /// Maximum number of characters kept from a store's error message. Some stores return entire web
@@ -105,7 +112,7 @@ impl RealObjectStorage {
         Box::pin(async move {
             let in_turn = async {
                 let _turn = inner.calls.acquire().await.expect("the semaphore is never closed");
-                inner.check_exists().await?;
+                inner.unless_stalled(inner.check_exists()).await??;
                 work.await
             };
             let in_time = timeout(inner.clock.as_ref(), max_wait, in_turn).await;
@@ -119,7 +126,8 @@ impl ObjectStorage for RealObjectStorage {
         let inner = self.inner.clone();
         let name = name.to_owned();
         self.call(PUT_TIMEOUT, async move {
-            let put = inner.store.put(&inner.path(&name)?, PutPayload::from(bytes)).await;
+            let path = inner.path(&name)?;
+            let put = inner.while_responsive(inner.store.put(&path, PutPayload::from(bytes))).await?;
             put.map(drop).map_err(refusal)
         })
     }
@@ -133,17 +141,43 @@ impl ObjectStorage for RealObjectStorage {
     fn list(&self, directory: &str) -> BoxFuture<'static, Result<Vec<ObjectInfo>, ObjectError>> {
         let inner = self.inner.clone();
         let directory = directory.trim_end_matches('/').to_owned();
-        self.call(LIST_TIMEOUT, async move { inner.list(&directory, LISTED_MAX).await })
+        self.call(LIST_TIMEOUT, async move { inner.while_responsive(inner.list(&directory, LISTED_MAX)).await? })
     }
 
     fn remove(&self, name: &str) -> BoxFuture<'static, Result<(), ObjectError>> {
         let inner = self.inner.clone();
         let name = name.to_owned();
-        self.call(REMOVE_TIMEOUT, async move { inner.remove(&name).await })
+        self.call(REMOVE_TIMEOUT, async move { inner.while_responsive(inner.remove(&name)).await? })
     }
 }
 
 impl Inner {
+    /// Runs one short step of a call, and fails if it takes longer than [`STALL_TIMEOUT`].
+    async fn unless_stalled<T>(&self, step: impl Future<Output = T>) -> Result<T, ObjectError> {
+        timeout(self.clock.as_ref(), STALL_TIMEOUT, step).await.ok_or_else(|| timed_out(STALL_TIMEOUT))
+    }
+
+    /// Runs a request whose progress cannot be observed, such as an upload. Probes the store in the
+    /// meantime to distinguish a slow request from a hung store, and fails if a probe times out.
+    async fn while_responsive<T>(&self, request: impl Future<Output = T>) -> Result<T, ObjectError> {
+        tokio::select! {
+            biased;
+            result = Box::pin(request) => Ok(result),
+            error = Box::pin(self.probe_until_hung()) => Err(error),
+        }
+    }
+
+    async fn probe_until_hung(&self) -> ObjectError {
+        let path = self.below(&Path::from(PROBE_NAME));
+        loop {
+            self.clock.sleep(PROBE_INTERVAL).await;
+            // Any result counts as a response, including "not found" and "access denied".
+            if let Err(error) = self.unless_stalled(self.store.head(&path)).await {
+                return error;
+            }
+        }
+    }
+
     /// Checks that the store's directory still exists. Without this check, all objects would appear
     /// to be missing and the next `put` would recreate the directory.
     async fn check_exists(&self) -> Result<(), ObjectError> {
@@ -177,7 +211,7 @@ impl Inner {
 
     async fn read(&self, path: &Path, range: Range<u64>) -> Result<Bytes, ObjectError> {
         let wanted = GetOptions { range: Some(GetRange::Bounded(range.clone())), ..GetOptions::default() };
-        let got = match self.store.get_opts(path, wanted).await {
+        let got = match self.unless_stalled(self.store.get_opts(path, wanted)).await? {
             Ok(got) => got,
             Err(error) => return self.empty_if_past_end(path, range.start, error).await,
         };
@@ -190,11 +224,11 @@ impl Inner {
             )));
         }
         if let GetResultPayload::File(..) = &got.payload {
-            return got.bytes().await.map_err(fault);
+            return self.while_responsive(got.bytes()).await?.map_err(fault);
         }
         let mut chunks = got.into_stream();
         let mut bytes = BytesMut::with_capacity(length as usize);
-        while let Some(chunk) = chunks.try_next().await.map_err(fault)? {
+        while let Some(chunk) = self.unless_stalled(chunks.try_next()).await?.map_err(fault)? {
             if (bytes.len() + chunk.len()) as u64 > length {
                 return Err(unavailable("the response is longer than its declared length".to_owned()));
             }
@@ -211,7 +245,7 @@ impl Inner {
     /// from the object's size instead.
     async fn empty_if_past_end(&self, path: &Path, start: u64, error: Error) -> Result<Bytes, ObjectError> {
         if let Error::Generic { .. } = &error
-            && let Ok(found) = self.store.head(path).await
+            && let Ok(found) = self.unless_stalled(self.store.head(path)).await?
             && found.size <= start
         {
             return Ok(Bytes::new());

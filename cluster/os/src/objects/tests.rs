@@ -95,18 +95,40 @@ async fn a_call_times_out_while_waiting_for_a_permit() {
     store.remove("a").await.unwrap();
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_listing_fails_as_soon_as_one_request_times_out() {
-    let hung = ThrottleConfig { wait_list_per_call: 2 * LIST_TIMEOUT, ..ThrottleConfig::default() };
+fn throttled(config: ThrottleConfig) -> RealObjectStorage {
     let inner = Inner {
         clock: Arc::new(RealClock::new()),
-        store: Box::new(ThrottledStore::new(InMemory::new(), hung)),
+        store: Box::new(ThrottledStore::new(InMemory::new(), config)),
         directory: None,
         prefix: Path::default(),
         calls: Semaphore::new(CALLS_MAX),
     };
-    let store = RealObjectStorage { inner: Arc::new(inner) };
+    RealObjectStorage { inner: Arc::new(inner) }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_listing_fails_as_soon_as_one_request_times_out() {
+    let store = throttled(ThrottleConfig { wait_list_per_call: 2 * LIST_TIMEOUT, ..ThrottleConfig::default() });
     assert_eq!(store.list("a").await.err(), Some(timed_out(PAGE_TIMEOUT)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_hung_store_fails_within_seconds() {
+    let store = throttled(ThrottleConfig {
+        wait_put_per_call: LIST_TIMEOUT,
+        wait_get_per_call: LIST_TIMEOUT,
+        wait_list_per_call: LIST_TIMEOUT,
+        ..ThrottleConfig::default()
+    });
+    assert_eq!(store.put("a", bytes("x")).await.err(), Some(timed_out(STALL_TIMEOUT)));
+    assert_eq!(store.get("a", 0..1).await.err(), Some(timed_out(STALL_TIMEOUT)));
+    assert_eq!(store.list("a").await.err(), Some(timed_out(STALL_TIMEOUT)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_upload_to_a_responsive_store_succeeds() {
+    let store = throttled(ThrottleConfig { wait_put_per_call: 5 * STALL_TIMEOUT, ..ThrottleConfig::default() });
+    assert_eq!(store.put("a", bytes("x")).await, Ok(()));
 }
 
 /// No server listens on the port, so all retries fail quickly.
