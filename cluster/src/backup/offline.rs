@@ -233,8 +233,8 @@ impl Offline {
     /// report, but do not fail it.
     ///
     /// # Errors
-    /// Fails if the control group's backup cannot be read. Failures of individual partitions are
-    /// returned in the reports.
+    /// Fails if a store is unavailable, or if the control group's backup cannot be read. Other
+    /// failures of individual partitions are returned in the reports.
     pub async fn verify(&self) -> BackupResult<Vec<GroupReport>> {
         let ReplayedControl { catalog, replayed, machine, topology, .. } = self.replay_control(true).await?;
         let view = self.view_of(&machine.lock())?;
@@ -261,7 +261,10 @@ impl Offline {
                 }
                 Ok(summary.tree.0)
             };
-            reports.push(report(group, verified.await));
+            match verified.await {
+                Err(error @ BackupError::Unavailable(_)) => return Err(error),
+                verified => reports.push(report(group, verified)),
+            }
         }
         Ok(reports)
     }

@@ -74,6 +74,14 @@ pub enum BackupError {
     Other(String),
 }
 
+impl BackupError {
+    /// Replaces the message of an error about the backup's contents. An outage is returned as it is,
+    /// because advice for a damaged backup, such as discarding data, does not apply to it.
+    pub(super) fn explain(self, message: impl FnOnce(&Self) -> String) -> Self {
+        if matches!(self, Self::Unavailable(_)) { self } else { Self::Other(message(&self)) }
+    }
+}
+
 impl From<Fault> for BackupError {
     fn from(fault: Fault) -> Self {
         Self::Other(fault.0)
@@ -677,6 +685,15 @@ mod tests {
     use nethical_protocol::topology::home::HomeSpec;
 
     use super::*;
+
+    #[test]
+    fn an_outage_is_not_explained_as_damage() {
+        let explain = |error: BackupError| error.explain(|_| "discard it".to_owned());
+        let outage = BackupError::Unavailable("no response".to_owned());
+
+        assert_eq!(explain(outage.clone()), outage);
+        assert_eq!(explain(BackupError::Missing("head".to_owned())), BackupError::Other("discard it".to_owned()));
+    }
 
     /// A store that tests only compare by identity.
     struct UnusedStore;

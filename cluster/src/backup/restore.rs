@@ -34,7 +34,7 @@ use nethical_raft::group::RESTORED_POSITION;
 use nethical_raft::machine::Machine;
 
 use crate::backup::offline::{Offline, Partitions, ReplayedControl, refused, rules_mismatch_error};
-use crate::backup::repository::{BackupResult, Era, GroupBackup, HeadV1, ManifestV1, Repository};
+use crate::backup::repository::{BackupError, BackupResult, Era, GroupBackup, HeadV1, ManifestV1, Repository};
 use crate::backup::rewind::Carried;
 use crate::backup::source::{SEGMENTS, Source, StateMachine};
 use crate::backup::writer;
@@ -325,14 +325,14 @@ impl Offline {
                     _ => Ok(replayed),
                 }
             };
-            let advice = |error| {
-                refused(format!(
+            let advice = |error: &BackupError| {
+                format!(
                     "partition {group} cannot be restored: {error}. If a node with this partition has survived, run \
                      `nethical backup save` there (docs/operations/disaster-recovery.md). Otherwise, use \
                      --without-partition {group} to discard all of the partition's records, counters and holds"
-                ))
+                )
             };
-            partitions.insert(group, replayed.await.map_err(advice)?);
+            partitions.insert(group, replayed.await.map_err(|error: BackupError| error.explain(advice))?);
         }
         Ok(partitions)
     }
@@ -345,7 +345,7 @@ impl Offline {
         for group in point.newest_topology.partitions().filter(|group| !empty.contains(group)) {
             let backup = self.repository.group(&point.newest_topology, group).map_err(refused)?;
             let replayed = self.replay_usable(&backup, &control.catalog).await.map_err(|error| {
-                refused(format!("the newest keys and holds of partition {group} cannot be read: {error}"))
+                error.explain(|error| format!("the newest keys and holds of partition {group} cannot be read: {error}"))
             })?;
             let StateMachine::Partition(machine) = replayed.source.machine else { unreachable!("it is a partition") };
             apply_rules(&Machines::from([(group, machine.clone())]), &point.newest_view, 0)?;

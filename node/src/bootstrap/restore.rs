@@ -22,6 +22,7 @@ use nethical_cli::connect::certificates::load_certificates;
 use nethical_cli::output::{self, Exit, stop};
 use nethical_cli::when::TimeArg;
 use nethical_cluster::backup::offline::Offline;
+use nethical_cluster::backup::repository::BackupError;
 use nethical_cluster::backup::restore::{Gap, RestoreReport, Restored, Target};
 use nethical_cluster::runtime::options::BackupLocation;
 use nethical_env::Clock;
@@ -143,8 +144,8 @@ pub async fn restore(
     let nodes: Vec<_> = members.iter().map(PeerConfig::ring_node).collect();
     let prepared = Box::pin(offline.prepare(&control, &nodes, &without, &target)).await;
     // `prepare` may have failed because the former cluster is still running, so report that cause
-    // first.
-    if !target.is_drill {
+    // first. After an outage, the check would only wait for the store again.
+    if !target.is_drill && !matches!(prepared, Err(BackupError::Unavailable(_))) {
         offline.check_stopped(&control).await.map_err(failure)?;
     }
     let mut restored = prepared.map_err(failure)?;

@@ -137,10 +137,10 @@ async fn verify(config: &NodeConfig, age_max: Duration) -> anyhow::Result<Report
     let offline = offline(location, EncryptedKeyringFile::of(config)?.read()?, scratch.path())?;
     let began_ns = offline.clock.wall_ns();
     let spinner = output::spinner("verifying the backup");
-    let reports = check(&offline, age_max).await;
+    let reports = check(&offline, age_max).await.map_err(failure).inspect_err(|_| spinner.finish_and_clear())?;
     let points = Box::pin(offline.restore_points()).await;
     spinner.finish_and_clear();
-    let mut report = Report::new(reports.map_err(failure)?);
+    let mut report = Report::new(reports);
     match points {
         Ok(points) => report.restore_points_ns = Some(points),
         Err(error) if report.ok => return Err(failure(error)),
