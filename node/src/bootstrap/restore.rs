@@ -77,7 +77,7 @@ pub struct RestoreArgs {
     /// Restore the last restore point at or before this time, such as 2026-12-11T10:30 or 2d (ago),
     /// instead of the newest state. `nethical backup verify` lists the points. Later audit records
     /// and configuration changes are discarded, but erasures, revocations and holds still apply.
-    /// Requires --backup or --take-over.
+    /// The new cluster needs an empty store (--backup), so that the other points remain usable.
     #[arg(long, value_name = "TIME", requires = "restore")]
     pub at: Option<TimeArg>,
     /// Comma-separated ids of partitions whose backup is lost. The cluster is restored without
@@ -120,7 +120,6 @@ pub async fn restore(
     former: &Path,
     args: &RestoreArgs,
 ) -> anyhow::Result<RestoredCluster> {
-    check_points_kept(plan, args)?;
     let former = ClusterDirectory::open(former)?;
     let name = &former.cluster_keys.cluster;
     if let Some(other) = plan.name.as_ref().filter(|other| *other != name) {
@@ -157,16 +156,21 @@ pub async fn restore(
     Ok(RestoredCluster { dir, members, topology: restored.record.topology, report: restored.report })
 }
 
-/// Fails if a restore to an earlier point would continue in the source store without `--take-over`.
-/// The restored cluster would delete the other points, so the operator could not try another one.
-fn check_points_kept(plan: &Plan, args: &RestoreArgs) -> anyhow::Result<()> {
-    if args.at.is_some() && plan.backup.is_none() && !args.take_over {
-        let why = "the restored cluster would delete the other restore points and all later data from this backup. \
-            Try the point in a drill first, by adding --backup with an empty store. When you are sure of the point, \
-            use --take-over instead";
-        return Err(stop(Exit::Refused, why));
-    }
-    Ok(())
+/// Fails if a restore to an earlier point would write its backup to a store of the `source`. The
+/// restored cluster would delete the other points there, so the operator could not try another one.
+/// The key store may be shared, because it contains no restore points.
+fn check_points_kept(source: &BackupLocation, target: &BackupLocation) -> anyhow::Result<()> {
+    let is_source = |url: &String| *url == source.url || source.home_urls.iter().any(|(_, own)| own == url);
+    let (url, option) = match target.home_urls.iter().find(|(_, url)| is_source(url)) {
+        _ if is_source(&target.url) => (&target.url, "--backup URL".to_owned()),
+        Some((home, url)) => (url, format!("--home-backup {home}=URL")),
+        None => return Ok(()),
+    };
+    let why = format!(
+        "the restored cluster would delete the other restore points and all later data from {url}. Give it an empty \
+         store with {option}, and add --take-over if it replaces the former cluster"
+    );
+    Err(stop(Exit::Refused, why))
 }
 
 /// Fails if the restore needs a confirmation that the operator has not given. Confirmation is
@@ -235,6 +239,9 @@ async fn open(
     let mut own_urls = given("backup.url").into_iter().chain([&catalog.location.url]);
     let is_original = !was_drill && own_urls.any(|own| StoreLocation::parse(own).is_ok_and(|own| own == *url));
     let (location, is_drill) = choose_target(inherited, is_original, plan, args, dir)?;
+    if args.at.is_some() {
+        check_points_kept(&source.repository.location, &location)?;
+    }
     if is_drill && plan.backup.is_none() {
         make(dir.join(LOCAL_BACKUP))?;
     }
@@ -407,15 +414,20 @@ mod tests {
     }
 
     #[test]
-    fn an_earlier_point_replaces_the_backup_only_on_request() {
+    fn an_earlier_point_is_never_restored_into_the_stores_of_the_other_points() {
         let in_place = Plan::sample(&["a"], 1);
         let elsewhere = Plan { backup: StoreLocation::parse("s3://new").ok(), ..Plan::sample(&["a"], 1) };
-        let at = || RestoreArgs { at: "2d".parse().ok(), ..RestoreArgs::default() };
+        let take_over = || RestoreArgs { take_over: true, ..RestoreArgs::default() };
+        let with_home = RestoreArgs { home_backup: parse_home_stores("tokyo=s3://osaka").ok(), ..take_over() };
+        let is_accepted = |plan: &Plan, args: &RestoreArgs| {
+            let (location, _) = target(true, plan, args).expect("a target");
+            check_points_kept(&inherited(), &location).is_ok()
+        };
 
-        assert!(check_points_kept(&in_place, &at()).is_err());
-        assert!(check_points_kept(&elsewhere, &at()).is_ok());
-        assert!(check_points_kept(&in_place, &RestoreArgs { take_over: true, ..at() }).is_ok());
-        assert!(check_points_kept(&in_place, &RestoreArgs::default()).is_ok());
+        assert!(!is_accepted(&in_place, &with_home));
+        assert!(!is_accepted(&elsewhere, &take_over()), "the home's store has restore points too");
+        assert!(is_accepted(&elsewhere, &with_home));
+        assert!(is_accepted(&elsewhere, &RestoreArgs::default()));
     }
 
     #[test]

@@ -204,8 +204,8 @@ fn print_carried(carried: &Carried, is_drill: bool) -> anyhow::Result<()> {
 
     for partition in &carried.dropped_partitions {
         output::print_line(&format!(
-            "Partition {partition} was created after this point. Future erasures do not cover its backup, so delete the \
-             directories backup/{0:05} and backup/keys/{0:05} from the object store.",
+            "Partition {partition} was created after this point. If backup.keys_url is set, delete the directory \
+             backup/keys/{:05} from that store when you delete the former backup.",
             partition.0
         ))?;
     }
