@@ -1,9 +1,12 @@
 //! Computes the configuration changes that a restore to an earlier point must not undo: tenant
-//! deletions, legal holds, extended retention periods, revocations, holds and blocked networks.
+//! deletions, legal holds, extended retention periods, revocations, holds, blocked networks, and
+//! the removal of issuers and channels.
+//!
 //! They are *carried over* by comparing two views of the control state and applying ordinary
 //! commands to the older state.
 
 use nethical_audit::keys::Keyring;
+use nethical_protocol::api::ChannelSpec;
 use nethical_protocol::control::{HoldSpec, TenantSpec};
 use nethical_protocol::error::Code;
 use nethical_protocol::ids::ControlRevision;
@@ -41,6 +44,7 @@ pub(super) fn apply(state: &mut ControlState, commands: Vec<ControlCommandV1>, n
 /// Returns the commands that carry the changes between `point` and `newest` over to `point`.
 pub(super) fn commands(point: &ControlView, newest: &ControlView, now_ns: u64) -> Vec<ControlCommandV1> {
     let mut commands = revocations(point, newest);
+    commands.extend(removals(point, newest).into_iter().map(|(_, command)| command));
     commands.extend(legal_holds(point, newest));
     commands.extend(longer_retention(point, newest));
     commands.extend(newest.ended().all().flat_map(|tenant| deletion(point, tenant)));
@@ -91,8 +95,8 @@ fn deletion(point: &ControlView, deleted: &DeletedTenant) -> Vec<ControlCommandV
     commands
 }
 
-/// Revokes the credentials that were revoked or rotated, and removes the issuers that were removed.
-/// Each descendant is compared on its own, so nothing cascades.
+/// Revokes the credentials that were revoked or rotated. Each descendant is compared on its own, so
+/// nothing cascades.
 fn revocations(point: &ControlView, newest: &ControlView) -> Vec<ControlCommandV1> {
     let mut commands = Vec::new();
     for held in point.credentials().all() {
@@ -100,10 +104,31 @@ fn revocations(point: &ControlView, newest: &ControlView) -> Vec<ControlCommandV
             commands.push(ControlCommandV1::RevokeCredential { id: held.id.clone(), keep_children: true });
         }
     }
-    for issuer in point.issuers().all().filter(|issuer| newest.issuers().get(&issuer.spec.name).is_none()) {
-        commands.push(ControlCommandV1::RemoveIssuer { name: issuer.spec.name.clone(), keep_children: true });
-    }
     commands
+}
+
+/// Removes the issuers and notification channels that were removed or changed, and describes each
+/// one. Neither version of a changed item is safe to keep: the change may have withdrawn access or
+/// replaced a leaked secret, or it may be the reason for the restore.
+pub(super) fn removals(point: &ControlView, newest: &ControlView) -> Vec<(String, ControlCommandV1)> {
+    let mut removals = Vec::new();
+    for issuer in point.issuers().all() {
+        let name = &issuer.spec.name;
+        if newest.issuers().get(name).is_none_or(|later| later.spec != issuer.spec) {
+            let command = ControlCommandV1::RemoveIssuer { name: name.clone(), keep_children: true };
+            removals.push((format!("issuer {name}"), command));
+        }
+    }
+
+    for channel in point.channels().all() {
+        let ChannelSpec { tenant, name, .. } = &channel.spec;
+        if !newest.channels().get(tenant, name).is_ok_and(|later| later.version == channel.version) {
+            let owner = if tenant.is_empty() { "the cluster".to_owned() } else { format!("tenant {tenant}") };
+            let command = ControlCommandV1::RemoveChannel { tenant: tenant.clone(), name: name.clone() };
+            removals.push((format!("channel {name} of {owner}"), command));
+        }
+    }
+    removals
 }
 
 /// Extends each retention period that is longer in `newest`. No period is shortened.
@@ -160,14 +185,16 @@ mod tests {
     use nethical_audit::keys::wrap;
     use nethical_audit_store::AuditStore;
     use nethical_fakes::MemoryDisk;
+    use nethical_protocol::api::ChannelKind;
     use nethical_protocol::control::caller::Role;
-    use nethical_protocol::control::{Credential, HoldScope, Lineage};
+    use nethical_protocol::control::{Credential, HoldScope, IssuerSpec, Lineage};
     use nethical_protocol::ids::{GroupId, LogId};
     use nethical_protocol::settings::retention::{Age, LegalScope};
     use nethical_raft::machine::Machine;
 
     use super::*;
     use crate::control::sync::facts_after;
+    use crate::rules::channels::ChannelV1;
     use crate::rules::cluster_log::ClusterLog;
     use crate::rules::credentials::mark_of;
     use crate::rules::ended::TenantDeletedV1;
@@ -268,6 +295,42 @@ mod tests {
         assert_eq!(view.credentials().all().map(|held| held.id.as_str()).collect::<Vec<_>>(), ["a2"]);
         assert_eq!(view.holds(NOW_NS).map(|(_, held)| held.spec.scope.tenant()).collect::<Vec<_>>(), [Some("bank")]);
         assert!(view.tenant("shop").is_none());
+    }
+
+    fn put_channel(name: &str, secret: u8) -> ControlCommandV1 {
+        let spec = ChannelSpec {
+            tenant: String::new(),
+            name: name.to_owned(),
+            kind: ChannelKind::Webhook,
+            host: "hooks.example".to_owned(),
+            region: String::new(),
+            events: Vec::new(),
+            approvers: Vec::new(),
+            arguments: false,
+        };
+        let unassigned = ControlRevision(0);
+        ControlCommandV1::PutChannel(ChannelV1 { id: unassigned, version: unassigned, spec, sealed: vec![secret] })
+    }
+
+    fn put_issuer(audience: &str) -> ControlCommandV1 {
+        let url = "https://a.example".to_owned();
+        let audience = vec![audience.to_owned()];
+        ControlCommandV1::PutIssuer(IssuerSpec { name: "corp".to_owned(), url, audience, ..IssuerSpec::default() })
+    }
+
+    #[test]
+    fn channels_and_issuers_that_were_removed_or_changed_do_not_return() {
+        let items = vec![put_channel("kept", 1), put_channel("gone", 1), put_channel("rotated", 1), put_issuer("old")];
+        let point = after(&ControlState::default(), items);
+        let remove = ControlCommandV1::RemoveChannel { tenant: String::new(), name: "gone".to_owned() };
+        let newest = after(&point, vec![remove, put_channel("rotated", 2), put_issuer("new")]);
+
+        let restored = restored(&point, &newest);
+        assert_eq!(restored.channels().all().map(|channel| channel.spec.name.as_str()).collect::<Vec<_>>(), ["kept"]);
+        assert!(restored.issuers().get("corp").is_none());
+
+        let named: Vec<String> = removals(&view(&point), &view(&newest)).into_iter().map(|(item, _)| item).collect();
+        assert_eq!(named, ["issuer corp", "channel gone of the cluster", "channel rotated of the cluster"]);
     }
 
     #[test]

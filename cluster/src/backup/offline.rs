@@ -91,6 +91,8 @@ pub(super) struct RestorePoint {
     pub carried_until_ns: u64,
     /// The reasons why changes in `newest_view` could not be carried over.
     pub refusals: Vec<String>,
+    /// Describes the issuers and channels that were removed from the point.
+    pub removed: Vec<String>,
 }
 
 impl ReplayedControl {

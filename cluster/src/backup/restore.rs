@@ -505,6 +505,7 @@ fn carry_over(
     Ok(Some(Carried {
         until_ns: newest.values().map(|own| own.at_ns).fold(point.carried_until_ns, u64::min),
         refused: point.refusals.clone(),
+        removed: point.removed.clone(),
         dropped_partitions: point.newest_topology.partitions().filter(|group| !machines.contains_key(group)).collect(),
     }))
 }

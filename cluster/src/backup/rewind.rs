@@ -29,6 +29,9 @@ pub struct Carried {
     pub until_ns: u64,
     /// The reasons why individual changes could not be applied to the restored state.
     pub refused: Vec<String>,
+    /// Describes the issuers and notification channels that the restore removed, because they were
+    /// removed or changed after the point.
+    pub removed: Vec<String>,
     /// The partitions that were created after the point. Their objects remain in the store.
     pub dropped_partitions: Vec<GroupId>,
 }
@@ -80,6 +83,7 @@ impl Offline {
         let now_ns = self.clock.wall_ns();
         let view = self.view_of(&control.machine.lock())?;
         let commands = carry::commands(&view, &newest_view, now_ns);
+        let removed = carry::removals(&view, &newest_view).into_iter().map(|(item, _)| item).collect();
         let refusals = carry::apply(&mut control.machine.lock().state, commands, now_ns);
         control.point = Some(Box::new(RestorePoint {
             heads: heads.partitions.clone(),
@@ -88,6 +92,7 @@ impl Offline {
             newest_topology,
             carried_until_ns,
             refusals,
+            removed,
         }));
         Ok(control)
     }

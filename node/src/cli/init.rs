@@ -197,6 +197,12 @@ fn print_carried(carried: &Carried, is_drill: bool) -> anyhow::Result<()> {
     for why in &carried.refused {
         output::print_line(&format!("One of these changes could not be applied, so repeat it: {why}"))?;
     }
+    for item in &carried.removed {
+        output::print_line(&format!(
+            "The {item} was removed or changed after this point, so it was not restored. Add it again if you need it."
+        ))?;
+    }
+    output::print_line("Holds and network blocks that were lifted after this point are active again.")?;
     // After a drill, the original cluster still needs the backups of these partitions.
     if is_drill {
         return Ok(());
