@@ -75,6 +75,10 @@ pub struct RestoreReport {
     pub rewound_from_ns: Option<u64>,
     /// Present if an earlier restore point was restored.
     pub carried: Option<Carried>,
+    /// The URLs of the restored backup's directories in the stores that the new cluster does not
+    /// use. Later erasures do not reach them, so the operator must delete them. Empty for a drill,
+    /// because the original cluster still uses its stores.
+    pub abandoned_backups: Vec<String>,
 }
 
 /// Describes a partition's gap: the records at the end of its log that may be missing from the
@@ -287,6 +291,7 @@ impl Offline {
             slots_interrupted,
             rewound_from_ns,
             carried,
+            abandoned_backups: if target.is_drill { Vec::new() } else { self.repository.unused_by(&target.repository) },
         };
         Ok(Restored {
             record: BootstrapRecordV1 { cluster: self.repository.cluster.clone(), topology, cluster_id },

@@ -151,6 +151,12 @@ fn print_gaps(report: &RestoreReport, file: &Path) -> anyhow::Result<()> {
              cluster's stores for keys and homes. To replace the former cluster, repeat the restore with --take-over.",
         )?;
     }
+    for url in &report.abandoned_backups {
+        output::print_line(&format!(
+            "\nFuture erasures do not reach the former backup in {url}. Delete it once `nethical backup verify` passes \
+             for the new cluster and you no longer need its restore points."
+        ))?;
+    }
     for change in &report.home_changes {
         output::print_line(&format!("\nNote: {change}."))?;
     }

@@ -139,6 +139,13 @@ impl Repository {
         roots
     }
 
+    /// Returns the URL of this backup's directory in each store that `successor` does not use.
+    pub fn unused_by(&self, successor: &Self) -> Vec<String> {
+        let used: BTreeSet<String> = successor.roots(None).into_iter().map(|(url, _)| url).collect();
+        let unused = self.roots(None).into_iter().filter(|(url, _)| !used.contains(url));
+        unused.map(|(url, root)| format!("{}/{}", url.trim_end_matches('/'), root.path)).collect()
+    }
+
     /// Converts this handle to one that rejects all writes and deletions, in all of its stores.
     pub fn read_only(self) -> Self {
         let wrap = |objects: Arc<dyn ObjectStorage>| -> Arc<dyn ObjectStorage> { Arc::new(ReadOnly(objects)) };
@@ -327,6 +334,16 @@ mod tests {
         assert!(source.remove_kek(7).await.is_err());
         assert!(source.data.remove("segments/any").await.is_err());
         assert!(owners(&original).await.unwrap().claim(RESTORED).await.is_err());
+    }
+
+    #[tokio::test]
+    async fn only_the_stores_that_a_successor_does_not_use_are_abandoned() {
+        let former = repository(&Arc::default(), 1);
+        let mut successor = former.clone();
+        assert!(former.unused_by(&successor).is_empty());
+
+        successor.location.url = "s3://new".to_owned();
+        assert_eq!(former.unused_by(&successor), ["s3://main/zoo/backup"]);
     }
 
     #[tokio::test]
