@@ -71,7 +71,7 @@ pub struct ReplayedControl {
     pub replayed: Replayed,
     /// The control group's state machine.
     pub machine: Arc<parking_lot::Mutex<ControlMachine>>,
-    /// The most recent topology in the backup.
+    /// The topology of the replayed state.
     pub topology: Topology,
     /// Present if the control group was replayed at an earlier restore point.
     pub(super) point: Option<Box<RestorePoint>>,
@@ -101,6 +101,12 @@ impl ReplayedControl {
         let changed = machine.lock().state.topology().cloned();
         let topology = changed.unwrap_or_else(|| catalog.record.topology.clone());
         Self { catalog, replayed, machine, topology, point: None }
+    }
+
+    /// Returns the topology of the cluster that wrote the backup last. It differs from
+    /// [`ReplayedControl::topology`] at an earlier restore point.
+    pub fn newest_topology(&self) -> &Topology {
+        self.point.as_ref().map_or(&self.topology, |point| &point.newest_topology)
     }
 }
 

@@ -135,7 +135,7 @@ pub async fn restore(
         None => offline.replay_control(false).await.map_err(failure)?,
     };
     if !target.is_drill {
-        let lives = control.topology.present().map(|member| check_gone(member, &former, &offline.clock));
+        let lives = control.newest_topology().present().map(|member| check_gone(member, &former, &offline.clock));
         try_join_all(lives).await?;
     }
 
