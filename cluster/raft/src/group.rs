@@ -46,6 +46,9 @@ type AppendJob = (openraft::raft::AppendEntriesRequest<Types>, oneshot::Sender<A
 /// abandoned.
 const APPEND_QUEUE_MAX: usize = 2 * APPENDS_IN_FLIGHT_MAX;
 
+/// Maximum time that a maintenance request waits for room in the Raft core's queue.
+const ENQUEUE_TIMEOUT: Duration = Duration::from_millis(50);
+
 /// The term and index assigned to the initial state of a group that is restored from a backup.
 pub const RESTORED_POSITION: (u64, u64) = (1, 1);
 
@@ -124,6 +127,7 @@ struct Inner {
     id: GroupId,
     replica: ReplicaId,
     scope: Scope,
+    clock: Arc<dyn Clock>,
     raft: RaftHandle,
     log: LogStore,
     snapshot_store: SnapshotStore,
@@ -195,6 +199,18 @@ fn config(id: GroupId, timing: Timing) -> Arc<Config> {
     Arc::new(config.validate().expect("timers are checked when the configuration is read"))
 }
 
+/// Queues a maintenance request for the Raft core. Drops the request and returns `false` if the queue
+/// stays full, which happens while the core waits for a hung disk. One task maintains all of a
+/// node's replicas, so it must not wait for any of them indefinitely.
+async fn enqueue(clock: &dyn Clock, request: impl Future) -> bool {
+    let mut request = std::pin::pin!(request.map(drop));
+    // The queue almost always has room, and then no timer is needed.
+    if request.as_mut().now_or_never().is_some() {
+        return true;
+    }
+    nethical_env::timeout(clock, ENQUEUE_TIMEOUT, request).await.is_some()
+}
+
 impl Group {
     /// Starts a replica. Once the future completes, the replica takes part in elections and
     /// replication, and [`Group::progress`] reports its recovered state.
@@ -226,6 +242,7 @@ impl Group {
                 id,
                 replica,
                 scope: env.scope,
+                clock: env.clock,
                 raft,
                 log,
                 snapshot_store,
@@ -311,9 +328,10 @@ impl Group {
         self.inner.leadership.clone()
     }
 
-    /// Requests a snapshot, which is built in the background.
+    /// Requests a snapshot, which is built in the background. The request is dropped if the Raft
+    /// core is not processing its queue.
     pub async fn snapshot(&self) {
-        let _ = self.inner.raft.trigger().snapshot().await;
+        enqueue(&*self.inner.clock, self.inner.raft.trigger().snapshot()).await;
     }
 
     /// Takes snapshots until a restart would have to replay at most [`SNAPSHOT_LOG_BYTES`] of
@@ -347,7 +365,7 @@ impl Group {
             // Values reported to the simulator: group, last index to be purged.
             probe::observe("log.purging", &[u64::from(self.inner.id.0), up_to]);
             self.inner.log.purging.fetch_max(up_to, Ordering::AcqRel);
-            let _ = self.inner.raft.trigger().purge_log(up_to).await;
+            enqueue(&*self.inner.clock, self.inner.raft.trigger().purge_log(up_to)).await;
         }
     }
 
@@ -364,9 +382,10 @@ impl Group {
         learners_matched.map(|(_, last)| last.as_ref().map_or(0, |id| id.index)).min()
     }
 
-    /// Transfers leadership to another replica.
-    pub async fn transfer(&self, to: ReplicaId) {
-        let _ = self.inner.raft.trigger().transfer_leader(to.0).await;
+    /// Requests a transfer of leadership to another replica. Returns `false` if the request was
+    /// dropped because the Raft core is not processing its queue.
+    pub async fn transfer(&self, to: ReplicaId) -> bool {
+        enqueue(&*self.inner.clock, self.inner.raft.trigger().transfer_leader(to.0)).await
     }
 
     /// Adds a learner, which receives the log but does not vote. This must be called on the leader.

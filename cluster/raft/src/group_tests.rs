@@ -1,7 +1,7 @@
-//! Tests a leader against simulated followers whose responses are delayed.
+//! Tests a leader against simulated followers whose responses are delayed, and on a hung disk.
 
 use nethical_env::{InlinePool, RealClock, Service, Transport, TransportError};
-use nethical_fakes::MemoryDisk;
+use nethical_fakes::{DiskLatency, MemoryDisk};
 
 use super::*;
 use crate::machine::SnapshotEncoder;
@@ -68,9 +68,8 @@ impl Machine for Stateless {
 }
 
 /// Starts replica 1 of a group with three voters, and waits until it is the leader.
-async fn start_leader(scope: Scope, followers: Arc<Followers>) -> RaftHandle {
+async fn start_leader(scope: Scope, followers: Arc<Followers>, disk: Arc<MemoryDisk>) -> RaftHandle {
     let clock = followers.clock.clone();
-    let disk = Arc::new(MemoryDisk::new());
     let options = WalOptions::new(Arc::new(|error| panic!("{error}")), clock.clone());
     let (wal, _) = Wal::open(disk.clone(), scope, options).await.expect("an empty log");
     let log = LogStore::new(wal, GROUP, None).expect("a new group");
@@ -96,7 +95,7 @@ async fn a_response_to_an_earlier_append_does_not_confirm_a_read() {
         let clock: Arc<dyn Clock> = Arc::new(RealClock::new());
         let round_trips = Mutex::new(BTreeMap::from([(NodeId(2), 50 * MS), (NodeId(3), 100 * MS)]));
         let followers = Arc::new(Followers { clock: clock.clone(), round_trips });
-        let raft = start_leader(scope.clone(), followers.clone()).await;
+        let raft = start_leader(scope.clone(), followers.clone(), Arc::new(MemoryDisk::new())).await;
         raft.ensure_linearizable(ReadPolicy::ReadIndex).await.expect("the followers are reachable");
         clock.sleep(300 * MS).await;
 
@@ -110,6 +109,39 @@ async fn a_response_to_an_earlier_append_does_not_confirm_a_read() {
         assert!(!matches!(read, Some(Ok(_))), "no follower received a request after the read started");
         let write = nethical_env::timeout(&*clock, MS, written).await;
         assert!(matches!(write, Some(Ok(Ok(_)))), "the delayed responses committed the entry");
+    };
+    scope.enter(Box::pin(test)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn maintenance_requests_are_dropped_once_a_hung_disk_has_filled_the_queue() {
+    let scope = Scope::new([1; 32]);
+    let test = async {
+        let clock: Arc<dyn Clock> = Arc::new(RealClock::new());
+        let round_trips = Mutex::new(BTreeMap::from([(NodeId(2), MS), (NodeId(3), MS)]));
+        let followers = Arc::new(Followers { clock: clock.clone(), round_trips });
+        let disk = Arc::new(MemoryDisk::new());
+        let raft = start_leader(scope.clone(), followers, disk.clone()).await;
+
+        // The disk needs a clock in order to stall.
+        let instant = Duration::ZERO..Duration::ZERO;
+        disk.set_latency(clock.clone(), DiskLatency { access: instant.clone(), sync: instant }, 1);
+        disk.stall_syncs(true);
+        // The core waits for the disk when it saves the vote of a new leader.
+        let heartbeat = openraft::raft::AppendEntriesRequest {
+            vote: vote(9, 2, true),
+            prev_log_id: None,
+            entries: Vec::new(),
+            leader_commit: None,
+        };
+        assert!(nethical_env::timeout(&*clock, 100 * MS, raft.append_entries(heartbeat)).await.is_none());
+
+        let mut queued = 0;
+        while enqueue(&*clock, raft.trigger().transfer_leader(2)).await {
+            queued += 1;
+            assert!(queued < 10_000, "the queue is bounded");
+        }
+        assert!(queued > 0);
     };
     scope.enter(Box::pin(test)).await;
 }

@@ -98,6 +98,8 @@ pub(super) struct LeadershipRound {
     leads_since: Option<Duration>,
     /// Since when this leader has been unfit while a successor was available.
     replaceable_since: Option<Duration>,
+    /// The term in which this node last logged that it is stepping down.
+    logged_term: Option<u64>,
     /// Last index of the log in the previous round.
     last_index: u64,
 }
@@ -125,6 +127,10 @@ impl LeadershipRound {
         if let Some(unfit) = assess(health.as_ref(), |node| hosts_replica(progress, node)) {
             let successor = choose_successor(unfit, &candidates(membership, group, progress, index_min));
             if let Some(successor) = self.after_grace(unfit, successor, now) {
+                if self.should_log(progress.term) {
+                    tracing::warn!(partition = %group.id(), reason = ?unfit, %successor, "this node is unfit to \
+                        lead; transferring leadership");
+                }
                 step_down(membership, group, unfit, successor).await;
             }
             return;
@@ -149,6 +155,12 @@ impl LeadershipRound {
         self.replaceable_since = successor.map(|_| self.replaceable_since.unwrap_or(now));
         let waited = now.saturating_sub(self.replaceable_since?);
         successor.filter(|_| !unfit.is_minor() || waited >= NETWORK_GRACE)
+    }
+
+    /// Returns `true` once per term. A replica on a hung disk cannot save its successor's vote, so it
+    /// remains the leader in its own view and steps down again in every round.
+    fn should_log(&mut self, term: u64) -> bool {
+        self.logged_term.replace(term) != Some(term)
     }
 
     /// Records `last_index` for the next round. Returns the log index that a replica must have
@@ -212,9 +224,9 @@ fn candidate(
 async fn step_down(membership: &Membership, group: &Group, reason: Unfit, successor: ReplicaId) {
     sometimes!(reason == Unfit::Unreachable, "a leader stepped down after losing its quorum");
     sometimes!(reason == Unfit::Host(NodeFault::ClockSkew), "a leader stepped down because of clock skew");
-    tracing::warn!(partition = %group.id(), ?reason, %successor, "this node is unfit to lead; \
-        transferring leadership");
-    group.transfer(successor).await;
+    if !group.transfer(successor).await {
+        return;
+    }
 
     // Without a quorum or a working disk, Raft may report this replica as the leader indefinitely.
     // The node would then keep accepting the partition's actions. It would also keep renewing the
@@ -324,6 +336,12 @@ mod tests {
         assert!(steps_down(STALLED, true, 12));
         assert!(!steps_down(Unfit::NoControlContact, true, 14), "the successor's health may be outdated");
         assert!(steps_down(Unfit::NoControlContact, true, 15));
+    }
+
+    #[test]
+    fn stepping_down_is_logged_once_per_term() {
+        let mut round = LeadershipRound::default();
+        assert_eq!([3, 3, 3, 5, 5].map(|term| round.should_log(term)), [true, false, false, true, false]);
     }
 
     #[test]
