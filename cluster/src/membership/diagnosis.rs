@@ -103,9 +103,8 @@ impl<'a> Triage<'a> {
         let homes: Vec<&str> = single.iter().map(|group| group.home.as_str()).sorted().dedup().collect();
         let groups = self.status.groups.iter();
         let spare = groups.map(|group| group.healthy_replicas.len().saturating_sub(group.replicas.len() / 2 + 1)).min();
-        match (self.unready.first(), self.headless.first()) {
-            (Some(node), _) if self.loss().is_none() => format!(", but node {} is not ready", node.id),
-            (_, Some(group)) => format!(", but partition {} has no leader", group.id),
+        match self.unready.first() {
+            Some(node) if self.loss().is_none() => format!(", but node {} is not ready", node.id),
             _ if !self.detector.is_empty() => format!(", but {}", self.detector[0].caveat),
             _ if single.len() == self.partitions.len() => {
                 ", but data is not replicated: if a node fails, agents must wait".to_owned()

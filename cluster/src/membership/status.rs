@@ -19,6 +19,9 @@ use crate::membership::homes::as_reached;
 use crate::membership::{Membership, diagnosis, local_settings};
 use crate::runtime::report::{GroupReportV1, NodeReportV1, reports};
 
+/// The fault tolerance of a cluster or home that depends on a Raft group that makes no decisions.
+const ALREADY_UNAVAILABLE: &str = "does not survive the current fault: some partitions are unavailable";
+
 /// Returns the cluster status, restricted to what `caller` may see. A caller without cluster-wide
 /// read permission gets only the overall diagnosis, without details about nodes or partitions.
 ///
@@ -78,7 +81,8 @@ pub async fn cluster_status(membership: &Arc<Membership>) -> ClusterStatus {
 /// Describes the failures that the cluster can survive, and returns the status of each home.
 ///
 /// Only healthy voters and working links count. A node with a wrong clock counts as failed, because
-/// a new leader needs a majority of clocks that agree.
+/// a new leader needs a majority of clocks that agree. A quorum of healthy voters is not enough if the
+/// group still makes no decisions, for example because its leader cannot read the backup.
 fn fault_tolerance(topology: &Topology, nodes: &[NodeStatus], groups: &[PartitionStatus]) -> (String, Vec<HomeStatus>) {
     let works = |node: &NodeStatus| node.answers() && node.fault != Some(NodeFault::ClockSkew);
     let mut actual = as_reached(topology, |id| nodes.iter().any(|node| node.id == id.0 && works(node)));
@@ -95,11 +99,20 @@ fn fault_tolerance(topology: &Topology, nodes: &[NodeStatus], groups: &[Partitio
         impaired.replicas.extend(unhealthy.map(|node| (id, NodeId(*node))));
     }
 
+    let describe = |home: Option<&str>, partitions: &[GroupId]| {
+        let is_needed = |id: GroupId| id == GroupId::CONTROL || partitions.contains(&id);
+        if groups.iter().any(|group| is_needed(GroupId(group.id)) && !group.decides()) {
+            ALREADY_UNAVAILABLE.to_owned()
+        } else {
+            actual.impaired_survival(home, &impaired).to_string()
+        }
+    };
     let mut homes = HomeStatus::all(&actual);
     for home in homes.iter_mut().filter(|home| !home.partitions.is_empty()) {
-        home.survival = actual.impaired_survival(Some(&home.name), &impaired).to_string();
+        home.survival = describe(Some(home.name.as_str()), &home.partitions);
     }
-    let survival = if homes.is_empty() { String::new() } else { actual.impaired_survival(None, &impaired).to_string() };
+    let partitions: Vec<GroupId> = homes.iter().flat_map(|home| home.partitions.iter().copied()).collect();
+    let survival = if homes.is_empty() { String::new() } else { describe(None, &partitions) };
     (survival, homes)
 }
 
@@ -268,6 +281,13 @@ mod tests {
 
         let bridged = survival(|reports| reports[1].health.broken_links = vec![NodeId(3)]);
         assert_eq!(bridged, "does not survive the loss of node 1");
+    }
+
+    #[test]
+    fn a_cluster_that_makes_no_decisions_claims_no_fault_tolerance() {
+        let refusal = Some("the backup store does not respond".to_owned());
+        assert_eq!(survival(|reports| reports[0].groups[0].refuses = refusal.clone()), ALREADY_UNAVAILABLE);
+        assert_eq!(survival(|reports| reports[0].groups[0].leads = false), ALREADY_UNAVAILABLE);
     }
 
     #[test]
