@@ -35,8 +35,8 @@ use crate::rules::invalid;
 
 /// Timeout for a node's report.
 const TIMEOUT: Duration = Duration::from_secs(1);
-/// Time after which a test write counts as stalled.
-const DISK_TEST_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time after which a test write counts as stalled. The log's watchdog has the same limit.
+pub(super) const DISK_TEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// Number of entries by which a healthy replica may lag, to allow for entries that are in flight.
 const LAG_ENTRIES_MAX: u64 = 64;
 /// The state reported by a replica that rejects new entries because its disk is nearly full.
@@ -45,7 +45,8 @@ const FULL: &str = "has a nearly full disk";
 impl ReplicasRequestV1 {
     pub(crate) async fn handle(self, membership: Arc<Membership>, _: NodeId) -> ReplicasResponseV1 {
         let wal = &membership.replicas.wal;
-        let is_stalled = wal.is_stalled() || (self.test_disk && does_write_stall(wal, &*membership.env.clock).await);
+        let clock = &*membership.env.clock;
+        let is_stalled = wal.is_stalled() || (self.test_disk && does_write_stall(wal, clock, DISK_TEST_TIMEOUT).await);
 
         let running = membership.replicas.replicas();
         let mut starting = membership.replicas.starting();
@@ -58,10 +59,10 @@ impl ReplicasRequestV1 {
     }
 }
 
-/// Flushes the write-ahead log, and returns `true` if that takes too long. The log's own watchdog
-/// cannot detect a hung disk while the node has nothing to write.
-async fn does_write_stall(wal: &Wal, clock: &dyn Clock) -> bool {
-    timeout(clock, DISK_TEST_TIMEOUT, wal.flush()).await.is_none()
+/// Flushes the write-ahead log, and returns `true` if that takes longer than `limit`. The log's own
+/// watchdog cannot detect a hung disk while the node has nothing to write.
+pub(super) async fn does_write_stall(wal: &Wal, clock: &dyn Clock, limit: Duration) -> bool {
+    timeout(clock, limit, wal.flush()).await.is_none()
 }
 
 fn report(membership: &Membership, group: &Group, starting: Option<State>, is_stalled: bool) -> ReplicaV1 {
@@ -570,11 +571,13 @@ mod tests {
             ..WalOptions::new(Arc::new(|_| {}), clock.clone())
         };
         let (wal, _) = Wal::open(Arc::new(disk.clone()), scope.clone(), options).await.expect("the log opens");
-        assert!(!does_write_stall(&wal, &*clock).await);
+        assert!(!does_write_stall(&wal, &*clock, DISK_TEST_TIMEOUT).await);
 
         disk.stall_syncs(true);
         assert!(!wal.is_stalled(), "there is nothing to write");
-        assert!(does_write_stall(&wal, &*clock).await);
+        assert!(does_write_stall(&wal, &*clock, Duration::from_millis(300)).await);
+        clock.sleep(DISK_TEST_TIMEOUT).await;
+        assert!(wal.is_stalled(), "the watchdog times the write even after its caller has stopped waiting");
     }
 
     #[test]

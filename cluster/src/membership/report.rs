@@ -7,11 +7,18 @@ use nethical_protocol::ids::NodeId;
 use nethical_raft::group::{Group, Progress};
 
 use crate::audit::signing;
+use crate::membership::placements::does_write_stall;
 use crate::membership::{Membership, local_settings};
 use crate::runtime::report::{GroupReportV1, NodeReportV1, ReportRequestV1};
 
+/// Maximum time that a report waits for its test write. Together with a long round trip, this is
+/// less than the timeout of the request.
+const TEST_WRITE_WAIT: Duration = Duration::from_millis(300);
+
 impl ReportRequestV1 {
     pub(crate) async fn handle(self, membership: Arc<Membership>, _: NodeId) -> NodeReportV1 {
+        let is_test_write_pending = test_disk(&membership).await;
+
         let leaves = |group| membership.replicas.partition(group).map_or(0, |replica| replica.machine.lock().tree().0);
         let (started, started_ns) = membership.started;
         let env = &membership.env;
@@ -25,6 +32,7 @@ impl ReportRequestV1 {
             heard: env.directory.silence().into_iter().map(|(node, silent)| (node.0, ms(silent))).collect(),
             ready: membership.is_ready(),
             health: membership.own_health(),
+            is_test_write_pending,
             warnings: membership.home_warning().into_iter().chain(waiting).collect(),
             settings: local_settings::of(&membership.options),
             outages: membership.outages(),
@@ -40,6 +48,15 @@ impl ReportRequestV1 {
             cosigner: signing::vkey(&membership.signer).unwrap_or_default(),
         }
     }
+}
+
+/// Writes to the disk, so that the watchdog can detect a stall on an idle node. Returns `true` if the
+/// write is still pending. Concurrent test writes share a batch, and none is queued on a disk that
+/// is known to be stalled.
+async fn test_disk(membership: &Membership) -> bool {
+    let wal = &membership.replicas.wal;
+    let is_needed = membership.topology.bootstrap_record().is_some() && !wal.is_stalled();
+    is_needed && does_write_stall(wal, &*membership.env.clock, TEST_WRITE_WAIT).await
 }
 
 fn group_report(membership: &Membership, group: &Group, leaves: u64) -> GroupReportV1 {

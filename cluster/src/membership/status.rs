@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use itertools::Itertools;
 
+use nethical_env::Clock;
 use nethical_protocol::control::HoldScope;
 use nethical_protocol::control::caller::{Caller, Permission};
 use nethical_protocol::error::Problem;
@@ -16,6 +17,7 @@ use nethical_protocol::topology::survival::Impairments;
 use nethical_protocol::topology::{Member, Topology};
 
 use crate::membership::homes::as_reached;
+use crate::membership::placements::DISK_TEST_TIMEOUT;
 use crate::membership::{Membership, diagnosis, local_settings};
 use crate::runtime::report::{GroupReportV1, NodeReportV1, reports};
 
@@ -39,7 +41,7 @@ pub async fn status_for(membership: Arc<Membership>, caller: Arc<Caller>) -> Res
 
 /// Returns the status of all nodes and groups, based on the reports of the nodes that respond.
 pub async fn cluster_status(membership: &Arc<Membership>) -> ClusterStatus {
-    let reports = reports(&membership.rpc).await;
+    let reports = conclusive_reports(&*membership.env.clock, || reports(&membership.rpc)).await;
     let topology = membership.topology.now();
     let now_ns = membership.env.clock.wall_ns();
     let status_of = |group| PartitionStatus {
@@ -76,6 +78,20 @@ pub async fn cluster_status(membership: &Arc<Membership>) -> ClusterStatus {
         groups,
     };
     ClusterStatus { diagnosis: diagnosis::of(&status), ..status }
+}
+
+/// Collects the reports of the nodes. If a test write was pending, collects them once more when that
+/// write has either finished or counts as stalled.
+async fn conclusive_reports<F>(clock: &dyn Clock, collect: impl Fn() -> F) -> Vec<NodeReportV1>
+where
+    F: Future<Output = Vec<NodeReportV1>>,
+{
+    let mut reports = collect().await;
+    if reports.iter().any(|report| report.is_test_write_pending && !report.health.is_disk_stalled) {
+        clock.sleep(DISK_TEST_TIMEOUT).await;
+        reports = collect().await;
+    }
+    reports
 }
 
 /// Describes the failures that the cluster can survive, and returns the status of each home.
@@ -193,6 +209,7 @@ fn group_status(group: GroupId, wanted: &[NodeId], reports: &[NodeReportV1]) -> 
 
 #[cfg(test)]
 mod tests {
+    use nethical_env::RealClock;
     use nethical_protocol::ring::RingNode;
     use nethical_protocol::topology::home::HomeSpec;
 
@@ -225,6 +242,7 @@ mod tests {
             heard,
             ready: true,
             health: Default::default(),
+            is_test_write_pending: false,
             warnings: Vec::new(),
             settings: Vec::new(),
             outages: Vec::new(),
@@ -238,6 +256,24 @@ mod tests {
 
     fn status(reports: &[NodeReportV1]) -> PartitionStatus {
         group_status(GroupId(4), &[NodeId(1), NodeId(2), NodeId(3)], reports)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_status_waits_only_for_a_pending_test_write() {
+        for is_hung in [false, true] {
+            let clock = RealClock::new();
+            let begun = clock.now();
+            let has_waited = || clock.now() >= begun + DISK_TEST_TIMEOUT;
+            let collect = || {
+                let mut report = report(1, true, 3);
+                report.health.is_disk_stalled = is_hung && has_waited();
+                report.is_test_write_pending = is_hung && !has_waited();
+                std::future::ready(vec![report])
+            };
+
+            let reports = conclusive_reports(&clock, collect).await;
+            assert_eq!((reports[0].health.is_disk_stalled, has_waited()), (is_hung, is_hung));
+        }
     }
 
     #[test]

@@ -123,6 +123,7 @@ mod tests {
                 heard: Vec::new(),
                 ready: true,
                 health: Default::default(),
+                is_test_write_pending: false,
                 warnings: Vec::new(),
                 settings: Vec::new(),
                 outages: Vec::new(),

@@ -35,6 +35,9 @@ message! {
         pub ready: bool,
         /// The health of the node's disk, clock and links.
         pub health: NodeHealthV1,
+        /// Whether the test write for this report was unfinished, so that `health` may not show a
+        /// stalled disk yet.
+        pub is_test_write_pending: bool,
         /// Warnings for the operator. Each explains why a replica is not running, or why the node's
         /// region does not use the home settings that the node is configured with.
         pub warnings: Vec<String>,
