@@ -6,6 +6,7 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use nethical_audit::keys::Keyring;
@@ -82,6 +83,8 @@ pub struct Membership {
     /// Set if the node must not keep running, for example because its configuration contradicts the
     /// bootstrap record. Setting it makes the process exit.
     pub refusal: watch::Sender<Option<Refusal>>,
+    /// The peers that responded to this node's latest request for the bootstrap record.
+    pub bootstrap_responders: Mutex<Vec<NodeId>>,
     /// For each Raft group that this node leads, the learners (non-voting replicas) that have
     /// reported that they are ready to become voters.
     pub ready: Ready,

@@ -3,7 +3,9 @@
 
 use std::sync::Arc;
 
-use nethical_protocol::ids::GroupId;
+use itertools::Itertools;
+
+use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::status::ReadyCheck;
 use nethical_protocol::topology::MemberState;
 
@@ -56,7 +58,12 @@ impl Membership {
         let state = self.topology.now().member(self.options.node).map(|member| member.state);
         let peers = self.topology.peers();
         let present = self.env.directory.present();
-        match self.topology.bootstrap_record() {
+        let record = self.topology.bootstrap_record();
+        if record.is_none() && self.cluster_id.get().is_none() {
+            check_peers_are_empty(&self.bootstrap_responders.lock(), &present)?;
+        }
+
+        match record {
             Some(_) if matches!(state, None | Some(MemberState::Invited)) => Err("this node is joining the \
                 cluster"
                 .to_owned()),
@@ -79,8 +86,7 @@ impl Membership {
                         .to_owned()
                 }
                 None => "this node has no bootstrap record yet. A new cluster needs cluster.bootstrap on an initial \
-                    node, and no node may have data that is left over from a test cluster. An existing cluster needs \
-                    a quorum"
+                    node"
                     .to_owned(),
             }),
         }
@@ -190,5 +196,35 @@ impl Membership {
     /// Returns `true` if all readiness checks pass.
     pub fn is_ready(&self) -> bool {
         self.ready().iter().all(|check| check.ok)
+    }
+}
+
+/// Fails if any of `responders` has a cluster id, provided that this node has none.
+///
+/// Such a peer sends empty responses to this node and ignores its probes, so it is reachable but
+/// never counts as `present`.
+fn check_peers_are_empty(responders: &[NodeId], present: &[NodeId]) -> Result<(), String> {
+    let nodes = responders.iter().filter(|peer| !present.contains(peer)).map(|peer| format!("node {peer}")).join(", ");
+    if nodes.is_empty() {
+        return Ok(());
+    }
+    Err(format!(
+        "this node has no bootstrap record yet, and found an existing cluster without a quorum on {nodes}. If that \
+         is this node's cluster, start its other members. If it is left over from a test, replace that \
+         disk with an empty one"
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_peer_that_responds_but_ignores_probes_is_named_as_part_of_an_existing_cluster() {
+        let present = [NodeId(1), NodeId(2)];
+        assert_eq!(check_peers_are_empty(&[NodeId(2)], &present), Ok(()), "node 3 is down");
+
+        let why = check_peers_are_empty(&[NodeId(2), NodeId(3)], &present).expect_err("node 3 has a cluster id");
+        assert!(why.contains("without a quorum on node 3."), "{why}");
     }
 }

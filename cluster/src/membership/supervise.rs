@@ -134,8 +134,12 @@ async fn find_bootstrap(membership: &Membership) -> Result<Option<BootstrapRecor
 
 async fn ask_bootstrap(membership: &Membership) -> Option<BootstrapRecordV1> {
     let peers = membership.topology.peers();
-    let asked = peers.iter().map(|peer| membership.rpc.call_any(*peer, &BootstrapRequestV1 {}, RECORD_TIMEOUT));
-    join_all(asked).await.into_iter().flatten().flatten().next()
+    let asked = peers.iter().map(|peer| membership.rpc.call(*peer, &BootstrapRequestV1 {}, RECORD_TIMEOUT));
+    let responses = join_all(asked).await;
+
+    let responders = peers.iter().zip(&responses).filter(|(_, response)| response.is_ok());
+    *membership.bootstrap_responders.lock() = responders.map(|(peer, _)| *peer).collect();
+    responses.into_iter().find_map(|response| response.ok().flatten().flatten())
 }
 
 /// State of one group that is carried from one maintenance round to the next.

@@ -185,7 +185,7 @@ impl NodeHandles {
             holds = Holds { uses: env, options, topology, rules, replicas, control, reader; }
             membership = Membership { uses: env, options, topology, keyring, clock_monitor, machine, rpc, rules, keys,
                 observers, context, replicas, control, signer; owns: started, cluster_id;
-                defaults: refusal, ready, round_trips, lag; }
+                defaults: refusal, bootstrap_responders, ready, round_trips, lag; }
             policy = Policies { uses: topology, prepared, rpc, rules, control, reader; defaults: draft_turn; }
             quota = Quota { uses: env, options, topology, rules, replicas, control, reader, holds;
                 defaults: shortfalls; }
