@@ -1,6 +1,7 @@
 //! The `scenarios` command runs the named scenarios and compares each outcome with the expected
 //! result defined in `nethical_sim::scenario`.
 
+use std::ops::Range;
 use std::process::ExitCode;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -69,6 +70,24 @@ struct Failure {
     wrong: Vec<String>,
 }
 
+/// Tracks which scenarios have finished, and releases them in order.
+struct Completion {
+    /// Number of unfinished runs of each scenario.
+    remaining: Vec<u64>,
+    /// Number of scenarios that have been released.
+    released: usize,
+}
+
+impl Completion {
+    /// Records the end of one run, and returns the positions of the scenarios that this releases.
+    fn finish_run(&mut self, position: usize) -> Range<usize> {
+        self.remaining[position] -= 1;
+        let first = self.released;
+        self.released = self.remaining.iter().take_while(|runs| **runs == 0).count();
+        first..self.released
+    }
+}
+
 /// Finds a scenario by name. If there is no such scenario, the error suggests similar names.
 pub fn find(name: &str) -> anyhow::Result<&'static Scenario> {
     scenario::named(name).ok_or_else(|| {
@@ -92,7 +111,7 @@ pub fn scenarios(arguments: &Arguments) -> anyhow::Result<ExitCode> {
     let rows = run_all(arguments, &chosen);
     match arguments.output {
         Output::Json => println!("{}", serde_json::to_string_pretty(&rows)?),
-        Output::Text => print(&rows),
+        Output::Text => print_summary(&rows),
     }
     Ok(ExitCode::from(u8::from(rows.iter().any(|row| !row.as_expected))))
 }
@@ -103,12 +122,20 @@ impl Arguments {
     }
 }
 
+/// Runs all seeds of the scenarios. In text mode, prints each scenario's result as soon as it and
+/// all earlier scenarios have finished, so that the order does not depend on timing.
 fn run_all(arguments: &Arguments, chosen: &[&'static Scenario]) -> Vec<Row> {
     let seeds = arguments.from..arguments.from + arguments.seeds;
     let runs: Vec<(usize, u64)> =
         (0..chosen.len()).flat_map(|position| seeds.clone().map(move |seed| (position, seed))).collect();
+    let is_text = arguments.output == Output::Text;
+    if is_text {
+        println!("{:<34} {:<24} {:<16} {:>11} {:>7}", "scenario", "expected", "outcome", "simulated s", "CPU s");
+    }
+
     let bar = progress(runs.len() as u64, arguments.output);
     let rows = Mutex::new(chosen.iter().map(|scenario| Row::of(scenario)).collect::<Vec<_>>());
+    let completion = Mutex::new(Completion { remaining: vec![arguments.seeds; chosen.len()], released: 0 });
     let next = AtomicUsize::new(0);
     let work = || {
         while let Some((position, seed)) = runs.get(next.fetch_add(1, Ordering::Relaxed)) {
@@ -118,6 +145,10 @@ fn run_all(arguments: &Arguments, chosen: &[&'static Scenario]) -> Vec<Row> {
             let mut rows = rows.lock().expect("no worker panics");
             for (seed, done) in (*seed..).zip(&done) {
                 rows[*position].add(scenario, seed, done, &reports);
+            }
+            let finished = completion.lock().expect("no worker panics").finish_run(*position);
+            if is_text {
+                bar.suspend(|| rows[finished].iter().for_each(print_row));
             }
             bar.inc(1);
         }
@@ -211,21 +242,22 @@ fn described(scenario: &Scenario) -> serde_json::Value {
     })
 }
 
-fn print(rows: &[Row]) {
-    println!("{:<34} {:<24} {:<16} {:>11} {:>7}", "scenario", "expected", "outcome", "simulated s", "CPU s");
-    for row in rows {
-        let outcome = if row.as_expected { "as expected" } else { "NOT AS EXPECTED" };
-        let simulated_s = row.simulated_s;
-        let cpu_s = row.cpu_s;
-        println!("{:<34} {:<24} {outcome:<16} {simulated_s:>11.1} {cpu_s:>7.2}", row.name, row.expected);
-    }
-    for failure in rows.iter().flat_map(|row| &row.failures) {
+fn print_row(row: &Row) {
+    let outcome = if row.as_expected { "as expected" } else { "NOT AS EXPECTED" };
+    let simulated_s = row.simulated_s;
+    let cpu_s = row.cpu_s;
+    println!("{:<34} {:<24} {outcome:<16} {simulated_s:>11.1} {cpu_s:>7.2}", row.name, row.expected);
+
+    for failure in &row.failures {
         println!("FAILED  {}  commit {}", failure.replay, fuzz::commit());
         failure.wrong.iter().take(REASONS_SHOWN).for_each(|wrong| println!("    {}", fuzz::shortened(wrong)));
         if failure.wrong.len() > REASONS_SHOWN {
             println!("    … and {} more", failure.wrong.len() - REASONS_SHOWN);
         }
     }
+}
+
+fn print_summary(rows: &[Row]) {
     let (simulated_s, cpu_s): (f64, f64) =
         rows.iter().fold((0.0, 0.0), |(simulated, cpu), row| (simulated + row.simulated_s, cpu + row.cpu_s));
     let failed = rows.iter().filter(|row| !row.as_expected).count();
@@ -236,4 +268,18 @@ fn print(rows: &[Row]) {
 fn progress(length: u64, output: Output) -> ProgressBar {
     let style = ProgressStyle::with_template("{bar:32} {pos}/{len} runs, {per_sec}, {eta} left");
     fuzz::progress(length, output).with_style(style.expect("the template is well formed"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_scenario_is_released_after_all_its_runs_and_all_earlier_scenarios() {
+        let mut completion = Completion { remaining: vec![2, 1, 1], released: 0 };
+        assert!(completion.finish_run(1).is_empty());
+        assert!(completion.finish_run(0).is_empty());
+        assert_eq!(completion.finish_run(0), 0..2);
+        assert_eq!(completion.finish_run(2), 2..3);
+    }
 }
