@@ -11,7 +11,7 @@
 //!     ▲                  ├─ intact ───────────────────────────────────────────▶ Starting
 //!  Syncing               ├─ unknown ─▶ Discovering ─ new ─▶ Resetting ─▶ Registering ─▶ │
 //!     ▲                  │                 ▼ exists             ▲                       ▼
-//!  Stopping              └─ lost ──────▶ Replacing ─▶ Retiring ─┘             Founding or Joining
+//!  Stopping              └─ lost ──────▶ Replacing ─▶ Retiring ─┘    AwaitingBootstrap or Joining
 //!     ▲                                                                                 ▼
 //!     └──── any failure                 not assigned any more ─▶ Removing            Running
 //! ```
@@ -95,7 +95,7 @@ pub enum Phase {
     /// Starts the Raft core and the replica's tasks.
     Starting { is_restoring: bool },
     /// Waits until all initial members are ready, or one of them has bootstrapped the group.
-    Founding { is_restoring: bool },
+    AwaitingBootstrap { is_restoring: bool },
     /// Asks the control group once more, now that all `peers` are ready and empty.
     ConfirmingBootstrap { peers: Vec<NodeId>, is_restoring: bool },
     /// Writes the initial membership.
@@ -186,7 +186,7 @@ impl Phase {
             | Self::Discovering
             | Self::Replacing { .. }
             | Self::Locating
-            | Self::Founding { .. } => Effect::Survey { is_patient: false },
+            | Self::AwaitingBootstrap { .. } => Effect::Survey { is_patient: false },
             Self::ConfirmingNew { .. } | Self::ConfirmingBootstrap { .. } => Effect::ReadRecord,
             Self::Retiring { .. } | Self::Removing(Removal::MarkLost) => Effect::MarkLost,
             Self::Resetting { floor } => Effect::ResetLog { floor },
@@ -204,7 +204,7 @@ impl Phase {
     fn awaits_membership(&self) -> bool {
         matches!(
             self,
-            Self::Founding { .. }
+            Self::AwaitingBootstrap { .. }
                 | Self::ConfirmingBootstrap { .. }
                 | Self::Bootstrapping { .. }
                 | Self::Joining { .. }
@@ -367,20 +367,22 @@ impl State {
         let joining = Phase::Joining { is_ready: false };
         match (&self.phase, outcome) {
             _ if view.assignment != Assignment::Wanted => self.enter(Phase::Running),
-            (&Phase::Starting { is_restoring }, Outcome::Started { is_founder: true }) => {
-                self.enter(Phase::Founding { is_restoring })
+            (&Phase::Starting { is_restoring }, Outcome::Started { is_initial_member: true }) => {
+                self.enter(Phase::AwaitingBootstrap { is_restoring })
             }
-            (&Phase::Founding { is_restoring }, Outcome::Surveyed(survey)) => self.found(is_restoring, &survey, view),
+            (&Phase::AwaitingBootstrap { is_restoring }, Outcome::Surveyed(survey)) => {
+                self.bootstrap_or_join(is_restoring, &survey, view)
+            }
             (Phase::ConfirmingBootstrap { peers, is_restoring }, Outcome::Recorded(recorded)) => {
                 let is_restoring = *is_restoring;
                 match recorded {
                     Some(true) if view.is_only_copy => {
-                        self.block(Phase::Founding { is_restoring }, Blocked::OnlyCopyLost)
+                        self.block(Phase::AwaitingBootstrap { is_restoring }, Blocked::OnlyCopyLost)
                     }
                     Some(true) => self.enter(joining),
                     Some(false) if *peers == view.peers => self.enter(Phase::Bootstrapping { is_restoring }),
-                    Some(false) => self.enter(Phase::Founding { is_restoring }),
-                    None => self.block(Phase::Founding { is_restoring }, Blocked::NoControlLeader),
+                    Some(false) => self.enter(Phase::AwaitingBootstrap { is_restoring }),
+                    None => self.block(Phase::AwaitingBootstrap { is_restoring }, Blocked::NoControlLeader),
                 }
             }
             (Phase::Bootstrapping { .. }, _) => self.enter(Phase::Running),
@@ -390,7 +392,7 @@ impl State {
     }
 
     /// Determines whether an initial member bootstraps its group or joins it.
-    fn found(&self, is_restoring: bool, survey: &Survey, view: &View) -> Transition {
+    fn bootstrap_or_join(&self, is_restoring: bool, survey: &Survey, view: &View) -> Transition {
         let are_all_ready = view.is_covered_by(survey) && survey.ready == view.peers.len();
         if survey.is_bootstrapped && !is_restoring {
             self.enter(Phase::Joining { is_ready: false })
@@ -398,7 +400,7 @@ impl State {
             // Every initial member of a restored group installs the same state.
             self.enter(Phase::Bootstrapping { is_restoring })
         } else if !are_all_ready || !view.may_bootstrap() {
-            self.block(Phase::Founding { is_restoring }, obstacle(false, survey, view))
+            self.block(Phase::AwaitingBootstrap { is_restoring }, obstacle(false, survey, view))
         } else if view.is_restored && !is_restoring {
             self.fail("no peer has the restored state any more".to_owned())
         } else if view.needs_record() {

@@ -215,14 +215,14 @@ impl Driver {
             }
             Effect::Start => {
                 let replica = starter.launch(group, self.restored_audit.take(), &mut self.children).await?;
-                return Ok(Outcome::Started { is_founder: incarnation_of(replica.0) == 1 });
+                return Ok(Outcome::Started { is_initial_member: incarnation_of(replica.0) == 1 });
             }
             Effect::Bootstrap { is_restoring } => {
                 let core = self.core()?;
                 if is_restoring {
                     let missing = || io::Error::other("the restored state has not been fetched");
                     let snapshot = self.restored_snapshot.take().ok_or_else(missing)?;
-                    core.bootstrap_from(starter.founders(group), snapshot).await?;
+                    core.bootstrap_from(starter.initial_members(group), snapshot).await?;
                 } else {
                     starter.bootstrap(&core).await?;
                 }

@@ -88,13 +88,13 @@ impl Starter {
     }
 
     /// Returns a group's initial members, which are the first incarnations on its nodes.
-    pub(super) fn founders(&self, group: GroupId) -> BTreeMap<u64, NodeId> {
+    pub(super) fn initial_members(&self, group: GroupId) -> BTreeMap<u64, NodeId> {
         self.handles.topology.placed(group).into_iter().map(|node| (replica_id(node, 1).0, node)).collect()
     }
 
     /// Writes the initial membership of a new group.
     pub(super) async fn bootstrap(&self, group: &Group) -> Result<(), Fault> {
-        let members = self.founders(group.id());
+        let members = self.initial_members(group.id());
         if self.handles.topology.placed(group.id()).first() != Some(&self.handles.options.node) {
             // The node that bootstraps first wins the first election, so give the preferred leader a
             // head start. Otherwise, decisions might be made far from the partition's preferred

@@ -20,9 +20,9 @@ pub enum Outcome {
     /// Whether the control group has recorded the partition's bootstrap, or `None` if no leader
     /// responded.
     Recorded(Option<bool>),
-    /// The Raft core runs. `is_founder` is `true` for the first incarnation, which is the only one
-    /// that can be an initial member.
-    Started { is_founder: bool },
+    /// The Raft core runs. `is_initial_member` is `true` for the first incarnation, which is the
+    /// only one that can be an initial member.
+    Started { is_initial_member: bool },
     /// A join request was sent. `is_ready` is `true` if the replica has all that a voter needs.
     Requested { is_ready: bool },
 }

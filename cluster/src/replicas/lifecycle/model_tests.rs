@@ -184,7 +184,7 @@ impl Partition {
                     world.violated = Some(NO_AMNESIA);
                 }
                 world.has_core = true;
-                return Outcome::Started { is_founder: incarnation == 1 };
+                return Outcome::Started { is_initial_member: incarnation == 1 };
             }
             Effect::Join => {
                 if is_connected && world.peers == Peers::Quorum {
