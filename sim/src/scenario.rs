@@ -324,7 +324,8 @@ mod tests {
                     }
                     Fault::Buggify { name, .. } => {
                         let is_known = crate::plan::swarm::BUGGIFIED.contains(&name.as_str())
-                            || members::BUGGIFIED.contains(&name.as_str());
+                            || members::BUGGIFIED.contains(&name.as_str())
+                            || crash::TASKS.contains(&name.as_str());
                         assert!(is_known, "{}: {name}", scenario.name);
                     }
                     _ => {}

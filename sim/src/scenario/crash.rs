@@ -3,7 +3,11 @@
 
 use super::draft::{PlanBuilder, buggify, stop};
 use super::{Bounds, Expected, LONG, Scenario, USUAL};
+use crate::plan::Disaster;
 use crate::plan::fault::Fault;
+
+/// Supervised tasks of a replica. A `Buggify` fault with a task's name makes it panic when it starts.
+pub const TASKS: [&str; 4] = ["segment-writer", "backup-writer", "erasure", "notifications"];
 
 /// Powers off the first machine that reaches the fault injection point `place`. This happens three
 /// times, with pauses in which the machine can restart.
@@ -45,6 +49,17 @@ fn kills_before_rename_is_synced(seed: u64) -> crate::plan::Plan {
         .at(23_000, 200, Fault::StalledDisk { node })
         .at(23_100, 100, Fault::LyingDisk { nodes: vec![node] })
         .done()
+}
+
+/// Builds a plan in which the supervised tasks of a restarted node panic. The segment writer recovers
+/// first, because its panic restarts the whole replica. The other tasks then restart one by one. The
+/// final restore checks the backup.
+fn tasks_panic(seed: u64) -> crate::plan::Plan {
+    let [segment_writer, others @ ..] = TASKS;
+    let draft = PlanBuilder::three(seed).at(8_000, 1_000, Fault::Kill { node: 2 });
+    let draft = draft.at(8_000, 4_000, buggify(segment_writer, 1_000));
+    let draft = others.into_iter().fold(draft, |draft, task| draft.at(8_000, 7_000, buggify(task, 1_000)));
+    draft.disaster(Disaster::DisksLost).done()
 }
 
 /// The crash scenarios, in the order in which they are listed.
@@ -185,5 +200,14 @@ pub const SCENARIOS: &[Scenario] = &[
                 .each(2, 12_600, 6_000, 1_300, |turn| stop(turn % 3 + 1, "seal.before", 1, 400))
                 .done()
         },
+    },
+    Scenario {
+        name: "supervised-tasks-panic",
+        what: "The segment, backup, erasure and notification tasks of a restarted node panic repeatedly, and the \
+               node must recover without another restart.",
+        expected: Expected::Good,
+        seen: &TASKS,
+        bounds: LONG,
+        build: tasks_panic,
     },
 ];

@@ -13,6 +13,7 @@ use ractor::{ActorCell, ActorId, ActorProcessingErr, ActorRuntime, SupervisionEv
 use nethical_env::{Clock, Fault, Scope};
 use nethical_protocol::api::TaskView;
 use nethical_protocol::ids::{GroupId, NodeId};
+use nethical_protocol::probe;
 
 use super::{Backoff, Kind, PANICS_TOTAL, Task, TaskFuture, Tasks, Worker};
 
@@ -69,7 +70,7 @@ impl Children {
         // has been killed. The worker only waits for it.
         let scope = self.parent.scope.clone();
         let run = move || -> TaskFuture {
-            let task = scope.spawn(start());
+            let task = if probe::buggify(name) { scope.spawn(injected_panic()) } else { scope.spawn(start()) };
             async move {
                 match task.await {
                     Err(error) if error.is_panic() => Err(ActorProcessingErr::from(error.to_string())),
@@ -134,6 +135,12 @@ impl Children {
         let task = tasks.entry(name).or_insert(Task { kind: Kind::Writes, view, worker: None });
         task.note(format!("task of partition {} failed: {failure}", self.parent.group));
     }
+}
+
+/// Replaces a run of a child when the simulator requests a panic. It bypasses the panic hook, with
+/// which the simulator reports unintended panics.
+async fn injected_panic() {
+    std::panic::resume_unwind(Box::new("injected panic"))
 }
 
 #[cfg(test)]
