@@ -17,7 +17,7 @@ use crate::bootstrap::files::shred;
 use crate::config::NodeConfig;
 
 /// Subdirectories of the data directory that contain partition data or keys.
-const DIRECTORIES: [&str; 6] = ["wal", "snap", "audit", "text", "keys", "sled"];
+const DIRECTORIES: [&str; 7] = ["wal", "snap", "audit", "sums", "text", "keys", "sled"];
 
 /// Deletes the node's logs and keys. If a crash interrupts this function, the next start finishes
 /// the deletion.
