@@ -10,6 +10,7 @@ mod word;
 
 pub mod action;
 pub mod api;
+pub mod canary;
 pub mod charge;
 pub mod control;
 pub mod danger;

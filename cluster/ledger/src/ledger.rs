@@ -16,6 +16,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, LazyLock};
 
+use nethical_protocol::canary::Canary;
 use nethical_protocol::control::Placement;
 use nethical_protocol::ids::{ControlRevision, KeyedId, LimitNumber};
 use nethical_protocol::{probe, sometimes};
@@ -24,7 +25,6 @@ use crate::agent::quarantine::QuarantineRules;
 use crate::agent::release::ReleaseApprovals;
 use crate::agent::{AgentEntry, AgentFacts, AgentKey};
 use crate::approval::Approvals;
-use crate::canary::Canary;
 use crate::command::{
     APPLY_VERSION, ActorKeys, CommandV1, CostV1, CountersV1, EntryV1, HeaderV1, LeaseKey, RequestKey,
 };

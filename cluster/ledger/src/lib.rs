@@ -12,7 +12,6 @@
 
 pub mod agent;
 pub mod approval;
-pub mod canary;
 pub mod command;
 pub mod correlate;
 pub mod dedup;

@@ -6,11 +6,11 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use nethical_ledger::canary::Canary;
 use nethical_policy::rule_count;
 use nethical_protocol::api::{
     Agreement, BundleSummary, CanaryView, PolicyList, PolicyView, VerdictCounts, VerdictPair,
 };
+use nethical_protocol::canary::Canary;
 use nethical_protocol::decision::Verdict;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::ControlRevision;

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use serde::Serialize;
 use serde_json::Value;
 
-use nethical_ledger::canary::Canary;
+use nethical_protocol::canary::Canary;
 use nethical_protocol::control::{LimitEdit, LimitOwner, LimitSpec, TenantSpec};
 use nethical_protocol::settings::quarantine::{QuarantineRule, QuarantineSpec};
 use nethical_protocol::settings::retention::{RetentionClass, RetentionSpec};

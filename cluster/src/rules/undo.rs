@@ -12,7 +12,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use nethical_ledger::canary::Canary;
+use nethical_protocol::canary::Canary;
 use nethical_protocol::control::{LimitSpec, TenantSpec};
 use nethical_protocol::limits::{UNDO_AGE_S, UNDO_BYTES_MAX};
 use nethical_protocol::settings::quarantine::QuarantineRule;

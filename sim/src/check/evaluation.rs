@@ -13,10 +13,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use nethical_audit::leaf::{DecisionFlags, DecisionLeaf, LeafEvent};
-use nethical_ledger::canary::Canary;
 use nethical_policy::layer::{NO_BASE, Scope, expand};
 use nethical_policy::{digest_of, rule_hash};
 use nethical_protocol::action::ActionKind;
+use nethical_protocol::canary::Canary;
 use nethical_protocol::decision::Verdict;
 use nethical_protocol::ids::{GroupId, KeyedId};
 

@@ -6,6 +6,7 @@
 //! applied are skipped. A batch that would leave a gap in the revisions has no effect, and the
 //! sender then resumes from the partition's current revision.
 
+use nethical_protocol::canary::Canary;
 use nethical_protocol::control::{ControlFact, HoldFact, TenantFact};
 use nethical_protocol::ids::{ControlRevision, KeyedId};
 use nethical_protocol::settings::quarantine::QuarantineFact;
@@ -13,7 +14,6 @@ use nethical_protocol::{probe, sometimes};
 
 use super::expire::Timer;
 use super::{ActivePolicy, Ledger};
-use crate::canary::Canary;
 use crate::command::ApplyControlV1;
 use crate::outcome::OutcomeV1;
 

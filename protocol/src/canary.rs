@@ -8,7 +8,7 @@
 
 use sha2::{Digest, Sha256};
 
-use nethical_protocol::ids::KeyedId;
+use crate::ids::KeyedId;
 
 /// A candidate policy bundle that evaluates the actions of a percentage of the agents.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
