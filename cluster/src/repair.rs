@@ -43,6 +43,8 @@ pub struct LogRepair {
 }
 
 message! {
+    rkyv;
+
     /// Asks a replica which of its log entries and snapshots are intact.
     struct InventoryRequestV1 {
         /// The Raft group being repaired.
@@ -73,7 +75,7 @@ message! {
     }
 }
 
-encoded!(Inventory);
+encoded!(rkyv; Inventory);
 
 rpcs! {
     LogRepair;

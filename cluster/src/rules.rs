@@ -73,7 +73,9 @@ pub use machine::ControlMachine;
 const COMPACT_AFTER_BYTES: u64 = 4 * 1024 * 1024;
 
 /// A command that asks the control group to change the control state.
-#[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
+)]
 pub enum ControlCommandV1 {
     /// Creates a tenant or updates its settings.
     PutTenant {
@@ -81,6 +83,7 @@ pub enum ControlCommandV1 {
         spec: TenantSpec,
         /// The tenant's secret key, encrypted with a key-encryption key. Ignored if the tenant
         /// already exists.
+        #[serde(with = "nethical_protocol::binary::byte_string")]
         wrapped_key: Vec<u8>,
     },
     /// Creates or replaces a limit.
@@ -360,13 +363,16 @@ pub(crate) enum AckScope {
 }
 
 /// A committed change to the control state. The encoding of this version must not change.
-#[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
+)]
 pub enum EventV1 {
     /// A tenant was created or its settings were updated.
     Tenant {
         /// The tenant's name and settings.
         spec: TenantSpec,
         /// The tenant's secret key, encrypted with a key-encryption key.
+        #[serde(with = "nethical_protocol::binary::byte_string")]
         wrapped_key: Vec<u8>,
     },
     /// A limit was created or replaced.
@@ -724,7 +730,9 @@ fn or_cluster(tenant: &str) -> &str {
 }
 
 /// An erasure request, as stored in the control state.
-#[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
+)]
 pub struct ErasureV1 {
     /// The tenant that the data subject belongs to.
     pub tenant: String,
@@ -742,7 +750,9 @@ pub struct ErasureV1 {
 }
 
 /// An event with its revision.
-#[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
+)]
 pub struct RevisedEventV1 {
     /// The event's control revision. Revisions are consecutive and start at 1.
     pub revision: ControlRevision,

@@ -3,6 +3,7 @@
 
 pub mod backup_state;
 pub mod bootstrap;
+pub mod cbor;
 pub mod identity;
 pub mod key_file;
 mod leader_searches;

@@ -11,7 +11,18 @@ use sha2::{Digest, Sha256};
 use crate::ids::KeyedId;
 
 /// A candidate policy bundle that evaluates the actions of a percentage of the agents.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    serde::Serialize,
+    serde::Deserialize,
+    rkyv::Archive,
+    rkyv::Serialize,
+    rkyv::Deserialize,
+)]
 pub struct Canary {
     /// SHA-256 of the bundle's text.
     pub digest: [u8; 32],

@@ -275,6 +275,7 @@ impl std::fmt::Display for HoldScope {
 #[derive(
     Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
 )]
+#[serde(remote = "Self")]
 pub struct HoldSpec {
     /// Scope of the hold.
     #[serde(flatten)]
@@ -315,6 +316,36 @@ pub struct HoldSpec {
     /// placed with a cluster-wide credential.
     #[serde(skip)]
     pub authority: HoldAuthority,
+}
+
+/// The binary form of a [`HoldSpec`]. It includes `authority`, which the JSON form omits because
+/// callers must not set it.
+#[derive(Serialize, Deserialize)]
+struct BinaryHoldSpec {
+    #[serde(with = "HoldSpec")]
+    spec: HoldSpec,
+    authority: HoldAuthority,
+}
+
+// With `remote = "Self"`, serde derives the JSON form as inherent functions, which take precedence
+// over the trait methods in the calls below.
+impl Serialize for HoldSpec {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        if serializer.is_human_readable() {
+            return HoldSpec::serialize(self, serializer);
+        }
+        BinaryHoldSpec { spec: self.clone(), authority: self.authority }.serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for HoldSpec {
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        if deserializer.is_human_readable() {
+            return HoldSpec::deserialize(deserializer);
+        }
+        let BinaryHoldSpec { spec, authority } = BinaryHoldSpec::deserialize(deserializer)?;
+        Ok(Self { authority, ..spec })
+    }
 }
 
 impl HoldSpec {

@@ -1,4 +1,4 @@
-//! The frame format that wraps every message and every stored rkyv value.
+//! The frame format that wraps every message and every stored value.
 //!
 //! The decoder checks the magic, version, kind, length and checksum, in that order, before it reads
 //! the body. The version and kind must be checked first because rkyv is not self-describing: bytes

@@ -85,7 +85,19 @@ impl GroupId {
 /// Id of an audit log, made up of a partition and an era. An *era* is the period between two
 /// restores from backup.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Serialize,
+    Deserialize,
+    rkyv::Archive,
+    rkyv::Serialize,
+    rkyv::Deserialize,
 )]
 pub struct LogId {
     /// The Raft group that owns the log.
@@ -202,9 +214,11 @@ impl ToSchema for DecisionId {}
 ///
 /// It is a truncated HMAC-SHA-256 under the tenant's key (see `audit::keys`). The names themselves
 /// appear only in the encrypted bodies of audit records.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Default, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
+)]
 #[rkyv(compare(PartialEq), derive(Debug))]
-pub struct KeyedId(pub [u8; 16]);
+pub struct KeyedId(#[serde(with = "crate::binary::byte_string")] pub [u8; 16]);
 
 /// Compares ids in lexicographic byte order. This is written by hand for speed, because a derived
 /// `Ord` would call `memcmp` at every step of a lookup in a partition's state.

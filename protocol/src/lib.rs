@@ -10,6 +10,7 @@ mod word;
 
 pub mod action;
 pub mod api;
+pub mod binary;
 pub mod canary;
 pub mod charge;
 pub mod control;

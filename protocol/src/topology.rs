@@ -140,7 +140,7 @@ impl Member {
 pub type RoundTrips = BTreeMap<String, BTreeMap<String, u32>>;
 
 /// The assignment of one partition's replicas to nodes.
-#[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Placement {
     /// The partition's id.
     pub group: GroupId,
@@ -203,7 +203,9 @@ impl Placement {
 
 /// The members, homes and replica placements of a cluster, as of one version of the topology (its
 /// `epoch`).
-#[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
+)]
 pub struct Topology {
     /// Number of changes applied since bootstrap.
     pub epoch: u64,
@@ -228,7 +230,7 @@ pub struct Topology {
 }
 
 /// A change to the topology.
-#[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub enum Change {
     /// Allows a new node to join. The node's id must be [`Topology::next_node`].
     Invited(Member),

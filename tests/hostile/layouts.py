@@ -33,6 +33,18 @@ def peer_kinds():
     return {48: "ForwardRequestV1"} | {int(kind): name for kind, name in found}
 
 
+@cache
+def is_cbor(name):
+    """Returns whether a message is encoded with CBOR instead of rkyv."""
+    blocks = re.findall(r"(?ms)^message! \{$(.*?)^\}", source())
+    return any(re.search(rf"(struct|enum) {name} ", block) for block in blocks if "rkyv;" not in block)
+
+
+def variants(name):
+    """Returns the source text of each variant of an enum."""
+    return parts(source()[re.search(rf"enum {name} (?={{)", source()).end():])
+
+
 def parts(text):
     """Splits the contents of the bracket that opens `text` at their top-level commas."""
     depth, start, found = 0, 1, []

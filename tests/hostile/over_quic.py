@@ -51,7 +51,7 @@ async def stranger(cluster, rng):
     name, identity = rng.pick(list(cluster.strangers.items()))
     async with linked(rng.pick(cluster.peer_ports), connection(PEER, identity)) as link:
         link.send(hello(cluster, rng))
-        [(_, kind, answer)] = await link.ask([(BOOTSTRAP, b"")], 2)
+        [(_, kind, answer)] = await link.ask([(BOOTSTRAP, draw(rng, "BootstrapRequestV1"))], 2)
         yield name.encode(), f"refused {name}" if kind is None else "admitted", answer
 
 

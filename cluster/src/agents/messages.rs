@@ -11,6 +11,8 @@ use crate::runtime::message::message;
 use crate::runtime::rpc::leader_responses;
 
 message! {
+    rkyv;
+
     /// Requests the state of one agent.
     struct AgentRequestV1 {
         /// Tenant name.
@@ -39,18 +41,6 @@ message! {
         pub after: Option<AgentSortKeyV1>,
         /// Maximum number of agents to return.
         pub count: u64,
-    }
-
-    /// Asks a partition whether pending home assignment rules would change the home of an agent
-    /// that has state there.
-    struct CheckHomesRequestV1 {
-        /// The partition to check.
-        pub group: GroupId,
-        /// The tenant's settings, including the pending rules.
-        pub spec: TenantSpec,
-        /// The revision of the cluster's configuration (control state) that the partition must have
-        /// applied before it responds.
-        pub revision: ControlRevision,
     }
 
     /// Requests the names of agents that have moved to another partition. The request is sent to
@@ -100,17 +90,36 @@ message! {
     }
 }
 
+message! {
+    /// Asks a partition whether pending home assignment rules would change the home of an agent
+    /// that has state there.
+    struct CheckHomesRequestV1 {
+        /// The partition to check.
+        pub group: GroupId,
+        /// The tenant's settings, including the pending rules.
+        pub spec: TenantSpec,
+        /// The revision of the cluster's configuration (control state) that the partition must have
+        /// applied before it responds.
+        pub revision: ControlRevision,
+    }
+}
+
 leader_responses! {
+    rkyv;
+
     /// An agent's state in the ledger. It is read after a quorum has confirmed that the responding
     /// node is the leader.
     AgentResponseV1 = AgentFacts;
     /// Agents in the requested order. They are read after a quorum has confirmed that the
     /// responding node is the leader.
     AgentsResponseV1 = Vec<ListedAgentV1>;
+    /// The requested names that the leader still stores and that have not been erased or expired.
+    NamesResponseV1 = Vec<NameV1>;
+}
+
+leader_responses! {
     /// A human-readable description of an agent that conflicts with the pending rules, if there is
     /// one. The agent's name is included only if data residency allows the requesting node to see
     /// the agent's data.
     CheckHomesResponseV1 = Option<String>;
-    /// The requested names that the leader still stores and that have not been erased or expired.
-    NamesResponseV1 = Vec<NameV1>;
 }

@@ -10,6 +10,8 @@ use crate::runtime::message::message;
 use crate::runtime::rpc::leader_responses;
 
 message! {
+    rkyv;
+
     /// Requests that an approver's decision be recorded.
     struct ResolveApprovalRequestV1 {
         /// Id of the approval, which is the id of the escalated decision.
@@ -76,6 +78,8 @@ message! {
 }
 
 leader_responses! {
+    rkyv;
+
     /// The result of encrypting or decrypting the reason of a grant.
     GrantReasonResponseV1 = GrantReasonV1;
     /// The approval after the approver's decision, and whether the request repeated an earlier

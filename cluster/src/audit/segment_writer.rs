@@ -67,6 +67,8 @@ pub struct SegmentWriterHost {
 }
 
 message! {
+    rkyv;
+
     /// Requests the hashes of a closed audit segment.
     struct SegmentRequestV1 {
         /// The Raft group that owns the log.
@@ -102,7 +104,7 @@ message! {
     }
 }
 
-encoded!(SegmentOffer);
+encoded!(rkyv; SegmentOffer);
 
 impl Replicas for SegmentWriterHost {
     fn nodes(&self, log: LogId) -> Vec<NodeId> {

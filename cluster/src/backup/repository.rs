@@ -26,7 +26,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use rkyv::with::AsVec;
 
 use nethical_audit::keys::ring_keys::KeyEncryptionKey;
 use nethical_audit::keys::{KEY_BYTES, Keyring, TenantKeys, decrypt_secret, encrypt_secret};
@@ -179,23 +178,10 @@ message! {
         pub partitions: Vec<GroupId>,
     }
 
-    /// A batch of consecutive Raft log entries.
-    struct BatchV1 {
-        /// The term, index and payload of each entry.
-        pub commands: Vec<(u64, u64, Vec<u8>)>,
-    }
-
-    /// The audit records between the end of the last closed segment and a snapshot.
-    struct TailV1 {
-        /// The leaf and the stored body of each record.
-        pub records: Vec<Pair>,
-    }
-
     /// The list of the closed audit segments in a backup.
     #[derive(Default)]
     struct ManifestV1 {
         /// The segments, keyed by the index of their first leaf.
-        #[rkyv(with = AsVec)]
         pub segments: BTreeMap<u64, SegmentV1>,
     }
 
@@ -218,6 +204,7 @@ message! {
         /// The key's sequence number within its group.
         pub order: u64,
         /// The key material.
+        #[serde(with = "nethical_protocol::binary::byte_string")]
         pub key: [u8; KEY_BYTES],
     }
 
@@ -225,6 +212,22 @@ message! {
     struct VerifiedV1 {
         /// When the verification ran, in nanoseconds since the Unix epoch.
         pub at_ns: u64,
+    }
+}
+
+message! {
+    rkyv;
+
+    /// A batch of consecutive Raft log entries.
+    struct BatchV1 {
+        /// The term, index and payload of each entry.
+        pub commands: Vec<(u64, u64, Vec<u8>)>,
+    }
+
+    /// The audit records between the end of the last closed segment and a snapshot.
+    struct TailV1 {
+        /// The leaf and the stored body of each record.
+        pub records: Vec<Pair>,
     }
 }
 

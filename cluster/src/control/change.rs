@@ -24,7 +24,6 @@ use nethical_protocol::ids::{ControlRevision, GroupId, KeyedId, NodeId};
 use nethical_protocol::limits::ENTRY_BYTES_MAX;
 use nethical_protocol::probe;
 use nethical_protocol::settings::retention::{LegalHoldSpec, LegalScope};
-use nethical_protocol::size::encoded_bytes;
 use nethical_protocol::topology::Topology;
 
 use crate::control::ControlClient;
@@ -40,6 +39,7 @@ use crate::rules::tenant_policies::{BundleChangeV1, TenantPolicyCommandV1};
 use crate::rules::topology::TopologyChangeV1;
 use crate::rules::view::Tenant;
 use crate::rules::{AckScope, ChangeResult, ChangeV1, ControlCommandV1, ControlEntryV1, ControlMachine, ErasureV1};
+use crate::runtime::cbor::encoded_bytes;
 use crate::runtime::rpc::{LeaderError, REQUEST_TIMEOUT};
 
 /// Maximum time to wait for all partitions to apply a change before reporting the change as

@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use nethical_protocol::ids::NodeId;
 use nethical_protocol::limits::{ENTRY_BYTES_MAX, UNDO_AGE_S};
-use nethical_protocol::size::page_len;
 use nethical_protocol::time;
 
 use crate::control::ControlClient;
 use crate::control::messages::{UndoPageV1, UndoRequestV1, UndoResponseV1};
 use crate::replicas::leaders::confirmed_leader;
 use crate::rules::invalid;
+use crate::runtime::cbor::page_len;
 
 /// Maximum number of records in one response.
 const RECORDS_MAX: usize = 256;

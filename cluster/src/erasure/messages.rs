@@ -19,6 +19,7 @@ message! {
             /// Sequence number of the key within the partition.
             order: u64,
             /// The key material.
+            #[serde(with = "nethical_protocol::binary::byte_string")]
             key: [u8; 32],
         },
         /// Asks the receiver to return a key.
@@ -56,6 +57,7 @@ message! {
             /// Sequence number of the key within the partition.
             order: u64,
             /// The key material.
+            #[serde(with = "nethical_protocol::binary::byte_string")]
             key: [u8; 32],
         },
         /// Ids of the queried keys that the receiver still stores.
@@ -64,6 +66,10 @@ message! {
         /// the reason.
         Refused(String),
     }
+}
+
+message! {
+    rkyv;
 
     /// Requests the erasure progress of the partitions that the receiver leads.
     struct ErasuresRequestV1 {}
@@ -104,6 +110,8 @@ message! {
 }
 
 leader_responses! {
+    rkyv;
+
     /// One count for each selection, in order.
     CountRecordsResponseV1 = Vec<RecordCountV1>;
 }

@@ -10,6 +10,8 @@ use crate::runtime::message::message;
 use crate::runtime::rpc::leader_responses;
 
 message! {
+    rkyv;
+
     /// Requests that a hold on an agent be placed or lifted.
     struct HoldAgentRequestV1 {
         /// The hold. Its scope must be a single agent.
@@ -82,6 +84,8 @@ message! {
 }
 
 leader_responses! {
+    rkyv;
+
     /// The id of the audit record that the request created, and the number of additional people who
     /// must approve before the hold is lifted.
     HoldAgentResponseV1 = (DecisionId, u8);

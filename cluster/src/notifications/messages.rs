@@ -8,6 +8,8 @@ use crate::runtime::message::message;
 use crate::runtime::rpc::leader_responses;
 
 message! {
+    rkyv;
+
     /// Requests the delivery cursors of channels from a partition's leader.
     struct CursorsRequestV1 {
         /// The partition whose cursors are requested.
@@ -26,6 +28,8 @@ message! {
 }
 
 leader_responses! {
+    rkyv;
+
     /// The id of the partition's audit log, and one cursor per requested channel. The cursors omit
     /// their lists of events that await a retry.
     CursorsResponseV1 = (LogId, Vec<CursorV1>);

@@ -42,6 +42,8 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const AMOUNT_MAX: u64 = 1_000_000_000_000_000;
 
 message! {
+    rkyv;
+
     /// Charges or credits an agent's budgets without a reservation.
     struct ChargeRequestV1 {
         /// The call that is charged, and the request id. Its arguments and costs are ignored.
@@ -83,6 +85,8 @@ message! {
 }
 
 leader_responses! {
+    rkyv;
+
     /// The recorded charge. If the request was already executed, this is the earlier charge.
     ChargeResponseV1 = ChargeReceiptV1;
 }

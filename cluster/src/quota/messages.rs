@@ -13,6 +13,8 @@ use crate::runtime::message::message;
 use crate::runtime::rpc::leader_responses;
 
 message! {
+    rkyv;
+
     /// Reports the actual usage of an action whose estimated cost was reserved.
     struct SettleRequestV1 {
         /// The decision that made the reservation.
@@ -83,6 +85,8 @@ message! {
 }
 
 leader_responses! {
+    rkyv;
+
     /// The result of the settlement. If the same outcome was already reported, this is the result
     /// of the earlier settlement.
     SettleResponseV1 = Settlement;

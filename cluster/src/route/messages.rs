@@ -13,6 +13,8 @@ use crate::runtime::spans::TraceParentV1;
 pub const KIND_FORWARD: u16 = 48;
 
 message! {
+    rkyv;
+
     /// Requests decisions on actions that all belong to one partition. The receiver never forwards
     /// them again.
     struct ForwardRequestV1 {
@@ -46,6 +48,8 @@ message! {
 }
 
 leader_responses! {
+    rkyv;
+
     /// The results of a dry run, one per action, in the order of the request.
     DryRunResponseV1 = Vec<DryRunAnswer>;
 }

@@ -17,7 +17,9 @@ const PER_TENANT_MAX: usize = 16;
 const CHANNELS_MAX: usize = 4_096;
 
 /// A notification channel, as stored in the control state.
-#[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
+)]
 pub struct ChannelV1 {
     /// Revision that created the channel. It is assigned when the command is applied.
     pub id: ControlRevision,
@@ -26,6 +28,7 @@ pub struct ChannelV1 {
     /// The channel's non-secret settings.
     pub spec: ChannelSpec,
     /// The channel's secret settings, encrypted with the cluster's key-encryption key.
+    #[serde(with = "nethical_protocol::binary::byte_string")]
     pub sealed: Vec<u8>,
 }
 

@@ -13,7 +13,9 @@ use super::table::Table;
 use super::{EventV1, RevisedEventV1};
 
 /// The deletion of a tenant.
-#[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
+)]
 pub struct TenantDeletedV1 {
     /// Name of the tenant.
     pub tenant: String,
@@ -31,7 +33,9 @@ pub struct TenantDeletedV1 {
 }
 
 /// A batch of a deleted tenant's agents whose encryption keys must be destroyed.
-#[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
+)]
 pub struct TenantErasedV1 {
     /// Name of the tenant.
     pub tenant: String,

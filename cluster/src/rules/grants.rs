@@ -17,7 +17,9 @@ use crate::runtime::problem::not_found;
 mod tests;
 
 /// An always-allow grant. Its id is the revision that created it.
-#[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
+)]
 pub struct GrantV1 {
     /// The tenant that the grant belongs to.
     pub tenant: String,
@@ -29,6 +31,7 @@ pub struct GrantV1 {
     pub approver: String,
     /// The reason that the person gave, encrypted with the keys of the approval's audit record so
     /// that it is erased with that record. It is empty if no reason was given.
+    #[serde(with = "nethical_protocol::binary::byte_string")]
     pub reason: Vec<u8>,
     /// Log time at which the grant expires, in nanoseconds. It is set when the command is applied.
     pub until_ns: u64,

@@ -22,7 +22,9 @@ use super::{ControlState, EventV1, check_length, invalid};
 const NANOS: u64 = 1_000_000_000;
 
 /// An event about signing keys. The encoding of this version must not change.
-#[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
+)]
 pub enum SigningEventV1 {
     /// A rotation of the cluster's key was requested.
     Asked {
@@ -85,7 +87,9 @@ pub enum SigningEventV1 {
 }
 
 /// A command about signing keys. The encoding of this version must not change.
-#[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
+)]
 pub enum SigningCommandV1 {
     /// Requests a rotation of the cluster's key. As a special case, if the previous rotation is
     /// still in its overlap period and `overlap_s` is 0, the command only ends that overlap.

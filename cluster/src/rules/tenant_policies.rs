@@ -28,7 +28,9 @@ use super::{ControlState, EventV1, RevisedEventV1, check_tenant, invalid};
 const ACTIVATIONS_KEPT_MAX: usize = 16;
 
 /// A requested change to a tenant's bundles.
-#[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
+)]
 pub enum BundleChangeV1 {
     /// Stores and activates a bundle with this text.
     Put(String),
@@ -46,7 +48,9 @@ pub enum BundleChangeV1 {
 }
 
 /// A change to a tenant's bundles that the control group's leader has validated.
-#[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
+)]
 pub struct TenantPolicyCommandV1 {
     /// Name of the tenant.
     pub tenant: String,
@@ -57,7 +61,9 @@ pub struct TenantPolicyCommandV1 {
 }
 
 /// An event about a tenant's bundles. The encoding of this version must not change.
-#[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
+)]
 pub struct TenantPolicyEventV1 {
     /// Name of the tenant.
     pub tenant: String,
@@ -69,7 +75,9 @@ pub struct TenantPolicyEventV1 {
 }
 
 /// A committed change to a tenant's bundles.
-#[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
+)]
 pub enum BundleEventV1 {
     /// A bundle was stored under this digest, with this text.
     Stored(BundleDigest, String),

@@ -12,7 +12,9 @@ use nethical_protocol::topology::{Change, Topology};
 use super::{ControlState, EventV1, invalid};
 
 /// A change to the topology. The encoding of this version must not change.
-#[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
+)]
 pub struct TopologyChangeV1 {
     /// The topology before this change. It is set only in the first topology event.
     pub bootstrapped: Option<Topology>,

@@ -12,10 +12,10 @@ use rkyv::rancor::Error;
 use nethical_env::block_in_place;
 use nethical_protocol::ids::ControlRevision;
 use nethical_protocol::limits::SNAPSHOT_BYTES_MAX;
-use nethical_protocol::size::encoded_bytes;
 
 use super::RevisedEventV1;
 use super::config::Config;
+use crate::runtime::cbor::encoded_bytes;
 
 /// Minimum size of a chunk, which ensures progress with any page size.
 const CHUNK_BYTES_MIN: usize = 16 * 1024;
@@ -23,7 +23,18 @@ const CHUNK_BYTES_MIN: usize = 16 * 1024;
 const SNAPSHOT_IDLE_MAX: Duration = Duration::from_secs(30);
 
 /// The leader's response to a node that fetches the configuration.
-#[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Debug,
+    Clone,
+    Default,
+    PartialEq,
+    Eq,
+    serde::Serialize,
+    serde::Deserialize,
+    rkyv::Archive,
+    rkyv::Serialize,
+    rkyv::Deserialize,
+)]
 pub struct RulesPageV1 {
     /// Newest revision of the control group.
     pub latest: ControlRevision,
@@ -38,7 +49,19 @@ pub struct RulesPageV1 {
 }
 
 /// Identifies an encoded snapshot.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    Default,
+    PartialEq,
+    Eq,
+    serde::Serialize,
+    serde::Deserialize,
+    rkyv::Archive,
+    rkyv::Serialize,
+    rkyv::Deserialize,
+)]
 struct SnapshotIdV1 {
     revision: ControlRevision,
     /// CRC-32C of the encoding. Snapshots of one revision differ if the log was compacted in between.
@@ -47,16 +70,31 @@ struct SnapshotIdV1 {
 }
 
 /// A position in an encoded snapshot.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    Default,
+    PartialEq,
+    Eq,
+    serde::Serialize,
+    serde::Deserialize,
+    rkyv::Archive,
+    rkyv::Serialize,
+    rkyv::Deserialize,
+)]
 pub struct SnapshotCursorV1 {
     id: SnapshotIdV1,
     offset: u64,
 }
 
 /// Consecutive bytes of an encoded snapshot.
-#[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
+)]
 pub struct SnapshotChunkV1 {
     start: SnapshotCursorV1,
+    #[serde(with = "nethical_protocol::binary::byte_string")]
     bytes: Vec<u8>,
 }
 

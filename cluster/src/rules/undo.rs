@@ -29,7 +29,9 @@ const AGE_NS: u64 = UNDO_AGE_S * 1_000_000_000;
 const OPEN_END: u64 = u64::MAX;
 
 /// A configuration item and the value that it had before a change.
-#[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
+)]
 pub enum PreviousValueV1 {
     /// The tenant did not exist.
     Created,
@@ -102,7 +104,9 @@ impl PreviousValueV1 {
 }
 
 /// The undo record of one change.
-#[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
+)]
 pub struct UndoV1 {
     /// The tenant that owns the changed item, or empty for a cluster-wide item.
     pub tenant: String,

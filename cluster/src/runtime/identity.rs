@@ -26,9 +26,10 @@ use crate::runtime::state_file::{DIR, StateFile};
 
 const FILE: StateFile = StateFile { name: "identity", kind: 107 };
 
-/// The identity of this node. The layout must not change, because this is the on-disk format of the
-/// identity file.
-#[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+/// The identity of this node, as stored in the identity file.
+#[derive(
+    Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
+)]
 pub struct Identity {
     pub(super) node: NodeId,
     pub(super) cluster: String,
@@ -206,15 +207,16 @@ mod tests {
         identity.save(&disk).await.expect("saved");
         let bytes = nethical_env::read_all(&*disk, "state/identity").await.expect("the file");
         let pinned = concat!(
-            "4e54484c01006b0071000000000000002121d5fb", // frame header
-            "000000000100010000000300",                 // items of `incarnations`
-            "01000000",                                 // items of `lost`
-            "0200000000000000",                         // `node`
-            "62616e6bffffffff",                         // `cluster`, inline
-            "e0ffffff02000000",                         // `incarnations`: offset and length
-            "e4ffffff01000000",                         // `lost`: offset and length
-            "0707070707070707070707070707070707070707070707070707070707070707", // `keyring_id`
-            "010808080808080808080808080808080808080808080808080808080808080808", // `cluster_id`
+            "4e54484c01006b0087000000000000004f76034d", // frame header
+            "a6",                                       // a map with six entries
+            "646e6f646502",                             // `node`: 2
+            "67636c75737465726462616e6b",               // `cluster`: "bank"
+            "6c696e6361726e6174696f6e73a200010103",     // `incarnations`: {0: 1, 1: 3}
+            "646c6f73748101",                           // `lost`: [1]
+            "6a6b657972696e675f69649820",               // `keyring_id`, an array of 32 items
+            "0707070707070707070707070707070707070707070707070707070707070707",
+            "6a636c75737465725f69649820", // `cluster_id`, an array of 32 items
+            "0808080808080808080808080808080808080808080808080808080808080808",
         );
         assert_eq!(hex::encode(bytes), pinned);
     }

@@ -23,6 +23,8 @@ pub const KIND_RELAY: u16 = 46;
 pub const KIND_RELAYED: u16 = 47;
 
 message! {
+    rkyv;
+
     /// Asks the receiver to pass a request on to another node, on the same lane.
     struct RelayRequestV1 {
         /// The destination.

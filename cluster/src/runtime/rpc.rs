@@ -136,7 +136,9 @@ pub(crate) use rpcs;
 pub type LeaderResponse<T> = Result<T, LeaderError>;
 
 /// The error returned by a request to a group's leader.
-#[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
+)]
 pub enum LeaderError {
     /// The receiver cannot respond as leader, so the sender should retry. Contains the id of the
     /// node to try next, if known.
@@ -322,8 +324,14 @@ impl Rpc {
 }
 
 /// Defines type aliases for [`LeaderResponse`], each written as `Name = Value;`. No two aliases may
-/// use the same value type.
+/// use the same value type. They are encoded with CBOR, or with rkyv if the first line is `rkyv;`.
 macro_rules! leader_responses {
+    (rkyv; $($(#[$doc:meta])* $name:ident = $value:ty;)*) => {$(
+        $(#[$doc])*
+        pub type $name = $crate::runtime::rpc::LeaderResponse<$value>;
+
+        $crate::runtime::message::encoded!(rkyv; $name);
+    )*};
     ($($(#[$doc:meta])* $name:ident = $value:ty;)*) => {$(
         $(#[$doc])*
         pub type $name = $crate::runtime::rpc::LeaderResponse<$value>;

@@ -28,6 +28,8 @@ use crate::runtime::message::message;
 pub const TARGET: &str = "nethical::spans";
 
 message! {
+    rkyv;
+
     /// The `traceparent` of a sampled trace (W3C Trace Context, section 3.2).
     struct TraceParentV1 {
         /// Id of the trace.

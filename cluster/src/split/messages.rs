@@ -7,6 +7,8 @@ use crate::runtime::message::message;
 use crate::runtime::rpc::leader_responses;
 
 message! {
+    rkyv;
+
     /// Requests a page of the control state (the cluster's configuration) that a partition has
     /// applied.
     struct RulesCopyRequestV1 {
@@ -77,6 +79,8 @@ message! {
 }
 
 leader_responses! {
+    rkyv;
+
     /// Whether the partition's backup has caught up.
     BackedUpResponseV1 = BackedUpV1;
     /// The requested page.

@@ -29,6 +29,8 @@ use crate::stats::Stats;
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 message! {
+    rkyv;
+
     /// Requests a node's alarms.
     struct AlarmsRequestV1 {}
 

@@ -9,8 +9,8 @@ use parking_lot::Mutex;
 
 use nethical_protocol::api::RefusedCall;
 use nethical_protocol::limits::{MESSAGE_PAGE_BYTES_MAX, REFUSALS_PER_TENANT_MAX, REFUSALS_TENANTS_MAX};
-use nethical_protocol::size::page_len;
 
+use crate::runtime::cbor::page_len;
 use crate::stats::messages::RefusalV1;
 
 /// Refused calls, keyed by tenant. Calls without a known tenant are stored together under the empty

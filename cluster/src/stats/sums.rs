@@ -62,6 +62,8 @@ const ROWS_DEFAULT: usize = 50;
 const ROWS_MAX: usize = 1_000;
 
 message! {
+    rkyv;
+
     /// Requests a partition's aggregates.
     struct SumsRequestV1 {
         /// The partition to query.
@@ -93,9 +95,11 @@ message! {
     }
 }
 
-encoded!(HourFile);
+encoded!(rkyv; HourFile);
 
 leader_responses! {
+    rkyv;
+
     /// The partition's aggregates.
     SumsResponseV1 = SumsV1;
 }

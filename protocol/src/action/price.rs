@@ -9,6 +9,7 @@ use serde_with::skip_serializing_none;
 use utoipa::ToSchema;
 
 use super::money;
+use crate::binary::strict_only_in_text;
 
 /// Unit for the total number of tokens in a call.
 pub const TOKENS: &str = "tokens";
@@ -72,7 +73,7 @@ pub struct Listing {
     rkyv::Deserialize,
     ToSchema,
 )]
-#[serde(deny_unknown_fields)]
+#[serde(deny_unknown_fields, remote = "Self")]
 pub struct Rates {
     /// Price of uncached input tokens.
     pub input: u64,
@@ -85,6 +86,8 @@ pub struct Rates {
     /// `input` as in the model's built-in price, or equals `input` if there is no built-in price.
     pub cache_write: Option<u64>,
 }
+
+strict_only_in_text!(Rates);
 
 /// Alternative prices for calls with a long input. They apply to all tokens of such a call.
 #[derive(
@@ -100,7 +103,7 @@ pub struct Rates {
     rkyv::Deserialize,
     ToSchema,
 )]
-#[serde(deny_unknown_fields)]
+#[serde(deny_unknown_fields, remote = "Self")]
 pub struct LongContext {
     /// These prices apply to calls with more than this number of input tokens.
     pub above_tokens: u64,
@@ -108,12 +111,14 @@ pub struct LongContext {
     pub per_million: Rates,
 }
 
+strict_only_in_text!(LongContext);
+
 /// The price of a model.
 #[skip_serializing_none]
 #[derive(
     Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
 )]
-#[serde(deny_unknown_fields)]
+#[serde(deny_unknown_fields, remote = "Self")]
 pub struct Price {
     /// Currency unit of the prices, such as `usd_micros`.
     pub unit: String,
@@ -126,6 +131,8 @@ pub struct Price {
     /// Maximum number of output tokens that the model generates.
     pub output_tokens_max: Option<u64>,
 }
+
+strict_only_in_text!(Price);
 
 /// Token counts of one model call.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

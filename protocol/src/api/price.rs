@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::action::price::{CostSource, Price};
+use crate::binary::strict_only_in_text;
 use crate::control::ControlAck;
 
 operations! {
@@ -64,10 +65,12 @@ pub struct PriceTable {
     rkyv::Deserialize,
     ToSchema,
 )]
-#[serde(default, deny_unknown_fields)]
+#[serde(default, deny_unknown_fields, remote = "Self")]
 pub struct PriceChange {
     /// The prices to set, keyed by model name.
     pub set: BTreeMap<String, Price>,
     /// Models whose prices are removed.
     pub remove: Vec<String>,
 }
+
+strict_only_in_text!(PriceChange);

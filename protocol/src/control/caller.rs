@@ -122,7 +122,19 @@ pub struct Caller {
 
 /// The attributes that determine which holds a caller may weaken or lift. The caller's name also
 /// matters, but is not stored here.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    Default,
+    PartialEq,
+    Eq,
+    Serialize,
+    Deserialize,
+    rkyv::Archive,
+    rkyv::Serialize,
+    rkyv::Deserialize,
+)]
 pub struct HoldAuthority {
     /// Whether the caller's credential is valid for all tenants.
     pub is_cluster_wide: bool,

@@ -108,17 +108,23 @@ pub fn claim_of(text: &str) -> Option<&str> {
     text.strip_prefix('{')?.strip_suffix('}')
 }
 
-/// Serde adapter that stores a JSON object as a string, because the binary format of the stored
-/// configuration cannot represent JSON values.
+/// Serde adapter that stores a JSON object as a string. The binary form contains that string
+/// unchanged.
 mod object {
     use super::*;
 
     pub(super) fn serialize<S: Serializer>(text: &str, serializer: S) -> Result<S::Ok, S::Error> {
+        if !serializer.is_human_readable() {
+            return serializer.serialize_str(text);
+        }
         let value: Value = serde_json::from_str(text).unwrap_or_else(|_| Value::String(text.to_owned()));
         value.serialize(serializer)
     }
 
     pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
+        if !deserializer.is_human_readable() {
+            return String::deserialize(deserializer);
+        }
         Ok(match Value::deserialize(deserializer)? {
             Value::String(text) => text,
             value => value.to_string(),

@@ -102,7 +102,9 @@ word_enum! {
 
 /// A time zone's offset from UTC. In a list of offsets, each applies from its `from_s` until the
 /// next offset begins.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
+)]
 pub struct ZoneOffset {
     /// Time from which the offset applies, in seconds since the Unix epoch.
     pub from_s: i64,
@@ -167,6 +169,7 @@ word_enum! {
 #[derive(
     Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
 )]
+#[serde(remote = "Self")]
 pub struct LimitSpec {
     /// The limit's name, unique within the tenant.
     #[schema(value_type = schema::Name)]
@@ -231,6 +234,36 @@ pub struct LimitSpec {
     /// limit. After a change of zone, they begin with the offsets of the earlier zone.
     #[serde(skip)]
     pub offsets: Vec<ZoneOffset>,
+}
+
+/// The binary form of a [`LimitSpec`]. It includes `offsets`, which the JSON form omits because
+/// callers must not set it.
+#[derive(Serialize, Deserialize)]
+struct BinaryLimitSpec {
+    #[serde(with = "LimitSpec")]
+    spec: LimitSpec,
+    offsets: Vec<ZoneOffset>,
+}
+
+// With `remote = "Self"`, serde derives the JSON form as inherent functions, which take precedence
+// over the trait methods in the calls below.
+impl Serialize for LimitSpec {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        if serializer.is_human_readable() {
+            return LimitSpec::serialize(self, serializer);
+        }
+        BinaryLimitSpec { spec: self.clone(), offsets: self.offsets.clone() }.serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for LimitSpec {
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        if deserializer.is_human_readable() {
+            return LimitSpec::deserialize(deserializer);
+        }
+        let BinaryLimitSpec { spec, offsets } = BinaryLimitSpec::deserialize(deserializer)?;
+        Ok(Self { offsets, ..spec })
+    }
 }
 
 impl LimitSpec {

@@ -7,6 +7,7 @@
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use utoipa::ToSchema;
 
+use crate::binary::strict_only_in_text;
 use crate::error::{Code, Problem};
 use crate::ids::KeyedId;
 use crate::limits::{NAME_BYTES_MAX, RETENTION_S_MAX, RETENTION_S_MIN};
@@ -139,7 +140,7 @@ impl<'de> Deserialize<'de> for Age {
     rkyv::Deserialize,
     ToSchema,
 )]
-#[serde(default, deny_unknown_fields)]
+#[serde(default, deny_unknown_fields, remote = "Self")]
 pub struct RetentionSpec {
     /// Retention period for actions by agents of low or normal risk that were allowed without
     /// obligations and within all limits.
@@ -153,6 +154,8 @@ pub struct RetentionSpec {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub administrative: Option<Age>,
 }
+
+strict_only_in_text!(RetentionSpec);
 
 impl RetentionSpec {
     /// Checks that each period is within the allowed range.
@@ -295,7 +298,9 @@ pub(crate) fn check_text(what: &str, text: &str) -> Result<(), Problem> {
 }
 
 /// Scope of a legal hold within its tenant.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
+)]
 pub enum LegalScope {
     /// All records of the tenant.
     Tenant,

@@ -7,6 +7,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use crate::binary::strict_only_in_text;
 use crate::error::{Code, Problem};
 
 /// Service level targets of a tenant.
@@ -23,7 +24,7 @@ use crate::error::{Code, Problem};
     rkyv::Deserialize,
     ToSchema,
 )]
-#[serde(default, deny_unknown_fields)]
+#[serde(default, deny_unknown_fields, remote = "Self")]
 pub struct SlaTargets {
     /// Target availability over 30 days, in parts per million. Availability is the fraction of
     /// responses that are decisions instead of failures.
@@ -36,6 +37,8 @@ pub struct SlaTargets {
     #[schema(minimum = 1, maximum = 30000)]
     pub p99_ms: u32,
 }
+
+strict_only_in_text!(SlaTargets);
 
 impl Default for SlaTargets {
     fn default() -> Self {

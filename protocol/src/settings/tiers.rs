@@ -4,6 +4,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use crate::binary::strict_only_in_text;
 use crate::error::{Code, Problem};
 use crate::settings::retention::Age;
 
@@ -85,7 +86,7 @@ impl TierSchedule {
     rkyv::Deserialize,
     ToSchema,
 )]
-#[serde(default, deny_unknown_fields)]
+#[serde(default, deny_unknown_fields, remote = "Self")]
 pub struct TierAges {
     /// How long records stay in the hot storage tier, measured from each record's timestamp.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -95,6 +96,8 @@ pub struct TierAges {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub warm: Option<Age>,
 }
+
+strict_only_in_text!(TierAges);
 
 impl TierAges {
     /// Checks that both ages are within the allowed range and that `warm` is not less than `hot`.

@@ -99,7 +99,7 @@ impl HomeSpec {
 }
 
 /// A home with its partitions.
-#[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Home {
     /// The home's settings.
     pub spec: HomeSpec,
@@ -137,7 +137,7 @@ impl Home {
 }
 
 /// A migration of hash slots, with their agents' state, between two partitions of the same home.
-#[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Handoff {
     /// The handoff's id, which is the topology's version number (`epoch`) at the time when the
     /// handoff was planned. Later handoffs have higher ids.
@@ -154,7 +154,9 @@ pub struct Handoff {
 }
 
 /// Determines which partition may serve the slots that the source of a handoff has released.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
+)]
 pub enum HandoffDecision {
     /// The receiving partition has stored the slots' state, and must adopt the slots.
     Commit,

@@ -34,7 +34,9 @@ const RESTORES_MAX: usize = (u32::MAX / ERA_NONCES) as usize - 2;
 
 /// The record of one restore from backup. A restore starts a new era for all of the cluster's audit
 /// logs at once.
-#[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
+)]
 pub struct Restore {
     /// Time of the restore, in nanoseconds since 1970.
     pub at_ns: u64,

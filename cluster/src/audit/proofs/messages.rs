@@ -51,10 +51,11 @@ message! {
     /// A replica's response to a [`PublishedRequestV1`].
     enum PublishedResponseV1 {
         /// The content of the requested resource or checkpoint.
-        Found(Vec<u8>),
+        Found(#[serde(with = "nethical_protocol::binary::byte_string")] Vec<u8>),
         /// A leaf and its inclusion proof.
         Receipt {
             /// The canonical encoding of the leaf.
+            #[serde(with = "nethical_protocol::binary::byte_string")]
             leaf: Vec<u8>,
             /// The inclusion proof in text form (c2sp.org/tlog-proof).
             proof: String,

@@ -8,6 +8,8 @@ use crate::runtime::message::{encoded, message};
 use crate::runtime::rpc::leader_responses;
 
 message! {
+    rkyv;
+
     /// Requests a range of leaves and bodies from a Raft group's audit log.
     struct LeavesRequestV1 {
         /// The Raft group that owns the log.
@@ -80,9 +82,11 @@ message! {
     }
 }
 
-encoded!(SearchResult);
+encoded!(rkyv; SearchResult);
 
 leader_responses! {
+    rkyv;
+
     /// The bodies of the requested leaves, in order. The response may end before the last requested
     /// leaf.
     OpenBodiesResponseV1 = Vec<OpenedBodyV1>;

@@ -16,12 +16,12 @@ use nethical_env::timeout;
 use nethical_protocol::api::{FsckDamage, FsckGap, FsckList, FsckNode};
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::limits::MESSAGE_PAGE_BYTES_MAX;
-use nethical_protocol::size::page_len;
 use nethical_protocol::{buggify, probe};
 
 use crate::audit::reader::messages::{LeavesV1, RecordsRequestV1};
 use crate::audit::storage::AuditStorage;
 use crate::audit::storage::messages::FsckRequestV1;
+use crate::runtime::cbor::page_len;
 
 /// Time in milliseconds from the start of one pass to the start of the next.
 const EVERY_MS: u64 = 6 * 60 * 60 * 1_000;

@@ -18,11 +18,11 @@ use nethical_protocol::api::{FailedMove, TierList, TierView};
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::limits::MESSAGE_PAGE_BYTES_MAX;
 use nethical_protocol::probe;
-use nethical_protocol::size::page_len;
 
 use crate::audit::storage::AuditStorage;
 use crate::audit::storage::messages::TiersRequestV1;
 use crate::audit::storage::segment_ages::{Ages, ObjectStoreAges};
+use crate::runtime::cbor::page_len;
 
 pub use nethical_audit_store::drop_rule::Rule;
 

@@ -22,6 +22,8 @@ use crate::stats::Stats;
 use crate::stats::sums::{self, malformed};
 
 message! {
+    rkyv;
+
     /// Requests a partition's decision counts, with each agent's contribution bounded.
     struct BoundedSumsRequestV1 {
         /// The partition.
@@ -38,6 +40,8 @@ message! {
 }
 
 leader_responses! {
+    rkyv;
+
     /// One count per key, followed by a count of all other decisions.
     BoundedSumsResponseV1 = Vec<u64>;
 }

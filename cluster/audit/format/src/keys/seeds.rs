@@ -36,13 +36,16 @@ const AT_REST: &[u8] = b"nethical seeds at rest 1";
 const IN_FORCE: u64 = u64::MAX;
 
 /// A seed of the cluster's signing key.
-#[derive(Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
+)]
 pub struct ClusterSeed {
     /// The generation of the signing key that this seed belongs to.
     pub generation: u32,
     /// The control group's Raft term when the seed was generated.
     pub term: u64,
     /// The secret Ed25519 seed.
+    #[serde(with = "nethical_protocol::binary::byte_string")]
     pub seed: [u8; KEY_BYTES],
 }
 
