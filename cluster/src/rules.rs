@@ -362,7 +362,7 @@ pub(crate) enum AckScope {
     Nobody,
 }
 
-/// A committed change to the control state. The encoding of this version must not change.
+/// A committed change to the control state.
 #[derive(
     Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
 )]
@@ -785,7 +785,9 @@ impl RevisedEventV1 {
 
 /// A human-readable summary of a revision for the audit trail. The summary remains available after
 /// compaction has dropped the event.
-#[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
+)]
 pub struct ChangeSummaryV1 {
     /// The revision.
     pub revision: ControlRevision,
@@ -807,7 +809,9 @@ pub struct ChangeSummaryV1 {
 
 /// The replicated state of the control group: the configuration, to which it dereferences, and an
 /// undo log of earlier values.
-#[derive(Debug, Clone, Default, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Debug, Clone, Default, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
+)]
 pub struct ControlState {
     config: Config,
     now_ns: u64,

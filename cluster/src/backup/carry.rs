@@ -360,7 +360,7 @@ mod tests {
         let point = after(&ControlState::default(), vec![put_tenant("bank"), ControlCommandV1::SetLegalHold(hold)]);
         let newest = without_bank(&point);
 
-        let encoded = |state: &ControlState| rkyv::to_bytes::<rkyv::rancor::Error>(state).expect("encoded");
+        let encoded = |state: &ControlState| crate::runtime::cbor::encode(state);
         let restored = restored(&point, &newest);
         assert!(has_key(&encoded(&point)) && !has_key(&encoded(&restored)));
         assert!(view(&restored).ended().get("bank").is_some_and(|deleted| deleted.last.is_some()));

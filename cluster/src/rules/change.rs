@@ -2,16 +2,18 @@
 //! requests and records of bootstrapped partitions.
 
 use bytes::Bytes;
-use rkyv::rancor::Error;
 
 use nethical_protocol::error::Problem;
 use nethical_protocol::ids::{ControlRevision, GroupId};
 
 use super::ControlCommandV1;
+use crate::runtime::cbor;
 
-/// An entry in the control group's Raft log. The encoding of this version must not change.
+/// An entry in the control group's Raft log.
 #[allow(clippy::large_enum_variant, reason = "administrative changes are rare")]
-#[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
+)]
 pub enum ControlEntryV1 {
     /// A change to the control state.
     Change(ChangeV1),
@@ -35,13 +37,15 @@ pub enum ControlEntryV1 {
 impl ControlEntryV1 {
     /// Encodes the entry.
     pub fn to_bytes(&self) -> Bytes {
-        Bytes::from(rkyv::to_bytes::<Error>(self).expect("encoding into memory cannot fail").into_vec())
+        Bytes::from(cbor::encode(self))
     }
 }
 
 /// A change that an administrator requested, after the leader has added the time and any newly
 /// generated keys.
-#[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
+)]
 pub struct ChangeV1 {
     /// The leader's wall-clock time, in nanoseconds since the Unix epoch.
     pub now_ns: u64,

@@ -62,7 +62,9 @@ impl ChannelV1 {
 }
 
 /// All channels, keyed by tenant and name.
-#[derive(Debug, Clone, Default, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Debug, Clone, Default, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
+)]
 pub struct Channels(Table<(String, String), Arc<ChannelV1>>);
 
 impl Channels {

@@ -26,7 +26,18 @@ use nethical_protocol::ids::LogId;
 pub const CHECKPOINTS_MAX: usize = 1_024;
 
 /// The newest checkpoint that the cluster log contains for a partition's audit log.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    serde::Serialize,
+    serde::Deserialize,
+    rkyv::Archive,
+    rkyv::Serialize,
+    rkyv::Deserialize,
+)]
 pub struct LatestCheckpoint {
     /// Number of leaves that the checkpoint covers.
     pub size: u64,
@@ -34,9 +45,10 @@ pub struct LatestCheckpoint {
     pub index: u64,
 }
 
-/// The state of the cluster log, as stored in a snapshot. The encoding of this version must not
-/// change.
-#[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+/// The state of the cluster log, as stored in a snapshot.
+#[derive(
+    Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
+)]
 pub struct ClusterLogV1 {
     leaves: u64,
     frontier: Vec<Hash>,

@@ -11,7 +11,6 @@ use std::sync::Arc;
 
 use nethical_protocol::control::{Credential, HoldScope, LimitSpec, TenantSpec};
 use nethical_protocol::ids::{ControlRevision, KeyedId, LimitNumber};
-use nethical_protocol::size::encoded_bytes;
 use nethical_protocol::topology::{Change, Topology};
 
 use super::blocklist::{self, Blocks};
@@ -31,20 +30,24 @@ use super::signing_keys::Signing;
 use super::table::{Table, Tombstones};
 use super::tenant_policies::TenantBundles;
 use super::{ChangeSummaryV1, ErasureV1, EventV1, RevisedEventV1};
+use crate::runtime::cbor::encoded_bytes;
 
 /// A tenant, as stored in the control state.
-#[derive(Debug, Clone, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(Debug, Clone, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct StoredTenant {
     /// The tenant's name and settings.
     pub spec: TenantSpec,
     /// The tenant's secret key, encrypted with a key-encryption key.
+    #[serde(with = "nethical_protocol::binary::byte_string")]
     pub wrapped_key: Vec<u8>,
     /// Revision that last changed the tenant.
     pub revision: ControlRevision,
 }
 
 /// The cluster's configuration at one revision.
-#[derive(Debug, Clone, Default, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Debug, Clone, Default, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
+)]
 pub struct Config {
     pub(super) tenants: Table<String, Arc<StoredTenant>>,
     /// The deleted tenants whose agents have not all been erased. A lagging partition may still

@@ -14,10 +14,10 @@ use nethical_protocol::control::{Credential, CredentialMatch, KEY_PREFIX, Lineag
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::ControlRevision;
 use nethical_protocol::limits::{CREDENTIAL_AGENTS_MAX, CREDENTIALS_PER_TENANT_MAX, KEY_OVERLAP_S_MAX, NAME_BYTES_MAX};
-use nethical_protocol::size::encoded_bytes;
 
 use super::table::{Index, Table, Tombstones};
 use super::{ControlState, EventV1, RevisedEventV1, check_name, invalid};
+use crate::runtime::cbor::encoded_bytes;
 
 pub mod cascade;
 pub mod issuers;
@@ -33,7 +33,9 @@ const TENANT_BYTES_MAX: u64 = 12 * 1024 * 1024;
 pub(super) const EVICTION_THRESHOLD: usize = 1_024;
 
 /// All credentials that have not been revoked, including expired credentials.
-#[derive(Debug, Clone, Default, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Debug, Clone, Default, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
+)]
 pub struct Credentials {
     held: Table<String, Arc<Credential>>,
     /// Maps each client certificate name to its credential id.
@@ -51,6 +53,7 @@ pub struct Credentials {
     pub(super) revoked: Tombstones<String, ()>,
     /// The results of recent cascading revocations, oldest first. Only responses use them, so
     /// snapshots omit them.
+    #[serde(skip)]
     #[rkyv(with = Skip)]
     cascades: Arc<VecDeque<Cascade>>,
 }
@@ -211,9 +214,10 @@ fn expiry_key(credential: &Credential) -> (u64, String) {
     (until_ns, credential.id.clone())
 }
 
-/// Returns a credential's encoded size without its lineage, which changes when its parent is revoked.
+/// Returns a credential's encoded size without the fields that change while it is stored: its
+/// lineage, when its parent is revoked, and its expiry, when it is rotated.
 pub(super) fn counted_bytes(credential: &Credential) -> u64 {
-    (encoded_bytes(credential) - encoded_bytes(&credential.lineage)) as u64
+    encoded_bytes(&Credential { until_ns: 0, lineage: Default::default(), ..credential.clone() }) as u64
 }
 
 /// Returns the SHA-256 digest by which an API key is recognized.

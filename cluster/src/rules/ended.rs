@@ -51,7 +51,9 @@ pub struct TenantErasedV1 {
 }
 
 /// The state of a deleted tenant.
-#[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
+)]
 pub struct DeletedTenant {
     /// Revision that deleted the tenant.
     pub revision: ControlRevision,
@@ -65,7 +67,18 @@ pub struct DeletedTenant {
 }
 
 /// The deleted tenants, keyed by name.
-#[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Debug,
+    Clone,
+    Default,
+    PartialEq,
+    Eq,
+    serde::Serialize,
+    serde::Deserialize,
+    rkyv::Archive,
+    rkyv::Serialize,
+    rkyv::Deserialize,
+)]
 pub struct DeletedTenants(Table<String, DeletedTenant>);
 
 impl DeletedTenants {

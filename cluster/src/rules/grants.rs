@@ -38,7 +38,9 @@ pub struct GrantV1 {
 }
 
 /// The grants that have not been removed. Some may have expired.
-#[derive(Debug, Clone, Default, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Debug, Clone, Default, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
+)]
 pub struct Grants {
     by_id: Table<ControlRevision, Arc<GrantV1>>,
     by_tenant: Index<ControlRevision>,

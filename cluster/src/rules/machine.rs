@@ -4,7 +4,6 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use rkyv::rancor::Error;
 
 use nethical_env::Fault;
 use nethical_protocol::ids::GroupId;
@@ -15,9 +14,10 @@ use nethical_raft::types::Reply;
 use super::{ControlEntryV1, ControlState};
 use crate::rules::cluster_log::{ClusterLog, ClusterLogV1};
 use crate::rules::signing_keys::EventPosition;
+use crate::runtime::cbor;
 
-/// The contents of a snapshot. The encoding of this version must not change.
-#[derive(rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+/// The contents of a snapshot.
+#[derive(serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 struct ControlSnapshotV1 {
     state: ControlState,
     log: ClusterLogV1,
@@ -49,16 +49,16 @@ impl ControlMachine {
     /// # Errors
     /// Fails if the snapshot cannot be decoded.
     pub fn edit_snapshot<T>(bytes: &[u8], edit: impl FnOnce(&mut ControlState) -> T) -> Result<(Vec<u8>, T), Fault> {
-        let mut snapshot = rkyv::from_bytes::<ControlSnapshotV1, Error>(bytes)
+        let mut snapshot = cbor::decode::<ControlSnapshotV1>(bytes)
             .map_err(|error| Fault(format!("cannot decode a snapshot of the cluster's configuration: {error}")))?;
         let result = edit(&mut snapshot.state);
-        Ok((rkyv::to_bytes::<Error>(&snapshot).expect("encoding into memory cannot fail").into_vec(), result))
+        Ok((cbor::encode(&snapshot), result))
     }
 }
 
 impl Machine for ControlMachine {
     fn apply(&mut self, term: u64, index: u64, payload: &Bytes, wanted: bool) -> Result<Reply, Fault> {
-        let entry = rkyv::from_bytes::<ControlEntryV1, Error>(payload).map_err(|error| {
+        let entry = cbor::decode::<ControlEntryV1>(payload).map_err(|error| {
             Fault(format!(
                 "cannot decode a committed change to the cluster's configuration: \
                 {error}"
@@ -89,11 +89,11 @@ impl Machine for ControlMachine {
     fn snapshot(&mut self) -> SnapshotEncoder {
         let bootstrapped = self.bootstrapped.iter().copied().collect();
         let snapshot = ControlSnapshotV1 { state: self.state.clone(), log: self.log.to_snapshot(), bootstrapped };
-        Box::new(move || Ok(rkyv::to_bytes::<Error>(&snapshot).expect("encoding into memory cannot fail").into_vec()))
+        Box::new(move || Ok(cbor::encode(&snapshot)))
     }
 
     fn restore(&mut self, bytes: &[u8]) -> Result<(), Fault> {
-        let snapshot = rkyv::from_bytes::<ControlSnapshotV1, Error>(bytes)
+        let snapshot = cbor::decode::<ControlSnapshotV1>(bytes)
             .map_err(|error| Fault(format!("cannot decode a snapshot of the cluster's configuration: {error}")))?;
         self.state = snapshot.state;
         self.bootstrapped = snapshot.bootstrapped.into_iter().collect();

@@ -297,8 +297,8 @@ proptest! {
                 state.compact(ControlRevision(state.revision().0.saturating_sub(lag)), u64::MAX);
             }
             if reads == 0 {
-                let snapshot = rkyv::to_bytes::<rkyv::rancor::Error>(&state).expect("it encodes");
-                state = rkyv::from_bytes::<ControlState, rkyv::rancor::Error>(&snapshot).expect("it decodes");
+                let snapshot = crate::runtime::cbor::encode(&state);
+                state = crate::runtime::cbor::decode::<ControlState>(&snapshot).expect("it decodes");
             }
         }
         state.compact(state.revision(), 0);

@@ -21,7 +21,7 @@ use super::{ControlState, EventV1, check_length, invalid};
 
 const NANOS: u64 = 1_000_000_000;
 
-/// An event about signing keys. The encoding of this version must not change.
+/// An event about signing keys.
 #[derive(
     Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
 )]
@@ -86,7 +86,7 @@ pub enum SigningEventV1 {
     },
 }
 
-/// A command about signing keys. The encoding of this version must not change.
+/// A command about signing keys.
 #[derive(
     Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
 )]
@@ -143,7 +143,9 @@ pub struct EventPosition {
 }
 
 /// One generation of the cluster's key with its history.
-#[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
+)]
 pub struct ClusterKey {
     /// The generation's number, public key and range of leaves in the cluster log.
     pub generation: Generation,
@@ -160,7 +162,9 @@ pub struct ClusterKey {
 }
 
 /// A key rotation that has been requested but not yet carried out.
-#[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
+)]
 pub struct PendingRotation {
     /// Reason for the rotation.
     pub reason: String,
@@ -171,7 +175,9 @@ pub struct PendingRotation {
 }
 
 /// A node's current or former cosigning key.
-#[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
+)]
 pub struct CosignerKey {
     /// Public key.
     pub public: [u8; 32],
@@ -184,7 +190,18 @@ pub struct CosignerKey {
 }
 
 /// All signing keys and their history.
-#[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Debug,
+    Clone,
+    Default,
+    PartialEq,
+    Eq,
+    serde::Serialize,
+    serde::Deserialize,
+    rkyv::Archive,
+    rkyv::Serialize,
+    rkyv::Deserialize,
+)]
 pub struct Signing {
     keys: Vec<ClusterKey>,
     asked: Option<PendingRotation>,

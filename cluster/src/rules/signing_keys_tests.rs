@@ -134,13 +134,3 @@ fn all_cosigning_keys_are_retained_and_only_the_newest_can_be_rotated() {
     assert_eq!(keys, [(1, Some(NANOS)), (2, Some(3 * NANOS)), (3, None)]);
     assert_eq!((signing.cosigner(2).map(|key| key.public[0]), signing.cosigner(3)), (Some(3), None));
 }
-
-/// An encoded enum is as large as its largest variant, so a larger signing variant would change the
-/// layout of all stored events.
-#[test]
-fn signing_events_and_commands_are_no_larger_than_other_variants() {
-    use nethical_protocol::control::LimitSpec;
-    use rkyv::Archived;
-    assert!(size_of::<Archived<SigningEventV1>>() <= size_of::<Archived<LimitSpec>>());
-    assert!(size_of::<Archived<SigningCommandV1>>() <= size_of::<Archived<LimitSpec>>());
-}

@@ -7,6 +7,7 @@
 //!
 //! Copying a node clones up to 16 values, so large values should be in an `Arc`.
 
+use std::collections::BTreeMap;
 use std::ops::{Deref, DerefMut};
 
 use imbl::OrdMap;
@@ -18,7 +19,7 @@ use rkyv::{Archive, Deserialize, Place, Serialize};
 
 use nethical_protocol::ids::ControlRevision;
 
-/// A persistent ordered map. It is encoded as the list of its entries.
+/// A persistent ordered map. It is encoded like a `BTreeMap`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Table<K: Ord, V>(OrdMap<K, V>);
 
@@ -99,6 +100,23 @@ impl<'a, K: Ord, V> IntoIterator for &'a Table<K, V> {
     }
 }
 
+impl<K: serde::Serialize + Ord, V: serde::Serialize> serde::Serialize for Table<K, V> {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_map(self.0.iter())
+    }
+}
+
+impl<'de, K, V> serde::Deserialize<'de> for Table<K, V>
+where
+    K: serde::Deserialize<'de> + Ord + Clone,
+    V: serde::Deserialize<'de> + Clone,
+{
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let entries: BTreeMap<K, V> = serde::Deserialize::deserialize(deserializer)?;
+        Ok(Self(entries.into_iter().collect()))
+    }
+}
+
 impl<K: Archive + Ord, V: Archive> Archive for Table<K, V> {
     type Archived = ArchivedVec<Entry<K::Archived, V::Archived>>;
     type Resolver = VecResolver;
@@ -139,7 +157,8 @@ where
 
 /// The items that were removed recently. A tombstone distinguishes a repeated removal from the
 /// removal of an item that never existed.
-#[derive(Debug, Clone, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(Debug, Clone, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[serde(bound(deserialize = "K: serde::Deserialize<'de> + Clone, V: serde::Deserialize<'de> + Clone"))]
 pub struct Tombstones<K: Ord, V> {
     by_key: Table<K, (ControlRevision, V)>,
     by_revision: Table<ControlRevision, K>,

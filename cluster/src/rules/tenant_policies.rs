@@ -60,7 +60,7 @@ pub struct TenantPolicyCommandV1 {
     pub change: BundleChangeV1,
 }
 
-/// An event about a tenant's bundles. The encoding of this version must not change.
+/// An event about a tenant's bundles.
 #[derive(
     Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
 )]
@@ -110,7 +110,7 @@ impl TenantPolicyEventV1 {
 }
 
 /// A bundle that a tenant has stored.
-#[derive(Debug, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(Debug, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct TenantBundle {
     /// Text of the bundle.
     pub text: String,
@@ -118,6 +118,7 @@ pub struct TenantBundle {
     pub stored: ControlRevision,
     /// When and by whom the bundle was stored.
     pub provenance: Provenance,
+    #[serde(skip)]
     #[rkyv(with = Skip)]
     parsed: OnceLock<Result<Arc<Bundle>, String>>,
 }
@@ -140,19 +141,22 @@ impl TenantBundle {
 }
 
 /// One activation in a tenant's history.
-#[derive(Debug, Clone, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(Debug, Clone, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 struct Activation {
     revision: ControlRevision,
     follows: ControlRevision,
     digest: Option<BundleDigest>,
     /// Keeps the bundle available to explain older decisions, even after it is removed. Snapshots
     /// omit it, so that they contain only the stored bundles.
+    #[serde(skip)]
     #[rkyv(with = Skip)]
     bundle: Option<Arc<TenantBundle>>,
 }
 
 /// All bundles of one tenant.
-#[derive(Debug, Clone, Default, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Debug, Clone, Default, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
+)]
 pub struct TenantBundles {
     kept: BTreeMap<BundleDigest, Arc<TenantBundle>>,
     /// The latest activations, oldest first.
@@ -386,8 +390,8 @@ mod tests {
         assert_eq!(TenantBundles::of(&state, KeyedId([1; 16])).all().count(), TENANT_BUNDLES_MAX);
         assert_eq!((text_at(&state, latest.0), text_at(&state, 3)), (Some(("99".into(), latest.0)), None));
 
-        let snapshot = rkyv::to_bytes::<rkyv::rancor::Error>(&state).expect("it encodes");
-        let mut state = rkyv::from_bytes::<ControlState, rkyv::rancor::Error>(&snapshot).expect("it decodes");
+        let snapshot = crate::runtime::cbor::encode(&state);
+        let mut state = crate::runtime::cbor::decode::<ControlState>(&snapshot).expect("it decodes");
         assert_eq!(text_at(&state, latest.0 - 1), Some(("98".into(), latest.0 - 1)));
         assert_eq!(change(&mut state, BundleChangeV1::Rollback), None);
         assert_eq!(text_at(&state, latest.0 + 1), Some(("98".into(), latest.0 + 1)));

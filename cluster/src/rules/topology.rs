@@ -11,7 +11,7 @@ use nethical_protocol::topology::{Change, Topology};
 
 use super::{ControlState, EventV1, invalid};
 
-/// A change to the topology. The encoding of this version must not change.
+/// A change to the topology.
 #[derive(
     Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
 )]

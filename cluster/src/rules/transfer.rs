@@ -7,7 +7,6 @@
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use rkyv::rancor::Error;
 
 use nethical_env::block_in_place;
 use nethical_protocol::ids::ControlRevision;
@@ -15,7 +14,7 @@ use nethical_protocol::limits::SNAPSHOT_BYTES_MAX;
 
 use super::RevisedEventV1;
 use super::config::Config;
-use crate::runtime::cbor::encoded_bytes;
+use crate::runtime::cbor::{self, DecodeError, encoded_bytes};
 
 /// Minimum size of a chunk, which ensures progress with any page size.
 const CHUNK_BYTES_MIN: usize = 16 * 1024;
@@ -149,7 +148,7 @@ impl PageSource {
         // A snapshot is useful only while the log contains all events after it.
         cached.take_if(|snapshot| snapshot.id.revision < config.log().compacted());
         let snapshot = cached.get_or_insert_with(|| {
-            let bytes = rkyv::to_bytes::<Error>(config).expect("encoding into memory cannot fail").into_vec();
+            let bytes = cbor::encode(config);
             let checksum = crc32c::crc32c(&bytes);
             let id = SnapshotIdV1 { revision: config.revision(), checksum, bytes: bytes.len() as u64 };
             EncodedSnapshot { id, bytes, used_at: now }
@@ -189,7 +188,11 @@ impl SnapshotLoader {
     ///
     /// # Errors
     /// Fails if the snapshot cannot be decoded. The transfer then starts again.
-    pub(super) fn add(&mut self, chunk: &SnapshotChunkV1, known: ControlRevision) -> Result<Option<Config>, Error> {
+    pub(super) fn add(
+        &mut self,
+        chunk: &SnapshotChunkV1,
+        known: ControlRevision,
+    ) -> Result<Option<Config>, DecodeError> {
         let SnapshotCursorV1 { id, offset } = chunk.start;
         if id.revision <= known || id.bytes > SNAPSHOT_BYTES_MAX as u64 {
             return Ok(None);
@@ -206,7 +209,7 @@ impl SnapshotLoader {
             return Ok(None);
         }
         let bytes = std::mem::take(self).bytes;
-        block_in_place(|| rkyv::from_bytes::<Config, Error>(&bytes)).map(Some)
+        block_in_place(|| cbor::decode::<Config>(&bytes)).map(Some)
     }
 }
 

@@ -4,10 +4,10 @@
 use proptest::prelude::*;
 
 use nethical_audit::keys::{Keyring, wrap};
-use nethical_protocol::control::caller::Role;
+use nethical_protocol::control::caller::{HoldAuthority, Role};
 use nethical_protocol::control::{
     AgentHome, Credential, CredentialMatch, HoldScope, HoldSpec, IssuerSpec, KeyPart, LimitEdit, LimitKind, LimitOwner,
-    LimitSpec, TenantSpec,
+    LimitSpec, TenantSpec, ZoneOffset,
 };
 use nethical_protocol::ids::KeyedId;
 use nethical_protocol::limits::{LIMIT_NAMES_MAX, NAME_BYTES_MAX, RULES_BYTES_MAX};
@@ -126,7 +126,7 @@ fn change(step: usize, kind: u8, pick: u8, known: &[String]) -> ControlCommandV1
 }
 
 fn encoded(config: &Config) -> Vec<u8> {
-    rkyv::to_bytes::<Error>(config).expect("it encodes").into_vec()
+    cbor::encode(config)
 }
 
 /// A node, and the leader's cache from which it is served.
@@ -214,6 +214,44 @@ proptest! {
     }
 }
 
+/// Returns changes with the fields that JSON omits, rewrites or checks strictly.
+fn changes_with_api_types() -> Vec<ControlCommandV1> {
+    let authority = HoldAuthority { is_cluster_wide: true, minted_at: ControlRevision(3) };
+    let hold = HoldSpec { authority, reason: "drill".into(), ..HoldSpec::new(HoldScope::All) };
+    let offsets = vec![ZoneOffset { from_s: -1, ahead_s: -3_600 }];
+    let zoned = LimitSpec { offsets, hard_cap: true, ..limit("bank", "zoned", u64::MAX) };
+    let issuer =
+        IssuerSpec { jwks: format!("{{ \"keys\": [], \"a\": \"{}\" }}", "x".repeat(5_000)), ..IssuerSpec::default() };
+    let settings =
+        r#"{"tenant":"bank","retention":{"routine":"36h"},"tier_ages":{"warm":"forever"},"sla":{"p95_ms":7}}"#;
+    let prices = r#"{"set":{"m":{"unit":"usd_micros","per_million":{"input":1,"output":2,"cache_read":3}}}}"#;
+    vec![
+        ControlCommandV1::PlaceHold(hold),
+        ControlCommandV1::PutLimit(zoned, LimitEdit::default()),
+        ControlCommandV1::PutIssuer(issuer),
+        ControlCommandV1::PutTenant {
+            spec: serde_json::from_str(settings).expect("settings"),
+            wrapped_key: vec![200; 60],
+        },
+        ControlCommandV1::ChangePrices(serde_json::from_str(prices).expect("prices")),
+    ]
+}
+
+#[test]
+fn changes_and_the_resulting_state_survive_their_encoding() {
+    let mut state = ControlState::default();
+    let kinds = [0_u8, 6, 1, 4, 9, 11, 12, 13, 3];
+    let commands = kinds.into_iter().enumerate().map(|(step, kind)| change(step, kind, 1, &[]));
+    for command in commands.chain(changes_with_api_types()) {
+        assert_eq!(cbor::decode::<ControlCommandV1>(&cbor::encode(&command)).as_ref(), Ok(&command));
+        submit(&mut state, 1, command);
+    }
+
+    let restored: ControlState = cbor::decode(&cbor::encode(&state)).expect("it decodes");
+    assert!(state.revision() > ControlRevision(5));
+    assert_eq!(format!("{restored:?}"), format!("{state:?}"));
+}
+
 /// Returns a control state in which a limit of about 30 kB was set 150 times.
 fn with_large_limit() -> ControlState {
     let mut state = ControlState::default();
@@ -265,7 +303,7 @@ fn personal_text_and_a_deleted_tenants_key_are_cleared_without_compaction() {
     let mut is_stored_after = |now_s: u64, change: ControlCommandV1, secret: &[u8]| {
         assert!(matches!(submit(&mut state, now_s, change), ChangeResult::Revision(_)));
         node.read_page(&state, usize::MAX);
-        let copies = [rkyv::to_bytes::<Error>(&state).expect("it encodes").into_vec(), encoded(&node.view)];
+        let copies = [cbor::encode(&state), encoded(&node.view)];
         copies.map(|bytes| bytes.windows(secret.len()).any(|window| window == secret))
     };
     let reason = "Ann Miller asked for it";

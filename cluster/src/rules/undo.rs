@@ -16,12 +16,12 @@ use nethical_protocol::canary::Canary;
 use nethical_protocol::control::{LimitSpec, TenantSpec};
 use nethical_protocol::limits::{UNDO_AGE_S, UNDO_BYTES_MAX};
 use nethical_protocol::settings::quarantine::QuarantineRule;
-use nethical_protocol::size::encoded_bytes;
 
 use super::policies::BundleDigest;
 use super::table::Table;
 use super::tenant_policies::BundleEventV1;
 use super::{ControlState, EventV1};
+use crate::runtime::cbor::encoded_bytes;
 
 const AGE_NS: u64 = UNDO_AGE_S * 1_000_000_000;
 /// Placeholder for the `until_ns` of a change that was made without a reliable clock. It is
@@ -125,10 +125,27 @@ impl UndoV1 {
         // A newline is a safe separator, because names cannot contain control characters.
         format!("{}\n{}", self.tenant, self.before.key())
     }
+
+    /// Returns the record's encoded size with the longest possible timestamps. The real timestamps
+    /// can change while the record is stored, and so can the length of their encoding.
+    fn counted_bytes(&self) -> u64 {
+        encoded_bytes(&Self { from_ns: u64::MAX, until_ns: u64::MAX, ..self.clone() }) as u64
+    }
 }
 
 /// The records of one tenant, oldest first.
-#[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Debug,
+    Clone,
+    Default,
+    PartialEq,
+    Eq,
+    serde::Serialize,
+    serde::Deserialize,
+    rkyv::Archive,
+    rkyv::Serialize,
+    rkyv::Deserialize,
+)]
 struct TenantLog {
     records: VecDeque<UndoV1>,
     /// Total encoded size of the records in bytes.
@@ -145,7 +162,7 @@ impl TenantLog {
 
     fn drop_oldest(&mut self) {
         if let Some(oldest) = self.records.pop_front() {
-            self.bytes -= encoded_bytes(&oldest) as u64;
+            self.bytes -= oldest.counted_bytes();
             let at_ns = if oldest.until_ns == OPEN_END { oldest.from_ns } else { oldest.until_ns };
             self.dropped_ns = self.dropped_ns.max(at_ns);
         }
@@ -177,7 +194,18 @@ impl TenantLog {
 }
 
 /// The values that recent changes replaced.
-#[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Debug,
+    Clone,
+    Default,
+    PartialEq,
+    Eq,
+    serde::Serialize,
+    serde::Deserialize,
+    rkyv::Archive,
+    rkyv::Serialize,
+    rkyv::Deserialize,
+)]
 pub struct UndoLog {
     tenants: BTreeMap<String, TenantLog>,
     /// Total size of all tenants' logs.
@@ -261,7 +289,7 @@ impl UndoLog {
         }
         let until_ns = if self.is_undated { OPEN_END } else { self.dated_ns };
         let record = UndoV1 { tenant: tenant.to_owned(), from_ns: self.dated_ns, until_ns, before };
-        log.bytes += encoded_bytes(&record) as u64;
+        log.bytes += record.counted_bytes();
         log.records.push_back(record);
         self.put(tenant, log);
 
@@ -364,6 +392,15 @@ mod tests {
         }
         let found = log.since(20, None, "").map(|record| (record.from_ns, record.until_ns, record.before));
         assert_eq!(found.collect::<Vec<_>>(), [(10, 30, policy(2))]);
+    }
+
+    #[test]
+    fn a_dropped_record_frees_its_bytes_even_if_its_timestamps_changed() {
+        let mut log = UndoLog::default();
+        record(&mut log, 0, "bank", policy(1));
+        log.set_time(5);
+        log.tenants.values_mut().for_each(TenantLog::drop_oldest);
+        assert_eq!(log.tenants["bank"].bytes, 0);
     }
 
     #[test]

@@ -26,7 +26,9 @@ const NAME_MAX: usize = 32;
 const PARTS_MAX: usize = 16;
 
 /// A registered OIDC issuer.
-#[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
+)]
 pub struct RegisteredIssuer {
     /// Revision that registered the issuer or last updated it.
     pub revision: ControlRevision,
@@ -35,7 +37,9 @@ pub struct RegisteredIssuer {
 }
 
 /// The registered issuers, keyed by name.
-#[derive(Debug, Clone, Default, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Debug, Clone, Default, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
+)]
 pub struct Issuers {
     registered: Table<String, Arc<RegisteredIssuer>>,
     pub(in crate::rules) removed: Tombstones<String, ()>,
