@@ -73,9 +73,7 @@ pub use machine::ControlMachine;
 const COMPACT_AFTER_BYTES: u64 = 4 * 1024 * 1024;
 
 /// A command that asks the control group to change the control state.
-#[derive(
-    Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
-)]
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum ControlCommandV1 {
     /// Creates a tenant or updates its settings.
     PutTenant {
@@ -363,9 +361,7 @@ pub(crate) enum AckScope {
 }
 
 /// A committed change to the control state.
-#[derive(
-    Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
-)]
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum EventV1 {
     /// A tenant was created or its settings were updated.
     Tenant {
@@ -730,9 +726,7 @@ fn or_cluster(tenant: &str) -> &str {
 }
 
 /// An erasure request, as stored in the control state.
-#[derive(
-    Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
-)]
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct ErasureV1 {
     /// The tenant that the data subject belongs to.
     pub tenant: String,
@@ -750,9 +744,7 @@ pub struct ErasureV1 {
 }
 
 /// An event with its revision.
-#[derive(
-    Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
-)]
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct RevisedEventV1 {
     /// The event's control revision. Revisions are consecutive and start at 1.
     pub revision: ControlRevision,
@@ -785,9 +777,7 @@ impl RevisedEventV1 {
 
 /// A human-readable summary of a revision for the audit trail. The summary remains available after
 /// compaction has dropped the event.
-#[derive(
-    Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
-)]
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct ChangeSummaryV1 {
     /// The revision.
     pub revision: ControlRevision,
@@ -809,9 +799,7 @@ pub struct ChangeSummaryV1 {
 
 /// The replicated state of the control group: the configuration, to which it dereferences, and an
 /// undo log of earlier values.
-#[derive(
-    Debug, Clone, Default, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
-)]
+#[derive(Debug, Clone, Default, serde::Serialize, serde::Deserialize)]
 pub struct ControlState {
     config: Config,
     now_ns: u64,

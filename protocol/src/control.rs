@@ -76,19 +76,7 @@ word_enum! {
 /// A tenant's settings. An omitted setting keeps its current value, or uses the default for a new
 /// tenant.
 #[skip_serializing_none]
-#[derive(
-    Debug,
-    Clone,
-    Default,
-    PartialEq,
-    Eq,
-    Serialize,
-    Deserialize,
-    rkyv::Archive,
-    rkyv::Serialize,
-    rkyv::Deserialize,
-    ToSchema,
-)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct TenantSpec {
     /// Name of the tenant. A request may omit it if the name is in the URL path.
     #[serde(default)]
@@ -167,9 +155,7 @@ impl TenantSpec {
 }
 
 /// A rule that assigns some of a tenant's agents to a specific home.
-#[derive(
-    Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
-)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct AgentHome {
     /// Pattern for agent names. `*` matches any text.
     pub agents: String,
@@ -558,9 +544,7 @@ pub struct RevisedFact {
 }
 
 /// Reports how far a configuration change has propagated through the cluster.
-#[derive(
-    Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
-)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ControlAck {
     /// The revision of the change.
     pub revision: ControlRevision,

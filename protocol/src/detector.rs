@@ -85,9 +85,7 @@ impl DetectorOptions {
 
 /// The settings of the external detector that must be the same on every node. If they differ, an
 /// action's verdict depends on which node leads its partition.
-#[derive(
-    Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
-)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct DetectorSettings {
     /// The API that the detector implements.
     pub api: DetectorApi,
@@ -102,9 +100,7 @@ pub struct DetectorSettings {
 }
 
 /// Status of the external detector on one node.
-#[derive(
-    Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
-)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct DetectorStatus {
     /// The node's settings.
     pub settings: DetectorSettings,

@@ -84,19 +84,7 @@ impl MemberState {
 
 /// The addresses at which a member can be reached, each as `host:port`. An unknown address is
 /// empty.
-#[derive(
-    Debug,
-    Clone,
-    Default,
-    PartialEq,
-    Eq,
-    Serialize,
-    Deserialize,
-    rkyv::Archive,
-    rkyv::Serialize,
-    rkyv::Deserialize,
-    ToSchema,
-)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Addresses {
     /// The address for connections from other nodes.
     pub peer: String,
@@ -107,9 +95,7 @@ pub struct Addresses {
 }
 
 /// A node that belongs to the cluster.
-#[derive(
-    Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
-)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Member {
     /// The node's id.
     pub node: NodeId,
@@ -140,7 +126,7 @@ impl Member {
 pub type RoundTrips = BTreeMap<String, BTreeMap<String, u32>>;
 
 /// The assignment of one partition's replicas to nodes.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Placement {
     /// The partition's id.
     pub group: GroupId,
@@ -203,9 +189,7 @@ impl Placement {
 
 /// The members, homes and replica placements of a cluster, as of one version of the topology (its
 /// `epoch`).
-#[derive(
-    Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
-)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Topology {
     /// Number of changes applied since bootstrap.
     pub epoch: u64,
@@ -230,7 +214,7 @@ pub struct Topology {
 }
 
 /// A change to the topology.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Change {
     /// Allows a new node to join. The node's id must be [`Topology::next_node`].
     Invited(Member),

@@ -17,7 +17,7 @@ use super::{ControlState, EventV1, RevisedEventV1, invalid};
 const NETWORKS_MAX: usize = 1_024;
 
 /// A block, as stored in the control state.
-#[derive(Debug, Clone, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]
 pub struct Block {
     reason: String,
     by: String,

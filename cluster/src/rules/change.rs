@@ -11,9 +11,7 @@ use crate::runtime::cbor;
 
 /// An entry in the control group's Raft log.
 #[allow(clippy::large_enum_variant, reason = "administrative changes are rare")]
-#[derive(
-    Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
-)]
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum ControlEntryV1 {
     /// A change to the control state.
     Change(ChangeV1),
@@ -43,9 +41,7 @@ impl ControlEntryV1 {
 
 /// A change that an administrator requested, after the leader has added the time and any newly
 /// generated keys.
-#[derive(
-    Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
-)]
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct ChangeV1 {
     /// The leader's wall-clock time, in nanoseconds since the Unix epoch.
     pub now_ns: u64,

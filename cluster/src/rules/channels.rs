@@ -17,9 +17,7 @@ const PER_TENANT_MAX: usize = 16;
 const CHANNELS_MAX: usize = 4_096;
 
 /// A notification channel, as stored in the control state.
-#[derive(
-    Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
-)]
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct ChannelV1 {
     /// Revision that created the channel. It is assigned when the command is applied.
     pub id: ControlRevision,
@@ -62,9 +60,7 @@ impl ChannelV1 {
 }
 
 /// All channels, keyed by tenant and name.
-#[derive(
-    Debug, Clone, Default, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
-)]
+#[derive(Debug, Clone, Default, serde::Serialize, serde::Deserialize)]
 pub struct Channels(Table<(String, String), Arc<ChannelV1>>);
 
 impl Channels {

@@ -11,7 +11,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use rkyv::with::AsVec;
 
 use nethical_audit::cluster::ClusterLeaf;
 use nethical_audit::signing_keys::Generations;
@@ -26,18 +25,7 @@ use nethical_protocol::ids::LogId;
 pub const CHECKPOINTS_MAX: usize = 1_024;
 
 /// The newest checkpoint that the cluster log contains for a partition's audit log.
-#[derive(
-    Debug,
-    Clone,
-    Copy,
-    PartialEq,
-    Eq,
-    serde::Serialize,
-    serde::Deserialize,
-    rkyv::Archive,
-    rkyv::Serialize,
-    rkyv::Deserialize,
-)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct LatestCheckpoint {
     /// Number of leaves that the checkpoint covers.
     pub size: u64,
@@ -46,13 +34,10 @@ pub struct LatestCheckpoint {
 }
 
 /// The state of the cluster log, as stored in a snapshot.
-#[derive(
-    Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
-)]
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct ClusterLogV1 {
     leaves: u64,
     frontier: Vec<Hash>,
-    #[rkyv(with = AsVec)]
     newest: BTreeMap<LogId, LatestCheckpoint>,
 }
 

@@ -33,7 +33,7 @@ use super::{ChangeSummaryV1, ErasureV1, EventV1, RevisedEventV1};
 use crate::runtime::cbor::encoded_bytes;
 
 /// A tenant, as stored in the control state.
-#[derive(Debug, Clone, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]
 pub struct StoredTenant {
     /// The tenant's name and settings.
     pub spec: TenantSpec,
@@ -45,9 +45,7 @@ pub struct StoredTenant {
 }
 
 /// The cluster's configuration at one revision.
-#[derive(
-    Debug, Clone, Default, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
-)]
+#[derive(Debug, Clone, Default, serde::Serialize, serde::Deserialize)]
 pub struct Config {
     pub(super) tenants: Table<String, Arc<StoredTenant>>,
     /// The deleted tenants whose agents have not all been erased. A lagging partition may still

@@ -6,7 +6,6 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use rkyv::with::Skip;
 use sha2::{Digest, Sha256};
 
 use nethical_protocol::control::caller::{Caller, Permission, Role, forbidden};
@@ -33,9 +32,7 @@ const TENANT_BYTES_MAX: u64 = 12 * 1024 * 1024;
 pub(super) const EVICTION_THRESHOLD: usize = 1_024;
 
 /// All credentials that have not been revoked, including expired credentials.
-#[derive(
-    Debug, Clone, Default, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
-)]
+#[derive(Debug, Clone, Default, serde::Serialize, serde::Deserialize)]
 pub struct Credentials {
     held: Table<String, Arc<Credential>>,
     /// Maps each client certificate name to its credential id.
@@ -54,7 +51,6 @@ pub struct Credentials {
     /// The results of recent cascading revocations, oldest first. Only responses use them, so
     /// snapshots omit them.
     #[serde(skip)]
-    #[rkyv(with = Skip)]
     cascades: Arc<VecDeque<Cascade>>,
 }
 

@@ -13,9 +13,7 @@ use super::table::Table;
 use super::{EventV1, RevisedEventV1};
 
 /// The deletion of a tenant.
-#[derive(
-    Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
-)]
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct TenantDeletedV1 {
     /// Name of the tenant.
     pub tenant: String,
@@ -33,9 +31,7 @@ pub struct TenantDeletedV1 {
 }
 
 /// A batch of a deleted tenant's agents whose encryption keys must be destroyed.
-#[derive(
-    Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
-)]
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct TenantErasedV1 {
     /// Name of the tenant.
     pub tenant: String,
@@ -51,9 +47,7 @@ pub struct TenantErasedV1 {
 }
 
 /// The state of a deleted tenant.
-#[derive(
-    Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
-)]
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct DeletedTenant {
     /// Revision that deleted the tenant.
     pub revision: ControlRevision,
@@ -67,18 +61,7 @@ pub struct DeletedTenant {
 }
 
 /// The deleted tenants, keyed by name.
-#[derive(
-    Debug,
-    Clone,
-    Default,
-    PartialEq,
-    Eq,
-    serde::Serialize,
-    serde::Deserialize,
-    rkyv::Archive,
-    rkyv::Serialize,
-    rkyv::Deserialize,
-)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct DeletedTenants(Table<String, DeletedTenant>);
 
 impl DeletedTenants {

@@ -17,9 +17,7 @@ use crate::runtime::problem::not_found;
 mod tests;
 
 /// An always-allow grant. Its id is the revision that created it.
-#[derive(
-    Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
-)]
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct GrantV1 {
     /// The tenant that the grant belongs to.
     pub tenant: String,
@@ -38,9 +36,7 @@ pub struct GrantV1 {
 }
 
 /// The grants that have not been removed. Some may have expired.
-#[derive(
-    Debug, Clone, Default, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
-)]
+#[derive(Debug, Clone, Default, serde::Serialize, serde::Deserialize)]
 pub struct Grants {
     by_id: Table<ControlRevision, Arc<GrantV1>>,
     by_tenant: Index<ControlRevision>,

@@ -14,7 +14,7 @@ use super::{EventV1, RevisedEventV1};
 const EXPIRED_RETAINED_NS: u64 = 3_600_000_000_000;
 
 /// A hold on more than one agent.
-#[derive(Debug, Clone, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]
 pub struct HeldScope {
     /// The hold as requested. The requester's name and the reason are personal data, so they are
     /// cleared after the hold expires.
@@ -37,9 +37,7 @@ impl HeldScope {
 
 /// The holds that have not been lifted, keyed by the revision that placed them. Some may have
 /// expired.
-#[derive(
-    Debug, Clone, Default, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
-)]
+#[derive(Debug, Clone, Default, serde::Serialize, serde::Deserialize)]
 pub struct Holds {
     placed: Table<ControlRevision, Arc<HeldScope>>,
     /// Expiry time and id of each temporary hold that still has its personal data.

@@ -20,9 +20,7 @@ use super::{ControlState, EventV1, check_name, existing_tenant, invalid};
 const AGENT_HOMES_MAX: usize = 64;
 
 /// The result of checking a tenant's pending home assignment rules against its existing agents.
-#[derive(
-    Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
-)]
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct HomeRulesResultV1 {
     /// Name of the tenant.
     pub tenant: String,

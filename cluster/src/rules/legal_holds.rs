@@ -15,9 +15,7 @@ use super::{ControlState, ErasureV1, EventV1, RevisedEventV1, check_length, chec
 
 /// A legal hold, as stored in the control state. It does not contain the name of the covered agent
 /// or person.
-#[derive(
-    Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
-)]
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct LegalHoldV1 {
     /// The tenant that owns the covered records.
     pub tenant: String,
@@ -58,9 +56,7 @@ impl LegalHoldV1 {
 }
 
 /// The lifting of a legal hold.
-#[derive(
-    Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
-)]
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct LegalHoldLiftedV1 {
     /// Revision that set the hold.
     pub id: ControlRevision,

@@ -19,9 +19,7 @@ use super::{ChangeSummaryV1, EventV1, RevisedEventV1};
 use crate::runtime::cbor::encoded_bytes;
 
 /// The events after the compacted revision, and the summaries after the horizon.
-#[derive(
-    Debug, Clone, Default, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
-)]
+#[derive(Debug, Clone, Default, serde::Serialize, serde::Deserialize)]
 pub struct ChangeLog {
     events: Table<ControlRevision, Arc<RevisedEventV1>>,
     summaries: Table<ControlRevision, Arc<ChangeSummaryV1>>,

@@ -17,7 +17,7 @@ use crate::rules::signing_keys::EventPosition;
 use crate::runtime::cbor;
 
 /// The contents of a snapshot.
-#[derive(serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(serde::Serialize, serde::Deserialize)]
 struct ControlSnapshotV1 {
     state: ControlState,
     log: ClusterLogV1,

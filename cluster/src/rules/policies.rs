@@ -25,18 +25,7 @@ pub type BundleDigest = [u8; 32];
 
 /// When and by whom a bundle was stored. It is kept with the bundle, because the summary of the
 /// change is eventually dropped.
-#[derive(
-    Debug,
-    Clone,
-    Default,
-    PartialEq,
-    Eq,
-    serde::Serialize,
-    serde::Deserialize,
-    rkyv::Archive,
-    rkyv::Serialize,
-    rkyv::Deserialize,
-)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Provenance {
     /// Time of the change, in nanoseconds since the Unix epoch.
     pub at_ns: u64,
@@ -52,18 +41,7 @@ impl Provenance {
 }
 
 /// A stored bundle.
-#[derive(
-    Debug,
-    Clone,
-    Default,
-    PartialEq,
-    Eq,
-    serde::Serialize,
-    serde::Deserialize,
-    rkyv::Archive,
-    rkyv::Serialize,
-    rkyv::Deserialize,
-)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct StoredBundle {
     /// The bundle's text. It is empty if a later event removes the bundle, because a removal clears
     /// the text from the change log.
@@ -78,18 +56,7 @@ pub struct StoredBundle {
 }
 
 /// The bundles that are enforced after one policy change.
-#[derive(
-    Debug,
-    Clone,
-    Copy,
-    PartialEq,
-    Eq,
-    serde::Serialize,
-    serde::Deserialize,
-    rkyv::Archive,
-    rkyv::Serialize,
-    rkyv::Deserialize,
-)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct PolicyChange {
     /// Revision of the change.
     pub revision: ControlRevision,
@@ -100,18 +67,7 @@ pub struct PolicyChange {
 }
 
 /// All bundles of the cluster at one revision.
-#[derive(
-    Debug,
-    Clone,
-    Default,
-    PartialEq,
-    Eq,
-    serde::Serialize,
-    serde::Deserialize,
-    rkyv::Archive,
-    rkyv::Serialize,
-    rkyv::Deserialize,
-)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Bundles {
     kept: BTreeMap<BundleDigest, StoredBundle>,
     active: Option<(BundleDigest, ControlRevision)>,

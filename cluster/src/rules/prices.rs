@@ -15,9 +15,7 @@ const MODELS_MAX: usize = 32_768;
 const NAMED_MAX: usize = 3;
 
 /// The current model prices.
-#[derive(
-    Debug, Clone, Default, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
-)]
+#[derive(Debug, Clone, Default, serde::Serialize, serde::Deserialize)]
 pub struct Prices {
     /// Prices, keyed by model name.
     pub table: BTreeMap<String, Price>,

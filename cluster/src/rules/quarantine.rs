@@ -72,9 +72,7 @@ fn problems_of(rule: &QuarantineRule) -> Vec<String> {
 }
 
 /// The current rule sets, keyed by tenant. The cluster-wide set has an empty tenant name.
-#[derive(
-    Debug, Clone, Default, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
-)]
+#[derive(Debug, Clone, Default, serde::Serialize, serde::Deserialize)]
 pub struct QuarantineRuleSets(Table<String, QuarantineSpec>);
 
 impl QuarantineRuleSets {

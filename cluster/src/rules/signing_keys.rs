@@ -22,9 +22,7 @@ use super::{ControlState, EventV1, check_length, invalid};
 const NANOS: u64 = 1_000_000_000;
 
 /// An event about signing keys.
-#[derive(
-    Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
-)]
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum SigningEventV1 {
     /// A rotation of the cluster's key was requested.
     Asked {
@@ -87,9 +85,7 @@ pub enum SigningEventV1 {
 }
 
 /// A command about signing keys.
-#[derive(
-    Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
-)]
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum SigningCommandV1 {
     /// Requests a rotation of the cluster's key. As a special case, if the previous rotation is
     /// still in its overlap period and `overlap_s` is 0, the command only ends that overlap.
@@ -143,9 +139,7 @@ pub struct EventPosition {
 }
 
 /// One generation of the cluster's key with its history.
-#[derive(
-    Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
-)]
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct ClusterKey {
     /// The generation's number, public key and range of leaves in the cluster log.
     pub generation: Generation,
@@ -162,9 +156,7 @@ pub struct ClusterKey {
 }
 
 /// A key rotation that has been requested but not yet carried out.
-#[derive(
-    Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
-)]
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct PendingRotation {
     /// Reason for the rotation.
     pub reason: String,
@@ -175,9 +167,7 @@ pub struct PendingRotation {
 }
 
 /// A node's current or former cosigning key.
-#[derive(
-    Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
-)]
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct CosignerKey {
     /// Public key.
     pub public: [u8; 32],
@@ -190,18 +180,7 @@ pub struct CosignerKey {
 }
 
 /// All signing keys and their history.
-#[derive(
-    Debug,
-    Clone,
-    Default,
-    PartialEq,
-    Eq,
-    serde::Serialize,
-    serde::Deserialize,
-    rkyv::Archive,
-    rkyv::Serialize,
-    rkyv::Deserialize,
-)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Signing {
     keys: Vec<ClusterKey>,
     asked: Option<PendingRotation>,

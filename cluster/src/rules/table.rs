@@ -11,11 +11,7 @@ use std::collections::BTreeMap;
 use std::ops::{Deref, DerefMut};
 
 use imbl::OrdMap;
-use rkyv::collections::util::{Entry, EntryAdapter};
-use rkyv::rancor::Fallible;
-use rkyv::ser::{Allocator, Writer};
-use rkyv::vec::{ArchivedVec, VecResolver};
-use rkyv::{Archive, Deserialize, Place, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use nethical_protocol::ids::ControlRevision;
 
@@ -100,65 +96,27 @@ impl<'a, K: Ord, V> IntoIterator for &'a Table<K, V> {
     }
 }
 
-impl<K: serde::Serialize + Ord, V: serde::Serialize> serde::Serialize for Table<K, V> {
-    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+impl<K: Serialize + Ord, V: Serialize> Serialize for Table<K, V> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_map(self.0.iter())
     }
 }
 
-impl<'de, K, V> serde::Deserialize<'de> for Table<K, V>
+impl<'de, K, V> Deserialize<'de> for Table<K, V>
 where
-    K: serde::Deserialize<'de> + Ord + Clone,
-    V: serde::Deserialize<'de> + Clone,
+    K: Deserialize<'de> + Ord + Clone,
+    V: Deserialize<'de> + Clone,
 {
-    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let entries: BTreeMap<K, V> = serde::Deserialize::deserialize(deserializer)?;
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let entries: BTreeMap<K, V> = Deserialize::deserialize(deserializer)?;
         Ok(Self(entries.into_iter().collect()))
-    }
-}
-
-impl<K: Archive + Ord, V: Archive> Archive for Table<K, V> {
-    type Archived = ArchivedVec<Entry<K::Archived, V::Archived>>;
-    type Resolver = VecResolver;
-
-    fn resolve(&self, resolver: Self::Resolver, out: Place<Self::Archived>) {
-        ArchivedVec::resolve_from_len(self.0.len(), resolver, out);
-    }
-}
-
-impl<K, V, S> Serialize<S> for Table<K, V>
-where
-    K: Serialize<S> + Ord,
-    V: Serialize<S>,
-    S: Fallible + Allocator + Writer + ?Sized,
-{
-    fn serialize(&self, serializer: &mut S) -> Result<Self::Resolver, S::Error> {
-        let entries = self.0.iter().map(|(key, value)| EntryAdapter::<_, _, K, V>::new(key, value));
-        ArchivedVec::serialize_from_iter::<EntryAdapter<&K, &V, K, V>, _, _>(entries, serializer)
-    }
-}
-
-impl<K, V, D> Deserialize<Table<K, V>, D> for ArchivedVec<Entry<K::Archived, V::Archived>>
-where
-    K: Archive + Ord + Clone,
-    V: Archive + Clone,
-    K::Archived: Deserialize<K, D>,
-    V::Archived: Deserialize<V, D>,
-    D: Fallible + ?Sized,
-{
-    fn deserialize(&self, deserializer: &mut D) -> Result<Table<K, V>, D::Error> {
-        let mut map: OrdMap<K, V> = OrdMap::new();
-        for entry in self.iter() {
-            map.insert(entry.key.deserialize(deserializer)?, entry.value.deserialize(deserializer)?);
-        }
-        Ok(Table(map))
     }
 }
 
 /// The items that were removed recently. A tombstone distinguishes a repeated removal from the
 /// removal of an item that never existed.
-#[derive(Debug, Clone, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-#[serde(bound(deserialize = "K: serde::Deserialize<'de> + Clone, V: serde::Deserialize<'de> + Clone"))]
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(bound(deserialize = "K: Deserialize<'de> + Clone, V: Deserialize<'de> + Clone"))]
 pub struct Tombstones<K: Ord, V> {
     by_key: Table<K, (ControlRevision, V)>,
     by_revision: Table<ControlRevision, K>,

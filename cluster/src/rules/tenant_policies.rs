@@ -13,8 +13,6 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
-use rkyv::with::Skip;
-
 use nethical_env::block_in_place;
 use nethical_policy::{Bundle, digest_of};
 use nethical_protocol::error::{Code, Problem};
@@ -28,9 +26,7 @@ use super::{ControlState, EventV1, RevisedEventV1, check_tenant, invalid};
 const ACTIVATIONS_KEPT_MAX: usize = 16;
 
 /// A requested change to a tenant's bundles.
-#[derive(
-    Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
-)]
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum BundleChangeV1 {
     /// Stores and activates a bundle with this text.
     Put(String),
@@ -48,9 +44,7 @@ pub enum BundleChangeV1 {
 }
 
 /// A change to a tenant's bundles that the control group's leader has validated.
-#[derive(
-    Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
-)]
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct TenantPolicyCommandV1 {
     /// Name of the tenant.
     pub tenant: String,
@@ -61,9 +55,7 @@ pub struct TenantPolicyCommandV1 {
 }
 
 /// An event about a tenant's bundles.
-#[derive(
-    Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
-)]
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct TenantPolicyEventV1 {
     /// Name of the tenant.
     pub tenant: String,
@@ -75,9 +67,7 @@ pub struct TenantPolicyEventV1 {
 }
 
 /// A committed change to a tenant's bundles.
-#[derive(
-    Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
-)]
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum BundleEventV1 {
     /// A bundle was stored under this digest, with this text.
     Stored(BundleDigest, String),
@@ -110,7 +100,7 @@ impl TenantPolicyEventV1 {
 }
 
 /// A bundle that a tenant has stored.
-#[derive(Debug, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(Debug, serde::Serialize, serde::Deserialize)]
 pub struct TenantBundle {
     /// Text of the bundle.
     pub text: String,
@@ -119,7 +109,6 @@ pub struct TenantBundle {
     /// When and by whom the bundle was stored.
     pub provenance: Provenance,
     #[serde(skip)]
-    #[rkyv(with = Skip)]
     parsed: OnceLock<Result<Arc<Bundle>, String>>,
 }
 
@@ -141,7 +130,7 @@ impl TenantBundle {
 }
 
 /// One activation in a tenant's history.
-#[derive(Debug, Clone, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]
 struct Activation {
     revision: ControlRevision,
     follows: ControlRevision,
@@ -149,14 +138,11 @@ struct Activation {
     /// Keeps the bundle available to explain older decisions, even after it is removed. Snapshots
     /// omit it, so that they contain only the stored bundles.
     #[serde(skip)]
-    #[rkyv(with = Skip)]
     bundle: Option<Arc<TenantBundle>>,
 }
 
 /// All bundles of one tenant.
-#[derive(
-    Debug, Clone, Default, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
-)]
+#[derive(Debug, Clone, Default, serde::Serialize, serde::Deserialize)]
 pub struct TenantBundles {
     kept: BTreeMap<BundleDigest, Arc<TenantBundle>>,
     /// The latest activations, oldest first.

@@ -12,9 +12,7 @@ use nethical_protocol::topology::{Change, Topology};
 use super::{ControlState, EventV1, invalid};
 
 /// A change to the topology.
-#[derive(
-    Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
-)]
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct TopologyChangeV1 {
     /// The topology before this change. It is set only in the first topology event.
     pub bootstrapped: Option<Topology>,

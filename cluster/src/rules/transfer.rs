@@ -22,18 +22,7 @@ const CHUNK_BYTES_MIN: usize = 16 * 1024;
 const SNAPSHOT_IDLE_MAX: Duration = Duration::from_secs(30);
 
 /// The leader's response to a node that fetches the configuration.
-#[derive(
-    Debug,
-    Clone,
-    Default,
-    PartialEq,
-    Eq,
-    serde::Serialize,
-    serde::Deserialize,
-    rkyv::Archive,
-    rkyv::Serialize,
-    rkyv::Deserialize,
-)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct RulesPageV1 {
     /// Newest revision of the control group.
     pub latest: ControlRevision,
@@ -48,19 +37,7 @@ pub struct RulesPageV1 {
 }
 
 /// Identifies an encoded snapshot.
-#[derive(
-    Debug,
-    Clone,
-    Copy,
-    Default,
-    PartialEq,
-    Eq,
-    serde::Serialize,
-    serde::Deserialize,
-    rkyv::Archive,
-    rkyv::Serialize,
-    rkyv::Deserialize,
-)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 struct SnapshotIdV1 {
     revision: ControlRevision,
     /// CRC-32C of the encoding. Snapshots of one revision differ if the log was compacted in between.
@@ -69,28 +46,14 @@ struct SnapshotIdV1 {
 }
 
 /// A position in an encoded snapshot.
-#[derive(
-    Debug,
-    Clone,
-    Copy,
-    Default,
-    PartialEq,
-    Eq,
-    serde::Serialize,
-    serde::Deserialize,
-    rkyv::Archive,
-    rkyv::Serialize,
-    rkyv::Deserialize,
-)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct SnapshotCursorV1 {
     id: SnapshotIdV1,
     offset: u64,
 }
 
 /// Consecutive bytes of an encoded snapshot.
-#[derive(
-    Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
-)]
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct SnapshotChunkV1 {
     start: SnapshotCursorV1,
     #[serde(with = "nethical_protocol::binary::byte_string")]

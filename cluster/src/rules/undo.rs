@@ -29,9 +29,7 @@ const AGE_NS: u64 = UNDO_AGE_S * 1_000_000_000;
 const OPEN_END: u64 = u64::MAX;
 
 /// A configuration item and the value that it had before a change.
-#[derive(
-    Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
-)]
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum PreviousValueV1 {
     /// The tenant did not exist.
     Created,
@@ -104,9 +102,7 @@ impl PreviousValueV1 {
 }
 
 /// The undo record of one change.
-#[derive(
-    Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
-)]
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct UndoV1 {
     /// The tenant that owns the changed item, or empty for a cluster-wide item.
     pub tenant: String,
@@ -134,18 +130,7 @@ impl UndoV1 {
 }
 
 /// The records of one tenant, oldest first.
-#[derive(
-    Debug,
-    Clone,
-    Default,
-    PartialEq,
-    Eq,
-    serde::Serialize,
-    serde::Deserialize,
-    rkyv::Archive,
-    rkyv::Serialize,
-    rkyv::Deserialize,
-)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 struct TenantLog {
     records: VecDeque<UndoV1>,
     /// Total encoded size of the records in bytes.
@@ -194,18 +179,7 @@ impl TenantLog {
 }
 
 /// The values that recent changes replaced.
-#[derive(
-    Debug,
-    Clone,
-    Default,
-    PartialEq,
-    Eq,
-    serde::Serialize,
-    serde::Deserialize,
-    rkyv::Archive,
-    rkyv::Serialize,
-    rkyv::Deserialize,
-)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct UndoLog {
     tenants: BTreeMap<String, TenantLog>,
     /// Total size of all tenants' logs.

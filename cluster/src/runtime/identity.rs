@@ -14,8 +14,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 
-use rkyv::with::AsVec;
-
 use nethical_audit::keys::Keyring;
 use nethical_env::Disk;
 use nethical_protocol::ids::{GroupId, NodeId, ReplicaId};
@@ -27,15 +25,11 @@ use crate::runtime::state_file::{DIR, StateFile};
 const FILE: StateFile = StateFile { name: "identity", kind: 107 };
 
 /// The identity of this node, as stored in the identity file.
-#[derive(
-    Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
-)]
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Identity {
     pub(super) node: NodeId,
     pub(super) cluster: String,
-    #[rkyv(with = AsVec)]
     incarnations: BTreeMap<GroupId, u16>,
-    #[rkyv(with = AsVec)]
     lost: BTreeSet<GroupId>,
     pub(super) keyring_id: [u8; 32],
     /// The cluster id, or `None` until the id has been generated. Until then, this node runs no

@@ -142,9 +142,7 @@ impl std::fmt::Debug for ChannelRequest {
 }
 
 /// The settings of a channel, excluding its secrets.
-#[derive(
-    Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
-)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ChannelSpec {
     /// The channel's tenant. Empty for a cluster-wide channel.
     pub tenant: String,

@@ -52,19 +52,7 @@ pub struct PriceTable {
 }
 
 /// A change to the price table.
-#[derive(
-    Debug,
-    Clone,
-    Default,
-    PartialEq,
-    Eq,
-    Serialize,
-    Deserialize,
-    rkyv::Archive,
-    rkyv::Serialize,
-    rkyv::Deserialize,
-    ToSchema,
-)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields, remote = "Self")]
 pub struct PriceChange {
     /// The prices to set, keyed by model name.

@@ -55,9 +55,7 @@ pub struct RefusalView {
 }
 
 /// Metadata about a request that a node refused. The request's content is not included.
-#[derive(
-    Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
-)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RefusedCall {
     /// The error code that was returned.
     pub code: Code,

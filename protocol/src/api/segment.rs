@@ -41,19 +41,7 @@ pub struct FsckList {
 }
 
 /// Integrity of the audit segments on one node.
-#[derive(
-    Debug,
-    Clone,
-    Default,
-    PartialEq,
-    Eq,
-    Serialize,
-    Deserialize,
-    ToSchema,
-    rkyv::Archive,
-    rkyv::Serialize,
-    rkyv::Deserialize,
-)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct FsckNode {
     /// The node's id.
     pub node: u64,
@@ -80,9 +68,7 @@ pub struct FsckNode {
 }
 
 /// A corrupt segment on one node.
-#[derive(
-    Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
-)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct FsckDamage {
     /// The partition that the segment belongs to.
     #[serde(rename = "partition")]
@@ -104,9 +90,7 @@ pub struct FsckDamage {
 }
 
 /// A range of audit entries that a node has not fetched yet.
-#[derive(
-    Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
-)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct FsckGap {
     /// The partition that the entries belong to.
     #[serde(rename = "partition")]
@@ -125,19 +109,7 @@ impl FsckNode {
 }
 
 /// Storage tiers of all nodes.
-#[derive(
-    Debug,
-    Clone,
-    Default,
-    PartialEq,
-    Eq,
-    Serialize,
-    Deserialize,
-    ToSchema,
-    rkyv::Archive,
-    rkyv::Serialize,
-    rkyv::Deserialize,
-)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct TierList {
     /// The tiers of each node, starting with the hot tier.
     pub tiers: Vec<TierView>,
@@ -155,19 +127,7 @@ pub struct TierList {
 
 /// Statistics for one storage tier on one node, summed over all audit logs that the node
 /// replicates.
-#[derive(
-    Debug,
-    Clone,
-    Default,
-    PartialEq,
-    Eq,
-    Serialize,
-    Deserialize,
-    ToSchema,
-    rkyv::Archive,
-    rkyv::Serialize,
-    rkyv::Deserialize,
-)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct TierView {
     /// The node's id.
     pub node: u64,
@@ -199,9 +159,7 @@ pub struct TierView {
 }
 
 /// A failed attempt to move a segment to another tier.
-#[derive(
-    Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
-)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct FailedMove {
     /// The node on which the move failed.
     pub node: u64,

@@ -22,9 +22,7 @@ pub const KEY_PREFIX: &str = "nth_";
 pub const ADMIN_TOKEN_PREFIX: &str = "ntha_";
 
 /// The stored value that a caller's [`Proof`] is matched against.
-#[derive(
-    Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
-)]
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum CredentialMatch {
     /// SHA-256 of an API key. Keys have 256 random bits, so a slow password hash is not needed.
     Key(#[serde(with = "crate::binary::byte_string")] [u8; 32]),
@@ -33,9 +31,7 @@ pub enum CredentialMatch {
 }
 
 /// A stored credential and the access that it grants.
-#[derive(
-    Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
-)]
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Credential {
     /// Random id of the credential. It is also part of the API key.
     pub id: String,
@@ -65,18 +61,7 @@ pub struct Credential {
 
 /// How a credential relates to other credentials. This determines which credentials are revoked
 /// together, and records who chose the credential's name.
-#[derive(
-    Debug,
-    Clone,
-    Default,
-    PartialEq,
-    Eq,
-    serde::Serialize,
-    serde::Deserialize,
-    rkyv::Archive,
-    rkyv::Serialize,
-    rkyv::Deserialize,
-)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Lineage {
     /// Id of the parent credential, which is initially the credential that created this one.
     /// Revoking the parent also revokes this credential, unless the request sets `keep_children`.

@@ -13,19 +13,7 @@ use crate::control::caller::Role;
 /// An issuer of OpenID Connect tokens, such as a company's identity provider or a cloud provider's
 /// workload identity service.
 #[skip_serializing_none]
-#[derive(
-    Debug,
-    Clone,
-    Default,
-    PartialEq,
-    Eq,
-    Serialize,
-    Deserialize,
-    rkyv::Archive,
-    rkyv::Serialize,
-    rkyv::Deserialize,
-    ToSchema,
-)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct IssuerSpec {
     /// Short name of the issuer. The id of each caller that presents one of the issuer's tokens
     /// starts with this name.
@@ -67,19 +55,7 @@ pub struct IssuerSpec {
 
 /// The access that is granted to tokens with matching claims.
 #[skip_serializing_none]
-#[derive(
-    Debug,
-    Clone,
-    Default,
-    PartialEq,
-    Eq,
-    Serialize,
-    Deserialize,
-    rkyv::Archive,
-    rkyv::Serialize,
-    rkyv::Deserialize,
-    ToSchema,
-)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Grant {
     /// Claim values that a token must have. All of them must match, and `*` matches any text. A
     /// name that starts with `/` is a JSON pointer to a nested claim.

@@ -166,9 +166,7 @@ word_enum! {
 
 /// The definition of a limit. An empty filter field, such as `agent` or `tool`, matches all
 /// actions.
-#[derive(
-    Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
-)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(remote = "Self")]
 pub struct LimitSpec {
     /// The limit's name, unique within the tenant.

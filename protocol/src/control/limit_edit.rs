@@ -30,19 +30,7 @@ impl LimitOwner {
 }
 
 /// Who requests that a limit is set, and what may happen to an existing limit with the same id.
-#[derive(
-    Debug,
-    Clone,
-    Copy,
-    Default,
-    PartialEq,
-    Eq,
-    serde::Serialize,
-    serde::Deserialize,
-    rkyv::Archive,
-    rkyv::Serialize,
-    rkyv::Deserialize,
-)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct LimitEdit {
     /// The party that the caller belongs to.
     pub by: LimitOwner,

@@ -23,9 +23,7 @@ pub const QUARANTINE_SECONDS_MAX: u64 = 366 * 86_400;
 
 /// The automatic quarantine rules of a tenant or of the whole cluster. Setting the rules replaces
 /// all previous rules, and an empty list removes them.
-#[derive(
-    Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
-)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct QuarantineSpec {
     /// The tenant that the rules apply to, or empty for all tenants.
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -37,9 +35,7 @@ pub struct QuarantineSpec {
 }
 
 /// An automatic quarantine rule, which places a hold on an agent when its condition is met.
-#[derive(
-    Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
-)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct QuarantineRule {
     /// The condition that triggers the rule.
     #[serde(flatten)]
@@ -55,9 +51,7 @@ pub struct QuarantineRule {
 
 /// The condition that triggers a quarantine rule. The resulting hold takes effect immediately, so
 /// it also applies to the action that triggered the rule.
-#[derive(
-    Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
-)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case", tag = "when")]
 pub enum QuarantineWhen {
     /// The agent's risk tier stayed `elevated` for a number of consecutive actions, given by

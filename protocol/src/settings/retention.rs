@@ -126,20 +126,7 @@ impl<'de> Deserialize<'de> for Age {
 
 /// A tenant's retention periods. An omitted period keeps its current value, or uses the default for
 /// a new tenant.
-#[derive(
-    Debug,
-    Clone,
-    Copy,
-    Default,
-    PartialEq,
-    Eq,
-    Serialize,
-    Deserialize,
-    rkyv::Archive,
-    rkyv::Serialize,
-    rkyv::Deserialize,
-    ToSchema,
-)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields, remote = "Self")]
 pub struct RetentionSpec {
     /// Retention period for actions by agents of low or normal risk that were allowed without

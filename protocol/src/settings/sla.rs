@@ -11,19 +11,7 @@ use crate::binary::strict_only_in_text;
 use crate::error::{Code, Problem};
 
 /// Service level targets of a tenant.
-#[derive(
-    Debug,
-    Clone,
-    Copy,
-    PartialEq,
-    Eq,
-    Serialize,
-    Deserialize,
-    rkyv::Archive,
-    rkyv::Serialize,
-    rkyv::Deserialize,
-    ToSchema,
-)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields, remote = "Self")]
 pub struct SlaTargets {
     /// Target availability over 30 days, in parts per million. Availability is the fraction of

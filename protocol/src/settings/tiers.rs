@@ -15,19 +15,7 @@ const DAY_S: u64 = 24 * 60 * 60;
 
 /// The ages, in seconds, at which a home's audit log files enter each storage tier. A file's age is
 /// that of its newest record. 0 disables a tier.
-#[derive(
-    Debug,
-    Clone,
-    Copy,
-    PartialEq,
-    Eq,
-    Serialize,
-    Deserialize,
-    rkyv::Archive,
-    rkyv::Serialize,
-    rkyv::Deserialize,
-    ToSchema,
-)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct TierSchedule {
     /// Age at which a file is compressed further. Default: 7 days. Files reach the other tiers only
@@ -72,20 +60,7 @@ impl TierSchedule {
 
 /// The ages at which a tenant's audit records change storage tier. An omitted age keeps its current
 /// value. For a new tenant, the home's setting applies.
-#[derive(
-    Debug,
-    Clone,
-    Copy,
-    Default,
-    PartialEq,
-    Eq,
-    Serialize,
-    Deserialize,
-    rkyv::Archive,
-    rkyv::Serialize,
-    rkyv::Deserialize,
-    ToSchema,
-)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields, remote = "Self")]
 pub struct TierAges {
     /// How long records stay in the hot storage tier, measured from each record's timestamp.

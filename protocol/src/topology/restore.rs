@@ -34,9 +34,7 @@ const RESTORES_MAX: usize = (u32::MAX / ERA_NONCES) as usize - 2;
 
 /// The record of one restore from backup. A restore starts a new era for all of the cluster's audit
 /// logs at once.
-#[derive(
-    Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
-)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Restore {
     /// Time of the restore, in nanoseconds since 1970.
     pub at_ns: u64,
@@ -61,19 +59,7 @@ pub struct Restore {
 
 /// A range of audit records that are permanently lost. They were missing from the backup, and an
 /// operator accepted the loss when restoring the cluster.
-#[derive(
-    Debug,
-    Clone,
-    Copy,
-    PartialEq,
-    Eq,
-    Serialize,
-    Deserialize,
-    ToSchema,
-    rkyv::Archive,
-    rkyv::Serialize,
-    rkyv::Deserialize,
-)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct LostRecords {
     /// The partition that the records belonged to.
     pub partition: u32,

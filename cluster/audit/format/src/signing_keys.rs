@@ -14,18 +14,7 @@ use crate::note::{KeyKind, NoteError, VerifierKey};
 pub const GENERATIONS_MAX: usize = 256;
 
 /// One generation of the cluster's signing key.
-#[derive(
-    Debug,
-    Clone,
-    Copy,
-    PartialEq,
-    Eq,
-    serde::Serialize,
-    serde::Deserialize,
-    rkyv::Archive,
-    rkyv::Serialize,
-    rkyv::Deserialize,
-)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Generation {
     /// The generation number, starting at 1.
     pub number: u32,

@@ -26,9 +26,7 @@ const NAME_MAX: usize = 32;
 const PARTS_MAX: usize = 16;
 
 /// A registered OIDC issuer.
-#[derive(
-    Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
-)]
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct RegisteredIssuer {
     /// Revision that registered the issuer or last updated it.
     pub revision: ControlRevision,
@@ -37,9 +35,7 @@ pub struct RegisteredIssuer {
 }
 
 /// The registered issuers, keyed by name.
-#[derive(
-    Debug, Clone, Default, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
-)]
+#[derive(Debug, Clone, Default, serde::Serialize, serde::Deserialize)]
 pub struct Issuers {
     registered: Table<String, Arc<RegisteredIssuer>>,
     pub(in crate::rules) removed: Tombstones<String, ()>,

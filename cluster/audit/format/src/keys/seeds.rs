@@ -36,9 +36,7 @@ const AT_REST: &[u8] = b"nethical seeds at rest 1";
 const IN_FORCE: u64 = u64::MAX;
 
 /// A seed of the cluster's signing key.
-#[derive(
-    Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
-)]
+#[derive(Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct ClusterSeed {
     /// The generation of the signing key that this seed belongs to.
     pub generation: u32,
