@@ -81,12 +81,12 @@ impl Membership {
                      be running when a cluster first starts"
                 ),
                 None if self.cluster_id.get().is_some() => {
-                    "this node belongs to an existing cluster, but has lost its bootstrap record: set cluster.joined \
+                    "this node belongs to an existing cluster, but has lost its bootstrap record: set cluster.joined, \
                      and list the current members in [[peers]], or restore the cluster if it has no other node"
                         .to_owned()
                 }
                 None => "this node has no bootstrap record yet. A new cluster needs cluster.bootstrap on an initial \
-                    node"
+                    node. If this node has lost its disk, set cluster.joined, and list the current members in [[peers]]"
                     .to_owned(),
             }),
         }
