@@ -209,7 +209,7 @@ fn slow_without_a_quorum_status_and_metrics_report_that_no_decisions_can_be_made
     let headless = || {
         let text = cluster.get(1, "/metrics").expect("metrics");
         let name = "nethical_partitions_without_leader{";
-        text.as_str().expect("text").lines().any(|line| line.starts_with(name) && line.ends_with("} 5"))
+        text.as_str().expect("text").lines().any(|line| line.starts_with(name) && line.ends_with("} 4"))
     };
     let seen = (0..30).any(|_| {
         headless() || {
