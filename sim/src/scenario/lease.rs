@@ -161,7 +161,7 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &[GRANTED, FLOWED, NO_CAPACITY, IN_ONE_ROUND],
         bounds: Bounds { healed_ms_max: 3_000, called_again_max: 0, ..USUAL },
         build: |seed| {
-            let draft = flows(PlanBuilder::three(seed).region_latency(55), Some((4, 14)), Some((30, 4)));
+            let draft = flows(PlanBuilder::three(seed).region_latency(55), Some((3, 14)), Some((30, 4)));
             draft
                 .work(|work| {
                     work.clients = 2;
