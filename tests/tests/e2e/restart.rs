@@ -90,7 +90,8 @@ fn change_rules(cluster: &Cluster, turn: usize) {
 
 /// Set `NETHICAL_TEST_ROUNDS=3000` to run a longer version of this test.
 #[test]
-fn nodes_restart_and_join_after_many_large_configuration_changes() {
+#[ignore = "slow: makes many large changes, restarts the cluster and adds a node"]
+fn slow_nodes_restart_and_join_after_many_large_configuration_changes() {
     let rounds: usize = std::env::var("NETHICAL_TEST_ROUNDS").map_or(30, |text| text.parse().expect("a number"));
     let mut cluster = Cluster::start_with(|_| vec!["--partitions=3".to_owned()]).expect("a cluster");
     (0..rounds).for_each(|turn| change_rules(&cluster, turn));

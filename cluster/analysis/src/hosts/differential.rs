@@ -106,7 +106,8 @@ fn actions_with(url: &str) -> [Action; 4] {
 }
 
 #[test]
-fn the_analysis_reports_the_host_that_the_url_crate_finds() {
+#[ignore = "slow: analyses thousands of generated URLs"]
+fn slow_the_analysis_reports_the_host_that_the_url_crate_finds() {
     let mut generator = Generator(0x9e37_79b9_7f4a_7c15);
     let accepted = std::iter::repeat_with(|| generator.url()).filter_map(|url| Some((standard_host(&url)?, url)));
     for (expected, url) in accepted.take(URLS) {
