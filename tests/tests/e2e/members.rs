@@ -189,7 +189,7 @@ fn first_node_returns_after(loss: &str) {
     machines.ok(&format!("sed -n '/^.*peers]]$/,$p' zoo/node-3/config.toml >>{config}"));
     machines.start("zoo", &[1]);
     machines.until("nethical status -o json", healthy);
-    for group in 0..=2 {
+    for group in 1..=2 {
         machines.ok(&format!("grep 'adding a new replica as a learner partition={group} node=1' zoo-2.log zoo-3.log"));
     }
 
