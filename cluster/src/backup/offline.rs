@@ -123,6 +123,12 @@ pub struct GroupReport {
     pub ok: bool,
 }
 
+impl GroupReport {
+    fn failed(partition: GroupId, error: &BackupError) -> Self {
+        Self { partition, entries: 0, result: error.to_string(), ok: false }
+    }
+}
+
 pub(super) fn refused(why: impl Into<String>) -> BackupError {
     BackupError::Other(why.into())
 }
@@ -252,7 +258,7 @@ impl Offline {
                 let result = lost.iter().fold("verified".to_owned(), |result, lost| format!("{result}; {lost}"));
                 GroupReport { partition, entries, result, ok: true }
             }
-            Err(error) => GroupReport { partition, entries: 0, result: error.to_string(), ok: false },
+            Err(error) => GroupReport::failed(partition, &error),
         };
         let mut reports = vec![report(GroupId::CONTROL, Ok(replayed.head.summary.tree.0))];
         for group in topology.partitions() {
@@ -335,16 +341,33 @@ impl Offline {
             recovered,
             salvaged,
         };
-        let mut reports = Vec::new();
-        // Save the control group first. A partition's backup must not depend on configuration
-        // changes that are missing from the control group's backup.
-        for group in survivor.recovered.groups.keys().copied() {
-            let failed =
-                |error: BackupError| GroupReport { partition: group, entries: 0, result: error.to_string(), ok: false };
-            reports.push(survivor.save(group).await.unwrap_or_else(failed));
-        }
-        Ok(reports)
+
+        // The control group sorts first, and must be saved first. A partition's backup must not depend
+        // on configuration changes that are missing from the control group's backup.
+        let groups = survivor.recovered.groups.keys().map(|group| (*group, survivor.store_url(*group))).collect();
+        Ok(save_each(groups, |group| survivor.save(group)).await)
     }
+}
+
+/// Saves the groups in order. Each group is listed with the URL of its store. Once a store has been
+/// unavailable, its remaining groups fail immediately instead of each waiting for a timeout.
+async fn save_each<F>(groups: Vec<(GroupId, Option<String>)>, save: impl Fn(GroupId) -> F) -> Vec<GroupReport>
+where
+    F: Future<Output = BackupResult<GroupReport>>,
+{
+    let mut outages: BTreeMap<Option<String>, BackupError> = BTreeMap::new();
+    let mut reports = Vec::new();
+    for (group, url) in groups {
+        let saved = match outages.get(&url).cloned() {
+            Some(outage) => Err(outage),
+            None => save(group).await,
+        };
+        if let Err(outage @ BackupError::Unavailable(_)) = &saved {
+            outages.insert(url, outage.clone());
+        }
+        reports.push(saved.unwrap_or_else(|error| GroupReport::failed(group, &error)));
+    }
+    reports
 }
 
 /// Returns the error for a partition that has applied a configuration change (control revision)
@@ -370,6 +393,15 @@ struct StoppedNode<'a> {
 }
 
 impl StoppedNode<'_> {
+    /// Returns the URL of the store for a partition's home. Returns `None` for the control group, and
+    /// for a partition whose home must first be looked up in the control group's backup.
+    fn store_url(&self, group: GroupId) -> Option<String> {
+        let location = &self.offline.repository.location;
+        let home = &self.topology.home_of(group)?.spec.name;
+        let own = location.home_urls.iter().find(|(name, _)| name == home);
+        Some(own.map_or(&location.url, |(_, url)| url).clone())
+    }
+
     async fn save(&self, group: GroupId) -> BackupResult<GroupReport> {
         let Offline { repository, clock, pool, .. } = self.offline;
         let era = self.era;
@@ -489,3 +521,32 @@ fn revision_in(payload: &Bytes) -> ControlRevision {
 
 /// The replayed partitions, keyed by group id.
 pub(super) type Partitions = BTreeMap<GroupId, Replayed>;
+
+#[cfg(test)]
+mod tests {
+    use std::cell::RefCell;
+    use std::future::ready;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn an_unavailable_store_is_tried_once_and_other_failures_skip_nothing() {
+        let stores = [(2, "hung"), (3, "main"), (4, "hung"), (5, "main")];
+        let groups = stores.map(|(group, url)| (GroupId(group), Some(url.to_owned()))).to_vec();
+        let tried = RefCell::new(Vec::new());
+        let save = |partition: GroupId| {
+            tried.borrow_mut().push(partition.0);
+            ready(match partition.0 {
+                2 | 4 => Err(BackupError::Unavailable("no response".to_owned())),
+                3 => Err(refused("the log is corrupt")),
+                _ => Ok(GroupReport { partition, entries: 1, result: "saved".to_owned(), ok: true }),
+            })
+        };
+
+        let reports = save_each(groups, save).await;
+
+        assert_eq!(tried.into_inner(), [2, 3, 5]);
+        assert_eq!(reports.iter().map(|report| report.ok).collect::<Vec<_>>(), [false, false, false, true]);
+        assert_eq!(reports[2].result, reports[0].result);
+    }
+}
