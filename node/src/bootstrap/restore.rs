@@ -156,21 +156,30 @@ pub async fn restore(
     Ok(RestoredCluster { dir, members, topology: restored.record.topology, report: restored.report })
 }
 
-/// Fails if a restore to an earlier point would write its backup to a store of the `source`. The
-/// restored cluster would delete the other points there, so the operator could not try another one.
-/// The key store may be shared, because it contains no restore points.
-fn check_points_kept(source: &BackupLocation, target: &BackupLocation) -> anyhow::Result<()> {
+/// Describes the loss of restore points if the restored cluster writes to a store of the `source`,
+/// and how to avoid it. The key store may be shared, because it contains no restore points.
+fn points_at_risk(source: &BackupLocation, target: &BackupLocation) -> Option<String> {
     let is_source = |url: &String| *url == source.url || source.home_urls.iter().any(|(_, own)| own == url);
-    let (url, option) = match target.home_urls.iter().find(|(_, url)| is_source(url)) {
-        _ if is_source(&target.url) => (&target.url, "--backup URL".to_owned()),
-        Some((home, url)) => (url, format!("--home-backup {home}=URL")),
-        None => return Ok(()),
-    };
-    let why = format!(
-        "the restored cluster would delete the other restore points and all later data from {url}. Give it an empty \
-         store with {option}, and add --take-over if it replaces the former cluster"
-    );
-    Err(stop(Exit::Refused, why))
+    let mut urls = Vec::new();
+    let mut options = Vec::new();
+    if is_source(&target.url) {
+        urls.push(target.url.as_str());
+        options.push("--backup URL".to_owned());
+    }
+    for (home, url) in target.home_urls.iter().filter(|(_, url)| is_source(url)) {
+        urls.push(url.as_str());
+        options.push(format!("--home-backup {home}=URL"));
+    }
+    if urls.is_empty() {
+        return None;
+    }
+
+    Some(format!(
+        "the restored cluster would delete the former cluster's restore points from {}. To keep them, give it empty \
+         stores with {}, and add --take-over if it replaces the former cluster",
+        urls.join(" and "),
+        options.join(" and ")
+    ))
 }
 
 /// Fails if the restore needs a confirmation that the operator has not given. Confirmation is
@@ -239,8 +248,14 @@ async fn open(
     let mut own_urls = given("backup.url").into_iter().chain([&catalog.location.url]);
     let is_original = !was_drill && own_urls.any(|own| StoreLocation::parse(own).is_ok_and(|own| own == *url));
     let (location, is_drill) = choose_target(inherited, is_original, plan, args, dir)?;
-    if args.at.is_some() {
-        check_points_kept(&source.repository.location, &location)?;
+    if let Some(risk) = points_at_risk(&source.repository.location, &location) {
+        // After restoring the wrong point, the operator must be able to try another one.
+        if args.at.is_some() {
+            return Err(stop(Exit::Refused, risk));
+        }
+        if !is_drill {
+            output::remark(&format!("warning: {risk}"));
+        }
     }
     if is_drill && plan.backup.is_none() {
         make(dir.join(LOCAL_BACKUP))?;
@@ -421,13 +436,20 @@ mod tests {
         let with_home = RestoreArgs { home_backup: parse_home_stores("tokyo=s3://osaka").ok(), ..take_over() };
         let is_accepted = |plan: &Plan, args: &RestoreArgs| {
             let (location, _) = target(true, plan, args).expect("a target");
-            check_points_kept(&inherited(), &location).is_ok()
+            points_at_risk(&inherited(), &location).is_none()
         };
 
         assert!(!is_accepted(&in_place, &with_home));
         assert!(!is_accepted(&elsewhere, &take_over()), "the home's store has restore points too");
         assert!(is_accepted(&elsewhere, &with_home));
         assert!(is_accepted(&elsewhere, &RestoreArgs::default()));
+    }
+
+    #[test]
+    fn the_advice_for_keeping_restore_points_names_every_shared_store() {
+        let risk = points_at_risk(&inherited(), &inherited()).expect("both stores are shared");
+        assert!(risk.contains("from s3://source and s3://tokyo."), "{risk}");
+        assert!(risk.contains("--backup URL and --home-backup tokyo=URL"), "{risk}");
     }
 
     #[test]
