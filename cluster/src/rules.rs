@@ -399,9 +399,6 @@ pub enum EventV1 {
         /// The hold as requested. The requester's name and the reason are personal data, so they
         /// are cleared after the hold is lifted or expires.
         spec: HoldSpec,
-        /// When the hold was placed, in nanoseconds since the Unix epoch on the control group
-        /// leader's wall clock.
-        at_ns: u64,
         /// When the hold expires, or 0 if it never expires. Each partition compares this with the
         /// timestamps in its own Raft log.
         until_ns: u64,
@@ -523,9 +520,6 @@ pub enum EventV1 {
         network: String,
         /// The reason supplied in the request.
         reason: String,
-        /// Time of the request, in nanoseconds since the Unix epoch on the control group leader's
-        /// wall clock.
-        at_ns: u64,
     },
     /// A network, in canonical form, was removed from the block list.
     Unblocked(String),
@@ -626,9 +620,7 @@ impl EventV1 {
             Self::ChannelRemoved { tenant, name, .. } => format!("channel {name} removed from {}", or_cluster(tenant)),
         }
     }
-}
 
-impl EventV1 {
     /// Returns the tenant whose configuration this event changes, or an empty string for a
     /// cluster-wide change.
     fn tenant(&self) -> &str {

@@ -16,21 +16,19 @@ use super::{ControlState, EventV1, RevisedEventV1, invalid};
 /// Maximum number of blocked networks. A request's address is compared with each of them.
 const NETWORKS_MAX: usize = 1_024;
 
-/// A block, as stored in the control state.
-#[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]
-pub struct Block {
-    reason: String,
-    by: String,
-    since_ns: u64,
-}
-
 /// The blocks, keyed by network in canonical form.
-pub type Blocks = Table<String, Block>;
+pub type Blocks = Table<String, BlockedNetwork>;
 
 /// Applies an event to the blocks. Unrelated events are ignored.
 pub(super) fn fold(blocks: &mut Blocks, event: &RevisedEventV1) {
-    if let EventV1::Blocked { network, reason, at_ns } = &event.event {
-        blocks.insert(network.clone(), Block { reason: reason.clone(), by: event.by.clone(), since_ns: *at_ns });
+    if let EventV1::Blocked { network, reason } = &event.event {
+        let entry = BlockedNetwork {
+            network: network.clone(),
+            reason: reason.clone(),
+            by: event.by.clone(),
+            since_ns: event.at_ns,
+        };
+        blocks.insert(network.clone(), entry);
     } else if let EventV1::Unblocked(network) = &event.event {
         blocks.remove(network);
     }
@@ -42,10 +40,7 @@ pub struct Blocklist(BTreeMap<Network, BlockedNetwork>);
 
 impl Blocklist {
     pub(super) fn of(blocks: &Blocks) -> Self {
-        let entries = blocks.iter().filter_map(|(network, block)| {
-            let Block { reason, by, since_ns } = block.clone();
-            Some((network.parse::<Network>().ok()?, BlockedNetwork { network: network.clone(), reason, by, since_ns }))
-        });
+        let entries = blocks.values().filter_map(|entry| Some((entry.network.parse::<Network>().ok()?, entry.clone())));
         Self(entries.collect())
     }
 
@@ -94,11 +89,7 @@ pub(super) fn add(state: &ControlState, text: &str, reason: &str) -> Result<Opti
         None if state.blocks.len() >= NETWORKS_MAX => {
             Err(invalid(format!("the block list is full ({NETWORKS_MAX} networks); remove or merge some entries")))
         }
-        _ => Ok(Some(EventV1::Blocked {
-            network: network.to_string(),
-            reason: reason.to_owned(),
-            at_ns: state.now_ns(),
-        })),
+        _ => Ok(Some(EventV1::Blocked { network: network.to_string(), reason: reason.to_owned() })),
     }
 }
 

@@ -175,7 +175,7 @@ pub(super) fn place_hold(state: &ControlState, spec: &HoldSpec) -> Result<Option
         seconds => state.now_ns().saturating_add(seconds.saturating_mul(1_000_000_000)),
     };
     let spec = HoldSpec { approver: String::new(), allow_unmatched: false, ..spec.clone() };
-    Ok(Some(EventV1::Hold { spec, at_ns: state.now_ns(), until_ns }))
+    Ok(Some(EventV1::Hold { spec, until_ns }))
 }
 
 pub(super) fn lift_hold(state: &ControlState, spec: &HoldSpec) -> Result<Option<EventV1>, Problem> {

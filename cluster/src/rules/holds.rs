@@ -48,9 +48,9 @@ impl Holds {
     /// Applies an event to the holds. Unrelated events are ignored.
     pub(super) fn fold(&mut self, event: &RevisedEventV1) {
         match &event.event {
-            EventV1::Hold { spec, at_ns, until_ns } => {
+            EventV1::Hold { spec, until_ns } => {
                 let approved_by = BTreeSet::new();
-                let held = HeldScope { spec: spec.clone(), at_ns: *at_ns, until_ns: *until_ns, approved_by };
+                let held = HeldScope { spec: spec.clone(), at_ns: event.at_ns, until_ns: *until_ns, approved_by };
                 self.placed.insert(event.revision, Arc::new(held));
                 if *until_ns != 0 {
                     self.expiries.insert((*until_ns, event.revision), ());

@@ -24,6 +24,13 @@ struct ControlSnapshotV1 {
     bootstrapped: Vec<GroupId>,
 }
 
+impl ControlSnapshotV1 {
+    fn decode(bytes: &[u8]) -> Result<Self, Fault> {
+        cbor::decode::<Self>(bytes)
+            .map_err(|error| Fault(format!("cannot decode a snapshot of the cluster's configuration: {error}")))
+    }
+}
+
 /// State machine of the control group.
 pub struct ControlMachine {
     /// The control state. Readers hold the state machine's lock only briefly.
@@ -49,8 +56,7 @@ impl ControlMachine {
     /// # Errors
     /// Fails if the snapshot cannot be decoded.
     pub fn edit_snapshot<T>(bytes: &[u8], edit: impl FnOnce(&mut ControlState) -> T) -> Result<(Vec<u8>, T), Fault> {
-        let mut snapshot = cbor::decode::<ControlSnapshotV1>(bytes)
-            .map_err(|error| Fault(format!("cannot decode a snapshot of the cluster's configuration: {error}")))?;
+        let mut snapshot = ControlSnapshotV1::decode(bytes)?;
         let result = edit(&mut snapshot.state);
         Ok((cbor::encode(&snapshot), result))
     }
@@ -93,8 +99,7 @@ impl Machine for ControlMachine {
     }
 
     fn restore(&mut self, bytes: &[u8]) -> Result<(), Fault> {
-        let snapshot = cbor::decode::<ControlSnapshotV1>(bytes)
-            .map_err(|error| Fault(format!("cannot decode a snapshot of the cluster's configuration: {error}")))?;
+        let snapshot = ControlSnapshotV1::decode(bytes)?;
         self.state = snapshot.state;
         self.bootstrapped = snapshot.bootstrapped.into_iter().collect();
         self.log.restore(snapshot.log)

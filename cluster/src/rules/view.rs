@@ -462,7 +462,7 @@ impl ControlView {
             }
             EventV1::CanarySet { digest, percent } => ControlFact::PolicyCanary { digest: *digest, percent: *percent },
             EventV1::CanaryEnded => ControlFact::PolicyCanaryEnded,
-            EventV1::Hold { spec, until_ns, .. } => {
+            EventV1::Hold { spec, until_ns } => {
                 let tenant = spec.scope.tenant().and_then(|tenant| self.named(tenant));
                 ControlFact::Hold(facts::hold_fact(event.revision, spec, *until_ns, tenant)?)
             }
