@@ -19,7 +19,7 @@ use nethical_protocol::topology::Topology;
 use crate::runtime::identity::{Identity, short};
 use crate::runtime::message::message;
 use crate::runtime::options::Options;
-use crate::runtime::state_file::StateFile;
+use crate::runtime::state_file::{StateFile, UnsupportedFormat};
 
 const FILE: StateFile = StateFile { name: "bootstrap", kind: 108 };
 /// A second copy, written once the node has reached the control group. See [`confirm`].
@@ -48,8 +48,8 @@ impl BootstrapRecordV1 {
 /// A reason why a node refuses to run.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    /// The configuration conflicts with the bootstrap record. The message describes the difference
-    /// and how to fix it.
+    /// The configuration conflicts with the bootstrap record, or the data directory has an
+    /// unsupported format. The message describes the difference and how to fix it.
     #[error("{0}")]
     Differs(String),
     /// The node has left its cluster.
@@ -68,7 +68,8 @@ pub enum Refusal {
 
 impl From<io::Error> for Refusal {
     fn from(error: io::Error) -> Self {
-        Self::Disk(error.to_string())
+        let is_unsupported = error.get_ref().is_some_and(|cause| cause.is::<UnsupportedFormat>());
+        if is_unsupported { Self::Differs(error.to_string()) } else { Self::Disk(error.to_string()) }
     }
 }
 

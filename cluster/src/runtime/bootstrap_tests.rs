@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use nethical_fakes::MemoryDisk;
+use nethical_protocol::frame;
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::ring::RingNode;
 use nethical_raft::group::Timing;
@@ -151,6 +152,18 @@ async fn a_corrupt_bootstrap_record_is_treated_as_missing() {
         bad[at] ^= 1;
         file.write_at(0, Bytes::from(bad)).await.unwrap();
         assert_eq!(fit(&*disk, &options(1..=3)).await, Ok(None), "byte {at}");
+    }
+}
+
+#[tokio::test]
+async fn a_directory_in_another_format_is_refused_instead_of_treated_as_corrupt() {
+    for (name, kind) in [("identity", 107), (FILE.name, FILE.kind)] {
+        let disk = directory().await;
+        let intact = frame::encode(kind, 0, b"another encoding");
+        nethical_env::replace(&*disk, "state", name, Bytes::from(intact)).await.unwrap();
+
+        let result = fit(&*disk, &options(1..=3)).await;
+        assert!(matches!(&result, Err(Refusal::Differs(why)) if why.contains("format version")), "{name}: {result:?}");
     }
 }
 
