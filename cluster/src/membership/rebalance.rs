@@ -161,8 +161,10 @@ async fn step(membership: &Arc<Membership>, due: Option<Change>) {
     let topology = topology_of(&membership.control, &control);
     let present = present(membership);
     let Some(next) = due.or_else(|| topology.next(&present, &membership.machine.short())) else { return };
-    tracing::info!(change = ?next, "proposing a topology change");
-    let request = ControlCommandV1::Topology(TopologyChangeV1 { bootstrapped: Some(topology), change: next });
+    let proposal = TopologyChangeV1 { bootstrapped: Some(topology), change: next };
+    tracing::info!(change = %proposal.describe(), "proposing a topology change");
+
+    let request = ControlCommandV1::Topology(proposal);
     match propose_as_leader(&membership.control, &control, "", request).await {
         Ok(_) => sometimes!(true, "a partition was placed on other nodes"),
         Err(problem) => tracing::debug!(%problem, "topology change failed; retrying"),

@@ -21,8 +21,8 @@ pub struct TopologyChangeV1 {
 }
 
 impl TopologyChangeV1 {
-    /// Describes the change for readers of the audit trail.
-    pub(super) fn describe(&self) -> String {
+    /// Describes the change for the audit trail and the log.
+    pub(crate) fn describe(&self) -> String {
         let list = |nodes: &[NodeId]| nodes.iter().map(NodeId::to_string).collect::<Vec<_>>().join(", ");
         let residency = |spec: &HomeSpec| match spec.residency.is_empty() {
             true => "with no residency restriction".to_owned(),
