@@ -92,8 +92,8 @@ impl Membership {
         }
     }
 
-    /// Returns an explanation if this node has compared its clock with too few peers to start
-    /// working as a leader. Returns `None` if enough peers have reported their time.
+    /// Returns an explanation if no majority of the clocks is known to agree, so that this node
+    /// cannot begin a term as leader.
     pub(super) fn missing_clocks(&self) -> Option<String> {
         self.clock_monitor.missing_quorum(&*self.env.clock, self.topology.size())
     }

@@ -55,7 +55,6 @@ const OFF_RETRY_MS: u64 = 5_000;
 
 /// Tracks the wall clocks of the other nodes and compares this node's clock with them.
 pub struct ClockMonitor {
-    own: NodeId,
     probes: Mutex<BTreeMap<NodeId, Probe>>,
     /// Largest forward jump of log time that does not need an operator's confirmation. 0 means no
     /// limit.
@@ -79,11 +78,10 @@ struct Probe {
 }
 
 impl ClockMonitor {
-    /// Creates the monitor of node `own`. It allows log time to jump forward by up to `jump_max_s`
-    /// seconds. 0 means no limit.
-    pub fn new(own: NodeId, jump_max_s: u64) -> Self {
+    /// Creates a monitor that allows log time to jump forward by up to `jump_max_s` seconds. 0 means
+    /// no limit.
+    pub fn new(jump_max_s: u64) -> Self {
         Self {
-            own,
             probes: Mutex::default(),
             jump_max_ns: jump_max_s.saturating_mul(1_000_000_000),
             latest_ns: AtomicU64::new(0),
@@ -180,21 +178,12 @@ impl ClockMonitor {
         agreed.map_or(Ok(()), check_own)
     }
 
-    /// Returns `true` if [`ClockMonitor::check_skew`] fails.
-    pub fn is_skewed(&self, clock: &dyn Clock, cluster_nodes: usize) -> bool {
-        self.check_skew(clock, cluster_nodes).is_err()
-    }
-
-    /// Returns `true` if the clock of `node`, which may be this node, overlaps the agreed interval.
-    /// Returns `false` if that clock is unknown or there is no agreed interval.
-    pub fn trusts(&self, node: NodeId, clock: &dyn Clock, cluster_nodes: usize) -> bool {
+    /// Returns `true` if the clock of `peer` overlaps the agreed interval. Returns `false` if that
+    /// clock is unknown or there is no agreed interval.
+    pub fn trusts(&self, peer: NodeId, clock: &dyn Clock, cluster_nodes: usize) -> bool {
         let reading = Reading::of(clock);
         let (agreed, _) = self.agreed(reading, cluster_nodes);
-        let interval = if node == self.own {
-            Some(OWN)
-        } else {
-            self.probes.lock().get(&node).and_then(|probe| self.interval_of(probe, reading))
-        };
+        let interval = self.probes.lock().get(&peer).and_then(|probe| self.interval_of(probe, reading));
         agreed.zip(interval).is_some_and(|(agreed, interval)| agreed.overlaps(interval))
     }
 
@@ -418,7 +407,7 @@ mod tests {
 
     /// Returns the monitor of node 1 after one round of probes at [`DAWN_NS`].
     fn monitor_with(peers_ms: &[i64]) -> Arc<ClockMonitor> {
-        let monitor = Arc::new(ClockMonitor::new(NodeId(1), 14 * 86_400));
+        let monitor = Arc::new(ClockMonitor::new(14 * 86_400));
         probe_peers(&monitor, 0, peers_ms);
         monitor
     }
@@ -426,7 +415,10 @@ mod tests {
     /// Returns the ids of the nodes whose clocks node 1 trusts.
     fn trusted(own_ms: i64, peers_ms: &[i64], nodes: usize) -> Vec<u64> {
         let monitor = monitor_with(peers_ms);
-        (1..=nodes as u64).filter(|node| monitor.trusts(NodeId(*node), &at(0, own_ms), nodes)).collect()
+        let clock = at(0, own_ms);
+        let own = monitor.now_ns(&clock, nodes).is_ok().then_some(1);
+        let peers = (2..=nodes as u64).filter(|node| monitor.trusts(NodeId(*node), &clock, nodes));
+        own.into_iter().chain(peers).collect()
     }
 
     #[test]
@@ -449,7 +441,7 @@ mod tests {
     fn of_two_disagreeing_clocks_neither_begins_a_term_and_neither_is_skewed() {
         for (nodes, peer_ms) in [(2, 251), (2, -251), (3, HOUR_MS), (3, -HOUR_MS)] {
             let monitor = monitor_with(&[peer_ms]);
-            assert!(!monitor.is_skewed(&at(0, 0), nodes));
+            assert!(monitor.check_skew(&at(0, 0), nodes).is_ok());
             assert!(monitor.missing_quorum(&at(0, 0), nodes).is_some_and(|why| why.contains("no majority")));
             assert!(LogTimeStamper::begin(0, monitor, move || nodes, &at(0, 0)).is_err());
         }

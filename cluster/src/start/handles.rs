@@ -145,7 +145,7 @@ impl NodeHandles {
         let options = Arc::new(options);
         let keyring = Arc::new(keyring);
         let agent_names = AgentNames::new(env.kv.clone());
-        let clock_monitor = Arc::new(ClockMonitor::new(options.node, options.clock_jump_max_s));
+        let clock_monitor = Arc::new(ClockMonitor::new(options.clock_jump_max_s));
         let machine = Arc::<MachineStatus>::default();
         let index_cache = IndexCache::new(INDEX_CACHE_BYTES_MAX);
         let repository = Repository::of_node(&env, &options, &keyring);
