@@ -135,7 +135,9 @@ impl LogRepair {
         self.salvages.lock().get(&group).cloned()
     }
 
-    fn snapshots(&self, group: GroupId) -> SnapshotStore {
+    /// Returns a group's snapshot store, for use outside its Raft core. Unlike the core's store, it
+    /// does not wait for audit records to become durable.
+    pub(crate) fn snapshots(&self, group: GroupId) -> SnapshotStore {
         let env = &self.env;
         let no_barrier: SealBarrier = Arc::new(|_| async { Ok(()) }.boxed());
         SnapshotStore::new(env.disk.clone(), env.clock.clone(), env.blocking_pool.clone(), group, no_barrier)

@@ -17,7 +17,6 @@ use nethical_env::{Env, Fault};
 use nethical_protocol::ids::GroupId;
 use nethical_protocol::probe;
 use nethical_protocol::topology::Topology;
-use nethical_raft::snapshot::{SealBarrier, SnapshotStore};
 use nethical_raft::wal::OnFatal;
 
 use crate::admission::gossip;
@@ -237,11 +236,6 @@ impl Starter {
         }
     }
 
-    fn snapshot_store(&self, group: GroupId, barrier: SealBarrier) -> SnapshotStore {
-        let env = &self.handles.env;
-        SnapshotStore::new(env.disk.clone(), env.clock.clone(), env.blocking_pool.clone(), group, barrier)
-    }
-
     /// Wakes the actors of replicas whose Raft core (openraft's main task) has stopped, which
     /// happens after an internal error.
     fn wake_stopped(&self) {
@@ -251,10 +245,6 @@ impl Starter {
             }
         }
     }
-}
-
-fn no_barrier() -> SealBarrier {
-    Arc::new(|_| async { Ok(()) }.boxed())
 }
 
 /// Runs periodic maintenance on all local replicas and restarts stopped replicas. Runs until the

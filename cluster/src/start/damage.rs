@@ -16,7 +16,7 @@ use nethical_raft::wal::{OnFatal, RecoveredGroup, Wal, WalError, WalOptions};
 
 use crate::replicas::lifecycle::{Local, Outcome};
 use crate::runtime::identity::Identity;
-use crate::start::{Starter, no_barrier, sync_directories};
+use crate::start::{Starter, sync_directories};
 
 /// Opens the write-ahead log.
 ///
@@ -103,7 +103,7 @@ impl Starter {
     async fn inspect_log(&self, group: GroupId) -> io::Result<Local> {
         let has_vote = self.handles.replicas.wal.groups().get(&group).is_some_and(|log| log.vote.is_some());
         let log = self.written_log(group);
-        let snapshots = self.snapshot_store(group, no_barrier());
+        let snapshots = self.handles.repair.snapshots(group);
         let covered = match snapshots.load().await {
             Ok(snapshot) => snapshot.and_then(|snapshot| snapshot.meta.last_log_id).map(|id| id.index),
             Err(error) if error.kind() != io::ErrorKind::InvalidData => return Err(error),
@@ -181,7 +181,7 @@ impl Starter {
         let replica = self.identity.lock().await.next_replica(group, floor);
         self.handles.replicas.wal.forget_group(group);
         self.save_initial_vote(group, replica).await?;
-        self.snapshot_store(group, no_barrier()).forget().await
+        self.handles.repair.snapshots(group).forget().await
     }
 
     async fn save_initial_vote(&self, group: GroupId, replica: ReplicaId) -> io::Result<()> {

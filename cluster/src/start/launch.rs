@@ -15,7 +15,7 @@ use nethical_protocol::probe;
 use nethical_raft::group::{Group, GroupParts};
 use nethical_raft::log_store::LogStore;
 use nethical_raft::machine::Machine;
-use nethical_raft::snapshot::SealBarrier;
+use nethical_raft::snapshot::{SealBarrier, SnapshotStore};
 
 use crate::agents::names;
 use crate::audit::storage::text_index;
@@ -118,7 +118,8 @@ impl Starter {
     ) -> Result<Group, Fault> {
         let timing = self.handles.options.timing;
         let env = self.handles.env.clone();
-        let snapshot_store = self.snapshot_store(id, barrier);
+        let snapshot_store =
+            SnapshotStore::new(env.disk.clone(), env.clock.clone(), env.blocking_pool.clone(), id, barrier);
         Group::start(GroupParts { id, replica, timing, env, log, snapshot_store, machine }).await
     }
 

@@ -129,14 +129,13 @@ impl Starter {
 
     pub(super) async fn request_join(&self, group: &Group) {
         let id = group.id();
-        let own = self.handles.options.node;
         // Read the applied log position before checking whether the replica is ready to vote.
         // Otherwise, a snapshot could arrive after the check, and the request would report
         // readiness for a position that was never checked.
         let Progress { applied, applied_term, .. } = group.progress();
         let is_ready = self.is_ready_to_vote(group);
         let request = JoinRequestV2 { group: id, replica: group.replica().0, is_ready, applied, applied_term };
-        for peer in self.handles.topology.holders(id).into_iter().filter(|node| *node != own) {
+        for peer in self.handles.topology.other_replica_nodes(id) {
             match self.handles.rpc.call(peer, &request, JOIN_TIMEOUT).await {
                 Ok(Some(JoinResponseV2::Noted)) => {
                     sometimes!(is_ready, "a new replica was ready for promotion");

@@ -26,10 +26,10 @@ use crate::control::messages::ChangeRulesV1;
 use crate::runtime::bootstrap::Refusal;
 use crate::runtime::options::Options;
 use crate::runtime::topology;
+use crate::start::Starter;
 use crate::start::actor::Handle;
 use crate::start::callers::callers;
 use crate::start::view::Assignments;
-use crate::start::{Starter, no_barrier};
 
 /// Interval in seconds at which a starting node alternates between the peer addresses in its
 /// configuration and those in its saved topology.
@@ -132,7 +132,7 @@ impl Starter {
 
         handles.replicas.wal.forget_group(group);
         handles.replicas.wal.flush().await?;
-        self.snapshot_store(group, no_barrier()).forget().await?;
+        handles.repair.snapshots(group).forget().await?;
         match store {
             Some(store) => store.delete().await?,
             None => nethical_audit_store::remove(&*handles.env.disk, log).await?,

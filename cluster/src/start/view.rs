@@ -12,7 +12,6 @@ use crate::start::Starter;
 
 /// The topology that determines which replicas this node starts and deletes. It is updated only
 /// after the node has tried to save the topology, so that a restart does not undo these decisions.
-#[derive(Clone)]
 pub(super) struct Assignments {
     pub(super) topology: Arc<Topology>,
     /// Whether the node had caught up with the control group when it read `topology`.
