@@ -188,37 +188,28 @@ fn is_at_home(topology: &Topology, group: &Group, node: NodeId) -> bool {
 
 /// Rates all voters on other nodes as successors.
 fn candidates(membership: &Membership, group: &Group, progress: &Progress, index_min: u64) -> Vec<Candidate> {
-    let others = progress.voting.iter().filter(|(_, node)| **node != membership.options.node);
-    others.map(|(replica, node)| candidate(membership, group, progress, *replica, *node, index_min)).collect()
-}
-
-/// Rates the voter `replica` on `node` as a successor.
-fn candidate(
-    membership: &Membership,
-    group: &Group,
-    progress: &Progress,
-    replica: u64,
-    node: NodeId,
-    index_min: u64,
-) -> Candidate {
     let topology = membership.topology.now();
     let clock = &*membership.env.clock;
-    let mut health = membership.rpc.peers.lock().health(node, clock.now()).cloned();
-    if let Some(health) = &mut health {
-        // A node that reaches few peers cannot detect that its own clock is wrong.
-        // While no majority of the clocks agrees, no successor is fit, because none can begin a term.
-        health.is_clock_skewed |= !membership.clock_monitor.trusts(node, clock, membership.topology.size());
-    }
+    let mut candidates = Vec::new();
+    for (&replica, &node) in progress.voting.iter().filter(|(_, node)| **node != membership.options.node) {
+        let mut health = membership.rpc.peers.lock().health(node, clock.now()).cloned();
+        if let Some(health) = &mut health {
+            // A node that reaches few peers cannot detect that its own clock is wrong. While no
+            // majority of the clocks agrees, no successor is fit, because none can begin a term.
+            health.is_clock_skewed |= !membership.clock_monitor.trusts(node, clock, membership.topology.size());
+        }
 
-    let matched = progress.matched.get(&replica).copied();
-    Candidate {
-        replica: ReplicaId(replica),
-        unfit: assess(health.as_ref(), |other| hosts_replica(progress, other)),
-        matched: matched.unwrap_or(0),
-        is_caught_up: matched.is_some_and(|matched| matched >= index_min),
-        is_up: is_up(&topology, node),
-        is_at_home: is_at_home(&topology, group, node),
+        let matched = progress.matched.get(&replica).copied();
+        candidates.push(Candidate {
+            replica: ReplicaId(replica),
+            unfit: assess(health.as_ref(), |other| hosts_replica(progress, other)),
+            matched: matched.unwrap_or(0),
+            is_caught_up: matched.is_some_and(|matched| matched >= index_min),
+            is_up: is_up(&topology, node),
+            is_at_home: is_at_home(&topology, group, node),
+        });
     }
+    candidates
 }
 
 async fn step_down(membership: &Membership, group: &Group, reason: Unfit, successor: ReplicaId) {
@@ -253,8 +244,8 @@ fn preferred_successor(
     let preferred =
         preferred_of(&up, is_there, |node| is_at_home(&topology, group, node)).filter(|node| *node != own)?;
 
-    let (replica, _) = progress.voting.iter().find(|(_, node)| **node == preferred)?;
-    let candidate = candidate(membership, group, progress, *replica, preferred, index_min);
+    let is_preferred = |candidate: &Candidate| progress.voting.get(&candidate.replica.0) == Some(&preferred);
+    let candidate = candidates(membership, group, progress, index_min).into_iter().find(is_preferred)?;
     (candidate.unfit.is_none() && candidate.is_caught_up).then_some(candidate.replica)
 }
 

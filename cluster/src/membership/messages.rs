@@ -50,7 +50,7 @@ message! {
     /// What a peer knows about a Raft group and about the requesting node's replica.
     #[derive(Default)]
     struct HelloResponseV1 {
-        /// Whether the peer has a replica of the group or is ready to bootstrap it.
+        /// Whether the other nodes can bootstrap the group without waiting for this peer.
         pub bootstrap_ready: bool,
         /// Whether the peer knows that the group has already been bootstrapped.
         pub bootstrapped: bool,
