@@ -40,6 +40,7 @@ use crate::runtime::report::{NodeReportV1, ReportRequestV1};
 use crate::runtime::rpc::{Rpc, rpcs};
 use crate::runtime::topology::TopologyWatch;
 
+pub mod bootstrap_record;
 pub mod clock_probes;
 mod diagnosis;
 mod first_homes;

@@ -30,9 +30,9 @@ use crate::backup;
 use crate::control::{compact, sync};
 use crate::decide::ring_keys::KekStore;
 use crate::erasure::close;
-use crate::membership::supervise::{self, RoundState, round};
+use crate::membership::supervise::{RoundState, round};
 use crate::membership::voters::ReconfiguringGroups;
-use crate::membership::{clock_probes, rebalance, removal};
+use crate::membership::{bootstrap_record, clock_probes, rebalance, removal};
 use crate::notifications::{health, notices};
 use crate::quota::lease;
 use crate::rules::compiled::Prepared;
@@ -67,8 +67,8 @@ const MAINTENANCE: [(&str, Kind, Start); 23] = [
     ("closed-erasures", Kind::Talks, |handles| close::run(handles.erasure.clone()).boxed()),
     ("new-tenants", Kind::Talks, |handles| sync::provision(handles.control.clone()).boxed()),
     ("clock-probes", Kind::Talks, |handles| clock_probes::run(handles.membership.clone()).boxed()),
-    ("bootstrap-record", Kind::Writes, |handles| supervise::learn_bootstrap(handles.membership.clone()).boxed()),
-    ("bootstrap-marker", Kind::Writes, |handles| supervise::remember_bootstrap(handles.membership.clone()).boxed()),
+    ("bootstrap-record", Kind::Writes, |handles| bootstrap_record::learn(handles.membership.clone()).boxed()),
+    ("bootstrap-marker", Kind::Writes, |handles| bootstrap_record::remember(handles.membership.clone()).boxed()),
     ("rebalance", Kind::Talks, |handles| rebalance::run(handles.membership.clone()).boxed()),
     ("membership-check", Kind::Writes, |handles| removal::run(handles.membership.clone()).boxed()),
     ("lease-renewal", Kind::Talks, |handles| lease::run_renewals(handles.quota.clone()).boxed()),
