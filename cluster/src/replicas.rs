@@ -47,7 +47,7 @@ pub struct LocalReplicas {
     /// Write-ahead log of the node.
     pub wal: Wal,
     /// Replica of the control group, if this node has one.
-    pub control: RwLock<Option<SystemReplica<ControlMachine>>>,
+    pub control: RwLock<Option<ControlReplica>>,
     pub(crate) partitions: RwLock<BTreeMap<GroupId, Arc<PartitionReplica>>>,
     /// The audit logs that this node stores, by group.
     pub(crate) audits: RwLock<BTreeMap<GroupId, Arc<AuditStore>>>,
@@ -59,17 +59,12 @@ pub struct LocalReplicas {
 }
 
 /// A replica of the control group.
-pub struct SystemReplica<M> {
+#[derive(Clone)]
+pub struct ControlReplica {
     /// Handle to the replica's Raft group.
     pub group: Group,
     /// The replica's state machine.
-    pub machine: Arc<Mutex<M>>,
-}
-
-impl<M> Clone for SystemReplica<M> {
-    fn clone(&self) -> Self {
-        Self { group: self.group.clone(), machine: self.machine.clone() }
-    }
+    pub machine: Arc<Mutex<ControlMachine>>,
 }
 
 impl LocalReplicas {
@@ -132,7 +127,7 @@ impl LocalReplicas {
     /// Returns the Raft handle of this node's replica of a partition or the control group.
     pub fn replica(&self, group: GroupId) -> Option<Group> {
         match group {
-            GroupId::CONTROL => self.control.read().as_ref().map(|system| system.group.clone()),
+            GroupId::CONTROL => self.control.read().as_ref().map(|control| control.group.clone()),
             group => self.partition(group).map(|replica| replica.group.clone()),
         }
     }

@@ -46,10 +46,10 @@ use crate::audit::signing::{self, CheckpointSigner, cosigner_public_key, in_forc
 use crate::control::ControlClient;
 use crate::control::change::{self, await_revision, commit};
 use crate::replicas::leaders::{confirmed_leader, control_leader, local_control_replica};
-use crate::replicas::{LocalReplicas, SystemReplica};
+use crate::replicas::{ControlReplica, LocalReplicas};
+use crate::rules::ControlCommandV1;
 use crate::rules::cache::Rules;
 use crate::rules::signing_keys::{ClusterKey, Signing, SigningCommandV1};
-use crate::rules::{ControlCommandV1, ControlMachine};
 use crate::runtime::log_time::ClockMonitor;
 use crate::runtime::options::Options;
 use crate::runtime::report::{REPORT_TIMEOUT, ReportRequestV1};
@@ -282,11 +282,7 @@ async fn run_as_leader(rotation: &Arc<KeyRotation>) -> Result<ReconcileResult, P
 
 /// Generates a seed, replicates it to enough nodes, and then activates it as the cluster's signing
 /// key.
-async fn rotate_key(
-    rotation: &Arc<KeyRotation>,
-    control: &SystemReplica<ControlMachine>,
-    signing: &Signing,
-) -> Result<(), Problem> {
+async fn rotate_key(rotation: &Arc<KeyRotation>, control: &ControlReplica, signing: &Signing) -> Result<(), Problem> {
     let seeds = &rotation.signer.seeds;
     let generation = signing.newest() + 1;
     let term = control.group.leadership().borrow().term;
@@ -335,7 +331,7 @@ fn new_seed(rotation: &KeyRotation) -> [u8; 32] {
 /// Retires the previous signing key once its overlap period with the new key has ended.
 async fn retire(
     rotation: &Arc<KeyRotation>,
-    control: &SystemReplica<ControlMachine>,
+    control: &ControlReplica,
     old: &ClusterKey,
     log_ns: u64,
 ) -> Result<ReconcileResult, Problem> {
@@ -352,11 +348,7 @@ async fn retire(
 
 /// Asks every node whether it still stores the seeds of retired keys. If no node does, the keys are
 /// recorded as destroyed in the control group's log.
-async fn settle(
-    rotation: &Arc<KeyRotation>,
-    control: &SystemReplica<ControlMachine>,
-    retiring: &[ClusterKey],
-) -> Result<(), Problem> {
+async fn settle(rotation: &Arc<KeyRotation>, control: &ControlReplica, retiring: &[ClusterKey]) -> Result<(), Problem> {
     let past: Vec<Public> = retiring.iter().map(|key| key.generation.public).collect();
     // `least` is the first key generation after the retired ones. Generations are retired in order,
     // so nodes can reject every seed below `least`.
@@ -393,7 +385,7 @@ async fn held_here(rotation: &KeyRotation, past: &[Public], least: u32) -> Resul
 
 async fn propose(
     rotation: &Arc<KeyRotation>,
-    control: &SystemReplica<ControlMachine>,
+    control: &ControlReplica,
     request: SigningCommandV1,
 ) -> Result<(), Problem> {
     change::propose_as_leader(&rotation.control, control, "", ControlCommandV1::Signing(request)).await.map(drop)

@@ -29,7 +29,7 @@ use nethical_protocol::topology::Topology;
 use crate::control::ControlClient;
 use crate::control::messages::{ChangeRequestV1, ChangeResponseV1, ChangeRulesV1, KIND_NUDGE};
 use crate::control::rate_limits::account_of;
-use crate::replicas::SystemReplica;
+use crate::replicas::ControlReplica;
 use crate::replicas::leaders::{CALL_TIMEOUT, confirmed_leader, control_leader, update_control_hint};
 use crate::rules::compiled::Owner;
 use crate::rules::ended::TenantDeletedV1;
@@ -38,7 +38,7 @@ use crate::rules::legal_holds::LegalHoldV1;
 use crate::rules::tenant_policies::{BundleChangeV1, TenantPolicyCommandV1};
 use crate::rules::topology::TopologyChangeV1;
 use crate::rules::view::Tenant;
-use crate::rules::{AckScope, ChangeResult, ChangeV1, ControlCommandV1, ControlEntryV1, ControlMachine, ErasureV1};
+use crate::rules::{AckScope, ChangeResult, ChangeV1, ControlCommandV1, ControlEntryV1, ErasureV1};
 use crate::runtime::cbor::encoded_bytes;
 use crate::runtime::rpc::{LeaderError, REQUEST_TIMEOUT};
 
@@ -97,7 +97,7 @@ fn stamp(client: &ControlClient, change: &ControlCommandV1) -> Result<u64, Probl
 /// acknowledged or `ACK_TIMEOUT` has elapsed.
 pub(crate) async fn propose_as_leader(
     client: &Arc<ControlClient>,
-    control: &SystemReplica<ControlMachine>,
+    control: &ControlReplica,
     by: &str,
     change: ControlCommandV1,
 ) -> Result<ControlAck, Problem> {
@@ -127,7 +127,7 @@ pub(crate) async fn propose_as_leader(
 /// such as generating keys and validating policy bundles.
 async fn complete(
     client: &ControlClient,
-    control: &SystemReplica<ControlMachine>,
+    control: &ControlReplica,
     request: ChangeRulesV1,
     from: NodeId,
 ) -> Result<ControlCommandV1, Problem> {
@@ -216,11 +216,7 @@ fn check_requestable(request: &ControlCommandV1) -> Result<(), Problem> {
 /// Validates a stored policy bundle again, because an older release may have accepted a bundle that
 /// this release rejects. A missing bundle is not an error here: it is detected when the command is
 /// applied.
-async fn check_kept(
-    client: &ControlClient,
-    control: &SystemReplica<ControlMachine>,
-    digest: &[u8; 32],
-) -> Result<(), Problem> {
+async fn check_kept(client: &ControlClient, control: &ControlReplica, digest: &[u8; 32]) -> Result<(), Problem> {
     let kept = control.machine.lock().state.store().get(digest).cloned();
     if let Some(kept) = kept {
         client.validator().validate(Owner::Cluster, &kept.text).await?;
@@ -270,7 +266,7 @@ fn fresh_wrapped_key(client: &ControlClient) -> Result<Vec<u8>, Problem> {
 /// confirmed the change.
 async fn acknowledge(
     client: &Arc<ControlClient>,
-    control: &SystemReplica<ControlMachine>,
+    control: &ControlReplica,
     revision: ControlRevision,
     awaited: AckScope,
 ) -> ControlAck {
@@ -293,7 +289,7 @@ async fn acknowledge(
 /// Returns the partitions and the nodes that have not confirmed a change yet.
 fn missing(
     client: &ControlClient,
-    control: &SystemReplica<ControlMachine>,
+    control: &ControlReplica,
     revision: ControlRevision,
     awaited: AckScope,
 ) -> (Vec<u32>, Vec<u64>) {
@@ -317,7 +313,7 @@ fn missing(
 /// Returns the topology according to the control group's own state. This node's cached topology may
 /// be missing a member that has just joined, or a new partition that has just started to accept
 /// actions.
-pub(crate) fn topology_of(client: &ControlClient, control: &SystemReplica<ControlMachine>) -> Topology {
+pub(crate) fn topology_of(client: &ControlClient, control: &ControlReplica) -> Topology {
     let known = control.machine.lock().state.topology().cloned();
     known.unwrap_or_else(|| (*client.topology.now()).clone())
 }

@@ -22,13 +22,13 @@ use crate::control::ControlClient;
 use crate::control::change::{change, propose_as_leader};
 use crate::control::messages::{ChangeRulesV1, FetchRulesRequestV1, FetchRulesResponseV1};
 use crate::decide::replica::PartitionReplica;
-use crate::replicas::SystemReplica;
+use crate::replicas::ControlReplica;
 use crate::replicas::leaders::{
     CALL_TIMEOUT, confirmed_leader, control_leader, local_control_leader, update_control_hint,
 };
 use crate::rules::compiled::Owner;
 use crate::rules::view::ControlView;
-use crate::rules::{ControlCommandV1, ControlEntryV1, ControlMachine};
+use crate::rules::{ControlCommandV1, ControlEntryV1};
 
 /// Polling interval for control events when no notification arrives.
 const FETCH_EVERY: Duration = Duration::from_secs(1);
@@ -74,11 +74,7 @@ impl FetchRulesRequestV1 {
 ///
 /// A partition's leader makes decisions only after a successful fetch. No partition can therefore
 /// make a decision before its bootstrap is recorded.
-async fn record_bootstrapped(
-    client: &ControlClient,
-    control: &SystemReplica<ControlMachine>,
-    led: &[(u32, u64)],
-) -> bool {
+async fn record_bootstrapped(client: &ControlClient, control: &ControlReplica, led: &[(u32, u64)]) -> bool {
     let mut groups: Vec<GroupId> = {
         let machine = control.machine.lock();
         led.iter().map(|(group, _)| GroupId(*group)).filter(|group| !machine.bootstrapped.contains(group)).collect()
@@ -293,7 +289,7 @@ pub async fn provision(client: Arc<ControlClient>) {
 /// outdated, because this leader may not have applied its entire log yet, or an administrator may
 /// activate a policy first.
 async fn activate_first_policy(client: &Arc<ControlClient>) {
-    let lacks = |control: &SystemReplica<ControlMachine>| !control.machine.lock().state.has_had_policy();
+    let lacks = |control: &ControlReplica| !control.machine.lock().state.has_had_policy();
     if !local_control_leader(&client.replicas).is_some_and(|control| lacks(&control)) {
         return;
     }

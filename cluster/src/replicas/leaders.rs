@@ -16,8 +16,7 @@ use nethical_raft::group::Group;
 
 use crate::decide::actor::term::LeaderState;
 use crate::decide::replica::PartitionReplica;
-use crate::replicas::{LocalReplicas, SystemReplica};
-use crate::rules::ControlMachine;
+use crate::replicas::{ControlReplica, LocalReplicas};
 use crate::runtime::rpc::{DataScope, LeaderError, LeaderResponse, RpcRequest};
 
 /// Delay between two attempts to reach a leader.
@@ -130,14 +129,14 @@ pub async fn confirmed_local_leader(
 pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns this node's replica of the control group, if it has one.
-pub(crate) fn local_control_replica(replicas: &LocalReplicas) -> Option<SystemReplica<ControlMachine>> {
+pub(crate) fn local_control_replica(replicas: &LocalReplicas) -> Option<ControlReplica> {
     replicas.control.read().clone()
 }
 
 /// Returns this node's replica of the control group if it is the leader and has passed the startup
 /// check that its log is not older than its backup. A quorum must have responded recently, but this
 /// function does not confirm the leadership.
-pub(crate) fn local_control_leader(replicas: &LocalReplicas) -> Option<SystemReplica<ControlMachine>> {
+pub(crate) fn local_control_leader(replicas: &LocalReplicas) -> Option<ControlReplica> {
     let is_cleared = replicas.backup.require_backup_checked(GroupId::CONTROL).is_ok();
     local_control_replica(replicas).filter(|control| is_cleared && replicas.has_quorum(&control.group))
 }
@@ -195,7 +194,7 @@ fn candidates(replicas: &LocalReplicas) -> impl Iterator<Item = NodeId> + use<> 
 
 /// Returns this node's replica of the control group after a quorum has confirmed it as the leader.
 /// Otherwise, the error contains the leader's node id, if known.
-pub(crate) async fn confirmed_leader(replicas: &LocalReplicas) -> Result<SystemReplica<ControlMachine>, Option<u64>> {
+pub(crate) async fn confirmed_leader(replicas: &LocalReplicas) -> Result<ControlReplica, Option<u64>> {
     let hint = || replicas.known_leader(GroupId::CONTROL).map(|node| node.0);
     let control = local_control_leader(replicas).ok_or_else(hint)?;
     match timeout(&*replicas.env.clock, CALL_TIMEOUT, control.group.confirm()).await {

@@ -25,7 +25,7 @@ use crate::decide::apply::PartitionMachine;
 use crate::decide::replica::PartitionReplica;
 use crate::erasure::erase;
 use crate::notifications::dispatch;
-use crate::replicas::SystemReplica;
+use crate::replicas::ControlReplica;
 use crate::rules::ControlMachine;
 use crate::rules::cluster_log::ClusterLog;
 use crate::runtime::tasks::children::{Children, Restart};
@@ -66,8 +66,8 @@ impl Starter {
                 let cluster_log = ClusterLog::new(&handles.options.cluster, store.clone());
                 let machine = Arc::new(Mutex::new(ControlMachine::new(cluster_log)));
                 let group = self.start_core(id, replica, log, machine.clone(), barrier).await?;
-                let system = SystemReplica { group: group.clone(), machine: machine.clone() };
-                *handles.replicas.control.write() = Some(system);
+                let control = ControlReplica { group: group.clone(), machine: machine.clone() };
+                *handles.replicas.control.write() = Some(control);
                 self.start_backup(group, Source { store, machine: StateMachine::Control(machine) }, children).await?;
             }
             _ => self.launch_partition(id, replica, log, seed, children).await?,

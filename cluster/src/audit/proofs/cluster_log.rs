@@ -25,9 +25,9 @@ use nethical_protocol::{probe, sometimes};
 use crate::audit::proofs::cover::{has_quorum_cosigned, newest};
 use crate::audit::proofs::{Proofs, publish};
 use crate::audit::signing;
-use crate::replicas::SystemReplica;
+use crate::replicas::ControlReplica;
 use crate::replicas::leaders::local_control_replica;
-use crate::rules::{ControlEntryV1, ControlMachine};
+use crate::rules::ControlEntryV1;
 
 /// Interval between collection rounds, in milliseconds.
 const EVERY_MS: u64 = 10_000;
@@ -76,7 +76,7 @@ fn every() -> Duration {
 /// Returns `true` if the audit log of a partition with a replica on this node has grown by at least
 /// [`GROWN_LEAVES`] since its last checkpoint in the cluster log. Partitions without a replica on
 /// this node cannot trigger an early round.
-fn has_grown(proofs: &Proofs, control: &SystemReplica<ControlMachine>) -> bool {
+fn has_grown(proofs: &Proofs, control: &ControlReplica) -> bool {
     let grown = |store: Arc<AuditStore>| {
         let known = newest(control, store.log()).map_or(0, |newest| newest.size);
         store.trail.end() >= known.saturating_add(GROWN_LEAVES)
@@ -86,7 +86,7 @@ fn has_grown(proofs: &Proofs, control: &SystemReplica<ControlMachine>) -> bool {
 
 /// Runs one collection round. It fetches the checkpoint of every log that may have grown, and
 /// proposes the checkpoints that are newer than what the cluster log contains.
-async fn round(proofs: &Arc<Proofs>, control: &SystemReplica<ControlMachine>) -> Result<(), Problem> {
+async fn round(proofs: &Arc<Proofs>, control: &ControlReplica) -> Result<(), Problem> {
     let late = || Problem::new(Code::NoQuorum, "the control group did not answer in time");
     let clock = &*proofs.env.clock;
     timeout(clock, TIMEOUT, control.group.confirm()).await.and_then(Result::ok).ok_or_else(late)?;
@@ -115,7 +115,7 @@ async fn round(proofs: &Arc<Proofs>, control: &SystemReplica<ControlMachine>) ->
 
 /// Returns `false` if the group's checkpoint does not need to be fetched: the local replica has not
 /// grown since the last recorded checkpoint, and a quorum has cosigned that checkpoint.
-fn may_have_grown(proofs: &Proofs, control: &SystemReplica<ControlMachine>, group: GroupId) -> bool {
+fn may_have_grown(proofs: &Proofs, control: &ControlReplica, group: GroupId) -> bool {
     let Some(store) = proofs.replicas.audit(group) else { return true };
     let size = store.trail.end();
     let is_known = newest(control, store.log()).is_some_and(|newest| newest.size == size);

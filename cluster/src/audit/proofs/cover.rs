@@ -10,9 +10,8 @@ use nethical_protocol::ids::{DecisionId, GroupId, LogId, NodeId};
 use crate::audit::proofs::messages::{CoverRequestV1, CoverV1};
 use crate::audit::proofs::{Proofs, checkpoint};
 use crate::control::leader_memory::lines;
-use crate::replicas::SystemReplica;
+use crate::replicas::ControlReplica;
 use crate::replicas::leaders::{control_leader, local_control_replica};
-use crate::rules::ControlMachine;
 use crate::rules::cluster_log::LatestCheckpoint;
 
 /// Timeout for the request to the control group's leader.
@@ -24,7 +23,7 @@ pub(crate) fn has_quorum_cosigned(proofs: &Proofs, group: GroupId, note: &str) -
     lines(note) > proofs.topology.placed(group).len() / 2
 }
 
-pub(crate) fn newest(control: &SystemReplica<ControlMachine>, log: LogId) -> Option<LatestCheckpoint> {
+pub(crate) fn newest(control: &ControlReplica, log: LogId) -> Option<LatestCheckpoint> {
     control.machine.lock().log.newest(log)
 }
 

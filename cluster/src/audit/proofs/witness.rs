@@ -34,9 +34,8 @@ use nethical_protocol::{always, probe, sometimes};
 use crate::audit::proofs::messages::{WitnessesRequestV1, WitnessesResponseV1};
 use crate::audit::proofs::{Proofs, checkpoint};
 use crate::audit::{Failure, signing};
-use crate::replicas::SystemReplica;
+use crate::replicas::ControlReplica;
 use crate::replicas::leaders::local_control_replica;
-use crate::rules::ControlMachine;
 use crate::runtime::options::Witness;
 
 /// Metric: the number of accepted witness cosignatures.
@@ -182,7 +181,7 @@ impl WitnessesRequestV1 {
 /// cosigned.
 async fn submit(
     proofs: &Arc<Proofs>,
-    control: &SystemReplica<ControlMachine>,
+    control: &ControlReplica,
     witness: &Witness,
     old: &mut u64,
 ) -> Result<Outcome, Failure> {
