@@ -40,9 +40,14 @@ pub fn page_len<T>(items: &[T], bytes_max: usize) -> usize
 where
     T: for<'a> rkyv::Serialize<HighSerializer<ByteCounter, ArenaHandle<'a>, Error>>,
 {
+    page_len_by(items, bytes_max, encoded_bytes::<T>)
+}
+
+/// Like [`page_len`], but for any encoding. `item_bytes` returns the encoded size of an item.
+pub fn page_len_by<T>(items: &[T], bytes_max: usize, item_bytes: impl Fn(&T) -> usize) -> usize {
     let mut bytes = 0;
     for (count, item) in items.iter().enumerate() {
-        bytes += encoded_bytes(item);
+        bytes += item_bytes(item);
         if bytes > bytes_max {
             return count.max(1);
         }

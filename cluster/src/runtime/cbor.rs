@@ -9,6 +9,8 @@ use std::io;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use nethical_protocol::size::page_len_by;
+
 /// Maximum nesting of arrays, maps and enums. It bounds the stack that decoding uses. The deepest
 /// value, a control snapshot, needs about 20 levels.
 const DEPTH_MAX: usize = 64;
@@ -48,12 +50,7 @@ pub fn encoded_bytes<T: Serialize>(value: &T) -> usize {
 /// Returns how many leading items fit into `bytes_max` encoded bytes. The first item is always
 /// included, so that pagination makes progress.
 pub fn page_len<T: Serialize>(items: &[T], bytes_max: usize) -> usize {
-    let mut bytes = 0;
-    let first_excess = items.iter().position(|item| {
-        bytes += encoded_bytes(item);
-        bytes > bytes_max
-    });
-    first_excess.map_or(items.len(), |count| count.max(1))
+    page_len_by(items, bytes_max, encoded_bytes::<T>)
 }
 
 /// The writer is a trait object, so that each type's encoder is compiled only once.
