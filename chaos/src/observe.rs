@@ -32,6 +32,10 @@ const AGENTS: usize = 60;
 const GOVERNED: &str = "all agents are being governed";
 /// The phrase by which a summary reports a hold on all agents.
 const HELD: &str = "all agents are blocked by a cluster-wide hold";
+/// The phrase by which a summary reports that no agent gets decisions.
+const STOPPED: &str = "no decisions can be made";
+/// The beginning of the detail that reports an outage of the backup store.
+const BACKUP_OUTAGE: &str = "the backup is not being updated";
 /// The command that starts a node.
 const START_NODE: &str = "nethical node --config";
 
@@ -42,6 +46,8 @@ pub enum Symptom {
     Healthy,
     /// The affected nodes are not running. The summary counts them, and the advice is to start them.
     Down,
+    /// The affected node is not running, but is leaving the cluster. The advice is to list the nodes.
+    DownWhileLeaving,
     /// The other nodes cannot call the affected node. The cluster is not healthy, and there is advice.
     Isolated,
     /// The link between the two affected nodes is broken. The advice is to test it.
@@ -52,6 +58,10 @@ pub enum Symptom {
     WrongClock,
     /// A hold blocks all agents. The advice is to review it.
     Held,
+    /// The nodes are running, but no agent gets decisions. The advice is to read a node's readiness checks.
+    Unavailable,
+    /// The backup store is unreachable. The details report this, and the advice is not to start a node.
+    BackupOutage,
     /// The fault need not make the cluster unhealthy. The advice, if any, is not to start a node.
     Tolerated,
 }
@@ -70,14 +80,23 @@ impl Symptom {
         let has_symptom = match self {
             Symptom::Healthy => is_healthy && !advice.contains(START_NODE),
             Symptom::Down => reports(format!("{} of ", affected.len()), START_NODE),
+            Symptom::DownWhileLeaving => reports("1 of ".to_owned(), "nethical node list"),
             Symptom::Isolated => !is_healthy && !advice.is_empty(),
             Symptom::BrokenLink => reports(format!("the link between nodes {first} and {last} is broken"), "ping"),
             Symptom::StalledDisk => reports(format!("the disk of node {first} is stalled"), "iostat"),
             Symptom::WrongClock => reports(format!("the clock of node {first} is wrong"), "timedatectl"),
             Symptom::Held => advice == "nethical hold list",
+            Symptom::Unavailable => status["condition"] == "unavailable" && advice.contains("/readyz"),
+            Symptom::BackupOutage => {
+                status["details"].to_string().contains(BACKUP_OUTAGE) && !advice.contains(START_NODE)
+            }
             Symptom::Tolerated => !advice.contains(START_NODE),
         };
-        let effect = if self == Symptom::Held { HELD } else { GOVERNED };
+        let effect = match self {
+            Symptom::Held => HELD,
+            Symptom::Unavailable => STOPPED,
+            _ => GOVERNED,
+        };
         ensure!(
             has_symptom && summary.contains(effect),
             "expected the symptom {self:?}, but the summary is {summary:?} and the advice is {advice:?}"
@@ -97,7 +116,7 @@ pub async fn fault(fleet: &mut Fleet, symptom: Symptom, affected: &[u64], lasts:
 /// agents are served after [`FAILOVER_WAIT`].
 pub async fn check(fleet: &Fleet, symptom: Symptom, affected: &[u64], lasts: Duration) -> anyhow::Result<()> {
     let service = async {
-        if lasts < FAILOVER_WAIT + DECISION_WAIT {
+        if lasts < FAILOVER_WAIT + DECISION_WAIT || symptom == Symptom::Unavailable {
             return Ok(());
         }
         tokio::time::sleep(FAILOVER_WAIT).await;
@@ -164,12 +183,28 @@ async fn is_ready(address: String) -> std::io::Result<bool> {
 mod tests {
     use serde_json::json;
 
-    use super::Symptom::{BrokenLink, Down, Healthy, Held, Isolated, StalledDisk, Tolerated, WrongClock};
+    use super::Symptom::{self, *};
+
+    const SYMPTOMS: [Symptom; 11] = [
+        Healthy,
+        Down,
+        DownWhileLeaving,
+        Isolated,
+        BrokenLink,
+        StalledDisk,
+        WrongClock,
+        Held,
+        Unavailable,
+        BackupOutage,
+        Tolerated,
+    ];
 
     #[test]
     fn a_status_matches_only_the_symptoms_that_it_describes() {
         let start = Some("on host: nethical node --config CONFIG");
         let inspect = Some("on host: iostat -x 1");
+        let list = Some("nethical node list");
+        let readiness = Some("curl 'http://host/readyz?verbose'");
         let stalled = |id: u64| format!("The disk of node {id} is stalled: all agents are being governed");
         let own_disk = stalled(2);
         let other_disk = stalled(3);
@@ -177,15 +212,22 @@ mod tests {
             ("healthy", "All agents are being governed", None, vec![Healthy, Tolerated]),
             ("healthy", "All agents are blocked by a cluster-wide hold", Some("nethical hold list"), vec![Held]),
             ("degraded", "1 of 3 nodes is unreachable: all agents are being governed", start, vec![Down, Isolated]),
+            (
+                "degraded",
+                "1 of 4 nodes is unreachable: all agents are being governed",
+                list,
+                vec![DownWhileLeaving, Isolated, Tolerated],
+            ),
             ("degraded", "2 of 5 nodes are unreachable: all agents are being governed", start, vec![Isolated]),
             ("degraded", own_disk.as_str(), inspect, vec![Isolated, StalledDisk, Tolerated]),
             ("degraded", own_disk.as_str(), start, vec![Isolated]),
             ("degraded", other_disk.as_str(), inspect, vec![Isolated, Tolerated]),
             ("unavailable", "No decisions can be made, so all agents must wait", inspect, vec![]),
+            ("unavailable", "No decisions can be made, so all agents must wait", readiness, vec![Unavailable]),
         ] {
             let status = json!({ "condition": condition, "summary": summary, "next_command": advice });
-            let symptoms = [Healthy, Down, Isolated, BrokenLink, StalledDisk, WrongClock, Held, Tolerated].into_iter();
-            let matching: Vec<_> = symptoms.filter(|symptom| symptom.check(&status, &[2]).is_ok()).collect();
+            let matching: Vec<_> =
+                SYMPTOMS.into_iter().filter(|symptom| symptom.check(&status, &[2]).is_ok()).collect();
             assert_eq!(matching, expected, "{status}");
         }
     }

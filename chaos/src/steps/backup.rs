@@ -28,7 +28,7 @@ pub async fn store_outage(fleet: &mut Fleet, lasts: Duration) -> anyhow::Result<
     let exchange = || renameat_with(CWD, &store, CWD, &aside, RenameFlags::EXCHANGE).context("moving the store");
     std::fs::write(&aside, "")?;
     exchange()?;
-    observe::fault(fleet, Symptom::Tolerated, &[], lasts).await;
+    observe::fault(fleet, Symptom::BackupOutage, &[], lasts).await;
     let confirmed = fleet.require_backup().await;
     exchange()?;
     ensure!(confirmed.is_err(), "the cluster confirmed the backup although the store was unreachable");

@@ -42,7 +42,7 @@ pub async fn restart_with_clock_skew(fleet: &mut Fleet, ahead_s: u64, lasts: Dur
         fleet.start(*id)?;
     }
     let refused = tokio::time::timeout(READY_WAIT, until_refused(fleet, ids[0])).await;
-    tokio::time::sleep(lasts).await;
+    observe::fault(fleet, Symptom::Unavailable, &[], lasts).await;
     for id in &ids {
         fleet.clocks()?.set(*id, 0)?;
     }

@@ -36,7 +36,7 @@ pub async fn join(fleet: &mut Fleet, timed_kill: Option<TimedKill>) -> anyhow::R
     let (found, timed_kill) = follow(fleet, id, timed_kill, is_done).await?;
     let replicas = replicas(&found);
     let took_s = begun.elapsed().as_secs();
-    with_kill(timed_kill, format!("node {id} joined and has {replicas} replicas after {took_s} s"))
+    finish(fleet, timed_kill, format!("node {id} joined and has {replicas} replicas after {took_s} s")).await
 }
 
 /// Polls `node list` until `is_done` reports that a membership change is complete. If `timed_kill`
@@ -70,6 +70,13 @@ async fn follow(
         let is_aiming = timed_kill.as_ref().is_some_and(TimedKill::is_aiming);
         tokio::time::sleep(if is_aiming { FAST_POLL_INTERVAL } else { POLL_INTERVAL }).await;
     }
+}
+
+/// Returns the [`Effect`] of a completed membership change, and checks that the status is healthy.
+async fn finish(fleet: &mut Fleet, timed_kill: Option<TimedKill>, description: String) -> anyhow::Result<Effect> {
+    let effect = with_kill(timed_kill, description)?;
+    observe::fault(fleet, Symptom::Healthy, &[], Duration::ZERO).await;
+    Ok(effect)
 }
 
 /// Builds the [`Effect`] that describes a membership change. If a node was killed during the
@@ -117,7 +124,8 @@ async fn remove(fleet: &mut Fleet, id: u64, command: &[&str], timed_kill: Option
     let code = end.and_then(|status| status.code());
     ensure!(code == Some(LEFT), "node {id} left the cluster, but its exit code was {code:?} instead of {LEFT}");
     fleet.remove(id);
-    with_kill(timed_kill, format!("node {id} left the cluster and exited after {} s", begun.elapsed().as_secs()))
+    finish(fleet, timed_kill, format!("node {id} left the cluster and exited after {} s", begun.elapsed().as_secs()))
+        .await
 }
 
 /// Drains, restarts and undrains a node, as in a rolling upgrade.

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use super::{faults, leader};
 use crate::fleet::{COMMAND_WAIT, Fleet};
+use crate::observe::{self, Symptom};
 use crate::plan::{Part, Stage};
 
 /// Maximum random delay between observing the first partition move and killing the node. One move
@@ -61,10 +62,11 @@ impl TimedKill {
                 // find it.
                 let status =
                     self.statuses.as_ref().map(|both| if self.part == Part::Target { &both.0 } else { &both.1 });
-                let found = moves.iter().find_map(|one| victim(self.part, one, status?));
-                let Some(id) = found else { return self.survey(fleet, via_node).await };
+                let chosen = moves.iter().find_map(|one| victim(self.part, one, status?));
+                let Some(id) = chosen else { return self.survey(fleet, via_node).await };
                 fleet.process(id)?.signal(Signal::KILL)?;
                 faults::wait_for_exit(fleet, id).await?;
+                observe::fault(fleet, symptom(found, id), &[id], Duration::ZERO).await;
                 self.state = State::Down(id, now + self.lasts);
             }
             State::Waits(_) => self.survey(fleet, via_node).await?,
@@ -122,6 +124,13 @@ fn victim(part: Part, one: &Value, status: &Value) -> Option<u64> {
             one["to"].as_array()?.iter().find(|node| !votes.contains(node))?.as_u64()
         }
     }
+}
+
+/// Returns how the status must report that node `id` is down. `found` is the output of `node list`.
+fn symptom(found: &Value, id: u64) -> Symptom {
+    let mut members = found["members"].as_array().into_iter().flatten();
+    let is_leaving = members.any(|member| member["node"] == id && member["state"] == "leaving");
+    if is_leaving { Symptom::DownWhileLeaving } else { Symptom::Down }
 }
 
 /// Returns a random duration of up to `limit`.
