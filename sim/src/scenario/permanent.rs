@@ -76,6 +76,14 @@ pub const SCENARIOS: &[Scenario] = &[
         build: |seed| permanent(seed, |nodes| cut(&[nodes[1]], &[nodes[0]])),
     },
     Scenario {
+        name: "permanent-leader-cannot-receive",
+        what: "All messages to the control group's leader are lost, but its own messages arrive.",
+        expected: Expected::Good,
+        seen: &[CHECKED],
+        bounds: LONG,
+        build: |seed| permanent(seed, |nodes| cut(&nodes[1..], &[nodes[0]])),
+    },
+    Scenario {
         name: "permanent-hung-leader-disk",
         what: "Disk syncs never return on the control group's leader.",
         expected: Expected::Good,
@@ -92,6 +100,14 @@ pub const SCENARIOS: &[Scenario] = &[
         build: |seed| permanent(seed, |nodes| Fault::StalledDisk { node: nodes[1] }),
     },
     Scenario {
+        name: "permanent-slow-leader-disk",
+        what: "Each disk sync takes two seconds on the control group's leader.",
+        expected: Expected::Good,
+        seen: &[CHECKED],
+        bounds: LONG,
+        build: |seed| permanent(seed, |nodes| Fault::SlowDisk { node: nodes[0], delay_ms: 2_000 }),
+    },
+    Scenario {
         name: "permanent-full-disk",
         what: "The disk of the control group's leader stays full.",
         expected: Expected::Good,
@@ -106,6 +122,14 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &[CHECKED],
         bounds: LONG,
         build: |seed| permanent(seed, |nodes| Fault::ClockJump { node: nodes[0], by_ms: 3_600_000 }),
+    },
+    Scenario {
+        name: "permanent-clock-behind",
+        what: "The clock of the control group's leader stays an hour behind.",
+        expected: Expected::Good,
+        seen: &[CHECKED],
+        bounds: LONG,
+        build: |seed| permanent(seed, |nodes| Fault::ClockJump { node: nodes[0], by_ms: -3_600_000 }),
     },
     Scenario {
         name: "first-start-with-a-slow-disk",

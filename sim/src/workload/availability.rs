@@ -49,6 +49,8 @@ const HOLD_FOR: Duration = Duration::from_secs(2);
 const STATUS_AFTER: Duration = Duration::from_secs(4);
 /// Smallest clock error that the cluster must report, in milliseconds.
 const WRONG_CLOCK_MS: u64 = 2_000;
+/// Smallest delay of each sync that the cluster must report, in milliseconds.
+const STALLED_DISK_MS: u64 = 2_000;
 /// Client number under which the probes appear in traces.
 const CLIENT: u32 = 2_001;
 
@@ -72,6 +74,7 @@ impl Component {
             Fault::StalledDisk { node } | Fault::FailingDisk { node } | Fault::FullDisk { node } => {
                 Some(Self::Disk(*node))
             }
+            Fault::SlowDisk { node, delay_ms } if *delay_ms >= STALLED_DISK_MS => Some(Self::Disk(*node)),
             Fault::ClockJump { by_ms, .. } if by_ms.unsigned_abs() >= WRONG_CLOCK_MS => Some(Self::Clock),
             _ => None,
         }
