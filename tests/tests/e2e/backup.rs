@@ -281,6 +281,42 @@ fn slow_a_cluster_with_rolled_back_disks_refuses_to_decide_and_explains_how_to_r
 }
 
 #[test]
+#[ignore = "slow: waits for a hung store"]
+fn slow_a_hung_store_fails_a_restore_and_one_confirmation_restarts_the_cluster() {
+    let mut zoo = Zoo::start("--backup $BACKUP", None);
+    zoo.until("nethical backup status --wait", "contains all decisions and changes");
+    zoo.machines.kill("zoo");
+    // Opening a FIFO blocks until it has a writer, so every read of the owner object hangs.
+    zoo.ok("rm backup/zoo/backup/owner && mkfifo backup/zoo/backup/owner");
+
+    let (code, printed) =
+        zoo.run(r#"timeout 60 "$BINARY" init new --restore $BACKUP --cluster zoo --region eu-west-1 --host $HOSTS"#);
+    assert!(code == 1 && printed.contains("within 8 s"), "{code}: {printed}");
+
+    zoo.machines.start("zoo", ALL);
+    zoo.until("nethical status", "nethical cluster confirm disks");
+    zoo.ok("nethical cluster confirm disks");
+    zoo.until("nethical status -o json", HEALTHY);
+    assert_eq!(zoo.verdict("other", "read"), "allow");
+}
+
+#[test]
+#[ignore = "slow: restarts a cluster, and needs libfaketime"]
+fn slow_after_a_long_weekend_the_backup_is_stale_and_the_cluster_starts_unattended() {
+    let mut zoo = Zoo::start("--backup $BACKUP", None);
+    zoo.until("nethical backup status --wait", "contains all decisions and changes");
+    zoo.machines.kill("zoo");
+    zoo.machines.set_clocks_ahead(4 * 86_400);
+
+    let (code, printed) = zoo.run("nethical backup verify --config zoo/node-1/config.toml -o json");
+    assert!(code == 10 && printed.contains("older than --max-age"), "{code}: {printed}");
+
+    zoo.machines.start("zoo", ALL);
+    zoo.until("nethical status -o json", HEALTHY);
+    assert_eq!(zoo.verdict("other", "read"), "allow");
+}
+
+#[test]
 #[ignore = "slow: restores a cluster, and needs libfaketime"]
 fn slow_a_restore_resets_a_wrong_log_time_that_an_operator_confirmed() {
     let mut zoo = Zoo::start("--backup $BACKUP", None);

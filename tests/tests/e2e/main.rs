@@ -26,6 +26,7 @@ mod holds;
 mod homes;
 mod hook_spend;
 mod hooks;
+mod ipv6;
 mod layers;
 mod limits;
 mod login;
