@@ -85,6 +85,7 @@ impl Membership {
     pub(super) fn own_health(&self) -> NodeHealthV1 {
         let now = self.env.clock.now();
         let broken_links = self.rpc.peers.lock().broken_links(now);
+        let flapping_links = self.rpc.peers.lock().flapping_links();
         let control_silence = self.rules.contact.silent_for(now);
         NodeHealthV1 {
             is_disk_full: self.machine.is_short(self.options.node),
@@ -92,6 +93,7 @@ impl Membership {
             is_clock_skewed: self.context.check_clock().is_err(),
             lacks_control_contact: control_silence.is_none_or(|silence| silence >= CONTROL_SILENCE_MAX),
             broken_links,
+            flapping_links,
         }
     }
 }

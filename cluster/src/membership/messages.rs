@@ -11,7 +11,7 @@ use crate::runtime::peers::NodeHealthV1;
 message! {
     /// Reads a peer's wall clock and health.
     struct ProbeRequestV1 {
-        /// The nodes that did not respond to the sender's latest probe.
+        /// The nodes that did not respond to the sender's latest probe, or whose links are flapping.
         pub suspects: Vec<NodeId>,
     }
 

@@ -5,6 +5,10 @@
 //! indirect probes of SWIM (Das, Gupta and Motivala, 2002), but without additional messages.
 //!
 //! A probe is a round trip, so a link that fails in one direction is broken for both of its ends.
+//!
+//! A lossy or intermittent link passes some probes, so one response does not prove that it works. As
+//! in route flap damping (RFC 2439), a link that fails repeatedly is avoided until it has been stable
+//! for [`STABLE_AFTER`]. This applies only if there is a stable path through another node.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,6 +25,11 @@ const RELAY_CONTACT_AGE_MAX: Duration = Duration::from_secs(4);
 /// How long a peer must be reachable only through relays before its link counts as broken. The
 /// nodes reconnect to a restarted peer up to three seconds apart, which must not count.
 const BROKEN_AFTER: Duration = Duration::from_secs(4);
+/// Number of outages after which a link is flapping. A restart or a partition causes only one.
+const FLAPPING_OUTAGES: u8 = 2;
+/// Time without a failed probe after which a link's outages no longer count. A link that loses half
+/// of the probes passes ten in a row in about one of 1,000 attempts.
+const STABLE_AFTER: Duration = Duration::from_secs(10);
 
 message! {
     /// A node's assessment of its own health.
@@ -36,6 +45,8 @@ message! {
         pub lacks_control_contact: bool,
         /// The running peers that the node cannot reach directly.
         pub broken_links: Vec<NodeId>,
+        /// The peers whose probes have failed repeatedly. The cause may be the link or either node.
+        pub flapping_links: Vec<NodeId>,
     }
 }
 
@@ -62,10 +73,14 @@ struct Peer {
     /// The health in that response.
     health: NodeHealthV1,
     /// Whether the latest probe failed.
-    is_suspected: bool,
+    is_failing: bool,
+    /// When a probe last failed.
+    failed_at: Duration,
+    /// How often a failed probe has followed a response since the link was last stable.
+    outages: u8,
     /// When each other node last reached the peer. Collected only while the peer is suspected.
     reached_by: BTreeMap<NodeId, Duration>,
-    /// Since when only other nodes have been able to reach the peer.
+    /// Since when there has been a relay at every failed probe.
     relayed_since: Option<Duration>,
 }
 
@@ -74,42 +89,59 @@ impl Peer {
         self.answered_at.is_some_and(|at| now.saturating_sub(at) < UNREACHABLE_AFTER)
     }
 
-    /// Returns the nodes that reach the peer. Returns none if this node reaches it directly.
-    fn relays(&self, now: Duration) -> impl Iterator<Item = NodeId> + '_ {
-        let is_usable = move |at: Duration| !self.is_direct(now) && now.saturating_sub(at) < RELAY_CONTACT_AGE_MAX;
-        self.reached_by.iter().filter_map(move |(relay, at)| is_usable(*at).then_some(*relay))
+    fn is_flapping(&self) -> bool {
+        self.outages >= FLAPPING_OUTAGES
     }
 
-    fn is_link_broken(&self, now: Duration) -> bool {
-        let is_lasting = self.relayed_since.is_some_and(|since| now.saturating_sub(since) >= BROKEN_AFTER);
-        is_lasting && self.relays(now).next().is_some()
+    fn is_suspected(&self) -> bool {
+        self.is_failing || self.is_flapping()
     }
 }
 
 impl PeerTable {
     /// Records a peer's response to a probe.
     pub(crate) fn record_response(&mut self, peer: NodeId, health: NodeHealthV1, now: Duration) {
-        self.0.insert(peer, Peer { answered_at: Some(now), health, ..Peer::default() });
+        let peer = self.0.entry(peer).or_default();
+        peer.answered_at = Some(now);
+        peer.health = health;
+        peer.is_failing = false;
+
+        if now.saturating_sub(peer.failed_at) >= STABLE_AFTER {
+            peer.outages = 0;
+        }
+        if !peer.is_flapping() {
+            peer.relayed_since = None;
+        }
     }
 
     /// Records that a peer did not respond to a probe.
-    pub(crate) fn record_failure(&mut self, peer: NodeId, now: Duration) {
-        let peer = self.0.entry(peer).or_default();
-        let has_relay = peer.relays(now).next().is_some();
-        peer.is_suspected = true;
+    pub(crate) fn record_failure(&mut self, node: NodeId, now: Duration) {
+        let peer = self.0.entry(node).or_default();
+        peer.outages = peer.outages.saturating_add(u8::from(!peer.is_failing));
+        peer.is_failing = true;
+        peer.failed_at = now;
+
+        let has_relay = self.relays(node, now).next().is_some();
+        let peer = self.0.entry(node).or_default();
         peer.relayed_since = has_relay.then_some(peer.relayed_since.unwrap_or(now));
+
+        // If no node reaches the peer, it is down or partitioned, and the link is not the cause.
+        let is_silent = peer.answered_at.is_none_or(|at| now.saturating_sub(at) >= RELAY_CONTACT_AGE_MAX);
+        if is_silent && !has_relay {
+            peer.outages = 0;
+        }
     }
 
     /// Records that `relay` reached the suspected `peer` at time `at`.
     pub(crate) fn record_indirect_contact(&mut self, peer: NodeId, relay: NodeId, at: Duration) {
-        if let Some(peer) = self.0.get_mut(&peer).filter(|peer| peer.is_suspected) {
+        if let Some(peer) = self.0.get_mut(&peer).filter(|peer| peer.is_suspected()) {
             peer.reached_by.insert(relay, at);
         }
     }
 
-    /// Returns `true` if the latest probe of `peer` failed.
+    /// Returns `true` if the latest probe of `peer` failed, or if the link to it is flapping.
     pub(crate) fn is_suspected(&self, peer: NodeId) -> bool {
-        self.0.get(&peer).is_some_and(|peer| peer.is_suspected)
+        self.0.get(&peer).is_some_and(Peer::is_suspected)
     }
 
     /// Returns the milliseconds since each of `nodes` last responded to this node. Nodes that have
@@ -125,22 +157,49 @@ impl PeerTable {
         self.0.get(&peer).filter(|peer| peer.is_direct(now)).map(|peer| &peer.health)
     }
 
-    /// Returns the node through which to call `to`. Returns `None` if `to` is directly reachable,
+    /// Returns the node through which to call `to`. Returns `None` if the direct link works,
     /// or if no permitted node connects the two.
     ///
     /// The lowest id is chosen, so that consecutive calls take the same path and stay in order.
     pub(crate) fn relay_to(&self, to: NodeId, now: Duration, is_permitted: impl Fn(NodeId) -> bool) -> Option<NodeId> {
-        self.0.get(&to)?.relays(now).find(|relay| self.health(*relay, now).is_some() && is_permitted(*relay))
+        self.relays(to, now).find(|relay| self.health(*relay, now).is_some() && is_permitted(*relay))
     }
 
-    /// Returns `true` if `peer` is running, but the link to it has been down for several seconds.
-    pub(crate) fn is_link_broken(&self, peer: NodeId, now: Duration) -> bool {
-        self.0.get(&peer).is_some_and(|peer| peer.is_link_broken(now))
+    /// Returns `true` if `node` is running, but the link to it has been failing for several seconds.
+    pub(crate) fn is_link_broken(&self, node: NodeId, now: Duration) -> bool {
+        let Some(peer) = self.0.get(&node) else { return false };
+
+        // The time in which a flapping link recovers does not count, so two lost probes do not break it.
+        let failing_until = if peer.is_direct(now) { peer.failed_at } else { now };
+        let is_lasting = peer.relayed_since.is_some_and(|since| failing_until.saturating_sub(since) >= BROKEN_AFTER);
+        is_lasting && self.relays(node, now).next().is_some()
     }
 
     /// Returns all peers for which [`Self::is_link_broken`] is true.
     pub(crate) fn broken_links(&self, now: Duration) -> Vec<NodeId> {
-        self.0.iter().filter(|(_, peer)| peer.is_link_broken(now)).map(|(node, _)| *node).collect()
+        self.0.keys().copied().filter(|node| self.is_link_broken(*node, now)).collect()
+    }
+
+    /// Returns the peers whose probes have failed repeatedly.
+    pub(crate) fn flapping_links(&self) -> Vec<NodeId> {
+        self.0.iter().filter(|(_, peer)| peer.is_flapping()).map(|(node, _)| *node).collect()
+    }
+
+    /// Returns the nodes that offer a better path to `to` than the direct link. Any path is better
+    /// than a silent link, but only a stable path is better than a flapping link.
+    fn relays(&self, to: NodeId, now: Duration) -> impl Iterator<Item = NodeId> + '_ {
+        self.0.get(&to).into_iter().flat_map(move |peer| {
+            peer.reached_by.iter().filter_map(move |(relay, at)| {
+                let is_recent = now.saturating_sub(*at) < RELAY_CONTACT_AGE_MAX;
+                let is_better = !peer.is_direct(now) || (peer.is_flapping() && self.is_stable_path(*relay, to));
+                (is_recent && is_better).then_some(*relay)
+            })
+        })
+    }
+
+    /// Returns `true` if neither hop of the path through `relay` to `to` is flapping.
+    fn is_stable_path(&self, relay: NodeId, to: NodeId) -> bool {
+        self.0.get(&relay).is_some_and(|relay| !relay.is_flapping() && !relay.health.flapping_links.contains(&to))
     }
 }
 
@@ -195,8 +254,65 @@ mod tests {
         assert_eq!(table.relay_to(FAR, at(11), |_| true), None, "the relay has been silent for two seconds");
     }
 
+    /// Returns one character for the state after each round of probes: `d` for direct calls, `r` for
+    /// relayed calls and `B` for a broken link. The patterns have one character per second.
+    ///
+    /// In `direct`, `+` is a response from `FAR`. In `relayed`, `+` means that `RELAY` reaches `FAR`,
+    /// and `~` that it does so over a flapping link. The last character of `relayed` repeats.
+    fn states(direct: &str, relayed: &str) -> String {
+        let mut table = PeerTable::default();
+        let mut states = String::new();
+        for (second, probe) in direct.chars().enumerate() {
+            let now = at(second as u64);
+            if probe == '+' {
+                table.record_response(FAR, NodeHealthV1::default(), now);
+            } else {
+                table.record_failure(FAR, now);
+            }
+
+            let second_hop = relayed.chars().take(second + 1).last();
+            let flapping_links = if second_hop == Some('~') { vec![FAR] } else { Vec::new() };
+            table.record_response(RELAY, NodeHealthV1 { flapping_links, ..NodeHealthV1::default() }, now);
+            if second_hop != Some('-') {
+                table.record_indirect_contact(FAR, RELAY, now);
+            }
+
+            let path = if table.relay_to(FAR, now, |_| true).is_some() { 'r' } else { 'd' };
+            states.push(if table.is_link_broken(FAR, now) { 'B' } else { path });
+        }
+        states
+    }
+
     #[test]
-    fn one_response_restores_the_direct_path() {
+    fn a_lossy_or_flapping_link_is_relayed_and_then_broken() {
+        assert_eq!(states("+-+-+-+-+-+", "+"), "dddrrrrBBBB");
+        assert_eq!(states("+---+---+---+", "+"), "ddrrdrrrrBBBB");
+    }
+
+    #[test]
+    fn a_flapping_link_is_used_again_after_ten_seconds_without_a_failure() {
+        assert_eq!(states("+-+-+-+-++++++++++-+", "+"), "dddrrrrBBBBBBBBBBddd");
+    }
+
+    #[test]
+    fn two_lost_probes_do_not_break_a_link() {
+        assert_eq!(states("+-+-++++++++++", "+"), "dddrrrrrrrrrrd");
+    }
+
+    #[test]
+    fn a_flapping_link_is_used_if_there_is_no_stable_path() {
+        assert_eq!(states("+-+-+-+-+-+", "-"), "ddddddddddd");
+        assert_eq!(states("+-+-+-+-+-+", "~"), "ddddddddddd");
+        assert_eq!(states("+---", "~"), "ddrr", "any path is better than a silent link");
+    }
+
+    #[test]
+    fn a_peer_that_was_down_is_called_directly_after_its_first_response() {
+        assert_eq!(states("+-+--------+-+", "+++------+"), "dddrrddddrrddd");
+    }
+
+    #[test]
+    fn one_response_restores_the_direct_path_after_a_single_outage() {
         let mut table = probed(9, u64::MAX);
         table.record_response(FAR, NodeHealthV1::default(), at(9));
         assert_eq!(table.relay_to(FAR, at(9), |_| true), None);
