@@ -84,6 +84,24 @@ pub const SCENARIOS: &[Scenario] = &[
         build: |seed| permanent(seed, |nodes| cut(&nodes[1..], &[nodes[0]])),
     },
     Scenario {
+        name: "permanent-lossy-link",
+        what: "65 % of the messages from the control group's leader to one follower are lost.",
+        expected: Expected::Good,
+        seen: &[CHECKED],
+        bounds: LONG,
+        build: |seed| permanent(seed, |nodes| Fault::Loss { from: vec![nodes[0]], to: vec![nodes[1]], permille: 650 }),
+    },
+    Scenario {
+        name: "permanent-flapping-link",
+        what: "The link from the control group's leader to one follower is down for two of every four seconds.",
+        expected: Expected::Good,
+        seen: &[CHECKED],
+        bounds: LONG,
+        build: |seed| {
+            permanent(seed, |nodes| Fault::Flap { from: vec![nodes[0]], to: vec![nodes[1]], period_ms: 2_000 })
+        },
+    },
+    Scenario {
         name: "permanent-hung-leader-disk",
         what: "Disk syncs never return on the control group's leader.",
         expected: Expected::Good,

@@ -11,6 +11,7 @@
 //!
 //! The probes use only the `Service` API, as a load balancer and an operator would.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use futures::future::{join_all, join3};
@@ -51,6 +52,11 @@ const STATUS_AFTER: Duration = Duration::from_secs(4);
 const WRONG_CLOCK_MS: u64 = 2_000;
 /// Smallest delay of each sync that the cluster must report, in milliseconds.
 const STALLED_DISK_MS: u64 = 2_000;
+/// Smallest message loss on a link that the cluster must report, in thousandths.
+const LOSSY_LINK_PERMILLE: u32 = 500;
+/// Periods of a flapping link that the cluster must report, in milliseconds. Shorter outages can fall
+/// between two probes.
+const FLAP_PERIODS_MS: RangeInclusive<u64> = 2_000..=3_000;
 /// Client number under which the probes appear in traces.
 const CLIENT: u32 = 2_001;
 
@@ -71,6 +77,12 @@ impl Component {
         match fault {
             Fault::BrokenLink { .. } => Some(Self::Link),
             Fault::Cut { from, to } if from.len().min(to.len()) == 1 => Some(Self::Link),
+            Fault::Loss { from, to, permille } if from.len() == 1 && to.len() == 1 => {
+                (*permille >= LOSSY_LINK_PERMILLE).then_some(Self::Link)
+            }
+            Fault::Flap { from, to, period_ms } if from.len() == 1 && to.len() == 1 => {
+                FLAP_PERIODS_MS.contains(period_ms).then_some(Self::Link)
+            }
             Fault::StalledDisk { node } | Fault::FailingDisk { node } | Fault::FullDisk { node } => {
                 Some(Self::Disk(*node))
             }
