@@ -229,7 +229,7 @@ pub fn caller_of(credential: &Credential) -> Caller {
 }
 
 /// Returns the event that creates a credential, or `None` if it already exists, for example because
-/// the request was retried.
+/// the request was retried. Fails if the credential has been revoked.
 pub(super) fn put(
     state: &ControlState,
     asked: &Credential,
@@ -241,6 +241,10 @@ pub(super) fn put(
     let now_ns = state.now_ns();
     if held.get(&asked.id).is_some() {
         return Ok(None);
+    }
+    // Ids are random, so this is a delayed duplicate of the command that created the credential.
+    if held.was_revoked(&asked.id) {
+        return Err(invalid(format!("credential {} was created and has since been revoked", asked.id)));
     }
     check_creator(state, &asked.by)?;
     if let CredentialMatch::Certificate(name) = &asked.mark

@@ -60,6 +60,18 @@ fn an_api_key_authenticates_until_it_is_revoked() {
 }
 
 #[test]
+fn a_delayed_duplicate_of_its_creation_does_not_revive_a_revoked_key() {
+    let mut state = initial_state();
+    let key = credential("a1", Role::Gateway, "bank");
+    put(&mut state, key.clone());
+    assert_eq!(put(&mut state, key.clone()), ChangeResult::Unchanged(ControlRevision(2)));
+    submit(&mut state, 1, ControlCommandV1::RevokeCredential { id: "a1".into(), keep_children: false });
+
+    assert!(matches!(put(&mut state, key), ChangeResult::Refused(problem) if problem.code == Code::InvalidChange));
+    assert_eq!(state.credentials().proven(&Proof::Key(KEY.into())), None);
+}
+
+#[test]
 fn credentials_that_are_invalid_for_their_role_are_refused() {
     let mut state = initial_state();
     let nameless = Credential { name: String::new(), ..credential("a", Role::Gateway, "bank") };
