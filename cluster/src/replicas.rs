@@ -109,6 +109,12 @@ impl LocalReplicas {
         self.audits.read().values().cloned().collect()
     }
 
+    /// Returns `true` if writes to the write-ahead log or to any audit log hang or take seconds.
+    pub fn is_disk_stalled(&self) -> bool {
+        let now = self.env.clock.now();
+        self.wal.is_stalled() || self.audits.read().values().any(|store| store.is_stalled(now))
+    }
+
     /// Describes the first unreadable offloaded segment of each audit log that has one. Lists at
     /// most [`UNREADABLE_LOGS_MAX`] logs.
     pub(crate) fn unreadable_offloaded(&self) -> Vec<(GroupId, String)> {

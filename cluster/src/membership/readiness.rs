@@ -116,8 +116,8 @@ impl Membership {
     }
 
     fn check_disk(&self) -> Result<String, String> {
-        if self.replicas.wal.is_stalled() {
-            return Err("is stalled: writes to the write-ahead log hang or take seconds".to_owned());
+        if self.replicas.is_disk_stalled() {
+            return Err("is stalled: writes to the write-ahead log or an audit log hang or take seconds".to_owned());
         }
         for replica in self.settled_partitions() {
             let members = self.topology.placed(replica.group.id());

@@ -57,6 +57,7 @@ pub mod tail;
 pub mod text;
 pub mod tiles;
 pub mod warm;
+mod watchdog;
 
 use damage::DamagedSegments;
 use frames::FrameLocation;
@@ -95,6 +96,8 @@ pub struct AuditStore {
     /// Held during each iteration of the segment writer's loop, which writes the pending records
     /// and may sign a checkpoint.
     round: tokio::sync::Mutex<()>,
+    /// Times the segment writer's disk operations.
+    watchdog: watchdog::Watchdog,
     /// Held while a closed segment is rewritten, repaired or copied.
     rewriting: tokio::sync::Mutex<()>,
     /// Hourly statistics of the log's decisions. This is `None` until first use, when their files
@@ -335,6 +338,7 @@ impl AuditStore {
             files: tokio::sync::RwLock::new(()),
             manifest: tokio::sync::Mutex::new(()),
             round: tokio::sync::Mutex::new(()),
+            watchdog: watchdog::Watchdog::default(),
             rewriting: tokio::sync::Mutex::new(()),
             sums: tokio::sync::Mutex::new(None),
             moves: Mutex::default(),

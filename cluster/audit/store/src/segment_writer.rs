@@ -74,6 +74,12 @@ impl AuditStore {
         }
     }
 
+    /// Returns `true` if a disk operation of the segment writer has been pending for several
+    /// seconds. `now` is the monotonic time.
+    pub fn is_stalled(&self, now: Duration) -> bool {
+        self.watchdog.is_stalled(now)
+    }
+
     async fn seal_round(&self, host: &dyn Host, synced_at: &mut Duration) -> io::Result<()> {
         let clock = host.clock();
         self.fill_gap(host).await?;
@@ -142,19 +148,19 @@ impl AuditStore {
             records = &records[taken..];
             let file = self.inner.lock().open.as_ref().expect("there is always an open segment").file.clone();
             let ending_at = chunk.at + chunk.records.len() as u64;
-            file.write_at(chunk.at, Bytes::from(chunk.records)).await?;
+            self.watchdog.watch(clock, file.write_at(chunk.at, Bytes::from(chunk.records))).await?;
             if let Some(writer) = chunk.full {
                 // Closing a full segment is slow, so it is done without holding the `inner` lock.
                 let (closed, ending) = Closed::close(writer);
                 nethical_env::pass(clock, "seal.ending").await;
-                file.write_at(ending_at, Bytes::from(ending)).await?;
+                self.watchdog.watch(clock, file.write_at(ending_at, Bytes::from(ending))).await?;
                 nethical_env::pass(clock, "seal.before").await;
-                file.sync().await?;
+                self.watchdog.watch(clock, file.sync()).await?;
                 nethical_env::pass(clock, "seal.after").await;
                 sometimes!(true, "an audit segment was closed");
                 let seal = self.inner.lock().seal_of(&closed).encode();
-                self.append_to_manifest(seal).await?;
-                let open = create(&*self.disk, &self.cluster, self.log, chunk.next).await?;
+                self.watchdog.watch(clock, self.append_to_manifest(seal)).await?;
+                let open = self.watchdog.watch(clock, create(&*self.disk, &self.cluster, self.log, chunk.next)).await?;
                 {
                     let mut inner = self.inner.lock();
                     inner.closed.push(Arc::new(closed));
@@ -206,13 +212,14 @@ impl AuditStore {
         };
         let clock = host.clock();
         nethical_env::pass(clock, "seal.before").await;
-        file.sync().await?;
+        self.watchdog.watch(clock, file.sync()).await?;
         nethical_env::pass(clock, "seal.after").await;
         self.sealed.send_modify(|sealed| sealed.durable = sealed.durable.max(size));
         let sealed = *self.sealed.borrow();
         always!(sealed.durable <= sealed.written, "sealed-durable-is-written", "{sealed:?}");
         let Some(note) = host.sign(self, size, root) else { return Ok(()) };
-        nethical_env::replace(&*self.disk, &dir_of(self.log), "checkpoint", Bytes::from(note)).await
+        let dir = dir_of(self.log);
+        self.watchdog.watch(clock, nethical_env::replace(&*self.disk, &dir, "checkpoint", Bytes::from(note))).await
     }
 
     /// Makes all applied records durable and signs a checkpoint over them. This is called during a

@@ -1,7 +1,10 @@
-//! Tests the recovery of audit segments at startup.
+//! Tests the recovery of audit segments at startup, and the detection of a hung disk.
+
+use std::time::Duration;
 
 use nethical_audit::segment::SegmentRules;
-use nethical_fakes::MemoryDisk;
+use nethical_env::Clock;
+use nethical_fakes::{DiskLatency, MemoryDisk};
 use nethical_protocol::ids::GroupId;
 
 use super::*;
@@ -64,6 +67,35 @@ async fn a_segment_that_was_full_before_its_footer_was_written_is_closed_by_the_
     assert_eq!(store.stored().0, 258);
     let read = store.read(255, 3).await.expect("they read across the segments");
     assert_eq!((read.len(), &read[2].0), (3, &vec![3; 8]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_store_is_stalled_only_while_a_disk_operation_hangs() {
+    let disk = MemoryDisk::new();
+    let clock = Arc::new(nethical_env::clock::RealClock::new());
+    // The disk needs a clock in order to stall.
+    let instant = Duration::ZERO..Duration::ZERO;
+    disk.set_latency(clock.clone(), DiskLatency { access: instant.clone(), sync: instant }, 1);
+    let store = AuditStore::open(Arc::new(disk.clone()), "test", LOG).await.expect("it opens");
+    let later = || clock.now() + Duration::from_secs(60);
+
+    // Use a small segment, so that the second write closes it, which requires a sync.
+    let rules = SegmentRules { segment_leaves: 256, ..SegmentRules::RELEASED };
+    let (writer, _) = SegmentWriter::create(SegmentMeta { rules, ..SegmentMeta::new("test", LOG, 0) });
+    store.inner.lock().open.as_mut().expect("an open segment").writer = writer;
+    let records: Vec<(&[u8], &[u8])> = vec![(&[1; 8], &[2; 8]); 255];
+    store.write_pairs(&records, &*clock).await.expect("it is written");
+    assert!(!store.is_stalled(later()), "the writer is idle");
+
+    disk.stall_syncs(true);
+    let began = clock.now();
+    let mut write = Box::pin(store.write_pairs(&records, &*clock));
+    assert!(nethical_env::timeout(&*clock, Duration::from_millis(50), write.as_mut()).await.is_none());
+    assert!(!store.is_stalled(began + Duration::from_secs(4)));
+    assert!(store.is_stalled(later()));
+
+    drop(write);
+    assert!(!store.is_stalled(later()), "the write was cancelled");
 }
 
 #[tokio::test]
