@@ -439,7 +439,9 @@ impl StoppedNode<'_> {
             return Err(refused("the data directory is older than the backup"));
         }
         let mut manifest = match &newest {
-            Some((_, head)) => backup.data.read(&head.base.manifest).await.unwrap_or_default(),
+            Some((_, head)) => {
+                ManifestV1::unless_lost(backup.data.read(&head.base.manifest).await)?.unwrap_or_default()
+            }
             None => ManifestV1::default(),
         };
         let base = source.write_base(&backup, era.number, &mut manifest, &**clock, &**pool).await?;

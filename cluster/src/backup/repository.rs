@@ -437,6 +437,21 @@ impl PinV1 {
     }
 }
 
+impl ManifestV1 {
+    /// Interprets the result of reading a manifest in order to continue its backup. Returns `None` if
+    /// the manifest is missing or unreadable, in which case the caller uploads everything again.
+    ///
+    /// # Errors
+    /// Fails if the store is unavailable. The manifest may be intact, and a new one would omit the
+    /// segments that exist only in the backup.
+    pub(super) fn unless_lost(read: BackupResult<Self>) -> BackupResult<Option<Self>> {
+        match read {
+            Err(outage @ BackupError::Unavailable(_)) => Err(outage),
+            read => Ok(read.ok()),
+        }
+    }
+}
+
 impl SegmentV1 {
     /// Returns `true` if the segment has a file, and all objects of its file and seal appear in
     /// `listed`, a listing of the segments directory.
@@ -696,6 +711,16 @@ mod tests {
 
         assert_eq!(explain(outage.clone()), outage);
         assert_eq!(explain(BackupError::Missing("head".to_owned())), BackupError::Other("discard it".to_owned()));
+    }
+
+    #[test]
+    fn an_outage_is_not_a_lost_manifest() {
+        let is_lost = |read| ManifestV1::unless_lost(read).map(|manifest| manifest.is_none());
+        let outage = BackupError::Unavailable("no response".to_owned());
+
+        assert_eq!(is_lost(Err(outage.clone())), Err(outage));
+        assert_eq!(is_lost(Err(BackupError::Missing("manifest".to_owned()))), Ok(true));
+        assert_eq!(is_lost(Ok(ManifestV1::default())), Ok(false));
     }
 
     /// A store that tests only compare by identity.

@@ -154,13 +154,10 @@ impl Term<'_> {
         };
         let Some((head_id, head)) = newest else { return Ok(writer) };
         writer.publish(&head);
-        match writer.backup.data.read(&head.base.manifest).await {
-            Ok(manifest) => writer.manifest = manifest,
-            Err(error @ BackupError::Unavailable(_)) => return Err(error),
-            // The manifest is missing or unreadable, so start with an empty writer, which uploads
-            // everything again.
-            Err(_) => return Ok(writer),
-        }
+        let read = writer.backup.data.read(&head.base.manifest).await;
+        // Without a manifest, start with an empty writer, which uploads everything again.
+        let Some(manifest) = ManifestV1::unless_lost(read)? else { return Ok(writer) };
+        writer.manifest = manifest;
         writer.publish_loss();
         writer.head = Some((head_id, head)).filter(|_| head_id.serial != HeadId::SAVED);
         Ok(writer)
