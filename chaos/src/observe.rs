@@ -36,7 +36,9 @@ const HELD: &str = "all agents are blocked by a cluster-wide hold";
 const STOPPED: &str = "no decisions can be made";
 /// The beginning of the detail that reports an outage of the backup store.
 const BACKUP_OUTAGE: &str = "the backup is not being updated";
-/// The command that starts a node.
+/// The command that shows whether an unreachable node is running.
+const FIND_PROCESS: &str = "pgrep";
+/// The command that starts a node. It is never the next command, because the node may be running.
 const START_NODE: &str = "nethical node --config";
 
 /// How a fault must appear in `nethical status`.
@@ -44,7 +46,7 @@ const START_NODE: &str = "nethical node --config";
 pub enum Symptom {
     /// There is no fault. The cluster is healthy.
     Healthy,
-    /// The affected nodes are not running. The summary counts them, and the advice is to start them.
+    /// The affected nodes are not running. The summary counts them, and the advice is to look for their processes.
     Down,
     /// The affected node is not running, but is leaving the cluster. The advice is to list the nodes.
     DownWhileLeaving,
@@ -62,7 +64,7 @@ pub enum Symptom {
     Unavailable,
     /// The backup store is unreachable. The details report this, and the advice is not to start a node.
     BackupOutage,
-    /// The fault need not make the cluster unhealthy. The advice, if any, is not to start a node.
+    /// The fault need not make the cluster unhealthy. The advice, if any, is not to look for a process.
     Tolerated,
 }
 
@@ -78,8 +80,8 @@ impl Symptom {
         let last = affected.iter().copied().max().unwrap_or_default();
 
         let has_symptom = match self {
-            Symptom::Healthy => is_healthy && !advice.contains(START_NODE),
-            Symptom::Down => reports(format!("{} of ", affected.len()), START_NODE),
+            Symptom::Healthy => is_healthy && !advice.contains(FIND_PROCESS),
+            Symptom::Down => reports(format!("{} of ", affected.len()), FIND_PROCESS),
             Symptom::DownWhileLeaving => reports("1 of ".to_owned(), "nethical node list"),
             Symptom::Isolated => !is_healthy && !advice.is_empty(),
             Symptom::BrokenLink => reports(format!("the link between nodes {first} and {last} is broken"), "ping"),
@@ -88,9 +90,9 @@ impl Symptom {
             Symptom::Held => advice == "nethical hold list",
             Symptom::Unavailable => status["condition"] == "unavailable" && advice.contains("/readyz"),
             Symptom::BackupOutage => {
-                status["details"].to_string().contains(BACKUP_OUTAGE) && !advice.contains(START_NODE)
+                status["details"].to_string().contains(BACKUP_OUTAGE) && !advice.contains(FIND_PROCESS)
             }
-            Symptom::Tolerated => !advice.contains(START_NODE),
+            Symptom::Tolerated => !advice.contains(FIND_PROCESS),
         };
         let effect = match self {
             Symptom::Held => HELD,
@@ -98,7 +100,7 @@ impl Symptom {
             _ => GOVERNED,
         };
         ensure!(
-            has_symptom && summary.contains(effect),
+            has_symptom && summary.contains(effect) && !advice.contains(START_NODE),
             "expected the symptom {self:?}, but the summary is {summary:?} and the advice is {advice:?}"
         );
         Ok(())
@@ -202,6 +204,7 @@ mod tests {
     #[test]
     fn a_status_matches_only_the_symptoms_that_it_describes() {
         let start = Some("on host: nethical node --config CONFIG");
+        let find = Some("on host: pgrep -a nethical");
         let inspect = Some("on host: iostat -x 1");
         let list = Some("nethical node list");
         let readiness = Some("curl 'http://host/readyz?verbose'");
@@ -211,16 +214,17 @@ mod tests {
         for (condition, summary, advice, expected) in [
             ("healthy", "All agents are being governed", None, vec![Healthy, Tolerated]),
             ("healthy", "All agents are blocked by a cluster-wide hold", Some("nethical hold list"), vec![Held]),
-            ("degraded", "1 of 3 nodes is unreachable: all agents are being governed", start, vec![Down, Isolated]),
+            ("degraded", "1 of 3 nodes is unreachable: all agents are being governed", find, vec![Down, Isolated]),
             (
                 "degraded",
                 "1 of 4 nodes is unreachable: all agents are being governed",
                 list,
                 vec![DownWhileLeaving, Isolated, Tolerated],
             ),
-            ("degraded", "2 of 5 nodes are unreachable: all agents are being governed", start, vec![Isolated]),
+            ("degraded", "2 of 5 nodes are unreachable: all agents are being governed", find, vec![Isolated]),
             ("degraded", own_disk.as_str(), inspect, vec![Isolated, StalledDisk, Tolerated]),
-            ("degraded", own_disk.as_str(), start, vec![Isolated]),
+            ("degraded", own_disk.as_str(), find, vec![Isolated]),
+            ("degraded", "1 of 3 nodes is unreachable: all agents are being governed", start, vec![]),
             ("degraded", other_disk.as_str(), inspect, vec![Isolated, Tolerated]),
             ("unavailable", "No decisions can be made, so all agents must wait", inspect, vec![]),
             ("unavailable", "No decisions can be made, so all agents must wait", readiness, vec![Unavailable]),

@@ -15,6 +15,10 @@ use crate::membership::diagnosis::faults::PartialFailure;
 mod detector;
 mod faults;
 
+/// The advice for unreachable nodes, which may be either stopped or cut off.
+const UNREACHABLE_REMEDY: &str = "if an unreachable node is stopped, start it with `nethical node --config CONFIG`; if \
+    it is running, check its log, and the routes and firewalls for UDP traffic between the nodes";
+
 /// Diagnoses the cluster from the status that a node has collected.
 pub fn of(status: &ClusterStatus) -> Diagnosis {
     let seen = Triage::new(status);
@@ -61,6 +65,11 @@ impl<'a> Triage<'a> {
             partitions,
             detector: detector::problems(&status.nodes),
         }
+    }
+
+    /// Returns the unreachable nodes that the cluster needs back, which excludes those that are leaving.
+    fn missing(&self) -> impl Iterator<Item = &NodeStatus> {
+        self.gone.iter().copied().filter(|node| node.state != MemberState::Leaving)
     }
 
     fn lacks_control_quorum(&self) -> bool {
@@ -156,6 +165,7 @@ impl<'a> Triage<'a> {
                  will not return, destroy its disk and run `nethical node forget {id}`"
             )
         });
+        let remedy = self.missing().next().map(|_| UNREACHABLE_REMEDY.to_owned());
         let unready = self.unready.iter().map(|node| format!("node {} is reachable but not ready", node.id));
         let state = |node: &&NodeStatus| node.answers() && node.state != MemberState::Up;
         let states = self.status.nodes.iter().filter(state);
@@ -169,6 +179,7 @@ impl<'a> Triage<'a> {
             "a cluster-wide hold blocks all agents; review its reason, then run `nethical hold lift --all`".to_owned()
         });
         gone.chain(silent)
+            .chain(remedy)
             .chain(self.failures.iter().map(|failure| format!("{}: {}", failure.cause, failure.advice)))
             .chain(held)
             .chain(unready)
@@ -222,10 +233,10 @@ impl<'a> Triage<'a> {
         let status = self.status;
         let unwell = self.unready.first().copied().or_else(|| self.leader_of_standing());
         let draining = status.nodes.iter().find(|node| node.state == MemberState::Draining);
-        let missing = self.gone.iter().copied().filter(|node| node.state != MemberState::Leaving);
-        let hosts = missing.map(host).dedup().join(", ");
+        let hosts = self.missing().map(host).dedup().join(", ");
         match unwell {
-            _ if !hosts.is_empty() => Some(format!("on {hosts}: nethical node --config CONFIG")),
+            // A stopped node is indistinguishable from one that is cut off, so find out which it is.
+            _ if !hosts.is_empty() => Some(format!("on {hosts}: pgrep -a nethical")),
             // An unreachable node that is leaving the cluster does not need to be restarted. The
             // node list shows why its replicas have not moved to other nodes yet.
             _ if !self.gone.is_empty() => Some("nethical node list".to_owned()),

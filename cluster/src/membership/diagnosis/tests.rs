@@ -74,26 +74,28 @@ fn a_healthy_cluster_has_no_suggested_command() {
 fn a_cluster_of_three_tolerates_one_unreachable_node() {
     let expected =
         "1 of 3 nodes is unreachable: all agents are being governed, but if one more node fails, agents must wait";
-    let details =
-        expect(&cluster(3, 12, &[3]), expected, Some("on n3.example.org: nethical node --config CONFIG"), Degraded);
+    let details = expect(&cluster(3, 12, &[3]), expected, Some("on n3.example.org: pgrep -a nethical"), Degraded);
     let node = "node 3 (eu-west-1, n3.example.org:8000) is unreachable from node 1: no node has reached it since \
         2026-12-23T04:26:40Z";
-    assert_eq!(details, [node, "13 of 13 partitions are under-replicated (worst: 2 of 3 replicas)"]);
+    assert_eq!(
+        details,
+        [node, UNREACHABLE_REMEDY, "13 of 13 partitions are under-replicated (worst: 2 of 3 replicas)"]
+    );
 }
 
 #[test]
 fn losing_two_of_three_nodes_makes_all_partitions_unavailable() {
     let expected = "2 of 3 nodes are unreachable: no decisions can be made, so all agents must wait";
-    let next = "on n2.example.org, n3.example.org: nethical node --config CONFIG";
+    let next = "on n2.example.org, n3.example.org: pgrep -a nethical";
     let details = expect(&cluster(3, 2, &[2, 3]), expected, Some(next), Unavailable);
-    assert_eq!(details[2], "partitions 1 2 3: no leader");
+    assert_eq!(details[3], "partitions 1 2 3: no leader");
 }
 
 #[test]
 fn losing_two_of_five_nodes_makes_some_partitions_unavailable() {
     // Groups 1 and 6 are on nodes 2, 3 and 4, group 2 is on nodes 3, 4 and 5, and so on.
     let expected = "2 of 5 nodes are unreachable: 2 of 5 partitions are unavailable; their agents must wait";
-    let next = "on n4.example.org, n5.example.org: nethical node --config CONFIG";
+    let next = "on n4.example.org, n5.example.org: pgrep -a nethical";
     expect(&cluster(5, 5, &[4, 5]), expected, Some(next), PartlyUnavailable);
 }
 
@@ -110,7 +112,7 @@ fn losing_the_control_quorum_soon_stops_all_decisions() {
         reachable_replicas: voters,
         ..PartitionStatus::default()
     };
-    let next = Some("on n3.example.org, n4.example.org: nethical node --config CONFIG");
+    let next = Some("on n3.example.org, n4.example.org: pgrep -a nethical");
     expect(
         &status,
         "2 of 5 nodes are unreachable: decisions will stop within 10 seconds, and all agents must then wait",
@@ -177,7 +179,7 @@ fn a_control_group_with_four_of_five_replicas_is_under_replicated() {
     control.reachable_replicas = vec![1, 2, 3, 4];
     control.healthy_replicas = vec![1, 2, 3, 4];
     status.groups[1].healthy_replicas = vec![3, 4, 5];
-    assert_eq!(of(&status).details[1], "1 of 2 partitions are under-replicated (worst: 4 of 5 replicas)");
+    assert_eq!(of(&status).details[2], "1 of 2 partitions are under-replicated (worst: 4 of 5 replicas)");
 }
 
 #[test]
@@ -207,7 +209,8 @@ fn restarting_is_not_suggested_for_a_dead_node_that_is_leaving() {
     status.nodes[3].state = MemberState::Leaving;
     let expected =
         "1 of 4 nodes is unreachable: all agents are being governed, but if one more node fails, agents must wait";
-    expect(&status, expected, Some("nethical node list"), Degraded);
+    let details = expect(&status, expected, Some("nethical node list"), Degraded);
+    assert!(!details.contains(&UNREACHABLE_REMEDY.to_owned()), "{details:?}");
 }
 
 #[test]
