@@ -34,7 +34,7 @@ const GOVERNED: &str = "all agents are being governed";
 const HELD: &str = "all agents are blocked by a cluster-wide hold";
 /// The phrase by which a summary reports that no agent gets decisions.
 const STOPPED: &str = "no decisions can be made";
-/// The beginning of the detail that reports an outage of the backup store.
+/// The phrase by which a summary reports an outage of the backup store.
 const BACKUP_OUTAGE: &str = "the backup is not being updated";
 /// The command that shows whether an unreachable node is running.
 const FIND_PROCESS: &str = "pgrep";
@@ -62,7 +62,7 @@ pub enum Symptom {
     Held,
     /// The nodes are running, but no agent gets decisions. The advice is to read a node's readiness checks.
     Unavailable,
-    /// The backup store is unreachable. The details report this, and the advice is not to start a node.
+    /// The backup store is unreachable. The cluster is not healthy, and the advice is to inspect the backup.
     BackupOutage,
     /// The fault need not make the cluster unhealthy. The advice, if any, is not to look for a process.
     Tolerated,
@@ -90,7 +90,7 @@ impl Symptom {
             Symptom::Held => advice == "nethical hold list",
             Symptom::Unavailable => status["condition"] == "unavailable" && advice.contains("/readyz"),
             Symptom::BackupOutage => {
-                status["details"].to_string().contains(BACKUP_OUTAGE) && !advice.contains(FIND_PROCESS)
+                !is_healthy && summary.contains(BACKUP_OUTAGE) && advice == "nethical backup status"
             }
             Symptom::Tolerated => !advice.contains(FIND_PROCESS),
         };
@@ -205,6 +205,8 @@ mod tests {
     fn a_status_matches_only_the_symptoms_that_it_describes() {
         let start = Some("on host: nethical node --config CONFIG");
         let find = Some("on host: pgrep -a nethical");
+        let backup = Some("nethical backup status");
+        let no_backup = "All agents are being governed, but the backup is not being updated";
         let inspect = Some("on host: iostat -x 1");
         let list = Some("nethical node list");
         let readiness = Some("curl 'http://host/readyz?verbose'");
@@ -226,6 +228,8 @@ mod tests {
             ("degraded", own_disk.as_str(), find, vec![Isolated]),
             ("degraded", "1 of 3 nodes is unreachable: all agents are being governed", start, vec![]),
             ("degraded", other_disk.as_str(), inspect, vec![Isolated, Tolerated]),
+            ("degraded", no_backup, backup, vec![Isolated, BackupOutage, Tolerated]),
+            ("healthy", no_backup, backup, vec![Healthy, Tolerated]),
             ("unavailable", "No decisions can be made, so all agents must wait", inspect, vec![]),
             ("unavailable", "No decisions can be made, so all agents must wait", readiness, vec![Unavailable]),
         ] {

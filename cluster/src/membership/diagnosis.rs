@@ -15,6 +15,9 @@ use crate::membership::diagnosis::faults::PartialFailure;
 mod detector;
 mod faults;
 
+/// The beginning of the outage that a node reports while it cannot write the backup.
+pub(super) const BACKUP_OUTAGE: &str = "the backup is not being updated";
+
 /// The advice for unreachable nodes, which may be either stopped or cut off.
 const UNREACHABLE_REMEDY: &str = "if an unreachable node is stopped, start it with `nethical node --config CONFIG`; if \
     it is running, check its log, and the routes and firewalls for UDP traffic between the nodes";
@@ -72,6 +75,10 @@ impl<'a> Triage<'a> {
         self.gone.iter().copied().filter(|node| node.state != MemberState::Leaving)
     }
 
+    fn is_backup_failing(&self) -> bool {
+        self.status.outages.iter().any(|outage| outage.starts_with(BACKUP_OUTAGE))
+    }
+
     fn lacks_control_quorum(&self) -> bool {
         self.headless.iter().any(|group| GroupId(group.id) == GroupId::CONTROL)
     }
@@ -115,6 +122,7 @@ impl<'a> Triage<'a> {
         match self.unready.first() {
             Some(node) if self.loss().is_none() => format!(", but node {} is not ready", node.id),
             _ if !self.detector.is_empty() => format!(", but {}", self.detector[0].caveat),
+            _ if self.is_intact() && self.is_backup_failing() => format!(", but {BACKUP_OUTAGE}"),
             _ if single.len() == self.partitions.len() => {
                 ", but data is not replicated: if a node fails, agents must wait".to_owned()
             }
@@ -135,7 +143,7 @@ impl<'a> Triage<'a> {
         match () {
             () if self.standing.len() == self.partitions.len() || self.lacks_control_quorum() => Condition::Unavailable,
             () if !self.standing.is_empty() => Condition::PartlyUnavailable,
-            () if self.is_intact() && self.detector.is_empty() => Condition::Healthy,
+            () if self.is_intact() && self.detector.is_empty() && !self.is_backup_failing() => Condition::Healthy,
             () => Condition::Degraded,
         }
     }
@@ -243,6 +251,7 @@ impl<'a> Triage<'a> {
             _ if !self.failures.is_empty() => Some(self.failures[0].command.clone()),
             Some(node) => Some(format!("curl 'http://{}/readyz?verbose'", bare(&node.http))),
             None if status.all_agents_held => Some("nethical hold list".to_owned()),
+            None if self.is_intact() && self.is_backup_failing() => Some("nethical backup status".to_owned()),
             // An election takes a few seconds, so suggest checking the status again.
             None if self.condition() != Condition::Healthy => Some("nethical status".to_owned()),
             None if status.nodes.len() < status.replication_factor as usize => {

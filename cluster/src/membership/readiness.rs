@@ -11,6 +11,7 @@ use nethical_protocol::topology::MemberState;
 
 use crate::decide::replica::PartitionReplica;
 use crate::membership::Membership;
+use crate::membership::diagnosis::BACKUP_OUTAGE;
 use crate::runtime::backup_state::CATALOG_CHECK;
 use crate::runtime::bootstrap::Refusal;
 
@@ -186,7 +187,7 @@ impl Membership {
 
     /// Describes the external services that are currently failing for this node.
     pub fn outages(&self) -> Vec<String> {
-        let backup = self.replicas.backup.problem().map(|why| format!("the backup is not being updated: {why}"));
+        let backup = self.replicas.backup.problem().map(|why| format!("{BACKUP_OUTAGE}: {why}"));
         let unreadable = self.replicas.unreadable_offloaded().into_iter();
         let unreadable =
             unreadable.map(|(group, why)| format!("partition {group} has unreadable audit records: {why}"));

@@ -296,7 +296,8 @@ fn slow_a_hung_store_fails_a_restore_and_one_confirmation_restarts_the_cluster()
     zoo.machines.start("zoo", ALL);
     zoo.until("nethical status", "nethical cluster confirm disks");
     zoo.ok("nethical cluster confirm disks");
-    zoo.until("nethical status -o json", HEALTHY);
+    zoo.ok("nethical status --wait=2m");
+    zoo.until("nethical status", "next: nethical backup status");
     assert_eq!(zoo.verdict("other", "read"), "allow");
 }
 

@@ -265,6 +265,14 @@ fn a_hold_on_all_agents_is_reported_although_the_cluster_is_healthy() {
     assert!(details[0].contains("`nethical hold lift --all`"), "{details:?}");
 }
 
+#[test]
+fn a_failing_backup_degrades_the_cluster() {
+    let status = ClusterStatus { outages: vec![format!("{BACKUP_OUTAGE}: no response")], ..cluster(3, 2, &[]) };
+    let summary = "All agents are being governed, but the backup is not being updated";
+    expect(&status, summary, Some("nethical backup status"), Degraded);
+    assert_eq!(of(&status).level, Level::L1);
+}
+
 /// Returns a cluster of three nodes that each have their own detector endpoint. `change` modifies
 /// the settings of node 3.
 fn with_detectors(gone: &[u64], change: impl Fn(&mut DetectorOptions)) -> ClusterStatus {

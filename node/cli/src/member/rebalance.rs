@@ -1,8 +1,10 @@
 //! `nethical status --wait`: waits until the cluster is healthy and its replicas and leaders are
 //! balanced across the nodes.
 
+use itertools::Itertools;
+
 use nethical_protocol::api::{ListMembers, ListPartitions, MoveStep, PartitionList, PartitionQuery, PartitionView};
-use nethical_protocol::status::Condition;
+use nethical_protocol::status::Level;
 
 use super::*;
 
@@ -26,10 +28,14 @@ pub async fn until_settled(admin: &Admin, deadline: Instant) -> anyhow::Result<(
     Ok(())
 }
 
-/// Returns the status summary if the cluster is not healthy.
-fn health_problem(status: &ClusterStatus) -> Option<String> {
-    let diagnosis = &status.diagnosis;
-    (diagnosis.condition != Condition::Healthy).then(|| diagnosis.summary.clone())
+/// Returns the status summary if the cluster is not ready for agents. Of the external services, only
+/// the detector counts, because it affects verdicts. A backup outage must not block a deployment.
+pub(crate) fn health_problem(status: &ClusterStatus) -> Option<String> {
+    let detectors = || status.nodes.iter().map(|node| node.detector.as_ref());
+    let is_detector_healthy =
+        detectors().flatten().all(|detector| detector.failure.is_none()) && detectors().all_equal();
+    let is_ready = matches!(status.diagnosis.level, Level::L0 | Level::L1) && is_detector_healthy;
+    (!is_ready).then(|| status.diagnosis.summary.clone())
 }
 
 /// Returns the reason why replica placement is not final yet, if there is one. A move counts as

@@ -32,8 +32,8 @@ const HELP: &str = "The first line of output shows whether the cluster is making
     command.\n\n\
     If --endpoint is a comma-separated list, the first endpoint that responds is used.\n\n\
     Exits with 10 if a node is unreachable or not ready, or if a partition (a shard of the cluster) cannot make \
-    decisions. Without --wait, exits with 1 if no node responds. A failing notification channel is reported, but \
-    does not change the exit code.\n\n\
+    decisions. Without --wait, exits with 1 if no node responds. A failing backup or notification channel is \
+    reported, but does not change the exit code or delay --wait.\n\n\
     Examples:\n  nethical status\n  nethical status --endpoint http://127.0.0.1:8002 -o json\n  \
     nethical status --wait=10m\n  nethical status --watch";
 
@@ -82,10 +82,10 @@ pub async fn run(args: StatusArgs, format: Format) -> anyhow::Result<()> {
         *next = next.replace("curl 'http://", "curl --cacert CA_FILE 'https://");
     }
     check_channels(&client, &mut status.diagnosis).await;
-    let is_healthy = status.diagnosis.condition == Condition::Healthy;
-    let exit = if is_healthy { 0 } else { Exit::Unhealthy as u8 };
+    let is_ready = rebalance::health_problem(&status).is_none();
+    let exit = if is_ready { 0 } else { Exit::Unhealthy as u8 };
     format.print(&StatusOutput { exit, status: &status }, || print(&status))?;
-    if is_healthy { Ok(()) } else { Err(stop(Exit::Unhealthy, status.diagnosis.summary)) }
+    if is_ready { Ok(()) } else { Err(stop(Exit::Unhealthy, status.diagnosis.summary)) }
 }
 
 /// Adds the caller's failing notification channels to the diagnosis.
@@ -307,6 +307,16 @@ mod tests {
         let text = silence(&["n1:8000", "n2:8000"].map(|server| (server.to_owned(), "refused".to_owned())));
         let first = "no response at n1:8000 or at n2:8000: the state of the cluster is unknown";
         assert_eq!(text.lines().take(3).collect::<Vec<_>>(), [first, "n1:8000: refused", "n2:8000: refused"]);
+    }
+
+    #[test]
+    fn a_backup_outage_does_not_fail_a_readiness_check() {
+        let degraded = |level| ClusterStatus {
+            diagnosis: Diagnosis { condition: Condition::Degraded, level, ..Diagnosis::default() },
+            ..ClusterStatus::default()
+        };
+        assert!(rebalance::health_problem(&degraded(Level::L1)).is_none());
+        assert!(rebalance::health_problem(&degraded(Level::L2)).is_some());
     }
 
     #[tokio::test]
