@@ -14,6 +14,7 @@
 //! CLUSTER/backup/GROUP/segments/ERA-RANDOM-FIRST-DIGEST-RANK-BYTES-PART  files of closed audit segments
 //! CLUSTER/backup/keys/GROUP/NUMBER            key-encryption keys, in the key store
 //! CLUSTER/backup/owner                        id of the cluster that may modify the store, in every store
+//! CLUSTER/backup/heartbeat                    time of the last backup round, in a separate key store
 //! CLUSTER/backup/verified                     time of the last verification
 //! ```
 //!

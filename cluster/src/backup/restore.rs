@@ -185,12 +185,22 @@ impl Offline {
     /// Fails if the old cluster is still writing its backup. A running cluster regularly writes a
     /// new *head* for the control group, which is the object that references the latest backup
     /// data. This function waits until a new head would be due, and then checks whether one has
-    /// appeared.
+    /// appeared. It checks the heartbeat in a separate key store in the same way, because the main
+    /// store may be a copy.
     pub async fn check_stopped(&self, control: &ReplayedControl) -> BackupResult<()> {
         let head = control.point.as_ref().map_or(&control.replayed.head, |point| &point.newest_head);
         let silence = 2 * writer::INTERVAL;
-        let age = Duration::from_nanos(self.clock.wall_ns().saturating_sub(head.at_ns));
+        let heartbeat_ns = self.repository.heartbeat_ns().await?;
+        let written_ns = head.at_ns.max(heartbeat_ns.unwrap_or_default());
+        let age = Duration::from_nanos(self.clock.wall_ns().saturating_sub(written_ns));
         self.clock.sleep(silence.saturating_sub(age)).await;
+
+        if self.repository.heartbeat_ns().await? != heartbeat_ns {
+            return Err(refused(
+                "the cluster is still writing to the store in backup.keys_url; stop all its nodes first, or rehearse \
+                 with --backup and without --take-over",
+            ));
+        }
         match self.repository.control().newest(Era::of(&control.catalog.record)).await? {
             Some((_, newest)) if newest == *head => Ok(()),
             _ => Err(refused("the cluster is still writing its backup; stop all its nodes first")),

@@ -251,6 +251,9 @@ impl Writer<'_> {
         }
         self.has_garbage = false;
         self.written_at = Some(began);
+        if self.backup.group == GroupId::CONTROL {
+            self.term.repository.put_heartbeat(at_ns).await?;
+        }
         Ok(())
     }
 

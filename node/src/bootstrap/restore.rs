@@ -67,7 +67,7 @@ pub struct RestoreArgs {
     /// Replace the former cluster: use its notification channels, its witnesses, and its stores for
     /// keys and homes. Without --backup, the new cluster continues its backup in the restored store
     /// and deletes the restore points there. This is implied if --restore is the former cluster's
-    /// own backup.url and --backup is not given.
+    /// own backup.url, no home has a store of its own, and --backup is not given.
     #[arg(long, requires = "restore")]
     pub take_over: bool,
     /// Comma-separated HOME=URL pairs that give homes a backup store of their own. A home needs one
@@ -273,7 +273,8 @@ async fn open(
 /// `is_original` is `true` if the former cluster wrote to that store, and `false` for a copy.
 ///
 /// # Errors
-/// Fails if the options select neither a takeover nor a store for the drill.
+/// Fails if the options select neither a takeover nor a store for the drill, or if they only imply the
+/// takeover of a home's store.
 fn choose_target(
     inherited: BackupLocation,
     is_original: bool,
@@ -282,6 +283,16 @@ fn choose_target(
     dir: &Path,
 ) -> anyhow::Result<(BackupLocation, bool)> {
     let takes_over = args.take_over || (is_original && plan.backup.is_none());
+    // A copy can be mounted at the original's URL, and a home's store has no heartbeat that would
+    // reveal a running cluster.
+    if let Some((home, url)) = inherited.home_urls.first().filter(|_| takes_over && !args.take_over) {
+        let why = format!(
+            "this restore would take over {url}, the former cluster's store for home {home}. To replace the former \
+             cluster, add --take-over. To rehearse a restore, add --backup with an empty store"
+        );
+        return Err(stop(Exit::Refused, why));
+    }
+
     let mut location = inherited;
     if !takes_over {
         location.keys_url = None;
@@ -422,8 +433,11 @@ mod tests {
         let elsewhere = Plan { backup: StoreLocation::parse("s3://new").ok(), ..Plan::sample(&["a"], 1) };
         let plain = RestoreArgs::default();
         let take_over = RestoreArgs { take_over: true, ..RestoreArgs::default() };
+        let without_homes = BackupLocation { home_urls: Vec::new(), ..inherited() };
+        let implied = choose_target(without_homes.clone(), true, &in_place, &plain, Path::new("/drill"));
 
-        assert_eq!(target(true, &in_place, &plain), Some((inherited(), false)));
+        assert_eq!(implied.ok(), Some((without_homes, false)));
+        assert_eq!(target(true, &in_place, &plain), None, "a home's store needs --take-over");
         assert_eq!(target(false, &in_place, &take_over), Some((inherited(), false)));
         assert_eq!(target(true, &elsewhere, &plain), Some((only("s3://new"), true)));
     }

@@ -189,6 +189,7 @@ fn slow_a_drill_in_another_region_leaves_the_original_untouched() {
     zoo.until("nethical backup status --wait", "contains all decisions and changes");
 
     // The original cluster is still running.
+    zoo.until("ls keys/zoo/backup", "heartbeat");
     zoo.refuses("--restore $BACKUP --cluster zoo --backup $PWD/keys", "belongs to cluster");
     zoo.refuses("--restore $BACKUP --cluster zoo --backup $BACKUP", "already contains a backup");
     let printed = zoo.ok(

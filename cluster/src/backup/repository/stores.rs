@@ -3,6 +3,9 @@
 //! Every store contains an *owner* object with the id of the cluster that may modify it. A writer
 //! checks that object before it uploads or deletes anything, and creates it in an unused store. A
 //! restore reads its source through a read-only handle, and copies what the new cluster needs.
+//!
+//! A running cluster also rewrites a *heartbeat* in a separate key store. A restore that reads a copy
+//! of the main store could not otherwise detect that the key store is still in use.
 
 use std::collections::BTreeSet;
 use std::future::ready;
@@ -23,6 +26,8 @@ use crate::runtime::message::message;
 
 /// Name of the owner object.
 const OWNER: &str = "owner";
+/// Name of the heartbeat object.
+const HEARTBEAT: &str = "heartbeat";
 /// Time limit for reading an owner object. It is the first request of every operation, so this limit
 /// determines how soon a hung store is reported.
 const OWNER_TIMEOUT: Duration = Duration::from_secs(8);
@@ -34,6 +39,12 @@ message! {
     struct OwnerV1 {
         /// Id of the cluster that may modify the store.
         pub cluster_id: [u8; 32],
+    }
+
+    /// The heartbeat object of a separate key store.
+    struct HeartbeatV1 {
+        /// When it was written, in nanoseconds since the Unix epoch.
+        pub at_ns: u64,
     }
 }
 
@@ -137,6 +148,27 @@ impl Repository {
             }
         }
         roots
+    }
+
+    /// Returns the root directory of the key store, if it is a separate store.
+    fn key_store(&self) -> Option<Directory> {
+        self.stores.keys.clone().map(|objects| Directory { objects, ..self.root.clone() })
+    }
+
+    /// Records in a separate key store that the cluster was running at `at_ns`.
+    pub async fn put_heartbeat(&self, at_ns: u64) -> BackupResult<()> {
+        let Some(root) = self.key_store() else { return Ok(()) };
+        root.put(HEARTBEAT, &HeartbeatV1 { at_ns }).await
+    }
+
+    /// Returns the time of the last heartbeat, or `None` if there is no separate key store or it has
+    /// no readable heartbeat.
+    pub async fn heartbeat_ns(&self) -> BackupResult<Option<u64>> {
+        let Some(root) = self.key_store() else { return Ok(None) };
+        match root.get::<HeartbeatV1>(HEARTBEAT).await {
+            Err(BackupError::Missing(_) | BackupError::Unreadable(_)) => Ok(None),
+            read => read.map(|heartbeat| Some(heartbeat.at_ns)),
+        }
     }
 
     /// Returns the URL of this backup's directory in each store that `successor` does not use.
@@ -307,6 +339,16 @@ mod tests {
 
         let with_other_keys = owners(&repository(&keys, 2)).await.unwrap();
         assert!(with_other_keys.check(ORIGINAL, &Topology::default()).is_err());
+    }
+
+    #[tokio::test]
+    async fn a_heartbeat_is_visible_with_another_main_store() {
+        let keys = Arc::new(MemoryStore::default());
+        let copy = repository(&keys, 1).read_only();
+        assert_eq!(copy.heartbeat_ns().await, Ok(None));
+
+        repository(&keys, 1).put_heartbeat(7).await.unwrap();
+        assert_eq!(copy.heartbeat_ns().await, Ok(Some(7)));
     }
 
     #[tokio::test(start_paused = true)]
