@@ -397,6 +397,12 @@ impl Wal {
         self.shared.watchdog.lock().is_stalled(self.clock.now())
     }
 
+    /// Returns `true` if the disk is stalled, or if its syncs are too slow for elections. It remains
+    /// `true` for ten seconds after the last slow sync. This method does not access the disk.
+    pub fn is_slow(&self) -> bool {
+        self.shared.watchdog.lock().is_slow(self.clock.now())
+    }
+
     /// Returns how long the batch that is being written has taken so far, or zero if there is none.
     pub fn writing_for(&self) -> Duration {
         self.shared.watchdog.lock().writing_for(self.clock.now())

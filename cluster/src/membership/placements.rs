@@ -46,7 +46,7 @@ impl ReplicasRequestV1 {
     pub(crate) async fn handle(self, membership: Arc<Membership>, _: NodeId) -> ReplicasResponseV1 {
         let wal = &membership.replicas.wal;
         let clock = &*membership.env.clock;
-        let is_stalled = membership.replicas.is_disk_stalled()
+        let is_stalled = membership.replicas.is_disk_unreliable()
             || (self.test_disk && does_write_stall(wal, clock, DISK_TEST_TIMEOUT).await);
 
         let running = membership.replicas.replicas();

@@ -37,7 +37,8 @@ message! {
     struct NodeHealthV1 {
         /// Whether the disk is nearly full.
         pub is_disk_full: bool,
-        /// Whether writes to the write-ahead log or an audit log hang or take seconds.
+        /// Whether writes to the write-ahead log or an audit log hang, or have recently been too slow
+        /// for elections.
         pub is_disk_stalled: bool,
         /// Whether the wall clock disagrees with the clocks of the other nodes.
         pub is_clock_skewed: bool,

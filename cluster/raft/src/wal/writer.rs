@@ -77,9 +77,9 @@ impl Writer {
             if self.scope.is_dead() {
                 return;
             }
-            let is_stalled = self.shared.watchdog.lock().end(self.options.clock.now());
-            if is_stalled {
-                // Only a fast batch ends a stall, and a stalled node may get nothing else to write.
+            let needs_batch = self.shared.watchdog.lock().end(self.options.clock.now());
+            if needs_batch {
+                // An idle or stalled node may get nothing else to write.
                 self.shared.push(Op { group: GroupId::default(), change: Change::Flush, done: None, headroom: None });
             }
             match result {
