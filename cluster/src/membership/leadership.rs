@@ -227,8 +227,8 @@ async fn step_down(membership: &Membership, group: &Group, reason: Unfit, succes
     }
 }
 
-/// Returns the voter on the preferred node, if that is another node, is fit to lead and has received
-/// the log up to `index_min`.
+/// Returns the voter on the preferred node, if that is another node, is fit to lead, has stable links
+/// and has received the log up to `index_min`.
 fn preferred_successor(
     membership: &Membership,
     group: &Group,
@@ -246,7 +246,16 @@ fn preferred_successor(
 
     let is_preferred = |candidate: &Candidate| progress.voting.get(&candidate.replica.0) == Some(&preferred);
     let candidate = candidates(membership, group, progress, index_min).into_iter().find(is_preferred)?;
-    (candidate.unfit.is_none() && candidate.is_caught_up).then_some(candidate.replica)
+    let peers = membership.rpc.peers.lock();
+    let flapping = &peers.health(preferred, membership.env.clock.now())?.flapping_links;
+    let is_less_stable = has_less_stable_link(flapping, &peers.flapping_links(), |node| hosts_replica(progress, node));
+    (candidate.unfit.is_none() && candidate.is_caught_up && !is_less_stable).then_some(candidate.replica)
+}
+
+/// Returns `true` if a successor's link to one of the group's nodes is flapping while the leader's is
+/// not. A lossy link counts as broken only intermittently, and leadership must not return in between.
+fn has_less_stable_link(of_successor: &[NodeId], of_leader: &[NodeId], hosts_replica: impl Fn(NodeId) -> bool) -> bool {
+    of_successor.iter().any(|node| hosts_replica(*node) && !of_leader.contains(node))
 }
 
 /// Chooses the preferred leader among `up`, the group's nodes that are in the state `Up`.
@@ -290,6 +299,16 @@ mod tests {
         health.is_disk_stalled = true;
         assert_eq!(assessed(&health), Some(STALLED));
         assert_eq!(assess(None, |_| true), Some(Unfit::Unreachable));
+    }
+
+    #[test]
+    fn leadership_does_not_return_to_a_node_with_a_flapping_link() {
+        let stays = |of_successor: u64, of_leader: &[NodeId]| {
+            has_less_stable_link(&[NodeId(of_successor)], of_leader, |node| node.0 <= 3)
+        };
+        assert!(stays(3, &[]));
+        assert!(!stays(3, &[NodeId(3)]), "node 3 itself is flapping");
+        assert!(!stays(4, &[]), "node 4 has no replica");
     }
 
     #[test]
