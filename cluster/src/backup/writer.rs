@@ -220,6 +220,7 @@ impl Writer<'_> {
         clearance::check_catalog(self.term).await?;
         let cleared = self.term.backups.replicas.backup.require_backup_checked(self.backup.group);
         cleared.map_err(|problem| BackupError::Other(problem.detail))?;
+        self.check_continuity().await?;
         let summary = self.term.source.summary();
         let head = match self.head.as_ref().filter(|(_, head)| self.may_extend(head, &summary, at_ns)) {
             Some((_, head)) => self.extend(head, summary, at_ns).await?,
@@ -254,6 +255,32 @@ impl Writer<'_> {
         if self.backup.group == GroupId::CONTROL {
             self.term.repository.put_heartbeat(at_ns).await?;
         }
+        Ok(())
+    }
+
+    /// Checks that the stores still contain what the last round left there, because the next head
+    /// builds on it. A store may have been emptied, rolled back, or unmounted and mounted again. In
+    /// that case, this round writes a new base, and uploads and deletes keys as needed.
+    async fn check_continuity(&mut self) -> BackupResult<()> {
+        let Some((id, head)) = &self.head else { return Ok(()) };
+        let has_head = match self.backup.head(*id).await {
+            Ok(stored) => stored == *head,
+            Err(BackupError::Missing(_) | BackupError::Unreadable(_)) => false,
+            Err(error) => return Err(error),
+        };
+        let has_keys = match self.rings.as_ref().filter(|_| self.term.repository.location.keys_url.is_some()) {
+            Some(rings) => self.backup.rings().await? == *rings,
+            None => true,
+        };
+        if has_head && has_keys {
+            return Ok(());
+        }
+
+        tracing::error!(partition = %self.backup.group, "the backup has changed in the store; writing a new full backup");
+        self.is_damaged = true;
+        self.control_revision = ControlRevision(0);
+        self.rings = None;
+        self.term.backups.replicas.backup.update(self.backup.group, |progress| progress.rings = None);
         Ok(())
     }
 

@@ -282,6 +282,21 @@ fn slow_a_cluster_with_rolled_back_disks_refuses_to_decide_and_explains_how_to_r
 }
 
 #[test]
+#[ignore = "slow: waits for several backup rounds"]
+fn slow_the_backup_is_complete_again_after_its_store_was_unmounted_for_a_while() {
+    let zoo = Zoo::start("--backup $BACKUP", None);
+    let verify_after = |change: &str| {
+        zoo.ok(change);
+        zoo.until("nethical backup status --wait", "contains all decisions and changes");
+        zoo.ok("nethical backup verify --config zoo/node-1/config.toml");
+    };
+
+    verify_after("nethical tenant put before");
+    verify_after("mv backup mounted && mkdir -p backup && nethical tenant put during");
+    verify_after("mv backup hidden && mv -T mounted backup && nethical tenant put after");
+}
+
+#[test]
 #[ignore = "slow: waits for a hung store"]
 fn slow_a_hung_store_fails_a_restore_and_one_confirmation_restarts_the_cluster() {
     let mut zoo = Zoo::start("--backup $BACKUP", None);
