@@ -126,6 +126,14 @@ pub const SCENARIOS: &[Scenario] = &[
         build: |seed| permanent(seed, |nodes| Fault::SlowDisk { node: nodes[0], delay_ms: 2_000 }),
     },
     Scenario {
+        name: "permanent-slow-follower-disk",
+        what: "Each disk sync takes one second on a follower of the control group.",
+        expected: Expected::Good,
+        seen: &[CHECKED],
+        bounds: LONG,
+        build: |seed| permanent(seed, |nodes| Fault::SlowDisk { node: nodes[1], delay_ms: 1_000 }),
+    },
+    Scenario {
         name: "permanent-full-disk",
         what: "The disk of the control group's leader stays full.",
         expected: Expected::Good,

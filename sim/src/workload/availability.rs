@@ -51,7 +51,7 @@ const STATUS_AFTER: Duration = Duration::from_secs(4);
 /// Smallest clock error that the cluster must report, in milliseconds.
 const WRONG_CLOCK_MS: u64 = 2_000;
 /// Smallest delay of each sync that the cluster must report, in milliseconds.
-const STALLED_DISK_MS: u64 = 2_000;
+const STALLED_DISK_MS: u64 = 1_000;
 /// Smallest message loss on a link that the cluster must report, in thousandths.
 const LOSSY_LINK_PERMILLE: u32 = 500;
 /// Periods of a flapping link that the cluster must report, in milliseconds. Shorter outages can fall
