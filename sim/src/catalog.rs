@@ -205,6 +205,7 @@ pub const PLANTED: &[(&str, &str)] = &[
         "source-decides-after-handoff",
         "A partition keeps making decisions for hash slots that it has handed off to another partition.",
     ),
+    ("probes-are-not-padded", "Only small probes test a link, so a link that drops large packets counts as working."),
     (
         "source-aborts-handoff-alone",
         "A partition takes back the hash slots of a slow handoff without a decision of the control group.",

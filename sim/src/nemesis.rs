@@ -100,6 +100,7 @@ impl Nemesis {
             Fault::Duplicate { permille } => link(&[], &[], Effect::Duplicate(*permille)),
             Fault::Reorder { jitter_ms } => link(&[], &[], Effect::Jitter(*jitter_ms)),
             Fault::Gray { from, to, delay_ms } => link(from, to, Effect::Delay(*delay_ms)),
+            Fault::BlackHole { from, to, bytes_max } => link(from, to, Effect::BlackHole(*bytes_max)),
             Fault::Bandwidth { from, to, bytes_per_s } => link(from, to, Effect::Bandwidth(*bytes_per_s)),
             Fault::Power { .. } | Fault::ZoneLost { .. } | Fault::RegionLost { .. } => self.power_off_all(entry),
             Fault::Kill { node } => fleet.power_off(NodeId(*node), id, CrashKind::Process),
@@ -165,6 +166,7 @@ impl Nemesis {
             | Fault::Duplicate { .. }
             | Fault::Reorder { .. }
             | Fault::Gray { .. }
+            | Fault::BlackHole { .. }
             | Fault::Bandwidth { .. } => fleet.links().end(id),
             Fault::Power { .. } | Fault::ZoneLost { .. } | Fault::RegionLost { .. } => self.power_on_all(entry),
             Fault::Kill { node } | Fault::Wipe { node } => fleet.power_on(NodeId(*node), id),

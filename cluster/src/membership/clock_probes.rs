@@ -12,6 +12,7 @@ use futures::future::join_all;
 
 use nethical_protocol::api::Confirmed;
 use nethical_protocol::ids::{GroupId, NodeId};
+use nethical_protocol::probe;
 use nethical_protocol::time::rfc3339;
 
 use crate::membership::Membership;
@@ -23,6 +24,11 @@ const PROBE_EVERY: Duration = Duration::from_secs(1);
 /// Timeout for a probe. The error in this node's estimate of a peer's clock is at most half of this
 /// value.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
+/// Size of a probe's padding. A padded probe nearly fills the 1,200 bytes that every path must carry
+/// (RFC 9000, section 14), so it fails on a link that passes only small packets.
+const PADDING_BYTES: usize = 1_100;
+/// Interval between padded probes of a healthy peer, in seconds. All probes of a suspect are padded.
+const PAD_EVERY_S: u64 = 3;
 /// Time without contact with the control group after which a node is unhealthy. It leaves time to
 /// transfer leadership before the node stops deciding at the revocation bound.
 const CONTROL_SILENCE_MAX: Duration = Duration::from_secs(4);
@@ -40,18 +46,22 @@ pub async fn run(membership: Arc<Membership>) {
 /// Probes all peers once. Returns `false` if any peer did not respond.
 pub(super) async fn probe_all(membership: &Membership) -> bool {
     let peers = membership.topology.peers();
-    let suspects = peers.iter().copied().filter(|peer| membership.rpc.peers.lock().is_suspected(*peer)).collect();
-    let request = ProbeRequestV1 { suspects };
-    join_all(peers.iter().map(|peer| probe(membership, *peer, &request))).await.into_iter().all(|answered| answered)
+    let is_suspected = |peer: &NodeId| membership.rpc.peers.lock().is_suspected(*peer);
+    let suspects: Vec<NodeId> = peers.iter().copied().filter(is_suspected).collect();
+    join_all(peers.iter().map(|peer| probe(membership, *peer, &suspects))).await.into_iter().all(|answered| answered)
 }
 
 /// Probes one peer. Returns `false` if it did not respond.
-async fn probe(membership: &Membership, peer: NodeId, request: &ProbeRequestV1) -> bool {
+async fn probe(membership: &Membership, peer: NodeId, suspects: &[NodeId]) -> bool {
     let clock = &membership.env.clock;
     let sent = clock.now();
-    let response = membership.rpc.call(peer, request, PROBE_TIMEOUT).await;
+    let is_padded = suspects.contains(&peer) || sent.as_secs().is_multiple_of(PAD_EVERY_S);
+    let padding_bytes = if is_padded && !probe::planted("probes-are-not-padded") { PADDING_BYTES } else { 0 };
+    let request = ProbeRequestV1 { suspects: suspects.to_vec(), padding: " ".repeat(padding_bytes) };
+
+    let response = membership.rpc.call(peer, &request, PROBE_TIMEOUT).await;
     let now = clock.now();
-    let Ok(Some(ProbeResponseV1 { wall_ns, health, contacts })) = response else {
+    let Ok(Some(ProbeResponseV1 { wall_ns, health, contacts, .. })) = response else {
         membership.rpc.peers.lock().record_failure(peer, now);
         return false;
     };
@@ -65,7 +75,7 @@ async fn probe(membership: &Membership, peer: NodeId, request: &ProbeRequestV1) 
     // A suspect that the peer can reach is running, so it must not be presumed dead.
     for (suspect, age_ms) in contacts {
         let at = now.checked_sub(Duration::from_millis(age_ms));
-        let Some(at) = at.filter(|_| request.suspects.contains(&suspect)) else { continue };
+        let Some(at) = at.filter(|_| suspects.contains(&suspect)) else { continue };
         membership.env.directory.record_contact(suspect, at);
         membership.rpc.peers.lock().record_indirect_contact(suspect, peer, at);
     }
@@ -76,7 +86,7 @@ impl ProbeRequestV1 {
     pub(crate) async fn handle(self, membership: Arc<Membership>, _: NodeId) -> ProbeResponseV1 {
         let clock = &membership.env.clock;
         let contacts = membership.rpc.peers.lock().contact_ages_ms(&self.suspects, clock.now());
-        ProbeResponseV1 { wall_ns: clock.wall_ns(), health: membership.own_health(), contacts }
+        ProbeResponseV1 { wall_ns: clock.wall_ns(), health: membership.own_health(), contacts, padding: self.padding }
     }
 }
 

@@ -13,6 +13,8 @@ message! {
     struct ProbeRequestV1 {
         /// The nodes that did not respond to the sender's latest probe, or whose links are flapping.
         pub suspects: Vec<NodeId>,
+        /// Filler that makes the probe as large as a full packet. It may be empty.
+        pub padding: String,
     }
 
     /// Response to a probe.
@@ -24,6 +26,8 @@ message! {
         /// The suspects that have responded to the peer, each with the milliseconds since they last
         /// did so.
         pub contacts: Vec<(NodeId, u64)>,
+        /// The padding of the request, which tests the return path.
+        pub padding: String,
     }
 
     /// Announces that an operator has confirmed that the sender's wall clock is correct.

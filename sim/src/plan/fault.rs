@@ -78,6 +78,15 @@ pub enum Fault {
         /// Additional delay, in milliseconds.
         delay_ms: u64,
     },
+    /// Silently drops large messages on links, as a path MTU black hole does (RFC 2923).
+    BlackHole {
+        /// The sending nodes.
+        from: Vec<u64>,
+        /// The receiving nodes.
+        to: Vec<u64>,
+        /// Size of the largest message or datagram that passes, in bytes.
+        bytes_max: usize,
+    },
     /// Limits the bandwidth of links.
     Bandwidth {
         /// The sending nodes.
@@ -351,6 +360,7 @@ impl Fault {
             Self::Duplicate { .. } => "duplicate",
             Self::Reorder { .. } => "reorder",
             Self::Gray { .. } => "gray",
+            Self::BlackHole { .. } => "black-hole",
             Self::Bandwidth { .. } => "bandwidth",
             Self::Power { .. } => "power",
             Self::ZoneLost { .. } => "zone-lost",
@@ -408,6 +418,7 @@ impl Fault {
             | Self::Flap { from, to, .. }
             | Self::Loss { from, to, .. }
             | Self::Gray { from, to, .. }
+            | Self::BlackHole { from, to, .. }
             | Self::Bandwidth { from, to, .. } => from.iter().chain(to).copied().collect(),
             Self::BrokenLink { ends } => ends.to_vec(),
             Self::Power { nodes } | Self::LyingDisk { nodes } | Self::AwayStore { nodes } => nodes.clone(),
@@ -447,6 +458,9 @@ impl Fault {
             Self::Duplicate { permille } => format!("duplicate {permille} ‰"),
             Self::Reorder { jitter_ms } => format!("reorder by up to {jitter_ms} ms"),
             Self::Gray { from, to, delay_ms } => format!("gray {}>{} +{delay_ms} ms", list(from), list(to)),
+            Self::BlackHole { from, to, bytes_max } => {
+                format!("black hole {}>{} above {bytes_max} B", list(from), list(to))
+            }
             Self::Bandwidth { from, to, bytes_per_s } => {
                 format!("bandwidth {}>{} {bytes_per_s} B/s", list(from), list(to))
             }

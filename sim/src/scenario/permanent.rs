@@ -92,6 +92,16 @@ pub const SCENARIOS: &[Scenario] = &[
         build: |seed| permanent(seed, |nodes| Fault::Loss { from: vec![nodes[0]], to: vec![nodes[1]], permille: 650 }),
     },
     Scenario {
+        name: "permanent-black-hole",
+        what: "Messages of more than 1,000 bytes from the control group's leader to one follower are lost.",
+        expected: Expected::Good,
+        seen: &[CHECKED],
+        bounds: LONG,
+        build: |seed| {
+            permanent(seed, |nodes| Fault::BlackHole { from: vec![nodes[0]], to: vec![nodes[1]], bytes_max: 1_000 })
+        },
+    },
+    Scenario {
         name: "permanent-flapping-link",
         what: "The link from the control group's leader to one follower is down for two of every four seconds.",
         expected: Expected::Good,

@@ -77,6 +77,7 @@ impl Component {
         match fault {
             Fault::BrokenLink { .. } => Some(Self::Link),
             Fault::Cut { from, to } if from.len().min(to.len()) == 1 => Some(Self::Link),
+            Fault::BlackHole { from, to, .. } if from.len() == 1 && to.len() == 1 => Some(Self::Link),
             Fault::Loss { from, to, permille } if from.len() == 1 && to.len() == 1 => {
                 (*permille >= LOSSY_LINK_PERMILLE).then_some(Self::Link)
             }

@@ -28,6 +28,15 @@ pub struct Link {
     pub latency_ms: u64,
     /// Bandwidth in bytes per second, or `None` if it is unlimited.
     pub bytes_per_s: Option<u64>,
+    /// Size in bytes above which messages are dropped, or `None` if there is no limit.
+    pub bytes_max: Option<usize>,
+}
+
+impl Link {
+    /// Returns `true` if the link drops every message of this size.
+    pub fn is_too_large(&self, bytes: usize) -> bool {
+        self.bytes_max.is_some_and(|bytes_max| bytes > bytes_max)
+    }
 }
 
 /// The effect of a fault on links.
@@ -44,6 +53,8 @@ pub enum Effect {
     Jitter(u64),
     /// Adds a delay of this many milliseconds.
     Delay(u64),
+    /// Drops messages that are larger than this many bytes.
+    BlackHole(usize),
     /// Limits the bandwidth to this many bytes per second.
     Bandwidth(u64),
 }
@@ -102,6 +113,7 @@ impl Links {
                 Effect::Duplicate(permille) => link.duplicate_permille = link.duplicate_permille.max(permille),
                 Effect::Jitter(jitter_ms) => link.jitter_ms = link.jitter_ms.max(jitter_ms),
                 Effect::Delay(delay_ms) => link.latency_ms += delay_ms,
+                Effect::BlackHole(bytes) => link.bytes_max = Some(link.bytes_max.unwrap_or(bytes).min(bytes)),
                 Effect::Bandwidth(bytes) => {
                     link.bytes_per_s = Some(link.bytes_per_s.map_or(bytes, |so_far| so_far.min(bytes)));
                 }

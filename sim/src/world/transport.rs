@@ -169,7 +169,7 @@ impl Network {
             };
         };
         let latency = state.latency(path, &link, body.len(), now);
-        let is_lost = state.happens(link.loss_permille);
+        let is_lost = state.happens(link.loss_permille) || link.is_too_large(body.len());
         let is_doubled = state.happens(link.duplicate_permille);
         let cluster_id = state.cluster_id(path.from);
         let carrier = self.carrier(&mut state, path);
@@ -267,7 +267,7 @@ impl Network {
                 return;
             }
             let latency = state.latency(back, &link, body.len(), self.inner.clock.real());
-            (latency, state.happens(link.loss_permille))
+            (latency, state.happens(link.loss_permille) || link.is_too_large(body.len()))
         };
         let network = self.clone();
         self.inner.scope.spawn(async move {

@@ -263,7 +263,7 @@ impl State {
         if link.is_cut {
             return Err("udp-cut");
         }
-        if bytes > DATAGRAM_BYTES_MAX {
+        if bytes > DATAGRAM_BYTES_MAX || link.is_too_large(bytes) {
             return Err("udp-too-large");
         }
         if self.happens(link.loss_permille) {

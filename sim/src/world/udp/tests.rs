@@ -223,6 +223,7 @@ async fn the_same_seed_gives_the_same_deliveries() {
         let pair = pair();
         *pair.link.lock() = Link {
             loss_permille: 100,
+            bytes_max: None,
             duplicate_permille: 100,
             jitter_ms: 30,
             latency_ms: LATENCY_MS,
