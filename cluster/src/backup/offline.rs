@@ -89,10 +89,26 @@ pub(super) struct RestorePoint {
     pub newest_topology: Topology,
     /// The time up to which `newest_view` is complete, in nanoseconds since the Unix epoch.
     pub carried_until_ns: u64,
+    /// Present if `newest_view` comes from a pin.
+    pub fallback: Option<Fallback>,
     /// The reasons why changes in `newest_view` could not be carried over.
     pub refusals: Vec<String>,
     /// Describes the issuers and channels that were removed from the point.
     pub removed: Vec<String>,
+}
+
+/// A group whose newest state is damaged, so that a restore to an earlier point took the
+/// revocations and holds from the group's newest usable pin.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Fallback {
+    /// The id of the group.
+    pub partition: GroupId,
+    /// Why the newest state could not be replayed.
+    pub reason: String,
+    /// The time of the pin, in nanoseconds since the Unix epoch. Later revocations and holds are lost.
+    pub from_ns: u64,
+    /// The time of the damaged state, in nanoseconds since the Unix epoch.
+    pub until_ns: u64,
 }
 
 impl ReplayedControl {

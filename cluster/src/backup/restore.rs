@@ -33,7 +33,7 @@ use nethical_protocol::topology::restore::Restore;
 use nethical_raft::group::RESTORED_POSITION;
 use nethical_raft::machine::Machine;
 
-use crate::backup::offline::{Offline, Partitions, ReplayedControl, refused, rules_mismatch_error};
+use crate::backup::offline::{Fallback, Offline, Partitions, ReplayedControl, refused, rules_mismatch_error};
 use crate::backup::repository::{BackupError, BackupResult, Era, GroupBackup, HeadV1, ManifestV1, Repository};
 use crate::backup::rewind::Carried;
 use crate::backup::source::{SEGMENTS, Source, StateMachine};
@@ -179,6 +179,8 @@ struct NewestLedger {
     records: u64,
     /// The time up to which this state is complete.
     at_ns: u64,
+    /// Present if this state comes from a pin.
+    fallback: Option<Fallback>,
 }
 
 impl Offline {
@@ -359,7 +361,7 @@ impl Offline {
         let Some(point) = &control.point else { return Ok(ledgers) };
         for group in point.newest_topology.partitions().filter(|group| !empty.contains(group)) {
             let backup = self.repository.group(&point.newest_topology, group).map_err(refused)?;
-            let replayed = self.replay_usable(&backup, &control.catalog).await.map_err(|error| {
+            let (replayed, fallback) = self.replay_usable(&backup, &control.catalog).await.map_err(|error| {
                 error.explain(|error| format!("the newest keys and holds of partition {group} cannot be read: {error}"))
             })?;
             let StateMachine::Partition(machine) = replayed.source.machine else { unreachable!("it is a partition") };
@@ -367,7 +369,7 @@ impl Offline {
             let ledger = Box::new(machine.lock().ledger.clone());
             ledgers.insert(
                 group,
-                NewestLedger { ledger, records: replayed.head.summary.tree.0, at_ns: replayed.head.at_ns },
+                NewestLedger { ledger, records: replayed.head.summary.tree.0, at_ns: replayed.head.at_ns, fallback },
             );
         }
         Ok(ledgers)
@@ -517,8 +519,10 @@ fn carry_over(
         gap.lost_at_least = gap.lost_at_least.max(records.saturating_sub(gap.recovered));
     }
 
+    let of_partitions = newest.values().filter_map(|own| own.fallback.as_ref());
     Ok(Some(Carried {
         until_ns: newest.values().map(|own| own.at_ns).fold(point.carried_until_ns, u64::min),
+        fallbacks: point.fallback.iter().chain(of_partitions).cloned().collect(),
         refused: point.refusals.clone(),
         removed: point.removed.clone(),
         dropped_partitions: point.newest_topology.partitions().filter(|group| !machines.contains_key(group)).collect(),

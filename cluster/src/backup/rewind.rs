@@ -3,7 +3,8 @@
 //! The newest state of every group is replayed too, because it has the keys that erasures have
 //! left, and the revocations and holds that the restore must not undo. If a group's newest state
 //! is unusable, its newest usable pin takes that role. A pin is usable only while its
-//! key-encryption keys are in the store, which proves that no erasure has completed since.
+//! key-encryption keys are in the store, which proves that no erasure has completed since. The
+//! revocations and holds after that pin are lost, which the restore reports as a [`Fallback`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +15,7 @@ use nethical_protocol::time;
 use nethical_protocol::topology::Topology;
 
 use crate::backup::carry;
-use crate::backup::offline::{Offline, Replayed, ReplayedControl, RestorePoint, refused};
+use crate::backup::offline::{Fallback, Offline, Replayed, ReplayedControl, RestorePoint, refused};
 use crate::backup::points::{boundary_at, boundary_of};
 use crate::backup::repository::{BackupError, BackupResult, CatalogV1, Era, GroupBackup, HeadV1, PinV1};
 use crate::backup::source::STATE;
@@ -27,6 +28,8 @@ pub struct Carried {
     /// Erasures, revocations and holds up to this time still apply, in nanoseconds since the Unix
     /// epoch.
     pub until_ns: u64,
+    /// The groups whose newest state is damaged, so that their latest revocations and holds are lost.
+    pub fallbacks: Vec<Fallback>,
     /// The reasons why individual changes could not be applied to the restored state.
     pub refused: Vec<String>,
     /// Describes the issuers and notification channels that the restore removed, because they were
@@ -47,7 +50,7 @@ impl Offline {
     /// Unix epoch. This checks that their objects exist, but does not replay them.
     pub async fn restore_points(&self) -> BackupResult<Vec<u64>> {
         let catalog = self.catalog().await?;
-        let newest = self.replay_usable(&self.repository.control(), &catalog).await?;
+        let (newest, _) = self.replay_usable(&self.repository.control(), &catalog).await?;
         let newest = ReplayedControl::new(catalog, newest);
         Ok(self.find_points(&newest.catalog, &newest.topology, &[]).await?.into_keys().collect())
     }
@@ -62,7 +65,8 @@ impl Offline {
         let catalog = self.catalog().await?;
         let backup = self.repository.control();
         let newest_head = newest_head(&backup, Era::of(&catalog.record)).await?;
-        let newest = ReplayedControl::new(catalog.clone(), self.replay_usable(&backup, &catalog).await?);
+        let (newest, fallback) = self.replay_usable(&backup, &catalog).await?;
+        let newest = ReplayedControl::new(catalog.clone(), newest);
         let newest_view = self.view_of(&newest.machine.lock())?;
         let carried_until_ns = newest.replayed.head.at_ns;
         let newest_topology = newest.topology.clone();
@@ -91,6 +95,7 @@ impl Offline {
             newest_view,
             newest_topology,
             carried_until_ns,
+            fallback,
             refusals,
             removed,
         }));
@@ -111,19 +116,35 @@ impl Offline {
         Box::pin(self.replay_state(backup, catalog.record.topology.era(), head)).await
     }
 
-    /// Replays the newest state of a group that is intact and whose key-encryption keys exist.
-    pub(super) async fn replay_usable(&self, backup: &GroupBackup, catalog: &CatalogV1) -> BackupResult<Replayed> {
+    /// Replays the newest state of a group that is intact and whose key-encryption keys exist. If
+    /// that state is a pin, also returns the reason and the period that the pin lacks.
+    pub(super) async fn replay_usable(
+        &self,
+        backup: &GroupBackup,
+        catalog: &CatalogV1,
+    ) -> BackupResult<(Replayed, Option<Fallback>)> {
         let error = match Box::pin(self.replay(backup, catalog, false)).await {
-            Ok(replayed) => return replayed.ok_or_else(|| no_backup(backup)),
+            Ok(replayed) => return Ok((replayed.ok_or_else(|| no_backup(backup))?, None)),
             Err(error @ BackupError::Unavailable(_)) => return Err(error),
             Err(error) => error,
         };
+
+        let era = Era::of(&catalog.record);
         let stored = backup.rings().await?;
-        for (_, pin) in backup.pins(Era::of(&catalog.record)).await?.into_iter().rev() {
+        for (_, pin) in backup.pins(era).await?.into_iter().rev() {
             if pin.head.summary.rings.iter().all(|ring| stored.contains(ring)) {
                 match self.replay_pinned(backup, catalog, &pin.head).await {
                     Err(BackupError::Missing(_) | BackupError::Unreadable(_) | BackupError::Other(_)) => {}
-                    replayed => return replayed,
+                    Err(outage @ BackupError::Unavailable(_)) => return Err(outage),
+                    Ok(replayed) => {
+                        let fallback = Fallback {
+                            partition: backup.group,
+                            reason: error.to_string(),
+                            from_ns: pin.head.at_ns,
+                            until_ns: newest_head(backup, era).await?.at_ns,
+                        };
+                        return Ok((replayed, Some(fallback)));
+                    }
                 }
             }
         }

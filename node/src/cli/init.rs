@@ -10,8 +10,10 @@ use nethical_cli::backup::second;
 use nethical_cli::block_on;
 use nethical_cli::member::home::print_homes;
 use nethical_cli::output::{self, Format};
+use nethical_cluster::backup::offline::Fallback;
 use nethical_cluster::backup::restore::RestoreReport;
 use nethical_cluster::backup::rewind::Carried;
+use nethical_protocol::ids::GroupId;
 use nethical_protocol::status::HomeStatus;
 use nethical_protocol::topology::Topology;
 
@@ -187,11 +189,32 @@ fn print_gaps(report: &RestoreReport, file: &Path) -> anyhow::Result<()> {
                 whose reason was: {reason}"
         ))?;
     }
+    for fallback in report.carried.iter().flat_map(|carried| &carried.fallbacks) {
+        output::print_line(&format!("\n{}", fallback_warning(fallback)))?;
+    }
     output::print_line(&format!(
         "\nThis report is saved in {}. A hold (kill switch) blocks all agents until you run:\n  nethical hold lift \
          --all",
         file.display()
     ))
+}
+
+/// Describes the changes that were lost with a group's newest state, and what to do about them.
+fn fallback_warning(fallback: &Fallback) -> String {
+    let Fallback { partition, reason, from_ns, until_ns } = fallback;
+    let lost = if *partition == GroupId::CONTROL {
+        "key revocations and rotations, holds, legal holds, network blocks, tenant deletions, longer retention \
+         periods, and removals of issuers and channels"
+    } else {
+        "quarantines, terminations and other holds on single agents"
+    };
+    format!(
+        "WARNING: the newest state of partition {partition} is damaged: {reason}.\n\
+         These changes from {} to {} are LOST: {lost}.\n\
+         Repeat them BEFORE you lift the hold on all agents.",
+        second(*from_ns),
+        second(*until_ns)
+    )
 }
 
 fn print_carried(carried: &Carried, is_drill: bool) -> anyhow::Result<()> {
@@ -248,4 +271,23 @@ fn print(report: &Report) -> anyhow::Result<()> {
         report.dir.display()
     ))?;
     report.restore.as_ref().map_or(Ok(()), |restore| print_gaps(restore, &report.dir.join(restore::REPORT)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_fallback_warning_names_the_cause_the_period_and_the_lost_changes() {
+        let from_ns = 3_600_000_000_000;
+        let until_ns = 2 * from_ns;
+        let warning =
+            |partition| fallback_warning(&Fallback { partition, reason: "no batch".to_owned(), from_ns, until_ns });
+
+        let control = warning(GroupId::CONTROL);
+        let period = format!("from {} to {}", second(from_ns), second(until_ns));
+        assert!(control.contains("no batch") && control.contains(&period), "{control}");
+        assert!(control.contains("key revocations"), "{control}");
+        assert!(warning(GroupId(2)).contains("quarantines"));
+    }
 }
