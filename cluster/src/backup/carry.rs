@@ -7,7 +7,7 @@
 
 use nethical_audit::keys::Keyring;
 use nethical_protocol::api::ChannelSpec;
-use nethical_protocol::control::{HoldSpec, TenantSpec};
+use nethical_protocol::control::{Credential, HoldSpec, TenantSpec};
 use nethical_protocol::error::Code;
 use nethical_protocol::ids::ControlRevision;
 use nethical_protocol::settings::retention::{RetentionClass, RetentionSpec};
@@ -98,19 +98,35 @@ fn deletion(point: &ControlView, deleted: &DeletedTenant) -> Vec<ControlCommandV
 /// Revokes the credentials that were revoked or rotated. Each descendant is compared on its own, so
 /// nothing cascades.
 fn revocations(point: &ControlView, newest: &ControlView) -> Vec<ControlCommandV1> {
-    let mut commands = Vec::new();
-    for held in point.credentials().all() {
-        if newest.credentials().get(&held.id).is_none_or(|later| later.until_ns != held.until_ns) {
-            commands.push(ControlCommandV1::RevokeCredential { id: held.id.clone(), keep_children: true });
+    let withdrawn = point.credentials().all().filter(|held| is_withdrawn(held, newest));
+    withdrawn.map(|held| ControlCommandV1::RevokeCredential { id: held.id.clone(), keep_children: true }).collect()
+}
+
+/// Returns whether a credential has been revoked or rotated in `newest`.
+fn is_withdrawn(held: &Credential, newest: &ControlView) -> bool {
+    newest.credentials().get(&held.id).is_none_or(|later| later.until_ns != held.until_ns)
+}
+
+/// Describes the issuers, channels and credentials that [`commands`] removes, in that order. Omits
+/// the credentials that have expired or whose tenant was deleted, because they need no replacement.
+pub(super) fn removed(point: &ControlView, newest: &ControlView, now_ns: u64) -> Vec<String> {
+    let mut items: Vec<String> = removals(point, newest).into_iter().map(|(item, _)| item).collect();
+    for held in point.credentials().all().filter(|held| held.is_valid(now_ns) && is_withdrawn(held, newest)) {
+        if held.tenant.is_empty() || newest.tenant(&held.tenant).is_some() {
+            items.push(format!("key {} ({}) of {}", held.id, held.name, owner(&held.tenant)));
         }
     }
-    commands
+    items
+}
+
+fn owner(tenant: &str) -> String {
+    if tenant.is_empty() { "the cluster".to_owned() } else { format!("tenant {tenant}") }
 }
 
 /// Removes the issuers and notification channels that were removed or changed, and describes each
 /// one. Neither version of a changed item is safe to keep: the change may have withdrawn access or
 /// replaced a leaked secret, or it may be the reason for the restore.
-pub(super) fn removals(point: &ControlView, newest: &ControlView) -> Vec<(String, ControlCommandV1)> {
+fn removals(point: &ControlView, newest: &ControlView) -> Vec<(String, ControlCommandV1)> {
     let mut removals = Vec::new();
     for issuer in point.issuers().all() {
         let name = &issuer.spec.name;
@@ -123,9 +139,8 @@ pub(super) fn removals(point: &ControlView, newest: &ControlView) -> Vec<(String
     for channel in point.channels().all() {
         let ChannelSpec { tenant, name, .. } = &channel.spec;
         if !newest.channels().get(tenant, name).is_ok_and(|later| later.version == channel.version) {
-            let owner = if tenant.is_empty() { "the cluster".to_owned() } else { format!("tenant {tenant}") };
             let command = ControlCommandV1::RemoveChannel { tenant: tenant.clone(), name: name.clone() };
-            removals.push((format!("channel {name} of {owner}"), command));
+            removals.push((format!("channel {name} of {}", owner(tenant)), command));
         }
     }
     removals
@@ -297,6 +312,19 @@ mod tests {
         assert!(view.tenant("shop").is_none());
     }
 
+    #[test]
+    fn keys_that_were_revoked_or_rotated_are_named() {
+        let items = vec![put_tenant("bank"), put_key("a1"), put_key("a2"), put_key("a3")];
+        let point = after(&ControlState::default(), items);
+        let revoke = ControlCommandV1::RevokeCredential { id: "a1".to_owned(), keep_children: false };
+        let ControlCommandV1::PutCredential { credential, .. } = put_key("a4") else { unreachable!("it is a key") };
+        let rotate = ControlCommandV1::PutCredential { credential, ttl_s: 0, replaces: Some(("a2".to_owned(), 60)) };
+        let newest = after(&point, vec![revoke, rotate]);
+
+        let named = removed(&view(&point), &view(&newest), NOW_NS);
+        assert_eq!(named, ["key a1 (a1) of tenant bank", "key a2 (a2) of tenant bank"]);
+    }
+
     fn put_channel(name: &str, secret: u8) -> ControlCommandV1 {
         let spec = ChannelSpec {
             tenant: String::new(),
@@ -329,7 +357,7 @@ mod tests {
         assert_eq!(restored.channels().all().map(|channel| channel.spec.name.as_str()).collect::<Vec<_>>(), ["kept"]);
         assert!(restored.issuers().get("corp").is_none());
 
-        let named: Vec<String> = removals(&view(&point), &view(&newest)).into_iter().map(|(item, _)| item).collect();
+        let named = removed(&view(&point), &view(&newest), NOW_NS);
         assert_eq!(named, ["issuer corp", "channel gone of the cluster", "channel rotated of the cluster"]);
     }
 

@@ -93,7 +93,7 @@ pub(super) struct RestorePoint {
     pub fallback: Option<Fallback>,
     /// The reasons why changes in `newest_view` could not be carried over.
     pub refusals: Vec<String>,
-    /// Describes the issuers and channels that were removed from the point.
+    /// Describes the issuers, channels and keys that were removed from the point.
     pub removed: Vec<String>,
 }
 

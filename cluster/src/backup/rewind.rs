@@ -32,8 +32,8 @@ pub struct Carried {
     pub fallbacks: Vec<Fallback>,
     /// The reasons why individual changes could not be applied to the restored state.
     pub refused: Vec<String>,
-    /// Describes the issuers and notification channels that the restore removed, because they were
-    /// removed or changed after the point.
+    /// Describes the issuers, notification channels and keys that the restore removed, because they
+    /// were removed or changed after the point. A rotation changes a key.
     pub removed: Vec<String>,
     /// The partitions that were created after the point. Their objects remain in the store.
     pub dropped_partitions: Vec<GroupId>,
@@ -87,7 +87,7 @@ impl Offline {
         let now_ns = self.clock.wall_ns();
         let view = self.view_of(&control.machine.lock())?;
         let commands = carry::commands(&view, &newest_view, now_ns);
-        let removed = carry::removals(&view, &newest_view).into_iter().map(|(item, _)| item).collect();
+        let removed = carry::removed(&view, &newest_view, now_ns);
         let refusals = carry::apply(&mut control.machine.lock().state, commands, now_ns);
         control.point = Some(Box::new(RestorePoint {
             heads: heads.partitions.clone(),

@@ -22,6 +22,9 @@ use crate::bootstrap::restore::{self, RestoreArgs, RestoredCluster};
 use crate::config::PeerConfig;
 use crate::config::check::token_weakness;
 
+/// Maximum number of removed items that are printed. The report file lists all of them.
+const REMOVED_PRINTED_MAX: usize = 20;
+
 /// See `nethical init --help`.
 #[derive(Debug, Args)]
 #[command(after_help = "Creates a certificate authority, the cluster keys and one directory per node: DIR/node-1, \
@@ -226,11 +229,19 @@ fn print_carried(carried: &Carried, is_drill: bool) -> anyhow::Result<()> {
     for why in &carried.refused {
         output::print_line(&format!("One of these changes could not be applied, so repeat it: {why}"))?;
     }
-    for item in &carried.removed {
+    for item in carried.removed.iter().take(REMOVED_PRINTED_MAX) {
         output::print_line(&format!(
             "The {item} was removed or changed after this point, so it was not restored. Add it again if you need it."
         ))?;
     }
+    if carried.removed.len() > REMOVED_PRINTED_MAX {
+        let count = carried.removed.len();
+        output::print_line(&format!("See carried.removed in {} for all {count} such items.", restore::REPORT))?;
+    }
+    output::print_line(
+        "Keys that were created after this point do not work. If a key was rotated, neither its old nor its new \
+         secret works, so replace it with `nethical key create`.",
+    )?;
     output::print_line("Holds and network blocks that were lifted after this point are active again.")?;
     // After a drill, the original cluster still needs the backups of these partitions.
     if is_drill {
