@@ -67,7 +67,8 @@ pub struct RestoreArgs {
     /// Replace the former cluster: use its notification channels, its witnesses, and its stores for
     /// keys and homes. Without --backup, the new cluster continues its backup in the restored store
     /// and deletes the restore points there. This is implied if --restore is the former cluster's
-    /// own backup.url, no home has a store of its own, and --backup is not given.
+    /// own backup.url, no home has a store of its own, and --backup is not given. The backup of a
+    /// drill cannot be restored with this option.
     #[arg(long, requires = "restore")]
     pub take_over: bool,
     /// Comma-separated HOME=URL pairs that give homes a backup store of their own. A home needs one
@@ -242,6 +243,7 @@ async fn open(
 
     // The backup of a drill is in the drill's stores, whichever cluster directory decrypts it.
     let was_drill = catalog.record.topology.is_drill();
+    check_source(url, was_drill, args)?;
     let mut source = offline(if was_drill { recorded } else { inherited.clone() }, keyring.clone(), scratch)?;
     source.repository = source.repository.read_only();
 
@@ -263,6 +265,19 @@ async fn open(
 
     let repository = offline(location, keyring, scratch)?.repository;
     Ok((source, Target { repository, is_source: !is_drill && plan.backup.is_none(), is_drill }))
+}
+
+/// Fails if a takeover would restore the backup of a drill. It would claim the original cluster's
+/// stores, although the drill's stores cannot show whether that cluster is still running.
+fn check_source(url: &StoreLocation, was_drill: bool, args: &RestoreArgs) -> anyhow::Result<()> {
+    if was_drill && args.take_over {
+        let why = format!(
+            "{url} contains the backup of a drill, which cannot be restored with --take-over. To replace the original \
+             cluster, pass its own backup, or a copy of that backup, to --restore"
+        );
+        return Err(stop(Exit::Refused, why));
+    }
+    Ok(())
 }
 
 /// Returns the stores of the restored cluster, and whether it is a drill. A drill never writes to
@@ -425,6 +440,16 @@ mod tests {
 
         assert_eq!(target(false, &local, &plain), Some((only("file:///drill/backup"), true)));
         assert_eq!(target(false, &Plan::sample(&["127.0.0.1", "a"], 2), &plain), None);
+    }
+
+    #[test]
+    fn the_backup_of_a_drill_is_restored_only_as_another_drill() {
+        let url = StoreLocation::parse("s3://source").expect("a URL");
+        let take_over = RestoreArgs { take_over: true, ..RestoreArgs::default() };
+
+        assert!(check_source(&url, true, &take_over).is_err());
+        assert!(check_source(&url, true, &RestoreArgs::default()).is_ok());
+        assert!(check_source(&url, false, &take_over).is_ok());
     }
 
     #[test]

@@ -153,7 +153,8 @@ fn print_gaps(report: &RestoreReport, file: &Path) -> anyhow::Result<()> {
     if report.drill {
         output::print_line(
             "\nThis cluster is a DRILL. It sends no notifications, contacts no witnesses, and does not use the former \
-             cluster's stores for keys and homes. To replace the former cluster, repeat the restore with --take-over.",
+             cluster's stores for keys and homes. To replace the former cluster, restore its original backup with \
+             --take-over. The backup of this drill cannot be used for that.",
         )?;
     }
     for url in &report.abandoned_backups {
