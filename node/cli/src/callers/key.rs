@@ -35,6 +35,8 @@ pub enum KeyCommand {
     /// Replace an API key with a new key that has the same permissions.
     #[command(after_help = "Both keys are valid during the --overlap period. Without --overlap, the old key expires \
         immediately.\n\n\
+        A restore can undo a rotation that is not backed up yet. If the old key has leaked, run `nethical backup \
+        status --wait` afterwards.\n\n\
         Example:\n  nethical key rotate 4f1c9a27d0e3 --overlap 1h")]
     Rotate {
         /// Id of the API key to replace, as shown by `nethical key list`.
