@@ -115,12 +115,6 @@ impl LocalReplicas {
         self.wal.is_stalled() || self.audits.read().values().any(|store| store.is_stalled(now))
     }
 
-    /// Returns `true` if this node should neither lead nor count towards fault tolerance because of
-    /// its disk. Unlike a stalled disk, a slow one does not keep the node from serving requests.
-    pub fn is_disk_unreliable(&self) -> bool {
-        self.wal.is_slow() || self.is_disk_stalled()
-    }
-
     /// Describes the first unreadable offloaded segment of each audit log that has one. Lists at
     /// most [`UNREADABLE_LOGS_MAX`] logs.
     pub(crate) fn unreadable_offloaded(&self) -> Vec<(GroupId, String)> {

@@ -99,7 +99,8 @@ impl Membership {
         let control_silence = self.rules.contact.silent_for(now);
         NodeHealthV1 {
             is_disk_full: self.machine.is_short(self.options.node),
-            is_disk_stalled: self.replicas.is_disk_unreliable(),
+            is_disk_stalled: self.replicas.is_disk_stalled(),
+            is_disk_slow: self.replicas.wal.is_slow(),
             is_clock_skewed: self.context.check_clock().is_err(),
             lacks_control_contact: control_silence.is_none_or(|silence| silence >= CONTROL_SILENCE_MAX),
             broken_links,

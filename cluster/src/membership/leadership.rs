@@ -24,11 +24,11 @@ const TRANSFER_AFTER: Duration = Duration::from_secs(3);
 /// Maximum number of entries by which the target of a leadership transfer may lag. The lag is
 /// measured against the leader's log as of the previous maintenance round.
 const SUCCESSOR_BEHIND_MAX: u64 = 64;
-/// How long a healthier successor must have been available before a leader with a network problem
-/// steps down. An outage of the control group affects all nodes, and must not cause transfers. The
-/// leader may detect it one fetch interval before a successor does, and learns the successor's health
-/// one probe interval later. The grace period exceeds the sum of these two intervals.
-const NETWORK_GRACE: Duration = Duration::from_millis(2_500);
+/// How long a healthier successor must have been available before a leader with a minor problem
+/// steps down. An outage of the control group or slow shared storage affects all nodes, and must not
+/// cause transfers. The leader may detect it one fetch interval before a successor does, and learns
+/// the successor's health one probe interval later. The grace period exceeds the sum of the two.
+const MINOR_GRACE: Duration = Duration::from_millis(2_500);
 
 /// The reason why a node should not lead a group, in ascending order of severity.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -37,6 +37,8 @@ enum Unfit {
     BrokenLink,
     /// The node will stop deciding at the revocation bound.
     NoControlContact,
+    /// The node can replicate entries, but its syncs are too slow for elections.
+    SlowDisk,
     /// The node cannot append or timestamp entries.
     Host(NodeFault),
     /// The leader gets no responses from a quorum, or the successor does not respond to the leader.
@@ -46,7 +48,7 @@ enum Unfit {
 impl Unfit {
     /// Returns `true` if a node with this problem can still commit entries.
     fn is_minor(self) -> bool {
-        matches!(self, Self::BrokenLink | Self::NoControlContact)
+        matches!(self, Self::BrokenLink | Self::NoControlContact | Self::SlowDisk)
     }
 }
 
@@ -57,7 +59,11 @@ fn assess(health: Option<&NodeHealthV1>, hosts_replica: impl Fn(NodeId) -> bool)
     let Some(health) = health else { return Some(Unfit::Unreachable) };
     let control = health.lacks_control_contact.then_some(Unfit::NoControlContact);
     let link = health.broken_links.iter().copied().any(hosts_replica).then_some(Unfit::BrokenLink);
-    health.fault().map(Unfit::Host).or(control).or(link)
+    let host = health.fault().map(|fault| match fault {
+        NodeFault::DiskStalled if !health.is_disk_stalled => Unfit::SlowDisk,
+        fault => Unfit::Host(fault),
+    });
+    host.or(control).or(link)
 }
 
 /// A voter on another node that could take over leadership.
@@ -80,7 +86,16 @@ struct Candidate {
 /// A leader without a quorum steps down for any voter. It cannot commit anything, but its heartbeats
 /// may still reach the followers and prevent an election. The transfer stops the heartbeats, so
 /// either the successor receives the transfer request or an election starts.
+///
+/// A leader with a slow disk stays unless the fit voters form a majority. An election that needed a
+/// slow disk would time out, and leave the group without a leader.
 fn choose_successor(leader: Unfit, candidates: &[Candidate]) -> Option<ReplicaId> {
+    let voters = candidates.len() + 1;
+    let fit = candidates.iter().filter(|candidate| candidate.unfit.is_none()).count();
+    if leader == Unfit::SlowDisk && fit <= voters / 2 {
+        return None;
+    }
+
     let is_eligible = |candidate: &Candidate| {
         let is_healthier = candidate.unfit.is_none_or(|unfit| unfit.is_minor() && unfit < leader);
         leader == Unfit::Unreachable || (is_healthier && (candidate.is_caught_up || !leader.is_minor()))
@@ -150,11 +165,11 @@ impl LeadershipRound {
     }
 
     /// Returns `successor` once it is time to step down, which for a minor problem is after
-    /// [`NETWORK_GRACE`].
+    /// [`MINOR_GRACE`].
     fn after_grace(&mut self, unfit: Unfit, successor: Option<ReplicaId>, now: Duration) -> Option<ReplicaId> {
         self.replaceable_since = successor.map(|_| self.replaceable_since.unwrap_or(now));
         let waited = now.saturating_sub(self.replaceable_since?);
-        successor.filter(|_| !unfit.is_minor() || waited >= NETWORK_GRACE)
+        successor.filter(|_| !unfit.is_minor() || waited >= MINOR_GRACE)
     }
 
     /// Returns `true` once per term. A replica on a hung disk cannot save its successor's vote, so it
@@ -296,6 +311,8 @@ mod tests {
         assert_eq!(assessed(&health), Some(Unfit::BrokenLink));
         health.lacks_control_contact = true;
         assert_eq!(assessed(&health), Some(Unfit::NoControlContact));
+        health.is_disk_slow = true;
+        assert_eq!(assessed(&health), Some(Unfit::SlowDisk));
         health.is_disk_stalled = true;
         assert_eq!(assessed(&health), Some(STALLED));
         assert_eq!(assess(None, |_| true), Some(Unfit::Unreachable));
@@ -321,6 +338,14 @@ mod tests {
                 assert!(!(passes(first, second) && passes(second, first)), "{first:?} and {second:?}");
             }
         }
+    }
+
+    #[test]
+    fn a_leader_with_a_slow_disk_stays_if_the_election_would_need_a_slow_disk() {
+        let successor = |third| chosen(Unfit::SlowDisk, &[voter(2, None), voter(3, third)]);
+        assert!(successor(None).is_some());
+        assert_eq!(successor(Some(Unfit::SlowDisk)), None);
+        assert_eq!(successor(Some(Unfit::Unreachable)), None);
     }
 
     #[test]

@@ -46,7 +46,8 @@ impl ReplicasRequestV1 {
     pub(crate) async fn handle(self, membership: Arc<Membership>, _: NodeId) -> ReplicasResponseV1 {
         let wal = &membership.replicas.wal;
         let clock = &*membership.env.clock;
-        let is_stalled = membership.replicas.is_disk_unreliable()
+        let is_stalled = wal.is_slow()
+            || membership.replicas.is_disk_stalled()
             || (self.test_disk && does_write_stall(wal, clock, DISK_TEST_TIMEOUT).await);
 
         let running = membership.replicas.replicas();

@@ -87,7 +87,10 @@ where
     F: Future<Output = Vec<NodeReportV1>>,
 {
     let mut reports = collect().await;
-    if reports.iter().any(|report| report.is_test_write_pending && !report.health.is_disk_stalled) {
+    if reports
+        .iter()
+        .any(|report| report.is_test_write_pending && report.health.fault() != Some(NodeFault::DiskStalled))
+    {
         clock.sleep(DISK_TEST_TIMEOUT).await;
         reports = collect().await;
     }

@@ -37,9 +37,10 @@ message! {
     struct NodeHealthV1 {
         /// Whether the disk is nearly full.
         pub is_disk_full: bool,
-        /// Whether writes to the write-ahead log or an audit log hang, or have recently been too slow
-        /// for elections.
+        /// Whether writes to the write-ahead log or an audit log hang or take seconds.
         pub is_disk_stalled: bool,
+        /// Whether writes to the write-ahead log have recently been too slow for elections.
+        pub is_disk_slow: bool,
         /// Whether the wall clock disagrees with the clocks of the other nodes.
         pub is_clock_skewed: bool,
         /// Whether the node has not reached the control group for several seconds.
@@ -58,6 +59,7 @@ impl NodeHealthV1 {
             (self.is_clock_skewed, NodeFault::ClockSkew),
             (self.is_disk_stalled, NodeFault::DiskStalled),
             (self.is_disk_full, NodeFault::DiskFull),
+            (self.is_disk_slow, NodeFault::DiskStalled),
         ];
         faults.into_iter().find_map(|(applies, fault)| applies.then_some(fault))
     }

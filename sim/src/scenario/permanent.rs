@@ -9,7 +9,7 @@ use rand::RngExt;
 use nethical_protocol::ids::GroupId;
 
 use super::draft::{PlanBuilder, cut};
-use super::{Expected, LONG, Scenario};
+use super::{Expected, LONG, Scenario, USUAL};
 use crate::engine::rng;
 use crate::plan::fault::Fault;
 use crate::plan::{PERMANENT_MS, Plan};
@@ -142,6 +142,20 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &[CHECKED],
         bounds: LONG,
         build: |seed| permanent(seed, |nodes| Fault::SlowDisk { node: nodes[1], delay_ms: 1_000 }),
+    },
+    Scenario {
+        name: "all-disks-become-slow",
+        what: "Each disk sync takes 700 ms on all nodes, so an election would time out and the leaders must stay.",
+        expected: Expected::Good,
+        seen: &[],
+        bounds: USUAL,
+        build: |seed| {
+            let mut draft = PlanBuilder::three(seed).seconds(42).work(|work| work.clients = 2);
+            for node in 1..=3 {
+                draft = draft.at(8_000, 28_000, Fault::SlowDisk { node, delay_ms: 700 });
+            }
+            draft.done()
+        },
     },
     Scenario {
         name: "permanent-full-disk",
