@@ -398,7 +398,8 @@ impl Wal {
     }
 
     /// Returns `true` if the disk is stalled, or if its syncs are too slow for elections. It remains
-    /// `true` for ten seconds after the last slow sync. This method does not access the disk.
+    /// `true` until a sync is fast and none has been slow for ten seconds. This method does not access
+    /// the disk.
     pub fn is_slow(&self) -> bool {
         self.shared.watchdog.lock().is_slow(self.clock.now())
     }

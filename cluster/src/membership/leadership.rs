@@ -35,10 +35,10 @@ const MINOR_GRACE: Duration = Duration::from_millis(2_500);
 enum Unfit {
     /// The node cannot replicate to one of the group's running replicas.
     BrokenLink,
-    /// The node will stop deciding at the revocation bound.
-    NoControlContact,
     /// The node can replicate entries, but its syncs are too slow for elections.
     SlowDisk,
+    /// The node will stop deciding at the revocation bound.
+    NoControlContact,
     /// The node cannot append or timestamp entries.
     Host(NodeFault),
     /// The leader gets no responses from a quorum, or the successor does not respond to the leader.
@@ -48,7 +48,7 @@ enum Unfit {
 impl Unfit {
     /// Returns `true` if a node with this problem can still commit entries.
     fn is_minor(self) -> bool {
-        matches!(self, Self::BrokenLink | Self::NoControlContact | Self::SlowDisk)
+        matches!(self, Self::BrokenLink | Self::SlowDisk | Self::NoControlContact)
     }
 }
 
@@ -63,7 +63,7 @@ fn assess(health: Option<&NodeHealthV1>, hosts_replica: impl Fn(NodeId) -> bool)
         NodeFault::DiskStalled if !health.is_disk_stalled => Unfit::SlowDisk,
         fault => Unfit::Host(fault),
     });
-    host.or(control).or(link)
+    host.max(control).max(link)
 }
 
 /// A voter on another node that could take over leadership.
@@ -87,12 +87,12 @@ struct Candidate {
 /// may still reach the followers and prevent an election. The transfer stops the heartbeats, so
 /// either the successor receives the transfer request or an election starts.
 ///
-/// A leader with a slow disk stays unless the fit voters form a majority. An election that needed a
+/// A leader with a slow disk stays unless the healthier voters form a majority. An election that needed a
 /// slow disk would time out, and leave the group without a leader.
 fn choose_successor(leader: Unfit, candidates: &[Candidate]) -> Option<ReplicaId> {
     let voters = candidates.len() + 1;
-    let fit = candidates.iter().filter(|candidate| candidate.unfit.is_none()).count();
-    if leader == Unfit::SlowDisk && fit <= voters / 2 {
+    let healthier = candidates.iter().filter(|candidate| candidate.unfit < Some(leader)).count();
+    if leader == Unfit::SlowDisk && healthier <= voters / 2 {
         return None;
     }
 
@@ -309,10 +309,10 @@ mod tests {
         assert_eq!(assessed(&health), None, "node 4 has no replica");
         health.broken_links.push(NodeId(3));
         assert_eq!(assessed(&health), Some(Unfit::BrokenLink));
-        health.lacks_control_contact = true;
-        assert_eq!(assessed(&health), Some(Unfit::NoControlContact));
         health.is_disk_slow = true;
         assert_eq!(assessed(&health), Some(Unfit::SlowDisk));
+        health.lacks_control_contact = true;
+        assert_eq!(assessed(&health), Some(Unfit::NoControlContact));
         health.is_disk_stalled = true;
         assert_eq!(assessed(&health), Some(STALLED));
         assert_eq!(assess(None, |_| true), Some(Unfit::Unreachable));
@@ -344,6 +344,7 @@ mod tests {
     fn a_leader_with_a_slow_disk_stays_if_the_election_would_need_a_slow_disk() {
         let successor = |third| chosen(Unfit::SlowDisk, &[voter(2, None), voter(3, third)]);
         assert!(successor(None).is_some());
+        assert_eq!(successor(Some(Unfit::BrokenLink)), Some(2));
         assert_eq!(successor(Some(Unfit::SlowDisk)), None);
         assert_eq!(successor(Some(Unfit::Unreachable)), None);
     }
@@ -352,6 +353,7 @@ mod tests {
     fn a_successor_must_be_able_to_commit_unless_the_leader_has_no_quorum() {
         assert_eq!(chosen(SKEWED, &[voter(2, Some(FULL)), voter(3, Some(Unfit::Unreachable))]), None);
         assert_eq!(chosen(STALLED, &[voter(2, Some(Unfit::NoControlContact))]), Some(2));
+        assert_eq!(chosen(Unfit::NoControlContact, &[voter(2, Some(Unfit::SlowDisk))]), Some(2));
         assert_eq!(chosen(Unfit::Unreachable, &[voter(2, Some(Unfit::Unreachable))]), Some(2));
     }
 

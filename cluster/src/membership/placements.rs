@@ -46,9 +46,10 @@ impl ReplicasRequestV1 {
     pub(crate) async fn handle(self, membership: Arc<Membership>, _: NodeId) -> ReplicasResponseV1 {
         let wal = &membership.replicas.wal;
         let clock = &*membership.env.clock;
-        let is_stalled = wal.is_slow()
-            || membership.replicas.is_disk_stalled()
-            || (self.test_disk && does_write_stall(wal, clock, DISK_TEST_TIMEOUT).await);
+        // The test write comes first, because only a fast write shows that a slow disk has recovered.
+        let is_stalled = membership.replicas.is_disk_stalled()
+            || (self.test_disk && does_write_stall(wal, clock, DISK_TEST_TIMEOUT).await)
+            || wal.is_slow();
 
         let running = membership.replicas.replicas();
         let mut starting = membership.replicas.starting();
