@@ -13,10 +13,12 @@ use crate::topology::home::{Home, HomeSpec, SurvivalGoal};
 use crate::topology::{MemberState, Topology};
 
 word_enum! {
-    /// A fault of a running node's host. The node gives up leadership while the fault lasts.
+    /// A fault of a running node's host. The node gives up leadership if a healthier node can take over.
     pub enum NodeFault {
         /// The disk is nearly full.
         DiskFull = "disk_full",
+        /// Writes to the disk keep taking more than 500 ms, which is too slow for elections.
+        DiskSlow = "disk_slow",
         /// Writes to the disk hang or take seconds.
         DiskStalled = "disk_stalled",
         /// The wall clock disagrees with the clocks of the other nodes.

@@ -60,7 +60,7 @@ fn assess(health: Option<&NodeHealthV1>, hosts_replica: impl Fn(NodeId) -> bool)
     let control = health.lacks_control_contact.then_some(Unfit::NoControlContact);
     let link = health.broken_links.iter().copied().any(hosts_replica).then_some(Unfit::BrokenLink);
     let host = health.fault().map(|fault| match fault {
-        NodeFault::DiskStalled if !health.is_disk_stalled => Unfit::SlowDisk,
+        NodeFault::DiskSlow => Unfit::SlowDisk,
         fault => Unfit::Host(fault),
     });
     host.max(control).max(link)

@@ -87,10 +87,7 @@ where
     F: Future<Output = Vec<NodeReportV1>>,
 {
     let mut reports = collect().await;
-    if reports
-        .iter()
-        .any(|report| report.is_test_write_pending && report.health.fault() != Some(NodeFault::DiskStalled))
-    {
+    if reports.iter().any(|report| report.is_test_write_pending && report.health.syncs_promptly()) {
         clock.sleep(DISK_TEST_TIMEOUT).await;
         reports = collect().await;
     }

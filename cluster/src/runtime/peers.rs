@@ -59,9 +59,14 @@ impl NodeHealthV1 {
             (self.is_clock_skewed, NodeFault::ClockSkew),
             (self.is_disk_stalled, NodeFault::DiskStalled),
             (self.is_disk_full, NodeFault::DiskFull),
-            (self.is_disk_slow, NodeFault::DiskStalled),
+            (self.is_disk_slow, NodeFault::DiskSlow),
         ];
         faults.into_iter().find_map(|(applies, fault)| applies.then_some(fault))
+    }
+
+    /// Returns `true` if the node's disk is neither slow nor stalled.
+    pub fn syncs_promptly(&self) -> bool {
+        !self.is_disk_slow && !self.is_disk_stalled
     }
 }
 

@@ -30,6 +30,7 @@ pub(super) fn partial_failures(status: &ClusterStatus) -> Vec<PartialFailure> {
 fn of_host(node: &NodeStatus) -> Option<PartialFailure> {
     let (part, state, remedy, command) = match node.fault? {
         NodeFault::DiskFull => ("disk", "nearly full", "free some space or enlarge the volume", "df -h"),
+        NodeFault::DiskSlow => ("disk", "slow", "reduce its other load or use a faster volume", "iostat -x 1"),
         NodeFault::DiskStalled => ("disk", "stalled", "repair the volume or replace the node", "iostat -x 1"),
         NodeFault::ClockSkew => ("clock", "wrong", "correct its time synchronization", "timedatectl"),
     };

@@ -226,6 +226,7 @@ fn the_readiness_endpoint_is_suggested_for_a_node_that_is_not_ready() {
 fn a_faulty_disk_or_clock_is_named_and_uses_up_the_fault_tolerance() {
     for (fault, ready, cause, command) in [
         (NodeFault::DiskStalled, false, "The disk of node 3 is stalled", "on n3.example.org: iostat -x 1"),
+        (NodeFault::DiskSlow, true, "The disk of node 3 is slow", "on n3.example.org: iostat -x 1"),
         (NodeFault::DiskFull, true, "The disk of node 3 is nearly full", "on n3.example.org: df -h"),
         (NodeFault::ClockSkew, false, "The clock of node 3 is wrong", "on n3.example.org: timedatectl"),
     ] {
