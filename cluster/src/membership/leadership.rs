@@ -7,6 +7,9 @@
 //! that each node reports about itself. A leader steps down only for a strictly healthier node, and
 //! leadership returns to the preferred node only if that node is healthy. Leadership therefore never
 //! moves back and forth during a fault, and stays where it is if a fault affects all nodes.
+//!
+//! Every transfer starts an election. A leader that can still commit entries therefore transfers
+//! leadership only if that election [can succeed](can_elect).
 
 use std::time::Duration;
 
@@ -71,6 +74,8 @@ fn assess(health: Option<&NodeHealthV1>, hosts_replica: impl Fn(NodeId) -> bool)
 struct Candidate {
     replica: ReplicaId,
     unfit: Option<Unfit>,
+    /// Whether the node is reachable and can sync a vote before an election times out.
+    can_vote: bool,
     /// The highest index that the replica has acknowledged.
     matched: u64,
     /// Whether the replica's log is recent enough for a quick transfer.
@@ -81,18 +86,20 @@ struct Candidate {
     is_at_home: bool,
 }
 
+/// Returns `true` if a majority of the voters can sync a vote in time. Otherwise an election would
+/// time out and leave the group without a leader.
+fn can_elect(leader_can_vote: bool, candidates: &[Candidate]) -> bool {
+    let votes = usize::from(leader_can_vote) + candidates.iter().filter(|candidate| candidate.can_vote).count();
+    2 * votes > candidates.len() + 1
+}
+
 /// Chooses the successor of an unfit leader, or returns `None` if the leader should stay.
 ///
 /// A leader without a quorum steps down for any voter. It cannot commit anything, but its heartbeats
 /// may still reach the followers and prevent an election. The transfer stops the heartbeats, so
 /// either the successor receives the transfer request or an election starts.
-///
-/// A leader with a slow disk stays unless the healthier voters form a majority. An election that needed a
-/// slow disk would time out, and leave the group without a leader.
-fn choose_successor(leader: Unfit, candidates: &[Candidate]) -> Option<ReplicaId> {
-    let voters = candidates.len() + 1;
-    let healthier = candidates.iter().filter(|candidate| candidate.unfit < Some(leader)).count();
-    if leader == Unfit::SlowDisk && healthier <= voters / 2 {
+fn choose_successor(leader: Unfit, leader_can_vote: bool, candidates: &[Candidate]) -> Option<ReplicaId> {
+    if leader.is_minor() && !can_elect(leader_can_vote, candidates) {
         return None;
     }
 
@@ -140,7 +147,8 @@ impl LeadershipRound {
 
         let health = membership.replicas.has_quorum(group).then(|| membership.own_health());
         if let Some(unfit) = assess(health.as_ref(), |node| hosts_replica(progress, node)) {
-            let successor = choose_successor(unfit, &candidates(membership, group, progress, index_min));
+            let can_vote = health.as_ref().is_some_and(NodeHealthV1::syncs_promptly);
+            let successor = choose_successor(unfit, can_vote, &candidates(membership, group, progress, index_min));
             if let Some(successor) = self.after_grace(unfit, successor, now) {
                 if self.should_log(progress.term) {
                     tracing::warn!(partition = %group.id(), reason = ?unfit, %successor, "this node is unfit to \
@@ -205,6 +213,7 @@ fn is_at_home(topology: &Topology, group: &Group, node: NodeId) -> bool {
 fn candidates(membership: &Membership, group: &Group, progress: &Progress, index_min: u64) -> Vec<Candidate> {
     let topology = membership.topology.now();
     let clock = &*membership.env.clock;
+    let own_flapping_links = membership.rpc.peers.lock().flapping_links();
     let mut candidates = Vec::new();
     for (&replica, &node) in progress.voting.iter().filter(|(_, node)| **node != membership.options.node) {
         let mut health = membership.rpc.peers.lock().health(node, clock.now()).cloned();
@@ -212,12 +221,14 @@ fn candidates(membership: &Membership, group: &Group, progress: &Progress, index
             // A node that reaches few peers cannot detect that its own clock is wrong. While no
             // majority of the clocks agrees, no successor is fit, because none can begin a term.
             health.is_clock_skewed |= !membership.clock_monitor.trusts(node, clock, membership.topology.size());
+            count_flapping_links_as_broken(health, &own_flapping_links);
         }
 
         let matched = progress.matched.get(&replica).copied();
         candidates.push(Candidate {
             replica: ReplicaId(replica),
             unfit: assess(health.as_ref(), |other| hosts_replica(progress, other)),
+            can_vote: health.as_ref().is_some_and(NodeHealthV1::syncs_promptly),
             matched: matched.unwrap_or(0),
             is_caught_up: matched.is_some_and(|matched| matched >= index_min),
             is_up: is_up(&topology, node),
@@ -225,6 +236,13 @@ fn candidates(membership: &Membership, group: &Group, progress: &Progress, index
         });
     }
     candidates
+}
+
+/// Counts a successor's flapping link as broken, unless the leader's link to the same node is flapping
+/// too. A lossy link is reported as broken only intermittently, and leadership must not move to its
+/// node in between.
+fn count_flapping_links_as_broken(successor: &mut NodeHealthV1, of_leader: &[NodeId]) {
+    successor.broken_links.extend(successor.flapping_links.iter().filter(|node| !of_leader.contains(node)));
 }
 
 async fn step_down(membership: &Membership, group: &Group, reason: Unfit, successor: ReplicaId) {
@@ -242,8 +260,8 @@ async fn step_down(membership: &Membership, group: &Group, reason: Unfit, succes
     }
 }
 
-/// Returns the voter on the preferred node, if that is another node, is fit to lead, has stable links
-/// and has received the log up to `index_min`.
+/// Returns the voter on the preferred node, if that is another node, is fit to lead, has received
+/// the log up to `index_min` and can be elected. The current leader must be fit.
 fn preferred_successor(
     membership: &Membership,
     group: &Group,
@@ -260,17 +278,9 @@ fn preferred_successor(
         preferred_of(&up, is_there, |node| is_at_home(&topology, group, node)).filter(|node| *node != own)?;
 
     let is_preferred = |candidate: &Candidate| progress.voting.get(&candidate.replica.0) == Some(&preferred);
-    let candidate = candidates(membership, group, progress, index_min).into_iter().find(is_preferred)?;
-    let peers = membership.rpc.peers.lock();
-    let flapping = &peers.health(preferred, membership.env.clock.now())?.flapping_links;
-    let is_less_stable = has_less_stable_link(flapping, &peers.flapping_links(), |node| hosts_replica(progress, node));
-    (candidate.unfit.is_none() && candidate.is_caught_up && !is_less_stable).then_some(candidate.replica)
-}
-
-/// Returns `true` if a successor's link to one of the group's nodes is flapping while the leader's is
-/// not. A lossy link counts as broken only intermittently, and leadership must not return in between.
-fn has_less_stable_link(of_successor: &[NodeId], of_leader: &[NodeId], hosts_replica: impl Fn(NodeId) -> bool) -> bool {
-    of_successor.iter().any(|node| hosts_replica(*node) && !of_leader.contains(node))
+    let candidates = candidates(membership, group, progress, index_min);
+    let candidate = candidates.iter().copied().find(is_preferred)?;
+    (candidate.unfit.is_none() && candidate.is_caught_up && can_elect(true, &candidates)).then_some(candidate.replica)
 }
 
 /// Chooses the preferred leader among `up`, the group's nodes that are in the state `Up`.
@@ -294,12 +304,24 @@ mod tests {
     const FULL: Unfit = Unfit::Host(NodeFault::DiskFull);
     const SKEWED: Unfit = Unfit::Host(NodeFault::ClockSkew);
 
+    fn can_vote(unfit: Option<Unfit>) -> bool {
+        !matches!(unfit, Some(Unfit::SlowDisk | STALLED | Unfit::Unreachable))
+    }
+
     fn voter(replica: u64, unfit: Option<Unfit>) -> Candidate {
-        Candidate { replica: ReplicaId(replica), unfit, matched: 9, is_caught_up: true, is_up: true, is_at_home: true }
+        Candidate {
+            replica: ReplicaId(replica),
+            unfit,
+            can_vote: can_vote(unfit),
+            matched: 9,
+            is_caught_up: true,
+            is_up: true,
+            is_at_home: true,
+        }
     }
 
     fn chosen(leader: Unfit, candidates: &[Candidate]) -> Option<u64> {
-        choose_successor(leader, candidates).map(|replica| replica.0)
+        choose_successor(leader, can_vote(Some(leader)), candidates).map(|replica| replica.0)
     }
 
     #[test]
@@ -321,7 +343,9 @@ mod tests {
     #[test]
     fn leadership_does_not_return_to_a_node_with_a_flapping_link() {
         let stays = |of_successor: u64, of_leader: &[NodeId]| {
-            has_less_stable_link(&[NodeId(of_successor)], of_leader, |node| node.0 <= 3)
+            let mut health = NodeHealthV1 { flapping_links: vec![NodeId(of_successor)], ..NodeHealthV1::default() };
+            count_flapping_links_as_broken(&mut health, of_leader);
+            assess(Some(&health), |node| node.0 <= 3) == Some(Unfit::BrokenLink)
         };
         assert!(stays(3, &[]));
         assert!(!stays(3, &[NodeId(3)]), "node 3 itself is flapping");
@@ -341,19 +365,24 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_with_a_slow_disk_stays_if_the_election_would_need_a_slow_disk() {
+    fn a_leader_that_can_commit_stays_if_the_election_would_need_a_slow_disk() {
         let successor = |third| chosen(Unfit::SlowDisk, &[voter(2, None), voter(3, third)]);
         assert!(successor(None).is_some());
         assert_eq!(successor(Some(Unfit::BrokenLink)), Some(2));
         assert_eq!(successor(Some(Unfit::SlowDisk)), None);
         assert_eq!(successor(Some(Unfit::Unreachable)), None);
+
+        let slow = [voter(2, Some(Unfit::SlowDisk)), voter(3, Some(Unfit::Unreachable))];
+        assert_eq!(chosen(Unfit::NoControlContact, &slow), None);
+        assert_eq!(chosen(STALLED, &slow), Some(2), "a leader that cannot commit has nothing to lose");
     }
 
     #[test]
     fn a_successor_must_be_able_to_commit_unless_the_leader_has_no_quorum() {
         assert_eq!(chosen(SKEWED, &[voter(2, Some(FULL)), voter(3, Some(Unfit::Unreachable))]), None);
         assert_eq!(chosen(STALLED, &[voter(2, Some(Unfit::NoControlContact))]), Some(2));
-        assert_eq!(chosen(Unfit::NoControlContact, &[voter(2, Some(Unfit::SlowDisk))]), Some(2));
+        let cut_off = voter(3, Some(Unfit::NoControlContact));
+        assert_eq!(chosen(Unfit::NoControlContact, &[voter(2, Some(Unfit::SlowDisk)), cut_off]), Some(2));
         assert_eq!(chosen(Unfit::Unreachable, &[voter(2, Some(Unfit::Unreachable))]), Some(2));
     }
 
