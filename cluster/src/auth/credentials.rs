@@ -150,7 +150,9 @@ pub async fn rotate(auth: Arc<Auth>, caller: &Caller, old: String, spec: RotateK
     let (id, key) = fresh(&auth);
     let credential =
         Credential { id, mark: mark_of(&key), by: caller.credential.clone(), lineage: lineage_of(caller), ..held };
-    put(&auth, credential, Some(key), ttl_s, Some((old, spec.overlap_s))).await
+    let made = put(&auth, credential, Some(key), ttl_s, Some((old, spec.overlap_s))).await?;
+    let backed_up = backed_up(&auth.control.replicas, AwaitBackupRequestV1::of_revision(made.ack.revision)).await;
+    Ok(NewKey { backed_up, ..made })
 }
 
 /// Builds the response to a revocation that this node has applied, listing the credentials that
@@ -181,7 +183,7 @@ async fn put(
     // The leader sets the credential's timestamps, so wait until this node has applied the change.
     await_revision(&auth.control, ack.revision).await;
     let held = auth.rules.view().credentials().get(&credential.id).cloned();
-    Ok(NewKey { key, credential: held.unwrap_or(credential).into(), ack })
+    Ok(NewKey { key, credential: held.unwrap_or(credential).into(), ack, backed_up: None })
 }
 
 /// Generates a random credential id and an API key that contains the id.

@@ -209,7 +209,7 @@ pub fn warn_of_lost(records: &[LostRecords]) {
     }
 }
 
-/// Prints a warning with the next step if a revocation or a hold has not reached the backup.
+/// Prints a warning with the next step if a revocation, a rotation or a hold has not reached the backup.
 pub fn warn_unless_backed_up(backed_up: Option<bool>) {
     if backed_up == Some(false) {
         remark(

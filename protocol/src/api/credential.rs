@@ -232,6 +232,9 @@ pub struct NewKey {
     pub credential: KeyView,
     /// Whether all partitions have acknowledged the change.
     pub ack: ControlAck,
+    /// Whether the backup contains the rotation. If false, a restore could make the old key valid
+    /// again. Absent if no key was replaced or no backup is configured.
+    pub backed_up: Option<bool>,
 }
 
 /// A list of active credentials.

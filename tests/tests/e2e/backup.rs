@@ -347,7 +347,8 @@ fn slow_a_restore_resets_a_wrong_log_time_that_an_operator_confirmed() {
     assert_eq!(["mail"; 2].map(|tool| zoo.verdict("early", tool)), ["allow", "deny"]);
     zoo.ok("nethical limit set bank later --lifetime 9 --key agent --tool fax");
     let leaked = zoo.json("nethical key create leaked --role gateway --tenant bank");
-    zoo.ok(&format!("nethical key rotate {} --overlap 0", leaked["credential"]["id"]));
+    let rotated = zoo.json(&format!("nethical key rotate {} --overlap 0", leaked["credential"]["id"]));
+    assert!(rotated["backed_up"].is_boolean(), "{rotated}");
     zoo.until("nethical backup status --wait", "contains all decisions and changes");
     zoo.machines.kill("zoo");
     zoo.machines.set_clocks_ahead(0);

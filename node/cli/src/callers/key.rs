@@ -35,8 +35,6 @@ pub enum KeyCommand {
     /// Replace an API key with a new key that has the same permissions.
     #[command(after_help = "Both keys are valid during the --overlap period. Without --overlap, the old key expires \
         immediately.\n\n\
-        A restore can undo a rotation that is not backed up yet. If the old key has leaked, run `nethical backup \
-        status --wait` afterwards.\n\n\
         Example:\n  nethical key rotate 4f1c9a27d0e3 --overlap 1h")]
     Rotate {
         /// Id of the API key to replace, as shown by `nethical key list`.
@@ -158,7 +156,8 @@ async fn create(args: CreateArgs, format: Format) -> anyhow::Result<()> {
 /// Prints a new credential. Only the API key is written to standard output, so that a script can
 /// capture it.
 fn show(made: &NewKey, format: Format) -> anyhow::Result<()> {
-    let NewKey { key, credential, ack } = made;
+    let NewKey { key, credential, ack, backed_up } = made;
+    output::warn_unless_backed_up(*backed_up);
     if format == Format::Json {
         output::print_json(made)?;
         return require_acknowledged(ack);
