@@ -161,5 +161,8 @@ message! {
     }
 
     /// Requests the receiver's topology, so that the sender can check whether it is still a member.
-    struct TopologyRequestV1 {}
+    struct TopologyRequestV1 {
+        /// The epoch of the sender's topology, or `None` if it has only a placeholder.
+        pub known_epoch: Option<u64>,
+    }
 }

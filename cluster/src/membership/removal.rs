@@ -11,8 +11,8 @@ use std::time::Duration;
 use futures::future::join_all;
 
 use nethical_protocol::ids::NodeId;
-use nethical_protocol::sometimes;
 use nethical_protocol::topology::{MemberState, Topology};
+use nethical_protocol::{probe, sometimes};
 
 use crate::membership::Membership;
 use crate::membership::messages::TopologyRequestV1;
@@ -25,10 +25,22 @@ const ROUND: Duration = Duration::from_secs(1);
 const SILENT_MAX: Duration = Duration::from_secs(3);
 
 impl TopologyRequestV1 {
-    /// Returns this node's view of the topology. The sender can learn from it that it is no longer
-    /// a member, or which nodes now host the control group.
+    /// Creates the request of a node whose topology is `known`.
+    fn of(known: &Topology) -> Self {
+        Self { known_epoch: (!known.homes.is_empty()).then_some(known.epoch) }
+    }
+
+    /// Returns `true` if the sender would adopt `topology`. During an outage of the control group,
+    /// every node polls every other node, and a topology contains a slot table for each home.
+    fn wants(&self, topology: &Topology) -> bool {
+        self.known_epoch < Some(topology.epoch) || probe::planted("stale-topology-wins")
+    }
+
+    /// Returns this node's view of the topology if it is newer than the sender's. The sender can learn
+    /// from it that it is no longer a member, or which nodes now host the control group.
     pub(crate) async fn handle(self, membership: Arc<Membership>, _: NodeId) -> Option<Topology> {
-        Some((*membership.topology.now()).clone())
+        let topology = membership.topology.now();
+        self.wants(&topology).then(|| (*topology).clone())
     }
 }
 
@@ -47,10 +59,24 @@ pub async fn run(membership: Arc<Membership>) {
         }
         nethical_env::pass(&*clock, "topology.poll").await;
         let peers = known_peers(&membership.replicas);
-        let answers = join_all(peers.iter().map(|peer| membership.rpc.call(*peer, &TopologyRequestV1 {}, ROUND))).await;
+        let request = TopologyRequestV1::of(&topology);
+        let answers = join_all(peers.iter().map(|peer| membership.rpc.call(*peer, &request, ROUND))).await;
         for response in answers.into_iter().filter_map(|answer| answer.ok().flatten().flatten()) {
             sometimes!(response.has_left(own), "a node was notified of its removal");
             membership.topology.learn(&response);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_newer_topology_is_sent_unless_the_sender_has_a_placeholder() {
+        let at = |epoch| Topology { epoch, ..Topology::default() };
+        let request = TopologyRequestV1 { known_epoch: Some(7) };
+        assert_eq!([6, 7, 8].map(|epoch| request.wants(&at(epoch))), [false, false, true]);
+        assert!(TopologyRequestV1::of(&at(7)).wants(&at(0)));
     }
 }
