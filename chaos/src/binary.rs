@@ -1,7 +1,7 @@
 //! Runs the `nethical` binary with the same commands that an operator would use.
 
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
@@ -99,7 +99,7 @@ impl Binary {
         let output = output.with_context(command_line)?;
         let code = output.status.code().unwrap_or(-1);
         let value = serde_json::from_slice(&output.stdout).unwrap_or_default();
-        let error = if output.status.success() { String::new() } else { reason(&output.stderr) };
+        let error = if output.status.success() { String::new() } else { reason(&output, &value) };
         Ok(Answer { code, value, error })
     }
 }
@@ -112,22 +112,42 @@ impl Answer {
     }
 }
 
-/// Extracts the error message from the last non-empty line of a command's standard error.
-fn reason(stderr: &[u8]) -> String {
-    let stderr = String::from_utf8_lossy(stderr);
-    let last = stderr.lines().rfind(|line| !line.trim().is_empty()).unwrap_or("no reason was given");
+/// Returns why a command failed. A failed verification has the reason in its JSON `report`, and any
+/// other error is in the last non-empty line of standard error.
+fn reason(output: &Output, report: &Value) -> String {
+    if let Some(finding) = report.get("first_bad").or(report.get("lost_records")) {
+        return finding.to_string();
+    }
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    let Some(last) = stderr.lines().rfind(|line| !line.trim().is_empty()) else {
+        return format!("the command printed no error ({})", output.status);
+    };
     let failure: Value = serde_json::from_str(last).unwrap_or_default();
     failure["error"].as_str().unwrap_or(last).to_owned()
 }
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::process::ExitStatusExt;
+    use std::process::ExitStatus;
+
     use super::*;
+
+    fn killed(stderr: &[u8]) -> Output {
+        Output { status: ExitStatus::from_raw(9), stdout: Vec::new(), stderr: stderr.to_vec() }
+    }
+
+    #[test]
+    fn a_failed_verification_is_explained_by_its_report() {
+        let report = serde_json::json!({ "ok": false, "first_bad": { "partition": 2 } });
+        assert_eq!(reason(&killed(b""), &report), r#"{"partition":2}"#);
+    }
 
     #[test]
     fn the_error_message_is_extracted_from_json_and_from_plain_text() {
+        let reason = |stderr: &[u8]| reason(&killed(stderr), &Value::Null);
         assert_eq!(reason(b"a remark\n{\"error\":\"no quorum\",\"exit\":10}\n"), "no quorum");
         assert_eq!(reason(b"a remark\nerror: no quorum\n\n"), "error: no quorum");
-        assert_eq!(reason(b""), "no reason was given");
+        assert_eq!(reason(b""), "the command printed no error (signal: 9 (SIGKILL))");
     }
 }
