@@ -8,7 +8,7 @@
 //! leadership returns to the preferred node only if that node is healthy. Leadership therefore never
 //! moves back and forth during a fault, and stays where it is if a fault affects all nodes.
 //!
-//! Every transfer starts an election. A leader that can still commit entries therefore transfers
+//! A transfer starts an election. If a leader can still commit entries, this module therefore transfers
 //! leadership only if that election [can succeed](can_elect).
 
 use std::time::Duration;
@@ -36,6 +36,9 @@ const MINOR_GRACE: Duration = Duration::from_millis(2_500);
 /// The reason why a node should not lead a group, in ascending order of severity.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Unfit {
+    /// A successor's link to one of the group's replicas is flapping, and the leader's is not. A lossy
+    /// link counts as broken only intermittently, and leadership must not return to its node in between.
+    FlappingLink,
     /// The node cannot replicate to one of the group's running replicas.
     BrokenLink,
     /// The node can replicate entries, but its syncs are too slow for elections.
@@ -51,22 +54,28 @@ enum Unfit {
 impl Unfit {
     /// Returns `true` if a node with this problem can still commit entries.
     fn is_minor(self) -> bool {
-        matches!(self, Self::BrokenLink | Self::SlowDisk | Self::NoControlContact)
+        matches!(self, Self::FlappingLink | Self::BrokenLink | Self::SlowDisk | Self::NoControlContact)
     }
 }
 
 /// Returns the most severe reason why a node should not lead a group, or `None` if it is fit to
-/// lead. `health` is `None` for an unreachable node, and `hosts_replica` identifies the group's
-/// nodes.
-fn assess(health: Option<&NodeHealthV1>, hosts_replica: impl Fn(NodeId) -> bool) -> Option<Unfit> {
+/// lead. `health` is `None` for an unreachable node, `leader` is the health of the current leader,
+/// and `hosts_replica` identifies the group's nodes.
+fn assess(
+    health: Option<&NodeHealthV1>,
+    leader: &NodeHealthV1,
+    hosts_replica: impl Fn(NodeId) -> bool,
+) -> Option<Unfit> {
     let Some(health) = health else { return Some(Unfit::Unreachable) };
     let control = health.lacks_control_contact.then_some(Unfit::NoControlContact);
-    let link = health.broken_links.iter().copied().any(hosts_replica).then_some(Unfit::BrokenLink);
+    let link = health.broken_links.iter().any(|node| hosts_replica(*node)).then_some(Unfit::BrokenLink);
+    let is_less_stable = |node: &NodeId| hosts_replica(*node) && !leader.flapping_links.contains(node);
+    let flapping = health.flapping_links.iter().any(is_less_stable).then_some(Unfit::FlappingLink);
     let host = health.fault().map(|fault| match fault {
         NodeFault::DiskSlow => Unfit::SlowDisk,
         fault => Unfit::Host(fault),
     });
-    host.max(control).max(link)
+    host.max(control).max(link).max(flapping)
 }
 
 /// A voter on another node that could take over leadership.
@@ -74,7 +83,7 @@ fn assess(health: Option<&NodeHealthV1>, hosts_replica: impl Fn(NodeId) -> bool)
 struct Candidate {
     replica: ReplicaId,
     unfit: Option<Unfit>,
-    /// Whether the node is reachable and can sync a vote before an election times out.
+    /// Whether the node is running and can sync a vote before an election times out.
     can_vote: bool,
     /// The highest index that the replica has acknowledged.
     matched: u64,
@@ -145,10 +154,11 @@ impl LeadershipRound {
         }
         let leads_since = *self.leads_since.get_or_insert(now);
 
-        let health = membership.replicas.has_quorum(group).then(|| membership.own_health());
-        if let Some(unfit) = assess(health.as_ref(), |node| hosts_replica(progress, node)) {
-            let can_vote = health.as_ref().is_some_and(NodeHealthV1::syncs_promptly);
-            let successor = choose_successor(unfit, can_vote, &candidates(membership, group, progress, index_min));
+        let own_health = membership.own_health();
+        let health = membership.replicas.has_quorum(group).then_some(&own_health);
+        if let Some(unfit) = assess(health, &own_health, |node| hosts_replica(progress, node)) {
+            let candidates = candidates(membership, group, progress, index_min);
+            let successor = choose_successor(unfit, own_health.syncs_promptly(), &candidates);
             if let Some(successor) = self.after_grace(unfit, successor, now) {
                 if self.should_log(progress.term) {
                     tracing::warn!(partition = %group.id(), reason = ?unfit, %successor, "this node is unfit to \
@@ -213,7 +223,7 @@ fn is_at_home(topology: &Topology, group: &Group, node: NodeId) -> bool {
 fn candidates(membership: &Membership, group: &Group, progress: &Progress, index_min: u64) -> Vec<Candidate> {
     let topology = membership.topology.now();
     let clock = &*membership.env.clock;
-    let own_flapping_links = membership.rpc.peers.lock().flapping_links();
+    let own_health = membership.own_health();
     let mut candidates = Vec::new();
     for (&replica, &node) in progress.voting.iter().filter(|(_, node)| **node != membership.options.node) {
         let mut health = membership.rpc.peers.lock().health(node, clock.now()).cloned();
@@ -221,14 +231,14 @@ fn candidates(membership: &Membership, group: &Group, progress: &Progress, index
             // A node that reaches few peers cannot detect that its own clock is wrong. While no
             // majority of the clocks agrees, no successor is fit, because none can begin a term.
             health.is_clock_skewed |= !membership.clock_monitor.trusts(node, clock, membership.topology.size());
-            count_flapping_links_as_broken(health, &own_flapping_links);
         }
 
         let matched = progress.matched.get(&replica).copied();
         candidates.push(Candidate {
             replica: ReplicaId(replica),
-            unfit: assess(health.as_ref(), |other| hosts_replica(progress, other)),
-            can_vote: health.as_ref().is_some_and(NodeHealthV1::syncs_promptly),
+            unfit: assess(health.as_ref(), &own_health, |other| hosts_replica(progress, other)),
+            // A node behind a broken link is running, and a successor may be able to reach it.
+            can_vote: health.as_ref().map_or(own_health.broken_links.contains(&node), NodeHealthV1::syncs_promptly),
             matched: matched.unwrap_or(0),
             is_caught_up: matched.is_some_and(|matched| matched >= index_min),
             is_up: is_up(&topology, node),
@@ -236,13 +246,6 @@ fn candidates(membership: &Membership, group: &Group, progress: &Progress, index
         });
     }
     candidates
-}
-
-/// Counts a successor's flapping link as broken, unless the leader's link to the same node is flapping
-/// too. A lossy link is reported as broken only intermittently, and leadership must not move to its
-/// node in between.
-fn count_flapping_links_as_broken(successor: &mut NodeHealthV1, of_leader: &[NodeId]) {
-    successor.broken_links.extend(successor.flapping_links.iter().filter(|node| !of_leader.contains(node)));
 }
 
 async fn step_down(membership: &Membership, group: &Group, reason: Unfit, successor: ReplicaId) {
@@ -326,7 +329,7 @@ mod tests {
 
     #[test]
     fn the_most_severe_problem_that_concerns_the_group_is_reported() {
-        let assessed = |health: &NodeHealthV1| assess(Some(health), |node| node.0 <= 3);
+        let assessed = |health: &NodeHealthV1| assess(Some(health), health, |node| node.0 <= 3);
         let mut health = NodeHealthV1 { broken_links: vec![NodeId(4)], ..NodeHealthV1::default() };
         assert_eq!(assessed(&health), None, "node 4 has no replica");
         health.broken_links.push(NodeId(3));
@@ -337,19 +340,23 @@ mod tests {
         assert_eq!(assessed(&health), Some(Unfit::NoControlContact));
         health.is_disk_stalled = true;
         assert_eq!(assessed(&health), Some(STALLED));
-        assert_eq!(assess(None, |_| true), Some(Unfit::Unreachable));
+        assert_eq!(assess(None, &health, |_| true), Some(Unfit::Unreachable));
     }
 
     #[test]
     fn leadership_does_not_return_to_a_node_with_a_flapping_link() {
         let stays = |of_successor: u64, of_leader: &[NodeId]| {
-            let mut health = NodeHealthV1 { flapping_links: vec![NodeId(of_successor)], ..NodeHealthV1::default() };
-            count_flapping_links_as_broken(&mut health, of_leader);
-            assess(Some(&health), |node| node.0 <= 3) == Some(Unfit::BrokenLink)
+            let successor = NodeHealthV1 { flapping_links: vec![NodeId(of_successor)], ..NodeHealthV1::default() };
+            let leader = NodeHealthV1 { flapping_links: of_leader.to_vec(), ..NodeHealthV1::default() };
+            assess(Some(&successor), &leader, |node| node.0 <= 3) == Some(Unfit::FlappingLink)
         };
         assert!(stays(3, &[]));
         assert!(!stays(3, &[NodeId(3)]), "node 3 itself is flapping");
         assert!(!stays(4, &[]), "node 4 has no replica");
+
+        let flapping = voter(2, Some(Unfit::FlappingLink));
+        assert_eq!(chosen(Unfit::BrokenLink, &[flapping, voter(3, Some(Unfit::Unreachable))]), Some(2));
+        assert_eq!(chosen(Unfit::BrokenLink, &[voter(3, None), flapping]), Some(3));
     }
 
     #[test]
