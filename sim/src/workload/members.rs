@@ -74,11 +74,9 @@ impl Workload {
         self.order_member(node, MemberOperation::Leave, rng).await?;
         self.fleet.clock().sleep(Duration::from_millis(for_ms)).await;
         let Ok(list) = self.order_member(node, MemberOperation::Undrain, rng).await else {
-            // The cancellation came too late, or its outcome is unknown.
-            let is_leaving = |list: MemberList| state_of(&list, node) != Some(MemberState::Up);
-            let _ = self.order_member(node, MemberOperation::Leave, rng).await;
-            let listed = self.administer(rng, |service| async move { service.execute(ListMembers {}).await }).await;
-            return if listed.map_or(true, is_leaving) { self.remove_member(node, rng).await } else { Ok(()) };
+            // The cancellation came too late, or its outcome is unknown. A member list cannot show
+            // which, because any node may return an outdated one, so the removal is completed.
+            return self.leave(node, MemberOperation::Leave, rng).await;
         };
         sometimes!(!list.moves.is_empty(), "a node removal was cancelled during its moves");
         Ok(())
