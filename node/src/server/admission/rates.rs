@@ -6,9 +6,9 @@
 //! which leaves CPU time for other tenants. It only throttles tenants that overload the cluster,
 //! unless the operator configures a rate for all tenants.
 //!
-//! While the node is congested, the actions of all other tenants use the same queues, and leave them
-//! at the pace of the [`Pacer`]. Each of these queues sheds by its own delay ([`CoDel`]), as in
-//! FQ-CoDel (RFC 8290), so a tenant without a backlog is not shed.
+//! While the node is congested, the actions of all tenants use these queues, and leave them no faster
+//! than the [`Pacer`] allows. The queue of each unthrottled tenant sheds by its own delay ([`CoDel`]),
+//! as in FQ-CoDel (RFC 8290), so a tenant without a backlog is not shed.
 //!
 //! Load is measured in *weight*. A small action weighs 1, and a larger action weighs more (see
 //! [`weight`]).
@@ -179,7 +179,6 @@ impl Rates {
             let answers = failed(actions, mode, &self.overloaded(holder));
             self.clock.sleep(TIMEOUT_MIN.saturating_sub(deadline / 2)).map(|()| answers).boxed()
         };
-        let total_weight: u64 = actions.iter().map(weight).sum();
         // Disable cooperative yielding: if this task yielded before it joined the queue, a later
         // request could overtake it.
         let first = unconstrained(async {
@@ -190,14 +189,7 @@ impl Rates {
             let now = self.clock.now();
             let delay = now.saturating_sub(begun);
             let is_shed = self.rate(holder).is_none() && state.codel.sheds(delay, now);
-            if is_shed || delay >= deadline {
-                return None;
-            }
-
-            if self.floods.rate(holder).is_none() {
-                self.pacer.admit(total_weight).await;
-            }
-            Some(state)
+            (!is_shed && delay < deadline).then_some(state)
         });
         let Some(state) = timeout(&*self.clock, deadline / 2, first).await.flatten() else {
             return late(actions).await;
@@ -207,6 +199,8 @@ impl Rates {
             let Some(part) = self.turn(holder, &mut state.next, &mut rest, begun + deadline / 2).await else {
                 return Some((late(rest.into()), None));
             };
+            // A throttled tenant is paced too, because its rate may exceed what a congested node can do.
+            self.pacer.admit(part.iter().map(weight).sum()).await;
             let answers = ask(part, (begun + deadline).saturating_sub(self.clock.now()));
             Some((answers, (!rest.is_empty()).then_some((state, rest))))
         });
@@ -299,6 +293,7 @@ impl Drop for Open<'_> {
 mod tests {
     use futures::future::{join_all, ready};
 
+    use nethical_cluster::admission::floods::{FloodV1, LoadReportV1};
     use nethical_env::clock::RealClock;
 
     use super::*;
@@ -335,6 +330,23 @@ mod tests {
         assert!(modest < 20, "{passed:?}");
         passed.remove(modest);
         assert_eq!(passed, (0..29).map(|id| id.to_string()).collect::<Vec<_>>());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_congested_node_paces_a_throttled_tenant_too() {
+        let rates = congested();
+        let now = rates.clock.now();
+        let floods = vec![FloodV1 { tenant: "heavy".to_owned(), rate: 100, slowed_ms: 0 }];
+        let report = LoadReportV1 { floods, modest: vec!["modest".to_owned()], ..LoadReportV1::default() };
+        rates.floods.open(&"heavy".into(), 1, now);
+        assert!(rates.floods.judge(&[report], 5, now).contains_key("heavy"));
+        rates.pacer.admit(1_000).await;
+
+        let passed = Mutex::default();
+        let mut submitted = submit(&rates, "heavy", 0, &passed).boxed();
+        assert!((&mut submitted).now_or_never().is_none(), "the pacer must yield first");
+        submitted.await;
+        assert_eq!(*passed.lock(), ["0"]);
     }
 
     #[tokio::test(start_paused = true)]
