@@ -199,6 +199,7 @@ pub const PLANTED: &[(&str, &str)] = &[
         "The safety check for draining or removing a node ignores other nodes that are drained or leaving.",
     ),
     ("stale-topology-wins", "A node adopts every topology that it receives, even an outdated one."),
+    ("blocked-bootstrap-is-kept", "A new partition that cannot be bootstrapped is never abandoned."),
     ("revocation-counts-partitions", "A credential revocation waits for all partitions instead of all nodes."),
     ("partition-opens-without-control-state", "A new partition starts serving without the existing limits and holds."),
     (

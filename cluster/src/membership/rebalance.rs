@@ -11,9 +11,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nethical_env::timeout;
-use nethical_protocol::ids::NodeId;
-use nethical_protocol::sometimes;
+use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::topology::{Addresses, Change, MemberState, Topology};
+use nethical_protocol::{probe, sometimes};
 
 use crate::control::change::{change, propose_as_leader, topology_of};
 use crate::control::messages::ChangeRulesV1;
@@ -27,6 +27,13 @@ use crate::rules::topology::TopologyChangeV1;
 const ROUND: Duration = Duration::from_secs(1);
 /// Time after which an unused invitation to join the cluster expires.
 const INVITED_FOR: Duration = Duration::from_secs(24 * 3_600);
+/// Initial time limit for a new partition to form a quorum, which normally takes a few seconds.
+const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// Replaces the keys of `since` with `keys`. A key that was not listed before gets the time `now`.
+fn track<K: Ord + Copy>(since: &mut BTreeMap<K, Duration>, keys: impl Iterator<Item = K>, now: Duration) {
+    *since = keys.map(|key| (key, since.get(&key).copied().unwrap_or(now))).collect();
+}
 
 /// The nodes that were invited to the cluster but have not joined yet, each with the monotonic time
 /// at which this process first saw the invitation.
@@ -38,7 +45,7 @@ impl Invitations {
     /// has expired.
     fn stale(&mut self, topology: &Topology, now: Duration) -> Option<NodeId> {
         let open = topology.members.iter().filter(|member| member.state == MemberState::Invited);
-        self.0 = open.map(|member| (member.node, self.0.get(&member.node).copied().unwrap_or(now))).collect();
+        track(&mut self.0, open.map(|member| member.node), now);
         self.0.iter().find(|(_, since)| **since + INVITED_FOR <= now).map(|(node, _)| *node)
     }
 }
@@ -62,7 +69,7 @@ impl Absences {
         now: Duration,
     ) -> Option<Change> {
         let absent = topology.active().filter(|member| !present.contains(&member.node));
-        self.0 = absent.map(|member| (member.node, self.0.get(&member.node).copied().unwrap_or(now))).collect();
+        track(&mut self.0, absent.map(|member| member.node), now);
         topology.active().find_map(|member| {
             let presumed_dead = match self.0.get(&member.node) {
                 Some(since) => member.presumed_dead || (!limit.is_zero() && *since + limit <= now),
@@ -73,10 +80,38 @@ impl Absences {
     }
 }
 
+/// The partitions that were added to the running cluster and have not formed a quorum yet.
+///
+/// A bootstrap needs every initial member, so it can block for good. For example, a member whose log
+/// is damaged cannot tell whether the group has ever run. Such a partition has no agents yet, so it
+/// can be abandoned, and the planner then adds another one.
+#[derive(Default)]
+struct Bootstraps {
+    /// The monotonic time at which this process first saw each partition as the control group's leader.
+    since: BTreeMap<GroupId, Duration>,
+    /// Number of partitions that have timed out. Each one doubles the time limit, so that a slow
+    /// bootstrap eventually succeeds.
+    timeouts: u32,
+}
+
+impl Bootstraps {
+    /// Updates the set of partitions from the topology, and returns one that has timed out.
+    fn timed_out(&mut self, topology: &Topology, now: Duration) -> Option<GroupId> {
+        let pending = topology.groups.iter().filter(|placement| !placement.is_open && !placement.is_settled);
+        track(&mut self.since, pending.map(|placement| placement.group), now);
+
+        let limit = BOOTSTRAP_TIMEOUT * 2_u32.pow(self.timeouts.min(6));
+        let (&group, _) = self.since.iter().find(|(_, since)| **since + limit <= now)?;
+        self.timeouts = self.timeouts.saturating_add(1);
+        Some(group).filter(|_| !probe::planted("blocked-bootstrap-is-kept"))
+    }
+}
+
 /// Runs the reporting and rebalancing loop until the node stops.
 pub async fn run(membership: Arc<Membership>) {
     let mut invitations = Invitations::default();
     let mut absences = Absences::default();
+    let mut bootstraps = Bootstraps::default();
     let replace_after = Duration::from_secs(membership.options.replace_after_s);
     let mut warned = None;
     // Announce this node's addresses without waiting for the first timer tick, because a new node
@@ -98,10 +133,12 @@ pub async fn run(membership: Arc<Membership>) {
             // is not the leader may itself be isolated, and would then mistake healthy members for
             // unreachable ones.
             absences = Absences::default();
+            bootstraps.since.clear();
             continue;
         }
         let silent = absences.change(&topology, &present(&membership), replace_after, now);
-        step(&membership, ended.or(silent)).await;
+        let blocked = || bootstraps.timed_out(&topology, now).map(|group| Change::PartitionDropped { group });
+        step(&membership, ended.or(silent).or_else(blocked)).await;
     }
 }
 
@@ -190,6 +227,18 @@ mod tests {
             topology.members[1].presumed_dead
         });
         assert_eq!((silent, topology.epoch), ([false, false, false, false, true, true, false], 2));
+    }
+
+    #[test]
+    fn a_new_partition_without_a_quorum_times_out_and_its_successor_gets_twice_as_long() {
+        let mut topology = Topology::initial(&[RingNode::in_region(NodeId(1), "a")], 1);
+        let mut bootstraps = Bootstraps::default();
+        for (group, seconds) in [(GroupId(7), [100, 114, 115]), (GroupId(8), [116, 145, 146])] {
+            topology.fold(&Change::PartitionAdded { group, home: "a".to_owned(), wanted: vec![NodeId(1)] });
+            let found = seconds.map(|second| bootstraps.timed_out(&topology, Duration::from_secs(second)));
+            assert_eq!(found, [None, None, Some(group)]);
+            topology.fold(&Change::PartitionDropped { group });
+        }
     }
 
     #[test]

@@ -49,6 +49,17 @@ fn is_given_up(seed: u64) -> Plan {
     draft.at(7_000, 16_000, stop(0, "split.staged", 1, 22_000)).at(7_000, 16_000, wait("split.loaded", 18_000)).done()
 }
 
+/// Builds a plan in which the first new partition, on nodes 1, 3 and 5, cannot be bootstrapped. Node 5
+/// learns of the partition late. By then, the log of node 1 is corrupt, and node 1 cannot rule out
+/// that the partition has already run.
+fn cannot_bootstrap(seed: u64) -> Plan {
+    one_partition(seed)
+        .order(7_000, AdminOpKind::Join)
+        .at(8_300, 2_500, Fault::Gray { from: vec![2, 3, 4], to: vec![5], delay_ms: 2_500 })
+        .at(9_500, 200, Fault::Rot { node: 1, file: "wal".to_owned() })
+        .done()
+}
+
 /// Builds a plan in which the receiver of the first handoff loses its quorum for `dark_ms`, because
 /// two successive leaders lose power at `place`. All nodes are in one region, so the receiver is
 /// placed on the two nodes that the source does not use, and the source keeps its quorum. There are
@@ -115,6 +126,14 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &["a node deleted an abandoned partition", OPENED, MOVED],
         bounds: LONG,
         build: is_given_up,
+    },
+    Scenario {
+        name: "corrupt-log-before-a-bootstrap",
+        what: "A corrupt log blocks the bootstrap of a new partition, so the partition is replaced by another.",
+        expected: Expected::Good,
+        seen: &["a node deleted an abandoned partition", OPENED, MOVED],
+        bounds: LONG,
+        build: cannot_bootstrap,
     },
     Scenario {
         name: "crash-after-a-slot-release",
