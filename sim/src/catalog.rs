@@ -200,6 +200,7 @@ pub const PLANTED: &[(&str, &str)] = &[
     ),
     ("stale-topology-wins", "A node adopts every topology that it receives, even an outdated one."),
     ("blocked-bootstrap-is-kept", "A new partition that cannot be bootstrapped is never abandoned."),
+    ("lost-child-is-awaited", "A nearly exhausted limit waits for the lease of a partition that has lost its quorum."),
     ("revocation-counts-partitions", "A credential revocation waits for all partitions instead of all nodes."),
     ("partition-opens-without-control-state", "A new partition starts serving without the existing limits and holds."),
     (

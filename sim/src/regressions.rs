@@ -119,6 +119,7 @@ pub const ALL: &[Regression] = &[
     regression("purge-during-transfer", "a-slow-learner", "purge:"),
     regression("stale-topology-wins", "link-cuts-while-voters-change", "topology:"),
     regression("blocked-bootstrap-is-kept", "corrupt-log-before-a-bootstrap", "members:"),
+    regression("lost-child-is-awaited", "region-outage-strands-a-lease", "survival:"),
     regression("older-term-accepted", "proposal-outlives-its-term", "fencing:"),
     regression("torn-tail-accepted", "torn-large-entries", "log-matching:"),
     regression("moved-replica-deleted-early", "disk-replaced-during-a-move", "liveness:"),

@@ -25,8 +25,8 @@ use nethical_ledger::outcome::{LeasePrefetchV1, OutcomeV1};
 use nethical_ledger::quota::renewal::SCAN_INTERVAL_NS;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{GroupId, NodeId};
-use nethical_protocol::sometimes;
 use nethical_protocol::topology::Topology;
+use nethical_protocol::{probe, sometimes};
 
 use crate::decide::actor::lease_requests::{LeaseOutcome, PendingLeaseRequest, place_of};
 use crate::decide::actor::term::LeaderState;
@@ -274,7 +274,9 @@ async fn grant(
     }
     let rest = first.rest_of(&request);
     let freed = join_all(first.others.iter().map(|child| freed_by(quota, replica, leader_state, *child, rest))).await;
-    let everybody = freed.iter().all(Option::is_some);
+    // The units of a silent child that has lost its quorum count as spent, because it cannot return them.
+    let is_lost = |child| quota.replicas.rpc.lacks_quorum(GroupId(child)) && !probe::planted("lost-child-is-awaited");
+    let everybody = first.others.iter().zip(&freed).all(|(child, freed)| freed.is_some() || is_lost(*child));
     let came_back = freed.iter().flatten().any(|noted| noted.freed > 0);
     // The children reported their current usage when they responded to the recalls, so this total
     // is up to date.
@@ -287,7 +289,7 @@ async fn grant(
     let again = again.map(|again| LeaseResponse { used: again.used.max(used), ..again });
     match again {
         Ok(again) if again.covers(&request) => Ok(again.take(&request, false)),
-        // The limit is certainly exhausted only if every child has responded to the recall.
+        // The limit counts as exhausted only if every child has responded to the recall or is lost.
         Ok(again) if everybody => {
             sometimes!(again.given(&request) > 0, "a parent had less capacity than the waiting actions needed");
             leader_state.fetches.record_drained(&request, quota.env.clock.now());

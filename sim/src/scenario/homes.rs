@@ -39,6 +39,14 @@ fn region_dies(seed: u64) -> Plan {
     draft.at(24_000, 16_000, Fault::RegionLost { region: US.to_owned() }).done()
 }
 
+/// Builds a plan in which a home is lost with its only region, while it holds the last units of a
+/// shared budget.
+fn lease_holder_dies(seed: u64) -> Plan {
+    let region = REGIONS[2].to_owned();
+    let draft = PlanBuilder::five(seed).homes().fleet(|fleet| fleet.homes[2].residency = vec![region.clone()]);
+    draft.work(|work| work.fleet = Some((200, 3_600))).at(8_000, 16_000, Fault::RegionLost { region }).done()
+}
+
 /// Builds a plan with four regions of one node each, in which node 4 is far from the others. Node 1
 /// restarts while congestion makes node 2 appear even farther away than node 4.
 fn restarts_in_congestion(seed: u64) -> Plan {
@@ -137,6 +145,14 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &[SURVIVED, "leadership was transferred"],
         bounds: LONG,
         build: region_dies,
+    },
+    Scenario {
+        name: "region-outage-strands-a-lease",
+        what: "A home fails while it holds the last units of a shared budget, and the other homes must keep deciding.",
+        expected: Expected::Good,
+        seen: &[SURVIVED, "a budget ran out"],
+        bounds: LONG,
+        build: lease_holder_dies,
     },
     Scenario {
         name: "two-of-ten-nodes-fail",
