@@ -82,15 +82,15 @@ impl Absences {
 
 /// The partitions that were added to the running cluster and have not formed a quorum yet.
 ///
-/// A bootstrap needs every initial member, so it can block for good. For example, a member whose log
+/// A bootstrap needs every initial member, so it can block indefinitely. For example, a member whose log
 /// is damaged cannot tell whether the group has ever run. Such a partition has no agents yet, so it
 /// can be abandoned, and the planner then adds another one.
 #[derive(Default)]
 struct Bootstraps {
-    /// The monotonic time at which this process first saw each partition as the control group's leader.
+    /// The monotonic time at which each partition's timeout started. A new control group leader restarts it.
     since: BTreeMap<GroupId, Duration>,
-    /// Number of partitions that have timed out. Each one doubles the time limit, so that a slow
-    /// bootstrap eventually succeeds.
+    /// Number of partitions that have timed out. Each one doubles the time limit, up to 16 minutes,
+    /// so that a slow bootstrap eventually succeeds.
     timeouts: u32,
 }
 

@@ -274,7 +274,7 @@ async fn grant(
     }
     let rest = first.rest_of(&request);
     let freed = join_all(first.others.iter().map(|child| freed_by(quota, replica, leader_state, *child, rest))).await;
-    // The units of a silent child that has lost its quorum count as spent, because it cannot return them.
+    // If a recall fails and the child has no quorum, its units count as spent, because it cannot return them.
     let is_lost = |child| quota.replicas.rpc.lacks_quorum(GroupId(child)) && !probe::planted("lost-child-is-awaited");
     let everybody = first.others.iter().zip(&freed).all(|(child, freed)| freed.is_some() || is_lost(*child));
     let came_back = freed.iter().flatten().any(|noted| noted.freed > 0);
