@@ -9,6 +9,7 @@
 //! | CPU time spent outside decisions | a rate limit per credential and per tenant | [`cpu`] |
 //! | actions | a queue per tenant, which throttles floods and sheds by queueing delay | [`rates`] |
 //! | the runtime's run queue | actions and TLS handshakes are paced while it is long | [`pacer`] |
+//! | the cluster's internal queues | a congested node limits each tenant's actions in progress | [`window`] |
 //!
 //! A *bulk read* is a status request or any request that needs the `read` permission, such as an
 //! audit query.
@@ -35,6 +36,7 @@ pub mod cpu;
 pub mod fair_share;
 pub mod pacer;
 pub mod rates;
+mod window;
 
 use cpu::CpuLimiter;
 use rates::Rates;

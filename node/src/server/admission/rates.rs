@@ -7,8 +7,8 @@
 //! unless the operator configures a rate for all tenants.
 //!
 //! While the node is congested, the actions of all tenants use these queues, and leave them no faster
-//! than the [`Pacer`] allows. The queue of each unthrottled tenant sheds by its own delay ([`CoDel`]),
-//! as in FQ-CoDel (RFC 8290), so a tenant without a backlog is not shed.
+//! than the [`Pacer`] and the tenant's [`Window`] allow. The queue of each unthrottled tenant sheds by
+//! its own delay ([`CoDel`]), as in FQ-CoDel (RFC 8290), so a tenant without a backlog is not shed.
 //!
 //! Load is measured in *weight*. A small action weighs 1, and a larger action weighs more (see
 //! [`weight`]).
@@ -32,6 +32,7 @@ use nethical_protocol::request::Mode;
 
 use crate::server::admission::codel::CoDel;
 use crate::server::admission::pacer::Pacer;
+use crate::server::admission::window::Window;
 use crate::server::submit::Answer;
 
 /// Maximum timer delay that the rate limiter compensates for. If a waiting request wakes up late,
@@ -44,7 +45,7 @@ const TIMEOUT_MIN: Duration = Duration::from_millis(500);
 const READ_WEIGHT: u64 = 32;
 /// The load that a request counts as while it waits for CPU time, in units of one small action.
 const THROTTLED_WEIGHT: u64 = 8;
-/// Idle queues are evicted once there are more than this many queues.
+/// Idle queues and windows are evicted once there are more than this many.
 const HOLDERS_TIDIED: usize = 1_024;
 
 /// A tenant's queue. The mutex is fair, so it serves as the FIFO queue of waiting requests.
@@ -78,6 +79,7 @@ pub struct Rates {
     floods: Arc<Floods>,
     clock: Arc<dyn Clock>,
     lines: Mutex<BTreeMap<Arc<str>, RateLimitQueue>>,
+    windows: Mutex<BTreeMap<Arc<str>, Arc<Window>>>,
 }
 
 impl Rates {
@@ -85,7 +87,7 @@ impl Rates {
     /// means that there is no fixed limit.
     pub fn new(per_second: u32, floods: Arc<Floods>, clock: Arc<dyn Clock>) -> Self {
         let per_second = (per_second > 0).then_some(per_second.into());
-        Self { pacer: Arc::default(), per_second, floods, clock, lines: Mutex::default() }
+        Self { pacer: Arc::default(), per_second, floods, clock, lines: Mutex::default(), windows: Mutex::default() }
     }
 
     /// Passes the actions to `ask` at the tenant's rate, and returns all answers in order. Actions
@@ -99,19 +101,31 @@ impl Rates {
         ask: &Ask<'a>,
     ) -> Vec<Answer> {
         let begun = self.clock.now();
-        let count = submission.actions.len().max(1) as u64;
         let mut open = self.open(holder.clone(), submission.actions.iter().map(weight).sum(), begun);
         self.floods.stay(&holder, begun);
+        let window = self.window(&holder, begun);
         let answers = match self.line(&holder, begun) {
             Some(line) => {
                 let own = self.named_line(&format!("{holder}\n{credential}").into(), begun);
-                self.in_line(&holder, own, line, submission, ask).boxed().await
+                self.in_line(&holder, own, line, &window, submission, ask).boxed().await
             }
-            None => ask(submission.actions, submission.deadline).await,
+            None => self.start(&window, submission.actions, submission.deadline, ask).await,
         };
-        open.decided =
-            open.weight * answers.iter().filter(|answer| answer.outcome().1.is_none()).count() as u64 / count;
+        open.decided = open.weight * decided(&answers) as u64 / answers.len().max(1) as u64;
         answers
+    }
+
+    /// Passes the actions to `ask` immediately, and counts them in `window` until they are answered. The
+    /// window is updated even without congestion, so that it has the right size when congestion begins.
+    fn start<'a>(
+        &self,
+        window: &Arc<Window>,
+        actions: Vec<Action>,
+        deadline: Duration,
+        ask: &Ask<'a>,
+    ) -> impl Future<Output = Vec<Answer>> + use<'_, 'a> {
+        let in_progress = window.start(actions.len(), self.clock.now());
+        ask(actions, deadline).inspect(move |answers| in_progress.finish(decided(answers), self.clock.now()))
     }
 
     /// Waits until the tenant may send one command that weighs as much as a small action. The command
@@ -120,7 +134,8 @@ impl Rates {
         let begun = self.clock.now();
         let mut open = self.open(holder.clone(), 1, begun);
         self.floods.stay(&holder, begun);
-        if let Some(shared) = self.line(&holder, begun) {
+        // Only a rate limit applies to commands, so they do not wait behind the backlog of a full window.
+        if let Some(shared) = self.rate(&holder).and_then(|_| self.line(&holder, begun)) {
             let own = self.named_line(&format!("{holder}\n{credential}").into(), begun);
             let _first_of_its_credential = own.lock().await;
             let mut state = shared.lock().await;
@@ -171,6 +186,7 @@ impl Rates {
         holder: &str,
         own: RateLimitQueue,
         shared: RateLimitQueue,
+        window: &Arc<Window>,
         Submission { actions, mode, deadline }: Submission,
         ask: &Ask<'a>,
     ) -> Vec<Answer> {
@@ -196,26 +212,43 @@ impl Rates {
         };
         let parts = stream::unfold(Some((state, VecDeque::from(actions))), move |waiting| async move {
             let (mut state, mut rest) = waiting?;
-            let Some(part) = self.turn(holder, &mut state.next, &mut rest, begun + deadline / 2).await else {
+            let Some(part) = self.turn(holder, window, &mut state.next, &mut rest, begun + deadline / 2).await else {
                 return Some((late(rest.into()), None));
             };
             // A throttled tenant is paced too, because its rate may exceed what a congested node can do.
             self.pacer.admit(part.iter().map(weight).sum()).await;
-            let answers = ask(part, (begun + deadline).saturating_sub(self.clock.now()));
+            let answers = self.start(window, part, (begun + deadline).saturating_sub(self.clock.now()), ask).boxed();
             Some((answers, (!rest.is_empty()).then_some((state, rest))))
         });
         parts.buffered(BATCH_ACTIONS_MAX).concat().boxed().await
     }
 
+    /// Waits while the node is congested and `window` is full, and returns how many actions may start.
+    /// Returns `None` if the time `until` is reached first.
+    async fn wait_for_room(&self, window: &Window, until: Duration) -> Option<usize> {
+        while self.pacer.is_congested() {
+            let now = self.clock.now();
+            if let Some(room) = window.room(now) {
+                return Some(room);
+            }
+            // The congestion can end in any round, even if no action finishes.
+            let left = until.checked_sub(now).filter(|left| !left.is_zero())?;
+            timeout(&*self.clock, left.min(ROUND), window.finished()).await;
+        }
+        Some(usize::MAX)
+    }
+
     /// Waits until the tenant may send again, then removes and returns as many actions from `rest`
-    /// as its rate allows. Returns `None` if the time `until` is reached first.
+    /// as its rate and its window allow. Returns `None` if the time `until` is reached first.
     async fn turn(
         &self,
         holder: &str,
+        window: &Window,
         next: &mut Duration,
         rest: &mut VecDeque<Action>,
         until: Duration,
     ) -> Option<Vec<Action>> {
+        let room = self.wait_for_room(window, until).await?;
         while let Some(rate) = self.rate(holder) {
             let now = Some(self.clock.now()).filter(|now| *now < until)?;
             if *next > now {
@@ -225,6 +258,7 @@ impl Rates {
             *next = now.saturating_sub(SLACK).max(*next);
             let mut part = Vec::new();
             while *next <= now
+                && part.len() < room
                 && let Some(action) = rest.pop_front()
             {
                 *next += cost_of(weight(&action), rate);
@@ -232,7 +266,7 @@ impl Rates {
             }
             return Some(part);
         }
-        Some(std::mem::take(rest).into())
+        Some(rest.drain(..room.min(rest.len())).collect())
     }
 
     fn rate(&self, holder: &str) -> Option<u64> {
@@ -257,10 +291,21 @@ impl Rates {
         lines.entry(name.clone()).or_default().clone()
     }
 
+    fn window(&self, holder: &Arc<str>, now: Duration) -> Arc<Window> {
+        let mut windows = self.windows.lock();
+        // Scan only when the map has doubled, so that each new tenant costs constant time on average.
+        if windows.len() >= HOLDERS_TIDIED && windows.len().is_power_of_two() && !windows.contains_key(holder) {
+            windows.retain(|_, window| Arc::strong_count(window) > 1 || !window.is_idle(now));
+        }
+        windows.entry(holder.clone()).or_default().clone()
+    }
+
     fn overloaded(&self, holder: &str) -> Problem {
         let detail = match (self.floods.rate(holder), self.per_second) {
-            (None, Some(rate)) => format!("rate limit exceeded: this node allows {rate} actions per second per tenant"),
-            (None, None) => "this node is overloaded, and the action waited too long in its queue".to_owned(),
+            (None, Some(rate)) if !self.pacer.is_congested() => {
+                format!("rate limit exceeded: this node allows {rate} actions per second per tenant")
+            }
+            (None, _) => "this node is overloaded, and the action waited too long in its queue".to_owned(),
             (Some(_), _) => format!(
                 "{holder} is overloading the cluster and is throttled while other tenants are active; slow \
                 down and retry"
@@ -268,6 +313,11 @@ impl Rates {
         };
         Problem::new(Code::Overloaded, detail).retry_after_ms(1_000)
     }
+}
+
+/// Counts the answers that are decisions, as opposed to errors.
+fn decided(answers: &[Answer]) -> usize {
+    answers.iter().filter(|answer| answer.outcome().1.is_none()).count()
 }
 
 /// Returns one failed answer per action, each with the same error.
@@ -295,8 +345,10 @@ mod tests {
 
     use nethical_cluster::admission::floods::{FloodV1, LoadReportV1};
     use nethical_env::clock::RealClock;
+    use nethical_protocol::decision::ItemAnswer;
 
     use super::*;
+    use crate::server::scripted;
 
     /// Returns the rate limiters of a congested node.
     fn congested() -> Rates {
@@ -347,6 +399,64 @@ mod tests {
         assert!((&mut submitted).now_or_never().is_none(), "the pacer must yield first");
         submitted.await;
         assert_eq!(*passed.lock(), ["0"]);
+    }
+
+    /// Submits a batch of `count` actions to a cluster that answers after `latency_ms`, with errors if
+    /// `fails` is set. Returns the size of each part that reached the cluster, and after how many
+    /// milliseconds it did.
+    async fn parts(rates: &Rates, tenant: &str, count: usize, latency_ms: u64, fails: bool) -> Vec<(usize, u128)> {
+        let begun = rates.clock.now();
+        let parts = Mutex::new(Vec::new());
+        let ask = |actions: Vec<Action>, _: Duration| {
+            parts.lock().push((actions.len(), (rates.clock.now() - begun).as_millis()));
+            let result = if fails { Err(scripted::overloaded()) } else { Ok(scripted::decision("id")) };
+            let answer =
+                |action: Action| Answer::Decided(ItemAnswer { request_id: action.request_id, result: result.clone() });
+            let answers: Vec<Answer> = actions.into_iter().map(answer).collect();
+            rates.clock.sleep(Duration::from_millis(latency_ms)).map(|()| answers).boxed()
+        };
+        let actions = vec![Action::default(); count];
+        let submission = Submission { actions, mode: Mode::Enforce, deadline: Duration::from_secs(10) };
+        assert_eq!(rates.pass(tenant.into(), "key", submission, &ask).await.len(), count);
+        parts.into_inner()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_congested_node_limits_the_actions_that_one_tenant_has_in_progress() {
+        let rates = congested();
+
+        // Actions that are still queued after 5 s, which is half of the deadline, never start.
+        let (heavy, modest) =
+            tokio::join!(parts(&rates, "heavy", 500, 3_000, true), parts(&rates, "modest", 60, 0, false));
+
+        assert_eq!(heavy, [(64, 0), (64, 3_000)]);
+        assert_eq!(modest, [(60, 0)]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn decisions_before_the_congestion_grow_the_window_and_errors_do_not() {
+        for (fails, window) in [(false, 564), (true, 64)] {
+            let rates = Rates::new(0, Arc::default(), Arc::new(RealClock::new()));
+            assert_eq!(parts(&rates, "heavy", 500, 0, fails).await, [(500, 0)]);
+
+            rates.pacer.record_scheduling_delay(Duration::from_secs(1));
+            assert_eq!(parts(&rates, "heavy", 1_000, 0, fails).await[0], (window, 0));
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_full_window_stops_applying_when_the_congestion_ends() {
+        let rates = congested();
+        let calm = async {
+            rates.clock.sleep(Duration::from_millis(900)).await;
+            while rates.pacer.is_congested() {
+                rates.pacer.record_scheduling_delay(Duration::ZERO);
+            }
+        };
+
+        let (parts, ()) = tokio::join!(parts(&rates, "heavy", 500, 8_000, false), calm);
+
+        assert_eq!(parts, [(64, 0), (436, 1_000)]);
     }
 
     #[tokio::test(start_paused = true)]
