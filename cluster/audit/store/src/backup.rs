@@ -169,7 +169,7 @@ impl AuditStore {
         {
             let _alone = self.files.write().await;
             self.disk.rename(&temporary, &path).await?;
-            self.inner.lock().replace(Closed { generation: target.segment.generation + 1, ..closed });
+            self.inner.lock().replace(closed);
         }
         self.disk.sync_dir(&dir_of(self.log)).await?;
         self.append_to_manifest(seal.encode()).await?;

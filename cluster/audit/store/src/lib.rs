@@ -149,9 +149,6 @@ struct Closed {
     /// Digest of the file and counts of its dropped bodies, if the segment was moved to the warm
     /// tier.
     warm: Option<WarmSeal>,
-    /// Number of times the file has been rewritten since the store was opened. Cache keys include
-    /// this number so that data cached from an older file is not reused.
-    generation: u64,
     /// Offsets of the frames and the footer in the file. `None` if the file is missing or its
     /// footer is unreadable.
     layout: Option<Arc<SegmentLayout>>,
@@ -223,7 +220,6 @@ impl Closed {
             digest: seal.content_digest,
             bodies: seal.body_hashes.as_slice().into(),
             warm: seal.warm,
-            generation: 0,
             layout: layout.map(Arc::new),
             offloaded: None,
         }
@@ -240,7 +236,7 @@ impl Closed {
         let search = IndexSummary::of(footer.index, &ending);
         let layout = Some(Arc::new(SegmentLayout::hot(&footer, meta.first_index, at + ending.len() as u64, search)));
         let digest = footer.content_digest;
-        (Self { meta, next, digest, bodies, warm: None, generation: 0, layout, offloaded: None }, ending)
+        (Self { meta, next, digest, bodies, warm: None, layout, offloaded: None }, ending)
     }
 
     fn first(&self) -> u64 {

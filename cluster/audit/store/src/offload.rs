@@ -302,7 +302,7 @@ impl AuditStore {
                 self.disk.remove(&target.path).await?;
                 metrics::counter!(OFFLOADED_TOTAL).increment(1);
             }
-            self.inner.lock().replace(Closed { generation: target.segment.generation + 1, ..closed });
+            self.inner.lock().replace(closed);
         }
         self.clear_damage(first);
         self.moves.lock().failed.remove(&first);
@@ -389,9 +389,7 @@ impl AuditStore {
         let checked = checked.await;
         let _held = self.files.read().await;
         self.disk.remove(&path).await?;
-        // The `generation` field is part of the keys in the search index cache. Give each fetched
-        // file a unique value, so that two files never share cache entries.
-        let segment = Arc::new(Closed { generation: u64::MAX - number, ..checked?.ok_or_else(wrong)? });
+        let segment = Arc::new(checked?.ok_or_else(wrong)?);
         Ok(Fetched { layout: segment.layout.clone().ok_or_else(wrong)?, segment, file })
     }
 

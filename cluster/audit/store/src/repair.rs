@@ -172,7 +172,7 @@ impl AuditStore {
         self.disk.sync_dir(&dir_of(self.log)).await?;
         let mut inner = self.inner.lock();
         if let Some(held) = inner.closed_at(rebuilt.first()).cloned() {
-            inner.replace(Closed { generation: held.generation + 1, layout: rebuilt.layout, ..Closed::clone(&held) });
+            inner.replace(Closed { layout: rebuilt.layout, ..Closed::clone(&held) });
         }
         Ok(())
     }

@@ -28,7 +28,7 @@ use nethical_protocol::limits::{SEARCH_BYTES_MAX, SEARCH_FRAMES_MAX, SEARCH_SEGM
 use nethical_protocol::sometimes;
 
 use super::{AuditStore, Closed, IndexCache, damaged};
-use crate::search::cache::Loaded;
+use crate::search::cache::{FileId, Loaded};
 use crate::text::file::TextIndexes;
 use crate::text::words::TextQuery;
 
@@ -99,6 +99,8 @@ pub struct SearchResult {
 /// The in-memory summary of a closed segment's search index.
 pub(super) struct IndexSummary {
     location: IndexLocation,
+    /// Identifies this file's sections in the node's [`IndexCache`].
+    file_id: FileId,
     /// The index header. It is unset if the header is unreadable.
     head: OnceLock<SearchHead>,
     /// The tenants that have records in the segment. The list is loaded on first use.
@@ -109,7 +111,7 @@ impl IndexSummary {
     /// Creates a summary by decoding the index header from `bytes`.
     pub(super) fn of(location: IndexLocation, bytes: &[u8]) -> Self {
         let head = SearchHead::decode(bytes).map(OnceLock::from).unwrap_or_default();
-        Self { location, head, tenants: OnceLock::new() }
+        Self { location, file_id: FileId::unique(), head, tenants: OnceLock::new() }
     }
 
     /// Returns the log time of the segment's newest leaf, if the index header is readable.
@@ -392,7 +394,7 @@ impl AuditStore {
         parts: Vec<IndexSection>,
         file: &dyn File,
     ) -> io::Result<Vec<Loaded>> {
-        let key = |part: IndexSection| (self.log, segment.first(), segment.generation, part);
+        let key = |part: IndexSection| (searchable.file_id, part);
         let mut loaded = Vec::with_capacity(parts.len());
         for part in &parts {
             let found = match cache.get(key(*part)) {
@@ -434,7 +436,7 @@ impl AuditStore {
             let span = head.span(*part);
             let bytes = index.get(span.offset as usize..).and_then(|rest| rest.get(..span.length as usize));
             let found = decode_part(&head, *part, bytes.ok_or_else(lost)?.to_vec()).map_err(|_| lost())?;
-            cache.put((self.log, segment.first(), segment.generation, *part), found.clone());
+            cache.put((searchable.file_id, *part), found.clone());
             loaded.push(found);
         }
         Ok(loaded)

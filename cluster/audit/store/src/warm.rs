@@ -265,10 +265,7 @@ impl AuditStore {
         let header = WarmHeader::new(target.seal.meta, target.seal.content_digest);
         let warm = Some(WarmSeal::of(&footer));
         let layout = Some(Arc::new(SegmentLayout::warm(&header, footer, file_bytes, search)));
-        Ok((
-            Closed { warm, generation: target.segment.generation + 1, layout, ..Closed::clone(&target.segment) },
-            moved,
-        ))
+        Ok((Closed { warm, layout, ..Closed::clone(&target.segment) }, moved))
     }
 
     /// Reads the new file back from disk, and checks that its leaves and bodies match the hashes in

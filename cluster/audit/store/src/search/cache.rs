@@ -4,16 +4,30 @@
 //! Every cached section is also stored on disk, so eviction loses no data.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use lru::LruCache;
 use parking_lot::Mutex;
 
 use nethical_audit::segment::search::{IndexSection, Postings, ZoneMap};
-use nethical_protocol::ids::LogId;
 
-/// Cache key of an index section. It consists of the log id, the segment's first leaf index, the
-/// generation (rewrite count) of the segment file, and the section.
-pub(super) type PartKey = (LogId, u64, u64, IndexSection);
+/// Identifies one segment file among all that this process has opened.
+///
+/// A segment's position in its log would not be enough. The same leaves are split into other frames
+/// if the file is rewritten, or if the replica is deleted and created again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(super) struct FileId(u64);
+
+impl FileId {
+    /// Returns a new id. Ids are only compared for equality, so their order cannot affect a simulation.
+    pub(super) fn unique() -> Self {
+        static NEXT: AtomicU64 = AtomicU64::new(0);
+        Self(NEXT.fetch_add(1, Ordering::Relaxed))
+    }
+}
+
+/// Cache key of an index section.
+pub(super) type PartKey = (FileId, IndexSection);
 
 /// An index section that has been decoded and validated.
 #[derive(Debug, Clone)]
@@ -83,12 +97,10 @@ impl IndexCache {
 
 #[cfg(test)]
 mod tests {
-    use nethical_protocol::ids::GroupId;
-
     use super::*;
 
-    fn key(first: u64) -> PartKey {
-        (LogId { group: GroupId(2), era: 1 }, first, 0, IndexSection::Zones)
+    fn key(file: u64) -> PartKey {
+        (FileId(file), IndexSection::Zones)
     }
 
     fn zones(count: usize) -> Loaded {
@@ -99,7 +111,7 @@ mod tests {
     fn the_least_recently_used_section_is_evicted_to_stay_within_the_limit() {
         let one = zones(10).bytes();
         let cache = IndexCache::new(3 * one);
-        (0..3).for_each(|first| cache.put(key(first), zones(10)));
+        (0..3).for_each(|file| cache.put(key(file), zones(10)));
         assert!(cache.get(key(0)).is_some());
         cache.put(key(3), zones(10));
         assert!(cache.get(key(1)).is_none(), "the first was used since");

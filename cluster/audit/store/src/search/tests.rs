@@ -55,10 +55,14 @@ const OPEN: u64 = 100;
 const TAIL: u64 = 30;
 
 async fn rig() -> Rig {
+    rig_with_frames_of(4_000).await
+}
+
+async fn rig_with_frames_of(frame_raw_bytes: u32) -> Rig {
     let disk = Arc::new(MemoryDisk::new());
     disk.create_dir(&dir_of(LOG)).await.expect("a directory");
     for first in (0..CLOSED).step_by(256) {
-        let rules = SegmentRules { frame_raw_bytes: 4_000, segment_leaves: 256, ..SegmentRules::RELEASED };
+        let rules = SegmentRules { frame_raw_bytes, segment_leaves: 256, ..SegmentRules::RELEASED };
         let meta = SegmentMeta { rules, ..SegmentMeta::new("test", LOG, first) };
         let (mut writer, header) = SegmentWriter::create(meta);
         let mut bytes = header.to_vec();
@@ -115,6 +119,19 @@ impl Rig {
             Order::Descending => matching.rev().collect(),
         }
     }
+}
+
+/// A partition that moves away from a node and back has the same leaves in other files.
+#[tokio::test]
+async fn a_new_replica_does_not_use_the_cached_indexes_of_a_deleted_one() {
+    let filter = Filter { from_ns: Some(40 * SECONDS), to_ns: Some(50 * SECONDS), ..Filter::default() };
+    let deleted = rig_with_frames_of(4_000).await;
+    let expected = deleted.naive(&filter, Order::Ascending);
+    assert_eq!(deleted.pages(filter, Order::Ascending, 100).await, expected);
+
+    let new = Rig { cache: deleted.cache, ..rig_with_frames_of(20_000).await };
+
+    assert_eq!(new.pages(filter, Order::Ascending, 100).await, expected);
 }
 
 /// Opens the log of [`rig`] as after a restore without the segment of leaves 256 to 511.
