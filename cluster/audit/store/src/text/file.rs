@@ -298,6 +298,8 @@ impl TextIndexes {
     /// # Errors
     /// Fails on a disk I/O error, in which case some files may remain.
     pub async fn remove_log(&self, log: LogId) -> io::Result<()> {
+        // A later replica may start from a snapshot that precedes the erasures, and index their words.
+        *self.state(log).clean.lock() = None;
         for first in self.of_log(log) {
             self.remove((log, first)).await?;
         }
@@ -428,4 +430,26 @@ pub struct TextState {
     pub clean: Mutex<Option<ControlRevision>>,
     /// Records which indexes have already been cleared of words from expired bodies.
     pub swept: Stamps,
+}
+
+#[cfg(test)]
+mod tests {
+    use nethical_env::InlinePool;
+    use nethical_fakes::MemoryDisk;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_new_replica_does_not_inherit_the_completed_erasures_of_a_deleted_one() {
+        let keyring = Keyring { ring_keys: [(1, [1; 32])].into(), ..Keyring::default() };
+        let disk = Arc::new(MemoryDisk::new());
+        let texts = TextIndexes::open(disk, Arc::new(InlinePool), Scope::new([2; 32]), &keyring, NodeId(1)).await;
+        let texts = texts.expect("it opens");
+        let log = LogId { group: GroupId(2), era: 1 };
+        *texts.state(log).clean.lock() = Some(ControlRevision(7));
+
+        texts.remove_log(log).await.expect("removed");
+
+        assert_eq!(*texts.state(log).clean.lock(), None);
+    }
 }
