@@ -478,15 +478,8 @@ async fn rotate_local_key(rotation: &Arc<KeyRotation>, by: &str, reason: String)
     let before = cosigner_public_key(&rotation.signer)
         .ok_or_else(|| Problem::new(Code::NotReady, "this node has no cosigning key for audit checkpoints"))?;
     let generation = turned as u32 + 1;
-    // Reuse the seed if an earlier attempt stored it and then crashed or failed.
-    let public = match seeds.cosigner_seed(generation) {
-        Some((public, _)) => public,
-        None => {
-            let seed = new_seed(rotation);
-            seeds.put_own(CosignerSeed { generation, seed }).await.map_err(broken)?;
-            public_of(&seed)
-        }
-    };
+    // A retry gets the seed of the earlier attempt, which may still be in progress.
+    let public = seeds.put_own(CosignerSeed { generation, seed: new_seed(rotation) }).await.map_err(broken)?;
     nethical_env::pass(&*rotation.env.clock, "seeds.own").await;
     change::submit_change_as(
         &rotation.control,

@@ -158,11 +158,6 @@ impl SigningSeeds {
         held.cluster().map(|(_, held)| *held).find(|held| (held.generation, held.term) == (generation, term))
     }
 
-    /// Returns this node's cosigning seed of the given generation, with its public key.
-    pub fn cosigner_seed(&self, generation: u32) -> Option<(Public, CosignerSeed)> {
-        self.held.read().own().find(|(_, held)| held.generation == generation).copied()
-    }
-
     /// Stores a cluster signing seed durably. If an earlier leader generated a seed for the same
     /// generation, that seed is replaced, because it will never be activated.
     ///
@@ -200,14 +195,19 @@ impl SigningSeeds {
         .await
     }
 
-    /// Stores a cosigning seed of this node durably.
+    /// Stores a cosigning seed of this node durably, unless it already has one of that generation.
+    /// Returns the public key of the stored seed. An existing seed is never replaced, because the
+    /// control group may be about to activate it.
     ///
     /// # Errors
     /// Fails on a disk error, or if too many cosigning seeds are stored.
-    pub async fn put_own(&self, seed: CosignerSeed) -> io::Result<()> {
-        let public = public_of(&seed.seed);
+    pub async fn put_own(&self, seed: CosignerSeed) -> io::Result<Public> {
+        let mut public = public_of(&seed.seed);
         self.change(|held| {
-            held.own.retain(|(_, other)| other.generation != seed.generation);
+            if let Some((existing, _)) = held.own().find(|(_, other)| other.generation == seed.generation) {
+                public = *existing;
+                return Ok(false);
+            }
             if held.own.len() >= SEEDS_MAX {
                 return Err(io::Error::other(
                     "cannot store another private cosigning key: this node already stores the \
@@ -217,7 +217,8 @@ impl SigningSeeds {
             held.own.push((public, seed));
             Ok(true)
         })
-        .await
+        .await?;
+        Ok(public)
     }
 
     /// Records the public keys of all generations of the cluster's signing key, so that this node's

@@ -95,6 +95,19 @@ async fn destroyed_seeds_are_removed_from_both_slots_and_the_keyring_file() {
     assert_eq!(file.0.lock().cosigning_seed, None);
 }
 
+#[tokio::test]
+async fn concurrent_rotations_of_a_cosigning_key_agree_on_one_seed() {
+    let disk = MemoryDisk::new();
+    let file = File(Arc::new(Mutex::new(keyring())));
+    let seeds = open(&disk, &file).await;
+    let put = |byte| seeds.put_own(CosignerSeed { generation: 2, seed: [byte; 32] });
+
+    let (first, retry) = futures::join!(put(12), put(13));
+
+    assert_eq!([first.expect("stored"), retry.expect("stored")], [public(12); 2]);
+    assert!(seeds.own(&public(12)).is_some());
+}
+
 /// Runs `work` and returns every disk image that a power failure during it could have left behind.
 async fn cut_off(disk: &MemoryDisk, work: impl Future<Output = ()>) -> Vec<DiskImage> {
     let images = Arc::new(Mutex::new(Vec::new()));
