@@ -104,7 +104,8 @@ impl HelloRequestV1 {
         let replica = incarnations.next_back();
         let acknowledged = replica.and_then(|replica| membership.replicas.acknowledged(group, replica, &progress));
         let bootstrapped = has_history || !progress.replicas.is_empty();
-        HelloResponseV1 { bootstrap_ready, bootstrapped, replica, acknowledged, confirmed }
+        let epoch = membership.topology.now().epoch;
+        HelloResponseV1 { bootstrap_ready, bootstrapped, replica, acknowledged, confirmed, epoch }
     }
 }
 

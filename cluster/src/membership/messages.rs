@@ -66,6 +66,9 @@ message! {
         pub acknowledged: Option<u64>,
         /// Whether the peer leads the group and a quorum has just confirmed its leadership.
         pub confirmed: bool,
+        /// Epoch of the peer's topology, which it read after its Raft membership. It is 0 if the peer
+        /// has no replica.
+        pub epoch: u64,
     }
 
     /// Asks the control group's leader whether a partition has been bootstrapped. Other nodes send

@@ -334,9 +334,13 @@ impl State {
         match local {
             Local::LogMissing if !survey.is_confirmed => self.block(waiting, Blocked::LogMissing),
             _ if !survey.is_confirmed => self.block(waiting, obstacle(true, survey, view)),
-            // Without an identity file, only the current topology shows which incarnation numbers
-            // this node may have used in earlier placements.
-            Local::Unknown if !view.is_current => self.block(waiting, Blocked::TopologyOutdated),
+            // The peers forget the ids of a node that they have removed. Without an identity file, an
+            // id is therefore known to be unused only if the topology that they act on assigns the
+            // group to this node.
+            Local::Unknown if !view.is_current || view.epoch < survey.epoch => {
+                self.block(waiting, Blocked::TopologyOutdated)
+            }
+            Local::Unknown if view.assignment != Assignment::Wanted => self.enter(Phase::Absent),
             Local::Unknown => self.enter(Phase::Resetting { floor }),
             _ => self.enter(Phase::Retiring { floor }),
         }

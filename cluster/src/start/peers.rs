@@ -65,6 +65,7 @@ impl Starter {
             survey.is_bootstrapped |= answer.bootstrapped;
             survey.is_confirmed |= answer.confirmed;
             survey.incarnation = survey.incarnation.max(answer.replica.map_or(0, incarnation_of));
+            survey.epoch = survey.epoch.max(answer.epoch);
             survey.acknowledged = survey.acknowledged.max(answer.acknowledged.unwrap_or(0));
         }
         survey

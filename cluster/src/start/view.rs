@@ -51,10 +51,14 @@ impl Starter {
             _ => Origin::Added,
         };
         let peers = handles.topology.other_replica_nodes(group);
-        let assignment = self.assignments.lock().of(group, options.node);
+        let (assignment, epoch) = {
+            let assignments = self.assignments.lock();
+            (assignments.of(group, options.node), assignments.topology.epoch.min(topology.epoch))
+        };
 
         View {
             assignment,
+            epoch,
             core: handles.replicas.replica(group).as_ref().map_or(Core::Stopped, core_of),
             origin,
             incarnations_before: placement.map_or(0, Placement::incarnations_before),

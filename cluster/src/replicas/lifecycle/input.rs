@@ -63,6 +63,8 @@ pub struct Survey {
     pub incarnation: u16,
     /// The highest log index that this node's replica has acknowledged to any peer.
     pub acknowledged: u64,
+    /// The highest topology epoch that any peer with a replica has.
+    pub epoch: u64,
 }
 
 /// What the topology requires of this node.
@@ -111,6 +113,8 @@ pub enum Origin {
 #[derive(Debug, Clone, Default)]
 pub struct View {
     pub assignment: Assignment,
+    /// Epoch of the oldest topology from which a field of this view was derived.
+    pub epoch: u64,
     pub core: Core,
     pub origin: Origin,
     /// The other nodes that may store the group's data.

@@ -362,3 +362,20 @@ fn the_checker_finds_a_counterexample_if_a_rule_is_removed() {
         checker.spawn_bfs().join().assert_any_discovery(property);
     }
 }
+
+/// The model has no topology epochs, so this rule has a test of its own.
+#[test]
+fn an_empty_node_starts_a_replica_only_if_the_topology_of_its_peers_assigns_it_one() {
+    use Assignment::{Leaving, Wanted};
+
+    let waiting = State { phase: Phase::Replacing { local: Local::Unknown, floor: 0 }, ..State::default() };
+    let survey = Survey { is_bootstrapped: true, is_confirmed: true, epoch: 18, ..Survey::default() };
+    let next = |assignment, epoch| {
+        let view = View { assignment, epoch, is_current: true, ..View::default() };
+        waiting.next(Outcome::Surveyed(survey.clone()), &view).state
+    };
+
+    assert_eq!(next(Wanted, 17).blocked, Some(Blocked::TopologyOutdated));
+    assert_eq!(next(Leaving, 18).phase, Phase::Absent);
+    assert_eq!(next(Wanted, 18).phase, Phase::Resetting { floor: 0 });
+}
