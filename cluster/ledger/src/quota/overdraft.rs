@@ -21,7 +21,9 @@
 //! Overdrafts make the reports slightly inexact. Each time the limit fills up, a child continues to
 //! overdraw until the parent's refusal arrives. The actions in that interval exceed the cap but are
 //! not reported. The error is at most the cost of the actions that each child receives during one
-//! round trip to the parent.
+//! round trip to the parent. For a soft rate limit, that error recurs a few times at the start of an
+//! overload: the debt grows during a refusal, so the refusal ends too early. The refusals become longer
+//! until the children report their debt before they end.
 //!
 //! A child that cannot reach the parent overdraws until its debt equals the limit's cap. After
 //! that, its actions are still allowed, but are reported as exceeding the limit. A refilling limit

@@ -327,12 +327,24 @@ fn phases() -> impl Strategy<Value = Vec<(u64, u64)>> {
     proptest::collection::vec(prop_oneof![high, low], 1..4)
 }
 
+#[test]
+fn a_soft_rate_limit_misses_violations_only_at_the_start_of_an_overload() {
+    let seed = 7_317_502_733_952_037_038;
+    let missed = |seconds| {
+        let (shared, exact) = violated(RATE, LimitMode::Soft, &demand(&[(60, seconds)], 1, seed), seed);
+        exact - shared
+    };
+
+    assert_eq!(missed(60), missed(5));
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { cases: 60, failure_persistence: None, ..ProptestConfig::default() })]
 
     /// A shared limit can miscount by up to `bound` each time it fills up. The test allows for a
     /// rate limit to fill up once per load phase. A budget or rolling window can also fill up again
-    /// in each window.
+    /// in each window. The first refusals of a soft rate limit end too early, which counts as a
+    /// second time.
     #[test]
     fn violations_are_counted_like_a_single_exact_counter(
         (mode, phases, costs, seed) in (modes(), phases(), 1..4u64, any::<u64>())
@@ -342,7 +354,8 @@ proptest! {
         let bound = in_flight(most, costs);
         let times = phases.len() as u64;
         let lasts_s = (demand.last().expect("an action").0 - START_NS) / SECOND_NS;
-        for (kind, fills) in [(RATE, times), (ROLLING, times + lasts_s / 6), (BUDGET, times + lasts_s / 30)] {
+        let rate_fills = if mode == LimitMode::Soft { 2 * times } else { times };
+        for (kind, fills) in [(RATE, rate_fills), (ROLLING, times + lasts_s / 6), (BUDGET, times + lasts_s / 30)] {
             let (shared, exact) = violated(kind, mode, &demand, seed);
             prop_assert!(shared.abs_diff(exact) <= bound * fills, "{kind:?}: {shared}, exactly {exact}; {bound} * {fills}");
         }
