@@ -104,8 +104,7 @@ impl HelloRequestV1 {
         let replica = incarnations.next_back();
         let acknowledged = replica.and_then(|replica| membership.replicas.acknowledged(group, replica, &progress));
         let bootstrapped = has_history || !progress.replicas.is_empty();
-        let epoch = membership.topology.now().epoch;
-        HelloResponseV1 { bootstrap_ready, bootstrapped, replica, acknowledged, confirmed, epoch }
+        HelloResponseV1 { bootstrap_ready, bootstrapped, replica, acknowledged, confirmed }
     }
 }
 
@@ -113,9 +112,11 @@ impl BootstrappedRequestV1 {
     pub(crate) async fn handle(self, membership: Arc<Membership>, _: NodeId) -> Option<BootstrappedResponseV1> {
         let control = local_control_replica(&membership.replicas)?;
         timeout(&*membership.env.clock, CONFIRM_TIMEOUT, control.group.confirm()).await?.ok()?;
-        let is_recorded = control.machine.lock().bootstrapped.contains(&self.group);
+        let machine = control.machine.lock();
+        let epoch = machine.state.topology().map_or(0, |topology| topology.epoch);
+        let is_recorded = machine.bootstrapped.contains(&self.group);
         let is_bootstrapped = is_recorded && !probe::planted("starting-peer-reports-no-group");
-        Some(BootstrappedResponseV1 { is_bootstrapped })
+        Some(BootstrappedResponseV1 { is_bootstrapped, epoch })
     }
 }
 

@@ -66,9 +66,6 @@ message! {
         pub acknowledged: Option<u64>,
         /// Whether the peer leads the group and a quorum has just confirmed its leadership.
         pub confirmed: bool,
-        /// Epoch of the peer's topology, which it read after its Raft membership. It is 0 if the peer
-        /// has no replica.
-        pub epoch: u64,
     }
 
     /// Asks the control group's leader whether a partition has been bootstrapped. Other nodes send
@@ -78,10 +75,13 @@ message! {
         pub group: GroupId,
     }
 
-    /// The result of a linearizable read of the control group's set of bootstrapped partitions.
+    /// The result of a linearizable read of the control group's state.
     struct BootstrappedResponseV1 {
-        /// Whether the partition is in the set.
+        /// Whether the partition has been bootstrapped.
         pub is_bootstrapped: bool,
+        /// Epoch of the topology.
+        #[serde(default)]
+        pub epoch: u64,
     }
 
     /// Asks the leader to add the sender's replica, which is either new or replaces a replica that

@@ -16,6 +16,9 @@
 //!     └──── any failure                 not assigned any more ─▶ Removing            Running
 //! ```
 //!
+//! The diagram omits the `Confirming` phases, in which the replica checks a conclusion with the
+//! control group before it acts on it.
+//!
 //! An *incarnation* is one lifetime of a replica, and has its own replica id. The model checker in
 //! `model_tests` verifies three invariants:
 //!
@@ -81,6 +84,10 @@ pub enum Phase {
     /// Waits for a leader with a quorum. Only such a leader knows all ids that this node has used,
     /// and its quorum proves that the local data is not needed.
     Replacing { local: Local, floor: u16 },
+    /// Asks the control group whether this node's topology is the latest. Peers forget the ids of a
+    /// node that they have removed, so an id above `floor` is unused only if the latest topology
+    /// assigns the group to this node.
+    ConfirmingAssignment { floor: u16 },
     /// Records the end of the incarnation, before its log is deleted.
     Retiring { floor: u16 },
     /// Replaces the log with the next incarnation's initial vote. Because this comes before the
@@ -141,6 +148,8 @@ pub enum Effect {
     Survey { is_patient: bool },
     /// Results in [`Outcome::Recorded`].
     ReadRecord,
+    /// Results in [`Outcome::Epoch`].
+    ReadEpoch,
     /// Records in the identity file that the incarnation has ended.
     MarkLost,
     /// Deletes the log and the snapshot, and writes the initial vote of the next incarnation.
@@ -188,6 +197,7 @@ impl Phase {
             | Self::Locating
             | Self::AwaitingBootstrap { .. } => Effect::Survey { is_patient: false },
             Self::ConfirmingNew { .. } | Self::ConfirmingBootstrap { .. } => Effect::ReadRecord,
+            Self::ConfirmingAssignment { .. } => Effect::ReadEpoch,
             Self::Retiring { .. } | Self::Removing(Removal::MarkLost) => Effect::MarkLost,
             Self::Resetting { floor } => Effect::ResetLog { floor },
             Self::Registering { floor } => Effect::SaveIncarnation { floor },
@@ -280,6 +290,15 @@ impl State {
             (Phase::Replacing { local, floor }, Outcome::Surveyed(survey)) => {
                 self.replace(*local, *floor, &survey, view)
             }
+            (&Phase::ConfirmingAssignment { floor }, Outcome::Epoch(epoch)) => {
+                if epoch.is_none_or(|epoch| view.epoch < epoch) {
+                    self.block(Phase::Replacing { local: Local::Unknown, floor }, Blocked::TopologyOutdated)
+                } else if view.assignment == Wanted {
+                    self.enter(Phase::Resetting { floor: floor.max(view.incarnations_before) })
+                } else {
+                    self.enter(Phase::Absent)
+                }
+            }
             (Phase::Retiring { floor }, _) => self.enter(Phase::Resetting { floor: *floor }),
             (Phase::Resetting { floor }, _) => self.enter(Phase::Registering { floor: *floor }),
             (Phase::Registering { .. }, _) => self.start(true, view),
@@ -334,14 +353,8 @@ impl State {
         match local {
             Local::LogMissing if !survey.is_confirmed => self.block(waiting, Blocked::LogMissing),
             _ if !survey.is_confirmed => self.block(waiting, obstacle(true, survey, view)),
-            // The peers forget the ids of a node that they have removed. Without an identity file, an
-            // id is therefore known to be unused only if the topology that they act on assigns the
-            // group to this node.
-            Local::Unknown if !view.is_current || view.epoch < survey.epoch => {
-                self.block(waiting, Blocked::TopologyOutdated)
-            }
-            Local::Unknown if view.assignment != Assignment::Wanted => self.enter(Phase::Absent),
-            Local::Unknown => self.enter(Phase::Resetting { floor }),
+            Local::Unknown if !view.is_current => self.block(waiting, Blocked::TopologyOutdated),
+            Local::Unknown => self.carry_on(Phase::ConfirmingAssignment { floor }),
             _ => self.enter(Phase::Retiring { floor }),
         }
     }

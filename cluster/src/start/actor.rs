@@ -199,7 +199,10 @@ impl Driver {
                 starter.remove_salvage(group).await?;
             }
             Effect::Survey { is_patient } => return Ok(Outcome::Surveyed(starter.survey(group, is_patient).await)),
-            Effect::ReadRecord => return Ok(Outcome::Recorded(starter.is_recorded(group).await)),
+            Effect::ReadRecord => {
+                return Ok(Outcome::Recorded(starter.read_control(group).await.map(|read| read.is_bootstrapped)));
+            }
+            Effect::ReadEpoch => return Ok(Outcome::Epoch(starter.read_control(group).await.map(|read| read.epoch))),
             Effect::MarkLost => {
                 self.end_repair();
                 let is_replaced = matches!(self.state.phase, Phase::Retiring { .. });

@@ -15,7 +15,9 @@ use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::{probe, sometimes};
 use nethical_raft::group::{Group, Progress};
 
-use crate::membership::messages::{BootstrappedRequestV1, HelloRequestV1, JoinRequestV2, JoinResponseV2};
+use crate::membership::messages::{
+    BootstrappedRequestV1, BootstrappedResponseV1, HelloRequestV1, JoinRequestV2, JoinResponseV2,
+};
 use crate::replicas::lifecycle::Survey;
 use crate::runtime::identity::{incarnation_of, replica_id};
 use crate::start::Starter;
@@ -65,15 +67,14 @@ impl Starter {
             survey.is_bootstrapped |= answer.bootstrapped;
             survey.is_confirmed |= answer.confirmed;
             survey.incarnation = survey.incarnation.max(answer.replica.map_or(0, incarnation_of));
-            survey.epoch = survey.epoch.max(answer.epoch);
             survey.acknowledged = survey.acknowledged.max(answer.acknowledged.unwrap_or(0));
         }
         survey
     }
 
-    /// Returns whether the control group has recorded the bootstrap of a partition, or `None` if no
-    /// leader responds.
-    pub(super) async fn is_recorded(&self, group: GroupId) -> Option<bool> {
+    /// Performs a linearizable read of the topology epoch, and of whether `group` has been
+    /// bootstrapped. Returns `None` if no leader of the control group responds.
+    pub(super) async fn read_control(&self, group: GroupId) -> Option<BootstrappedResponseV1> {
         let request = BootstrappedRequestV1 { group };
         let mut calls = FuturesUnordered::new();
         for node in self.handles.topology.holders(GroupId::CONTROL) {
@@ -82,7 +83,7 @@ impl Starter {
 
         while let Some(response) = calls.next().await {
             if let Some(response) = response.flatten() {
-                return Some(response.is_bootstrapped);
+                return Some(response);
             }
         }
         None

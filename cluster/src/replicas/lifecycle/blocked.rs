@@ -28,8 +28,8 @@ pub enum Blocked {
     /// The control group cannot confirm that the partition is new.
     #[error("is waiting for the control group to elect a leader")]
     NoControlLeader,
-    /// This node's topology may be too old to list the group's other replicas.
-    #[error("has lost its local data and is waiting for the control group to list other replicas")]
+    /// This node's topology may be too old to show where the group's replicas are.
+    #[error("has no local data and is waiting for the latest topology from the control group")]
     TopologyOutdated,
     /// The cluster exists, but none of the known peers has the group.
     #[error("has lost its data and must rejoin the cluster: {}", HOW_TO_JOIN)]

@@ -20,6 +20,8 @@ pub enum Outcome {
     /// Whether the control group has recorded the partition's bootstrap, or `None` if no leader
     /// responded.
     Recorded(Option<bool>),
+    /// The epoch of the control group's topology, or `None` if no leader responded.
+    Epoch(Option<u64>),
     /// The Raft core runs. `is_initial_member` is `true` for the first incarnation, which is the
     /// only one that can be an initial member.
     Started { is_initial_member: bool },
@@ -63,8 +65,6 @@ pub struct Survey {
     pub incarnation: u16,
     /// The highest log index that this node's replica has acknowledged to any peer.
     pub acknowledged: u64,
-    /// The highest topology epoch that any peer with a replica has.
-    pub epoch: u64,
 }
 
 /// What the topology requires of this node.
@@ -113,7 +113,8 @@ pub enum Origin {
 #[derive(Debug, Clone, Default)]
 pub struct View {
     pub assignment: Assignment,
-    /// Epoch of the oldest topology from which a field of this view was derived.
+    /// Epoch of this node's topology. `assignment` is updated later than the other fields, so this
+    /// is the lower of the two epochs.
     pub epoch: u64,
     pub core: Core,
     pub origin: Origin,

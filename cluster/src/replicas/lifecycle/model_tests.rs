@@ -174,6 +174,7 @@ impl Partition {
                 return Outcome::Inspected { local: self.inspect(&world.disk), has_data };
             }
             Effect::Survey { .. } => return Outcome::Surveyed(self.survey(world, is_connected)),
+            Effect::ReadEpoch => return Outcome::Epoch(is_connected.then_some(0)),
             Effect::ReadRecord => {
                 let is_recorded = world.is_recorded && self.without != Some(Rule::ControlGroupIsAsked);
                 return Outcome::Recorded(is_connected.then_some(is_recorded));
@@ -241,7 +242,7 @@ impl Model for Partition {
             return;
         }
         let effect = world.state.phase.effect();
-        let uses_network = matches!(effect, Effect::Survey { .. } | ReadRecord | Repair | Join);
+        let uses_network = matches!(effect, Effect::Survey { .. } | Effect::ReadEpoch | ReadRecord | Repair | Join);
         let writes = matches!(effect, Salvage | RemoveSalvage | MarkLost | ResetLog { .. } | SaveIncarnation { .. })
             || effect == Delete;
         let may_fault = world.faults < FAULTS_MAX;
@@ -365,17 +366,20 @@ fn the_checker_finds_a_counterexample_if_a_rule_is_removed() {
 
 /// The model has no topology epochs, so this rule has a test of its own.
 #[test]
-fn an_empty_node_starts_a_replica_only_if_the_topology_of_its_peers_assigns_it_one() {
+fn an_empty_node_starts_a_replica_only_if_the_latest_topology_assigns_it_one() {
     use Assignment::{Leaving, Wanted};
 
     let waiting = State { phase: Phase::Replacing { local: Local::Unknown, floor: 0 }, ..State::default() };
-    let survey = Survey { is_bootstrapped: true, is_confirmed: true, epoch: 18, ..Survey::default() };
-    let next = |assignment, epoch| {
+    let survey = Survey { is_bootstrapped: true, is_confirmed: true, ..Survey::default() };
+    let next = |assignment, epoch, latest| {
         let view = View { assignment, epoch, is_current: true, ..View::default() };
-        waiting.next(Outcome::Surveyed(survey.clone()), &view).state
+        let surveyed = waiting.next(Outcome::Surveyed(survey.clone()), &view);
+        assert_eq!(surveyed.effect, Effect::ReadEpoch, "the peers' topologies may be outdated too");
+        surveyed.state.next(Outcome::Epoch(latest), &view).state
     };
 
-    assert_eq!(next(Wanted, 17).blocked, Some(Blocked::TopologyOutdated));
-    assert_eq!(next(Leaving, 18).phase, Phase::Absent);
-    assert_eq!(next(Wanted, 18).phase, Phase::Resetting { floor: 0 });
+    assert_eq!(next(Wanted, 17, None).blocked, Some(Blocked::TopologyOutdated));
+    assert_eq!(next(Wanted, 17, Some(18)).blocked, Some(Blocked::TopologyOutdated));
+    assert_eq!(next(Leaving, 18, Some(18)).phase, Phase::Absent);
+    assert_eq!(next(Wanted, 18, Some(18)).phase, Phase::Resetting { floor: 0 });
 }
