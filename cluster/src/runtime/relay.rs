@@ -95,8 +95,13 @@ pub enum RelayScope {
 }
 
 impl RelayScope {
-    /// Returns `true` if `relay` may pass the request between the two `ends`.
+    /// Returns `true` if `relay` may pass the request between the two `ends`. A node that has left the
+    /// cluster may not, even if it responded to the latest probe.
     pub fn permits(self, topology: &Topology, relay: NodeId, ends: [NodeId; 2]) -> bool {
+        if topology.has_left(relay) {
+            return false;
+        }
+
         let is_inside =
             |home: &Home, node: NodeId| home.spec.residency.is_empty() || home.spec.allows(topology.region(node));
         match self {
@@ -137,6 +142,16 @@ mod tests {
         assert_eq!(permits(of_home("eu")), [true, false]);
         assert_eq!(permits(RelayScope::SharedHomes), [true, false]);
         assert_eq!(permits(RelayScope::Never), [false, false]);
+    }
+
+    #[test]
+    fn a_node_that_has_left_is_not_a_relay() {
+        let nodes: Vec<_> = (1..=4).map(|node| RingNode::in_region(NodeId(node), "eu")).collect();
+        let mut topology = Topology::initial(&nodes, 3);
+        topology.members[3].state = nethical_protocol::topology::MemberState::Left;
+
+        let permits = |relay| RelayScope::Global.permits(&topology, NodeId(relay), [NodeId(1), NodeId(2)]);
+        assert_eq!([3, 4].map(permits), [true, false]);
     }
 
     #[test]
