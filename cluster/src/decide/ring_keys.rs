@@ -166,9 +166,9 @@ impl KekStore {
     pub async fn forget(&self, group: GroupId) -> io::Result<()> {
         self.closed.lock().insert(group.0);
         self.change(|held| {
-            let before = held.keys.len();
             held.keys.retain(|(_, key)| key.group != group.0);
-            held.keys.len() < before
+            // Always rewrite the file, because a failed write may have left a key there that is not in memory.
+            true
         })
         .await
     }
@@ -217,8 +217,7 @@ impl KekStore {
         if !change(&mut next) {
             return Ok(());
         }
-        *sequence += 1;
-        self.slots.write(*sequence, &next.rings().encode()).await?;
+        self.slots.write(&mut sequence, &next.rings().encode()).await?;
         *self.held.write() = next;
         Ok(())
     }

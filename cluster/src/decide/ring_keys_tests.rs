@@ -46,3 +46,33 @@ async fn no_commitment_is_made_while_an_old_key_is_still_stored() {
     assert_eq!(keys.of_order(GROUP, 1), None, "the unused key is destroyed too");
     assert!(keys.put(first).await.is_err() && keys.get(GROUP, number).is_some());
 }
+
+#[tokio::test]
+async fn repeated_write_errors_leave_one_copy_of_the_key_file_untouched() {
+    let disk = MemoryDisk::new();
+    let keys = open(&disk).await;
+    let paths = SLOTS.map(|name| format!("{DIR}/{name}"));
+    let copies = || futures::future::try_join_all(paths.iter().map(|path| nethical_env::read_all(&disk, path)));
+    let before = copies().await.expect("both copies exist");
+
+    disk.fail_syncs(true);
+    for _ in 0..2 {
+        assert!(keys.put(key(1, 1).1).await.is_err());
+    }
+
+    let after = copies().await.expect("both copies exist");
+    assert!(before[0] == after[0] || before[1] == after[1]);
+}
+
+#[tokio::test]
+async fn forgetting_a_partition_also_destroys_a_key_whose_write_failed() {
+    let disk = MemoryDisk::new();
+    let keys = open(&disk).await;
+    disk.fail_syncs(true);
+    assert!(keys.put(key(1, 1).1).await.is_err());
+    disk.fail_syncs(false);
+
+    keys.forget(GROUP).await.expect("the disk works again");
+
+    assert_eq!(open(&disk.reincarnate()).await.of_order(GROUP, 1), None);
+}

@@ -62,9 +62,14 @@ impl Slots {
     /// Overwrites both files. When this returns, the change is durable and neither file contains
     /// the old contents.
     ///
+    /// `newest` is the sequence number of the newest intact file. It is incremented as soon as one
+    /// file has the new contents, so a retry always begins with the file whose write failed.
+    ///
     /// # Errors
-    /// Fails on a disk I/O error. Each file may then have either the old or the new contents.
-    pub async fn write(&self, sequence: u64, contents: &[u8]) -> io::Result<()> {
+    /// Fails on a disk I/O error. One file may then be corrupt, and the other has either the old or
+    /// the new contents.
+    pub async fn write(&self, newest: &mut u64, contents: &[u8]) -> io::Result<()> {
+        let sequence = *newest + 1;
         let mut nonce = [0; 12];
         self.scope.fill(&mut nonce);
         let bytes = Bytes::from(key_slot::seal(self.kind, sequence, &self.at_rest, nonce, contents));
@@ -80,6 +85,7 @@ impl Slots {
             file.set_len(bytes.len() as u64).await?;
             file.sync().await?;
             self.disk.sync_dir(self.dir).await?;
+            *newest = sequence;
         }
         Ok(())
     }

@@ -312,8 +312,7 @@ impl SigningSeeds {
         if !change(&mut next)? {
             return Ok(());
         }
-        *sequence += 1;
-        self.slots.write(*sequence, &next.contents()).await?;
+        self.slots.write(&mut sequence, &next.contents()).await?;
         let mut held = self.held.write();
         // `first_own` is stored in the keyring and is updated separately, so keep its current
         // value.
